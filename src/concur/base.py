@@ -237,6 +237,8 @@ class Protocol(_Described):
     serves: ClassVar[Mapping[str, tuple[str, ...]] | None] = None
     """The class names of the commands that the protocol can execute, by the name of their machine.
     None means every command of every machine (docs/contract.md, rule 24)."""
+    later_parameters: ClassVar[tuple[str, ...]] = ()
+    """The parameters that clients of an earlier release do not know (docs/upgrades.md)."""
     parameters: ClassVar[dict[str, Parameter]] = {}
 
     def __init_subclass__(cls, **kwargs: Any) -> None:

@@ -12,11 +12,12 @@ from concur.errors import BadInput
 from concur.machines.kv import Get, Put
 from concur.serve.backup.capture import write_backup
 from concur.serve.backup.restore import restore_node
-from concur.serve.lifecycle import admission, lineage, newcomer
+from concur.serve.lifecycle import admission, lineage, newcomer, twins
 from concur.serve.lifecycle.lineage import Diverged, History, Mark, Record
 from concur.serve.lifecycle.remedies import AlreadyRunning, Outdated, Remedy, WrongCluster
 from concur.serve.lifecycle.table import RULES
 from concur.serve.storage.disk import Damaged, Disk, Mismatch
+from concur.serve.system.environment import env
 from tests.cli.helpers import concur
 from tests.serve.backup.clusters import backup_of, local, play, restore, until
 from tests.serve.named import Named, addresses
@@ -303,7 +304,7 @@ def test_the_same_backup_is_restored_again_one_node_at_a_time(tmp_path):
     play(scenario)
 
 
-def test_nodes_that_restore_one_backup_and_list_only_themselves_do_not_both_serve(tmp_path):
+def test_two_clusters_from_one_backup_do_not_both_serve_unnoticed(tmp_path, monkeypatch):
     async def scenario():
         async with Named(tmp_path, ("a", "b")) as cluster:
             await cluster.start()
@@ -320,6 +321,35 @@ def test_nodes_that_restore_one_backup_and_list_only_themselves_do_not_both_serv
             await cluster.launch("a")
             await cluster.launch("b")
             assert "from the same backup" in await failure(cluster["b"], WrongCluster)
+            await cluster.crash("b")
+            monkeypatch.setattr(twins, "YOUNG_S", 0)
+            await cluster.launch("b")
+            await until(lambda: "from the same backup" in str(cluster["b"].status()["alarms"]))
+            assert not cluster["b"].host.failed.done()
+
+    play(scenario)
+
+
+def test_status_omits_a_default_that_earlier_clients_do_not_know(tmp_path):
+    async def scenario():
+        for given in ({}, {"pre_vote": False}):
+            async with Named(tmp_path, ("a",), "multi-paxos", parameters=given) as cluster:
+                await cluster.launch("a")
+                shown = cluster["a"].status()["parameters"]
+                assert (shown.get("pre_vote"), "retry_s" in shown) == (given.get("pre_vote"), True)
+
+    play(scenario)
+
+
+def test_a_clock_that_runs_ahead_of_the_other_members_is_not_believed(tmp_path, monkeypatch):
+    async def scenario():
+        async with Named(tmp_path, ABC) as cluster:
+            await cluster.start()
+            now_ms = env.wall_ns() // 10**6
+            assert cluster["a"].clock.now_ms() >= now_ms
+            monkeypatch.setattr(env, "wall_ns", lambda: (now_ms + 3_600_000) * 10**6)
+            assert now_ms <= cluster["a"].clock.now_ms() < now_ms + 600_000
+            await until(lambda: cluster["a"].clock.now_ms() == now_ms + 3_600_000)  # all agree
 
     play(scenario)
 

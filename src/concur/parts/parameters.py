@@ -133,6 +133,8 @@ class HeartbeatProtocol(BatchedProtocol):
 class PreVoteProtocol(HeartbeatProtocol):
     """A `HeartbeatProtocol` whose elections use `concur.parts.pre_vote`."""
 
+    later_parameters = ("pre_vote",)
+
     pre_vote: bool = parameter(
         default=True, doc="check that an election can be won before starting a ballot"
     )

@@ -111,9 +111,11 @@ class ReadServer:
         batch: Batch[Any],
         batched: bool,
         reply: Callable[[str, Message], None],
+        clock_ms: Callable[[], int] = lambda: env.wall_ns() // 1_000_000,
     ) -> None:
         """`batched` says whether the replica runs `batch`, or only its inner machine."""
         self._replica, self._batch, self._batched, self._reply = replica, batch, batched, reply
+        self._clock_ms = clock_ms
         self._held: list[tuple[str, HeldRead, float]] = []  # client, request, deadline
         self._checked: Any = None  # the state on which all held reads returned None
         self._timer: asyncio.TimerHandle | None = None
@@ -132,7 +134,7 @@ class ReadServer:
             raise BadInput("local read: the command is not read-only")
         result = self._query(request.body)
         if isinstance(request, LocalRead):
-            self._reply(client, LocalResult(request.number, result, env.wall_ns() // 1_000_000))
+            self._reply(client, LocalResult(request.number, result, self._clock_ms()))
         elif result != NO_RESULT:
             self._answer(client, request, result)
         elif len(self._held) < HELD_MAX:
@@ -153,7 +155,7 @@ class ReadServer:
 
     def _query(self, body: bytes) -> bytes:
         replica = self._replica()
-        state = caught_up(replica.machine_state, env.wall_ns() // 1_000_000)
+        state = caught_up(replica.machine_state, self._clock_ms())
         if state is not replica.machine_state:
             return self._batch.run(state, body)[1]
         query = replica.query

@@ -21,6 +21,7 @@ from concur.messages import Codec, Message, encode
 from concur.node import Config, Node
 from concur.parts.membership import Order
 from concur.serve.backup import seed
+from concur.serve.clock import Clock
 from concur.serve.config import NodeConfig
 from concur.serve.description import Description, Report
 from concur.serve.direct import (
@@ -104,11 +105,14 @@ class Server:
         self.upgrades = Upgrades(self)
         self.divergence = Divergence(self)
         self.lineage = Lineage(self)
+        self.clock = Clock(self)
         self.services: tuple[Service, ...] = (
-            self.peers, self.lineage, self.upgrades, self.divergence,
+            self.peers, self.lineage, self.upgrades, self.divergence, self.clock,
         )  # fmt: skip
         batched, reply = self.machine is self._batch, partial(reply_direct, self)
-        self.reads = ReadServer(lambda: self.replica, self._batch, batched, reply)
+        self.reads = ReadServer(
+            lambda: self.replica, self._batch, batched, reply, self.clock.now_ms
+        )
         self.redis: RedisServer | None = None
         self._opened = AsyncExitStack()
         """Closes the open resources, in reverse order. All groups share it."""

@@ -55,7 +55,7 @@ def test_only_this_clusters_own_files_are_deleted(tmp_path):
 def test_a_copy_of_the_cluster_deletes_no_backup_of_the_original(tmp_path):
     first = add(tmp_path, a="h:1", b="h:2")
     deleted, (note,) = rotation.prune(add(tmp_path, a="h:3", b="h:4"), 1)
-    assert (deleted, "other addresses" in note) == ([], True)
+    assert (deleted, "these nodes" in note) == ([], True)
     assert rotation.prune(add(tmp_path, a="h:1", b="h:5"), 1)[0] == [first.path]
 
 

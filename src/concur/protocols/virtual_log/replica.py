@@ -328,7 +328,7 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
         if timeouts >= 1 or loglet.forced:
             if not loglet.forced:
                 self.observe("seal_forced", loglet.number)
-                self.observe(USES_LEVEL, ANNOUNCED)
+            self.observe(USES_LEVEL, ANNOUNCED)
             loglet.force(self.id, min(max(timeouts / 4, 1.0), PATIENCE_MAX))
             self.broadcast(tuple([m for m in members if m != self.id]), ForceSeal(loglet.number))
             loglet.seal()
@@ -338,6 +338,7 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
         name = next((s.child for s in self.chain if s.number == m.number), "")
         loglet: Any = self._children.get(name)
         if loglet is not None and source in loglet.config.members and source not in loglet.forced:
+            self.observe(USES_LEVEL, ANNOUNCED)
             loglet.force(source)
 
     @on(Timer("abandon"))

@@ -71,9 +71,9 @@ def prune(newest: Backup, keep: int) -> tuple[list[Path], list[str]]:
         if not ours or path.name != _name(found, numbers[path]):
             continue
         # A copy of a whole cluster has the original's ID, but none of its addresses.
-        nodes = found.header.nodes.items()
-        if nodes and nodes.isdisjoint(newest.header.nodes.items()):
-            notes.append(f"{path}: from other addresses; it is neither counted nor deleted")
+        nodes = newest.header.nodes.items()
+        if nodes and nodes.isdisjoint(found.header.nodes.items()):
+            notes.append(f"{path}: not known to be from these nodes; neither counted nor deleted")
         else:
             older.append(path)
     for path in older[keep - 1 :]:

@@ -55,10 +55,14 @@ class Seed(NamedTuple):
     cluster_id: str
     backup: Backup
 
+    @property
+    def founded_ms(self) -> int:
+        """The Unix time at which the restored cluster was founded."""
+        return int(self.cluster_id[:_TIME_DIGITS], 16)
+
     def state(self, machine: Machine[Any, Any]) -> Any:
         """Return the state before the first command of the log. Raises BadInput."""
-        founded_ms = int(self.cluster_id[:_TIME_DIGITS], 16)
-        return machine.after_restore(self.backup.load(machine), founded_ms)
+        return machine.after_restore(self.backup.load(machine), self.founded_ms)
 
     def chunk(self, digest: str, offset: int) -> bytes:
         """Return part of the file for a peer; nothing at its end, or if this node lacks it."""

@@ -136,11 +136,12 @@ class Storage:
             if stored := books.read(disk):
                 book, self.facts["nodes"] = stored.book, stored.nodes
         with suppress(Damaged) if self.salvage else self._noting_damage():
-            releases.read(self.files)
             if (past := lineage.read(self.files)) and past.verdict:
                 self.facts["retired"] = past.why
                 if past.verdict == "diverged":
                     raise Damaged(f"it has diverged: {past.why}")
+        with suppress(Damaged) if self.salvage else self._noting_damage():
+            releases.read(self.files)
         with self._noting_damage():
             # Like `seed.obtain`, fall back on the book: the log is meaningless without its seed.
             own = cluster_id.read(self.files)

@@ -2,12 +2,23 @@
 
 from typing import TYPE_CHECKING, Any
 
+from concur.base import Protocol
 from concur.serve.members import book
 from concur.serve.ops import profiler
 from concur.serve.switching import chain_status
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
+
+
+def _parameters(protocol: Protocol) -> dict[str, Any]:
+    """Return the parameters, except defaults that a client of an earlier release would reject."""
+    declared = type(protocol).parameters
+    return {
+        name: value
+        for name, value in protocol.get_params(deep=False).items()
+        if name not in protocol.later_parameters or value != declared[name].default
+    }
 
 
 def status_of(server: "Server") -> dict[str, Any]:
@@ -24,7 +35,7 @@ def status_of(server: "Server") -> dict[str, Any]:
         "protocol": server.protocol.label,
         "consistency": server.protocol.tags.consistency,
         "ordering": server.protocol.tags.ordering,
-        "parameters": server.protocol.get_params(deep=False),
+        "parameters": _parameters(server.protocol),
         "machine": server.config.machine,
         "nodes": server.nodes,
         "founders": server.topology.members,

@@ -16,7 +16,6 @@ from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.limits import Limits
 from concur.serve.redis.server import RedisServer
 from concur.serve.redis.ticks import Timekeeper, expires_keys
-from concur.serve.system.environment import env
 from concur.serve.system.fd_limits import files_max
 
 if TYPE_CHECKING:
@@ -46,9 +45,7 @@ async def serve_redis(
         )  # fmt: skip
         limits = msgspec.structs.replace(limits, connections_max=clients_max)
 
-    def clock_ms() -> int:
-        return env.wall_ns() // 1_000_000
-
+    clock_ms = server.clock.now_ms
     submit = server.upgrades.submitter()
     if expires_keys(server.protocol, batch):
         submit = Timekeeper(submit, batch, clock_ms).submit
