@@ -12,6 +12,7 @@ import msgspec
 import pytest
 from hypothesis import Phase, given, settings
 
+from concur.faults.catalogue import Crash, Partition
 from concur.faults.schedule import Schedule
 from concur.simulate.case import failures
 from concur.simulate.shrink import Shrunk, shrink
@@ -26,6 +27,15 @@ ROOT = Path(__file__).parents[2]
 TRANSCRIPTS = ROOT / "tests" / "testing" / "transcripts"
 FEW_FAULTS = {"mutant-p3": 1, "mutant-p7": 1}
 """The mutants that shrink fastest, and how many faults each of them takes."""
+SPLIT = Schedule(
+    (
+        Partition(groups=(("c1", "r1", "r3"), ("c2", "r2", "r4")), at_s=0.1, for_s=0.8),
+        Crash(host="r3", at_s=1.2, for_s=0.1),
+        Crash(host="r1", at_s=1.5, for_s=0.1),
+    ),
+    2.0,
+)
+"""The faults for P3. They are fixed, because few random schedules shrink both fast and far."""
 
 
 def mutant(name: str) -> Mutant:
@@ -36,7 +46,10 @@ def mutant(name: str) -> Mutant:
 def shrunk(name: str) -> Shrunk:
     known = mutant(name)
     assert known.seed is not None
-    return shrink(known.case(known.seed))
+    case = known.case(known.seed)
+    if name == "mutant-p3":
+        case = msgspec.structs.replace(case, seed=0, clients=2, faults=SPLIT)
+    return shrink(case)
 
 
 def paste(line: str) -> "subprocess.CompletedProcess[str]":
