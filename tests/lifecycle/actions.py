@@ -135,6 +135,21 @@ def wipe(site, rng):
 
 
 @action
+def outage(site, rng):
+    """All machines or one go down, and come back in any order. The first may have lost its disk."""
+    hosts = rng.choice((site.hosts, site.hosts[:1]))
+    for host in hosts:
+        site.kill(host)
+    if rng.random() < 0.7:
+        site.wipe(hosts[0])
+    for host in rng.choice((list(hosts), rng.sample(hosts, len(hosts)))):
+        site.start(host, "--bootstrap")  # as the systemd unit does
+        site.wait(rng.choice((0.5, 3, 3)))
+        site.status(site.hosts)
+    return True
+
+
+@action
 def keep_image(site, rng):
     """Copy a node's storage, for a later `roll-back` or `start-copy`."""
     if host := pick(rng, (host for host in site.hosts if host.storage.complete)):

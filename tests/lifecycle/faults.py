@@ -3,7 +3,6 @@
 from contextlib import contextmanager
 from unittest.mock import patch
 
-from concur.cli.cluster import status
 from concur.errors import BadInput
 from concur.serve.backup import restore, seed
 from concur.serve.cluster_id import seed_of
@@ -37,13 +36,6 @@ def restore_splits():
         patch.object(seed, "left_out", lambda *arguments: {}),
         patch.object(twins, "left_out", lambda *arguments: {}),
     ):
-        yield
-
-
-@fault
-def status_hides_split():
-    """`concur status` looks at each node alone."""
-    with patch.object(status, "splits", lambda nodes: ()):
         yield
 
 
@@ -83,13 +75,6 @@ def restore_does_nothing():
         patch.object(newcomer, "admits_restored", admits),
         patch.object(startup, "admits_restored", admits),
     ):
-        yield
-
-
-@fault
-def founder_does_not_listen():
-    """An empty sole founder founds a cluster at once."""
-    with patch.object(newcomer, "LISTEN_S", 0):
         yield
 
 

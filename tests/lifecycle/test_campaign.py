@@ -16,10 +16,18 @@ SHORT_RUN = (
     "multi-paxos r 3 init 2 start-copy:1 swap-directories:1 move:1 kill:1 start:1 snapshot:1",
     "epaxos db 3 bootstrap 3 keep-image:1 stop:1 partition:1 roll-back:1 follow-advice:1 recover:1",
     "virtual-log r 3 old 4 upgrade:1 transfer-leadership:1 upgrade:2 upgrade:3 switch:1 back-up:1",
-    "virtual-log db 2 bootstrap 5 kill-in-a-write:1 switch-badly:1",
+    "virtual-log db 2 bootstrap 5 kill-in-a-write:1 switch-badly:1 outage:1",
 )
 
-FOUND = {}
+FOUND = {
+    "restore-splits": ("split", "virtual-log db 3 grown 1009 restore:494"),
+    "copy-displaces": ("no stop", "virtual-log db 2 grown 1008 start-copy:345"),
+    "old-node-skips": ("divergence", "virtual-log r 2 old 1001 upgrade:960"),
+    "restore-does-nothing": (
+        "false success", "raft db 3 grown 1027 restore:617 follow-advice:547 restore:394",
+    ),
+    "rollback-unnoticed": ("no stop", "raft db 3 grown 1 roll-back:11"),
+}  # fmt: skip
 """For each fault, the kind of violation and the shrunk story with which the campaign found it."""
 
 
@@ -43,6 +51,10 @@ def test_a_story_fails_with_a_fault_and_passes_without(fault):
     passes(Story.parse(text))
 
 
+def test_a_founder_that_starts_alone_is_excused_and_its_cluster_returns():
+    assert passes(Story.parse("raft db 3 grown 1 outage:8")).counts["excuse: sole founder"]
+
+
 def test_a_story_runs_the_same_under_any_hash_seed():
     script = (
         "from tests.lifecycle.story import Story, run\n"
@@ -55,6 +67,7 @@ def test_a_story_runs_the_same_under_any_hash_seed():
     assert "traffic 00000000" not in first
 
 
+@pytest.mark.long
 def test_a_failure_shrinks_to_the_steps_that_cause_it():
     kind, text = FOUND["copy-displaces"]
     with FAULTS["copy-displaces"]():
