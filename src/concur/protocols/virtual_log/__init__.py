@@ -167,17 +167,17 @@ class VirtualLog(shared.HeartbeatProtocol):
         return kind(**common).set_params(**own).validate(members)
 
     def make_forced(
-        self, loglet: shared.HeartbeatProtocol, patience: float
+        self, loglet: shared.HeartbeatProtocol, factor: float
     ) -> shared.HeartbeatProtocol:
         """Return `loglet` with this log's durations, and limits that are no lower than this log's.
 
-        The election timeout is `patience` times as long.
+        The election timeout is `factor` times as long.
         """
         own, settings = loglet.get_params(), {}
         for key in own.keys() & VirtualLog.parameters.keys():
             value = getattr(self, key)
             settings[key] = value if key.endswith("_s") else max(value, own[key])
-        settings["election_timeout_s"] = tuple([patience * s for s in self.election_timeout_s])
+        settings["election_timeout_s"] = tuple([factor * s for s in self.election_timeout_s])
         return loglet.clone().set_params(**settings)
 
     def check_switch(self, loglet: shared.HeartbeatProtocol) -> None:

@@ -160,14 +160,14 @@ class Loglet(Snapshots[Any], Batching[Any], Recoverable[Any]):
 
     # --- a forced seal ----------------------------------------------------------------------------
 
-    def force(self, source: str, patience: float = 1.0) -> None:
+    def force(self, source: str, factor: float = 1.0) -> None:
         """Note that `source` has forced the seal, and continue under workable parameters."""
         self.forced = tuple(sorted({*self.forced, self.id, source}))
         log = self.virtual_log.params
         segment = next(s for s in self.virtual_log.chain if s.number == self.number)
         own = log.make_loglet(segment.loglet, len(segment.members))
-        self.params = self.adapt(own, log.make_forced(own, patience))
-        self.long_ns = max(self.long_ns, 2 * seconds(patience * log.election_timeout_s[1]))
+        self.params = self.adapt(own, log.make_forced(own, factor))
+        self.long_ns = max(self.long_ns, 2 * seconds(factor * log.election_timeout_s[1]))
         for name in self.long_timers:
             self.set_timer(name, self.jitter(0, log.election_timeout_s[0]))
 

@@ -77,7 +77,7 @@ SILENT_MAX = 3
 BACK_OFF_MAX = 4
 """Maximum factor by which failed writes to the MetaStore lengthen the wait for the next."""
 
-PATIENCE_MAX = 16
+TIMEOUT_FACTOR_MAX = 16
 """Maximum factor by which a forced seal that does not succeed lengthens the election timeout."""
 
 READER_CHARS_MAX = 256 - len(LOGGED_READ)
@@ -329,7 +329,7 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
             if not loglet.forced:
                 self.observe("seal_forced", loglet.number)
             self.observe(USES_LEVEL, ANNOUNCED)
-            loglet.force(self.id, min(max(timeouts / 4, 1.0), PATIENCE_MAX))
+            loglet.force(self.id, min(max(timeouts / 4, 1.0), TIMEOUT_FACTOR_MAX))
             self.broadcast(tuple([m for m in members if m != self.id]), ForceSeal(loglet.number))
             loglet.seal()
 
