@@ -77,7 +77,7 @@ class Process(VirtualLoop):
         return SimpleNamespace(
             cluster_id=self._cluster_id, members=replica.members, nodes=server.nodes,
             recovering=replica.recovering, wiped=server.replica.began == "wiped",
-            leads=replica.leads,
+            leads=replica.leads or replica.leader is None,
         )  # fmt: skip
 
     def send_signal(self, number):
