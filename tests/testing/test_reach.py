@@ -31,7 +31,7 @@ def started(protocol: Any, reach: Reach) -> Cluster:
 def test_handlers_have_their_trigger_method_and_mark() -> None:
     found = {handler.trigger: handler for handler in handlers_of(Replica)}
     assert str(found["Accept"]) == "Replica on Accept (handle_accept, paper 'PMS 2.2 2(b)')"
-    assert found["timer election"].method == "become_candidate"
+    assert found["timer election"].method == "on_election_timeout"
     assert found["FetchSnapshot"].name == "Replica on FetchSnapshot"  # of concur.parts.transfer
     assert "Start" in found
 
