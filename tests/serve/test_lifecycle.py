@@ -228,6 +228,20 @@ def test_a_wiped_sole_founder_returns_to_the_members_that_dial_it(tmp_path, monk
     play(scenario)
 
 
+def test_a_node_restarts_although_it_still_lists_an_added_node_that_was_removed(tmp_path):
+    async def scenario():
+        async with Named(tmp_path, ("a",)) as cluster:
+            await grown(cluster)
+            listed = dict(cluster["a"].nodes)
+            await cluster["a"].changes.remove("c")
+            await cluster.crash("a")
+            await cluster.launch("a", nodes=listed)
+            await cluster.ready("a")
+            assert set(cluster["a"].nodes) == {"a", "b"}
+
+    play(scenario)
+
+
 def test_an_empty_founder_does_not_forget_a_member_that_has_called(tmp_path, monkeypatch):
     async def scenario():
         async with Named(tmp_path, ("a",)) as cluster:

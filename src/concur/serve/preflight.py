@@ -39,12 +39,13 @@ def protocol_warnings(protocol: Protocol, machine: str = "") -> Iterator[str]:
 
 def roles_of(config: NodeConfig, topology: Config) -> list[tuple[str, Role]]:
     """Return the id and role of each protocol node in this process: replica, client, operator."""
-    if len(topology.universe) < len(config.replicas):
+    protocol = config.make_protocol()
+    # If members can change, the configuration may still list one that was removed.
+    if len(topology.universe) < len(config.replicas) and not protocol.tags.membership:
         raise BadInput(
             f"protocol {config.protocol}: {len(config.replicas)} nodes, expected "
             f"{', '.join(topology.universe)}"
         )
-    protocol = config.make_protocol()
     for role in protocol.roles():
         if role.place == "network":
             raise BadInput(
