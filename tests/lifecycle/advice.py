@@ -142,6 +142,8 @@ def _stop_strays(site, host, said):
     strays = [each for each in site.hosts if each.storage.cluster not in (None, cluster)]
     if cluster and "has the ID" in said:  # which also names the nodes that are still recovering
         strays += [h for h in site.hosts if not h.storage.cluster and f"at {h.admin} has" in said]
+    if cluster and host.storage.cluster in (None, cluster):
+        strays += [h for h in site.hosts if h not in strays and f"If {h.name} is left" in said]
     for each in strays:
         site.wipe(each, deliberate=False)
         site.configure(each, each.nodes, [h.peers for h in site.hosts if h not in strays])
@@ -241,7 +243,8 @@ def follow(site, host, said, skip=()):
 def _messages(site, report):
     """Return what `concur status` says about each node, and then about the whole cluster."""
     rows = zip(site.hosts, report["nodes"], strict=True)
-    messages = [(h, "; ".join((r["why"], *r.get("warnings", ())))) for h, r in rows if r["why"]]
+    said = ((host, "; ".join((row["why"], *row.get("warnings", ())))) for host, row in rows)
+    messages = sorted(((host, text) for host, text in said if text), key=lambda m: m[1][0] == ";")
     rest = {key: value for key, value in report.items() if key != "nodes"}
     return [*messages, (site.hosts[0], json.dumps(rest))]
 

@@ -140,7 +140,7 @@ def _finish(site):
         return
     oracle.check_survivor(cluster)
     for _ in range(3):  # a write that timed out may still take effect between two backups
-        backups = {host: site.back_up(host) for host in site.hosts}
+        backups = {h: site.back_up(h) for h in site.hosts if h.name in cluster.voters}  # no spares
         contents = {host: backup.required for host, backup in backups.items() if backup}
         if len(contents) == len(backups) and len(set(contents.values())) == 1:
             break
