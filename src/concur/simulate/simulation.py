@@ -242,7 +242,9 @@ class Simulation:
             tags=self.protocol.tags,
             region=net.region,
         )
-        if isinstance(faults, str) and faults.strip() in RANDOM and not self.schedule_.core:
+        # Behind a gateway, a client cannot leave a sick replica, so it has no liveness to check.
+        is_random = isinstance(faults, str) and faults.strip() in RANDOM
+        if is_random and not self.schedule_.core and world.serving is None:
             self.schedule_ = self._with_liveness_phase(self.schedule_, world)
         if recorder is not None:
             recorder.begin(self, requests, self.schedule_, seconds, warmup_s)
