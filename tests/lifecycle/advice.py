@@ -93,9 +93,16 @@ def _join(site, host, said):
 
 @handles(Remedy.NEW_NAME, "never changes its members")
 def _retire(site, host, said):
-    if len(site.hosts) == 1:
+    if len(site.hosts) == 1 or Remedy.LIST_MEMBERS in said:
         return False
     return site.retire(host)
+
+
+@handles(Remedy.LIST_MEMBERS)
+def _list_members(site, host, said):
+    names = said.partition("but the cluster has ")[2].partition(", and ")[0].split(", ")
+    nodes = {name: site.addresses.get(name) or host.nodes[name] for name in names}
+    return _reconfigure(site, host, nodes, host.join)
 
 
 def _admin(command, site, host, said):

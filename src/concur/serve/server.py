@@ -135,7 +135,7 @@ class Server:
         if replicas != founders and not self.protocol.tags.membership:
             raise Mismatch(
                 f"nodes {', '.join(replicas)}, but the cluster has {', '.join(founders)}, and "
-                f"{self.protocol.label} never changes its members"
+                f"{self.protocol.label} never changes its members; {Remedy.LIST_MEMBERS}"
             )
         self.topology = topology_of(self.protocol, founders, replicas)
         self.roles = roles_of(self.config, self.topology)

@@ -36,6 +36,7 @@ class Remedy(StrEnum):
     )
     RESTORE_MISSING = "start the missing nodes, each with this backup restored in empty storage"
     LIST_ALL = "list all nodes of the new cluster in [nodes] on each of them, without `join`"
+    LIST_MEMBERS = "list exactly the cluster's nodes in [nodes]"
     LIST_MORE = "list the other nodes in its [nodes], or give it `join`"
     STOP_STRAY = "stop the nodes of the cluster that you do not want, and keep them stopped"
     RECOVER = (
