@@ -425,7 +425,9 @@ class Server:
 
     def report(self) -> Report:
         """Return this node's answer to a query at its peer address."""
-        config, stored = self.config, self.directory.stored
+        config, stored, record = self.config, self.directory.stored, self.peers.record
+        if record.origin == "new" and record.id:  # its book may bear an earlier cluster's ID
+            stored = replace(stored, book=replace(stored.book, id=record.id))
         return Report(
             config.cluster, config.node, config.protocol, config.machine, config.parameters,
             stored.book, tuple(sorted(config.groups)), stored.disks,
