@@ -130,9 +130,11 @@ class Readiness:
     def _why_unheard(self) -> str:
         """Give advice if this node reaches its peers, and none of them reaches it."""
         server, name = self.server, self.server.config.node
+        address, known = server.config.nodes[name], server.nodes[name]
+        if address != known != server.addresses.get("peers") and not server.config.listen.peers:
+            return f"the cluster has it at {known}; if it is here, {Remedy.MOVE} {name} {address}"
         if server.peers.announced or not any(map(server.transport.reaches, server.nodes)):
             return ""
-        address = server.config.nodes[name]
         return f"no peer has connected; if its address is new, {Remedy.MOVE} {name} {address}"
 
     async def _await_cluster_id(self) -> None:
