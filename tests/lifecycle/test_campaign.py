@@ -87,6 +87,22 @@ def test_the_campaign_fails_if_an_action_never_ran(capsys):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    "text",
+    [
+        "multi-paxos db 5 bootstrap 131 reuse-address:147",
+        "epaxos r 2 init 85 edit-nodes:422 remove:345 remove:839 wipe:572 back-up:536",
+        "epaxos db 3 bootstrap 136 transfer-leadership:699 keep-image:987 move:741 move:366 wipe:5",
+        "multi-paxos r 3 bootstrap 190 reuse-address:606 transfer-leadership:813 reuse-address:713 "
+        "reuse-address:935 reuse-address:399 remove:795 remove:841 remove:804 remove:965",
+    ],
+    ids=["moved back", "fixed members", "initialised again", "wiped at an earlier address"],
+)
+def test_the_advice_leads_out_of_a_rare_situation(text):
+    passes(Story.parse(text))
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_random_stories_break_no_property(protocol):
     for seed in range(15):
