@@ -69,7 +69,7 @@ class PreCandidate(Node[V]):
     """
 
     campaigns: int = 0
-    pre_votes: Set[str] | None = None  # the grants so far, or None if no pre-vote is under way
+    pre_votes: Set[str] | None = None  # the grants so far, or None if no pre-vote is in flight
 
     @abstractmethod
     def begin_pre_vote(self) -> tuple[str, ...]:
