@@ -1,6 +1,6 @@
 """What the random operator does. An action returns True if it found something to act on.
 
-Each draws its choices from its own generator, so removing one action from a story changes the
+Each draws its choices from its own generator, so removing one action from a schedule changes the
 others as little as possible. It checks what a command that reports success has promised.
 """
 
@@ -248,7 +248,7 @@ def _join(site, rng, at=None):
     if rng.random() < 0.3 and site.admin(member, "add", host.name, host.peers)[0] == 0:
         promised(site, lambda: _is_listed(site, host), f"{host} was added, but is not listed")
     site.start(host, *rng.choice(FLAGS[:-1]))
-    if site.wait(1, lambda: not host.running) and not site.story.tags.membership:
+    if site.wait(1, lambda: not host.running) and not site.schedule.tags.membership:
         site.retire(host)
     return True
 
@@ -350,9 +350,9 @@ def transfer_leadership(site, rng):
 @action
 def switch(site, rng):
     host = pick(rng, serving(site))
-    if host is None or not site.story.tags.loglets:
+    if host is None or not site.schedule.tags.loglets:
         return False
-    loglet = rng.choice(site.story.tags.loglets)
+    loglet = rng.choice(site.schedule.tags.loglets)
     if site.admin(host, "switch", loglet)[0] == 0:
         promised(site, lambda: site.runs_loglet(loglet), f"no node runs {loglet}")
     return True
@@ -361,7 +361,7 @@ def switch(site, rng):
 @action
 def switch_badly(site, rng):
     """Switch a healthy cluster to timeouts below the round trip, and then undo that."""
-    if not site.story.tags.loglets:
+    if not site.schedule.tags.loglets:
         return False
     advice.repair(site)
     host, hasty = rng.choice(site.hosts), "raft:election_timeout_s=[0.004,0.008],heartbeat_s=0.002"

@@ -1,4 +1,4 @@
-"""Run stories until a budget of CPU time is spent, and report failures and what was exercised."""
+"""Run schedules until a budget of CPU time is spent, and report failures and what was exercised."""
 
 import argparse
 import itertools
@@ -12,13 +12,13 @@ from dataclasses import dataclass, field
 from tests.lifecycle.actions import ACTIONS
 from tests.lifecycle.faults import FAULTS
 from tests.lifecycle.processes import RealProcesses
+from tests.lifecycle.schedule import PROTOCOLS, Schedule, run, shrink
 from tests.lifecycle.simulation import Simulation
-from tests.lifecycle.story import PROTOCOLS, Story, run, shrink
 
 
 @dataclass
 class Tally:
-    stories: int = 0
+    schedules: int = 0
     cpu_s: float = 0.0
     counts: Counter = field(default_factory=Counter)
     failures: list = field(default_factory=list)
@@ -29,15 +29,15 @@ def _cpu_s():
 
 
 def _share(options, job):
-    """Run every `options.jobs`th story, from the `job`th on."""
+    """Run every `options.jobs`th schedule, from the `job`th on."""
     tally, began_s = Tally(), _cpu_s()
     cases = ((protocol, seed) for seed in options.seeds for protocol in options.protocols)
     with _product(options):
         for number, case in enumerate(cases):
             if (number + number // len(options.protocols) * options.skew) % options.jobs != job:
                 continue
-            result = run(Story.draw(*case), options.backend)
-            tally.stories += 1
+            result = run(Schedule.draw(*case), options.backend)
+            tally.schedules += 1
             tally.counts.update(result.counts)
             tally.cpu_s = _cpu_s() - began_s
             if result.violation:
@@ -58,7 +58,7 @@ def _product(options):
 def _describe(result, options):
     flags = " --real" * (options.backend is RealProcesses)
     flags += f" --fault {options.fault}" if options.fault else ""
-    return f"{result.violation}\n    python -m tests.lifecycle{flags} --replay '{result.story}'"
+    return f"{result.violation}\n    python -m tests.lifecycle{flags} --replay '{result.schedule}'"
 
 
 def _seeds(text):
@@ -78,7 +78,12 @@ def _parse(arguments):
     add("--real", dest="backend", action="store_const", const=RealProcesses, default=Simulation,
         help="run real processes on real time")  # fmt: skip
     add("--fault", choices=FAULTS, help="switch off a safeguard, to test the campaign")
-    add("--replay", type=Story.parse, metavar="STORY", help="run one story, and print its steps")
+    add(
+        "--replay",
+        type=Schedule.parse,
+        metavar="SCHEDULE",
+        help="run one schedule, and print its steps",
+    )
     add("--verbose", "-v", action="store_true", help="with --replay, print the nodes' logs too")
     options = parser.parse_args(arguments)
     if options.fault and options.backend is RealProcesses:
@@ -89,7 +94,7 @@ def _parse(arguments):
 
 
 def main(arguments=None):
-    """Return 0 if no story failed and every action ran, and otherwise 1."""
+    """Return 0 if no schedule failed and every action ran, and otherwise 1."""
     options = _parse(arguments)
     if options.replay:
         with _product(options):
@@ -104,9 +109,9 @@ def main(arguments=None):
     counts = sum((tally.counts for tally in tallies), Counter())
     for name in (*ACTIONS, *sorted(counts.keys() - ACTIONS.keys())):
         print(f"{counts[name]:9,}  {name}")
-    stories, failures = sum(t.stories for t in tallies), sum(len(t.failures) for t in tallies)
+    schedules, failures = sum(t.schedules for t in tallies), sum(len(t.failures) for t in tallies)
     cpu_s = sum(tally.cpu_s for tally in tallies)
-    print(f"{stories:,} stories in {cpu_s:.0f} CPU-seconds; {failures} failed")
+    print(f"{schedules:,} schedules in {cpu_s:.0f} CPU-seconds; {failures} failed")
     idle = [name for name in ACTIONS if not counts[name]]
     if idle and not failures:
         print(f"error: these actions never ran: {', '.join(idle)}")

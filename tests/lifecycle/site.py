@@ -32,16 +32,16 @@ def keys_in(path):
 class Site:
     """The hosts in service, test copies, and backups. `backend` runs the commands."""
 
-    def __init__(self, story, backend, root, log):
-        self.story, self.backend, self.root, self.log = story, backend, root, log
+    def __init__(self, schedule, backend, root, log):
+        self.schedule, self.backend, self.root, self.log = schedule, backend, root, log
         self.hosts, self.copies, self.retired = [], [], []
         self.backups, self.images = [], []
         self.restoring = None
         """The latest restore."""
-        self.rng = Random(f"advice {story.seed}")
+        self.rng = Random(f"advice {schedule.seed}")
         self.counts = Counter()
         self.oracle = Oracle(self)
-        self.load = Load(backend, self.oracle, story.seed)
+        self.load = Load(backend, self.oracle, schedule.seed)
         self._numbers, self._names, self._runs, self._files = (itertools.count(1) for _ in "1234")
         (root / "token").write_text("lifecycle\n")
         backend.every(POLL_S, self.poll)
@@ -74,7 +74,7 @@ class Site:
 
     def new_host(self, name=None, at=None):
         """Return a host with empty storage and a new address, or that of the retired host `at`."""
-        name, number = name or f"{self.story.prefix}{next(self._names)}", next(self._numbers)
+        name, number = name or f"{self.schedule.prefix}{next(self._names)}", next(self._numbers)
         if at:
             self.retired.remove(at)
         addresses = (at.peers, at.redis, at.admin) if at else self.backend.addresses(number)
@@ -97,9 +97,9 @@ class Site:
         if host.listen_peers:
             listen["peers"] = host.listen_peers
         values = {
-            "cluster": "orders", "node": host.name, "protocol": self.story.protocol,
+            "cluster": "orders", "node": host.name, "protocol": self.schedule.protocol,
             "directory": host.directory.name, "join": host.join, "nodes": host.nodes,
-            "parameters": {"snapshot_every": (20, 100, 1000)[self.story.seed % 3]},
+            "parameters": {"snapshot_every": (20, 100, 1000)[self.schedule.seed % 3]},
             "listen": listen, "security": {"token_file": "token"},
         }  # fmt: skip
         host.config.write_text(toml(values))

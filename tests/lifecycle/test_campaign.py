@@ -8,7 +8,7 @@ from tests.lifecycle.actions import ACTIONS
 from tests.lifecycle.campaign import main
 from tests.lifecycle.faults import FAULTS
 from tests.lifecycle.processes import RealProcesses
-from tests.lifecycle.story import PROTOCOLS, Story, run, shrink
+from tests.lifecycle.schedule import PROTOCOLS, Schedule, run, shrink
 from tests.processes import under_hash_seeds
 
 SHORT_RUN = (
@@ -28,38 +28,38 @@ FOUND = {
     ),
     "rollback-unnoticed": ("no stop", "raft db 3 grown 1 roll-back:11"),
 }  # fmt: skip
-"""For each fault, the kind of violation and the shrunk story with which the campaign found it."""
+"""For each fault, the kind of violation and the shrunk schedule in which the campaign found it."""
 
 
-def passes(story, **options):
-    result = run(story, **options)
-    assert result.violation is None, "\n".join((*result.lines, f"--replay '{story}'"))
+def passes(schedule, **options):
+    result = run(schedule, **options)
+    assert result.violation is None, "\n".join((*result.lines, f"--replay '{schedule}'"))
     return result
 
 
 def test_a_short_run_with_every_action_breaks_no_property():
-    counts = sum((passes(Story.parse(text)).counts for text in SHORT_RUN), Counter())
+    counts = sum((passes(Schedule.parse(text)).counts for text in SHORT_RUN), Counter())
     assert [name for name in ACTIONS if not counts[name]] == []
     assert counts["acknowledged writes"] > 300
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-def test_a_story_fails_with_a_fault_and_passes_without(fault):
+def test_a_schedule_fails_with_a_fault_and_passes_without(fault):
     kind, text = FOUND[fault]
     with FAULTS[fault]():
-        assert run(Story.parse(text)).violation.kind == kind
-    passes(Story.parse(text))
+        assert run(Schedule.parse(text)).violation.kind == kind
+    passes(Schedule.parse(text))
 
 
 def test_a_founder_that_starts_alone_is_excused_and_its_cluster_returns():
-    assert passes(Story.parse("raft db 3 grown 1 outage:8")).counts["excuse: sole founder"]
+    assert passes(Schedule.parse("raft db 3 grown 1 outage:8")).counts["excuse: sole founder"]
 
 
-def test_a_story_runs_the_same_under_any_hash_seed():
+def test_a_schedule_runs_the_same_under_any_hash_seed():
     script = (
-        "from tests.lifecycle.story import Story, run\n"
-        "story = Story.parse('virtual-log db 3 grown 1 wipe:1 start-copy:1 restore:1')\n"
-        "print(*run(story).lines, sep='\\n')"
+        "from tests.lifecycle.schedule import Schedule, run\n"
+        "schedule = Schedule.parse('virtual-log db 3 grown 1 wipe:1 start-copy:1 restore:1')\n"
+        "print(*run(schedule).lines, sep='\\n')"
     )
     first, second = under_hash_seeds(script)
     assert first == second
@@ -71,14 +71,14 @@ def test_a_story_runs_the_same_under_any_hash_seed():
 def test_a_failure_shrinks_to_the_steps_that_cause_it():
     kind, text = FOUND["copy-displaces"]
     with FAULTS["copy-displaces"]():
-        result = shrink(run(Story.parse(f"{text} status:1 wipe:1")))
+        result = shrink(run(Schedule.parse(f"{text} status:1 wipe:1")))
     assert result.violation.kind == kind
-    assert [name for name, _ in result.story.steps] == ["start-copy"]
+    assert [name for name, _ in result.schedule.steps] == ["start-copy"]
 
 
-def test_a_story_is_its_replay_line():
-    for story in (Story.draw(protocol, seed) for protocol in PROTOCOLS for seed in range(5)):
-        assert Story.parse(str(story)) == story
+def test_a_schedule_is_its_replay_line():
+    for schedule in (Schedule.draw(protocol, seed) for protocol in PROTOCOLS for seed in range(5)):
+        assert Schedule.parse(str(schedule)) == schedule
 
 
 def test_the_campaign_fails_if_an_action_never_ran(capsys):
@@ -99,18 +99,18 @@ def test_the_campaign_fails_if_an_action_never_ran(capsys):
     ids=["moved back", "fixed members", "initialised again", "wiped at an earlier address"],
 )
 def test_the_advice_leads_out_of_a_rare_situation(text):
-    passes(Story.parse(text))
+    passes(Schedule.parse(text))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_random_stories_break_no_property(protocol):
+def test_random_schedules_break_no_property(protocol):
     for seed in range(15):
-        passes(Story.draw(protocol, seed))
+        passes(Schedule.draw(protocol, seed))
 
 
 @pytest.mark.long
 @pytest.mark.xdist_group("processes")
 def test_the_operator_breaks_no_property_of_real_processes():
-    story = Story.parse("raft db 3 grown 1 snapshot:1 start-copy:1 stop:1 wipe:1 restore:1")
-    assert passes(story, backend=RealProcesses).counts["acknowledged writes"]
+    schedule = Schedule.parse("raft db 3 grown 1 snapshot:1 start-copy:1 stop:1 wipe:1 restore:1")
+    assert passes(schedule, backend=RealProcesses).counts["acknowledged writes"]

@@ -1,4 +1,4 @@
-"""A story is a cluster and a list of actions. Draw one from a seed, run it, and shrink it."""
+"""Draw a fault schedule (a cluster and a list of actions) from a seed, run it, and shrink it."""
 
 import signal
 import traceback
@@ -21,7 +21,7 @@ CPU_S_MAX = 30
 
 
 @dataclass(frozen=True)
-class Story:
+class Schedule:
     """`founding` is "bootstrap", "init", "grown" (by `join`) or "old" (by the first release).
 
     A step is an action's name and its seed.
@@ -67,22 +67,22 @@ class Story:
 
 @dataclass
 class Result:
-    story: Story
+    schedule: Schedule
     violation: Violation | None
     counts: Counter
     lines: list[str]
 
 
-def run(story, backend=Simulation, verbose=False):
-    """Run `story`. With `verbose`, the result's lines include the nodes' logs."""
+def run(schedule, backend=Simulation, verbose=False):
+    """Run `schedule`. With `verbose`, the result's lines include the nodes' logs."""
     lines, violation = [], None
-    with scratch() as root, backend(story.seed, lines.append if verbose else None) as system:
-        site = Site(story, system, Path(root), lines.append)
+    with scratch() as root, backend(schedule.seed, lines.append if verbose else None) as system:
+        site = Site(schedule, system, Path(root), lines.append)
         try:
             signal.signal(signal.SIGVTALRM, _give_up)
             signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_MAX)
-            _found(site, Random(story.seed))
-            for name, seed in story.steps:
+            _found(site, Random(schedule.seed))
+            for name, seed in schedule.steps:
                 rng = Random(f"{name} {seed}")
                 site.note(f"== {name}:{seed}")
                 site.oracle.observe()
@@ -100,7 +100,7 @@ def run(story, backend=Simulation, verbose=False):
         finally:
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         lines.append(f"traffic {system.checksum:08x}")
-    return Result(story, violation, site.counts, lines)
+    return Result(schedule, violation, site.counts, lines)
 
 
 def _give_up(number, frame):
@@ -108,17 +108,17 @@ def _give_up(number, frame):
 
 
 def _found(site, rng):
-    story = site.story
-    site.hosts += [site.new_host() for _ in range(story.size)]
+    schedule = site.schedule
+    site.hosts += [site.new_host() for _ in range(schedule.size)]
     first = site.hosts[0]
     for host in site.hosts:
-        host.level = FIRST if story.founding == "old" else None
-        if story.founding == "grown":
+        host.level = FIRST if schedule.founding == "old" else None
+        if schedule.founding == "grown":
             site.configure(host, {host.name: host.peers}, [first.peers] * (host is not first))
         else:
             site.configure(host, site.addresses)
-    for host in rng.sample(site.hosts, story.size):
-        site.start(host, "--init" if story.founding in ("init", "old") else "--bootstrap")
+    for host in rng.sample(site.hosts, schedule.size):
+        site.start(host, "--init" if schedule.founding in ("init", "old") else "--bootstrap")
         site.wait(rng.choice((0, 0, 0.5)))
     if rng.random() < 0.85:  # otherwise the first action meets a cluster that is being founded
         advice.repair(site)
@@ -158,13 +158,13 @@ def _finish(site):
 
 
 def shrink(result):
-    """Return the result of a story with fewer steps and nodes that fails in the same way."""
+    """Return the result of a schedule with fewer steps and nodes that fails in the same way."""
     while True:
-        story = result.story
-        steps, count = story.steps, len(story.steps)
+        schedule = result.schedule
+        steps, count = schedule.steps, len(schedule.steps)
         cuts = [(at, n) for n in (count // 2, 1) if n for at in reversed(range(0, count, n))]
-        smaller = [replace(story, steps=steps[:at] + steps[at + n :]) for at, n in cuts]
-        smaller += [replace(story, size=size) for size in (3, 2) if size < story.size]
+        smaller = [replace(schedule, steps=steps[:at] + steps[at + n :]) for at, n in cuts]
+        smaller += [replace(schedule, size=size) for size in (3, 2) if size < schedule.size]
         for candidate in map(run, dict.fromkeys(smaller)):
             if candidate.violation and candidate.violation.kind == result.violation.kind:
                 result = candidate
