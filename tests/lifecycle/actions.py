@@ -173,7 +173,7 @@ def roll_back(site, rng):
     site.note(f"roll {host} back")
     site.install(host, image)
     host.storage.forgotten_runs = range(host.storage.run + 1, host.run + 1)
-    host.storage.cluster.tainted = site.oracle.excuse("rollback")
+    host.storage.mistake = "rollback"
     site.oracle.count_losses(True)
     restart_soon(site, rng, host)
     return True

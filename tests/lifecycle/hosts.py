@@ -66,8 +66,14 @@ class Storage:
     """The number of the last process that served from it."""
     met: dict = field(default_factory=dict)
     """The last run of each peer with which it has worked."""
+    mistake: str = ""
+    """Whether it is a "rollback" or a "copy", until a process has served from it."""
     forgotten_runs: range = range(0)
     """The runs that a rollback has undone."""
+
+    @property
+    def intact(self):
+        return self.complete and not self.mistake
 
 
 @dataclass(eq=False)

@@ -14,7 +14,8 @@ exist, and for the old one to be *disposable*.
 | started a copy while its original was unreachable | tainted | is the original |
 
 The last three are the mistakes that no node can detect alone. After `STOP_S_MAX` with a witness,
-such a node must have stopped.
+such a node must have stopped. A rollback or a copy taints its cluster only once a peer has admitted
+the node, or if it is the only voter. A node that was stopped before that excuses nothing.
 """
 
 import itertools
@@ -85,6 +86,8 @@ class Oracle:
         site = self.site
         for host in (*site.hosts, *site.copies):
             host.seen = host.process.observe() if host.running else None
+            if host.seen and host.storage.mistake:
+                self._taint_if_admitted(host)
         for host in sorted(site.hosts, key=lambda host: host.storage.restore is None):
             if host.seen and host.seen.cluster_id:
                 self._place(host)
@@ -165,7 +168,7 @@ class Oracle:
         """Note each cluster that has lost a majority. Only a `deliberate` loss is an excuse."""
         for cluster in self.clusters.values():
             held = (h for h in self.site.hosts if h.storage.cluster is cluster)
-            lost = set(cluster.voters) - {host.name for host in held if host.storage.complete}
+            lost = set(cluster.voters) - {host.name for host in held if host.storage.intact}
             if 2 * len(lost) > len(cluster.voters) and not cluster.destroyed:
                 cluster.destroyed = True
                 if deliberate:
@@ -178,11 +181,23 @@ class Oracle:
 
     def check_survivor(self, survivor):
         """Check that no other cluster than the one that is left held writes of value."""
-        for cluster in self.clusters.values():
-            if cluster is not survivor and cluster.keys and not cluster.disposable:
+        others = [each for each in self.clusters.values() if each is not survivor and each.keys]
+        for cluster in others:
+            if not cluster.disposable:
                 self.missing(cluster, cluster.keys, "the cluster that the advice has led to")
+        checked = "those of the last cluster" if others else "all"
+        self.site.counts[
+            f"writes required at the end: {'none' if survivor.tainted else checked}"
+        ] += 1
 
     # --- the three undetectable mistakes ----------------------------------------------------------
+
+    def _taint_if_admitted(self, host):
+        seen, storage = host.seen, host.storage
+        if seen.wiped and seen.recovering:
+            storage.mistake = ""  # it has set the storage aside, or had nothing to forget
+        elif seen.linked or seen.members == (host.name,):
+            storage.cluster.tainted, storage.mistake = self.excuse(storage.mistake), ""
 
     def _note_meetings(self):
         now, before, self._together_s = self.backend.now, self._together_s, {}
@@ -224,7 +239,7 @@ class Oracle:
         original, cluster = copy.original, copy.storage.cluster
         present = original.seen and self.backend.reaches(copy, original)
         if not present and self.backend.now < copy.started_s + MEET_S and not cluster.tainted:
-            cluster.tainted = self.excuse("copy")
+            copy.storage.mistake = "copy"
         if cluster.tainted and len(cluster.voters) > 1:
             # Either may stop: the copy may have been the node for long by now.
             peers = [h for h in self.site.hosts if h.seen and h.storage.cluster is cluster]

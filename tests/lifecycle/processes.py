@@ -50,9 +50,10 @@ class Process:
         if code != 200 or status["failed"]:
             return None
         return SimpleNamespace(
-            cluster_id=status["cluster_id"], members=status["members"], nodes=status["nodes"],
+            cluster_id=status["cluster_id"], members=tuple(status["members"]),
+            nodes=status["nodes"],
             recovering="recovering" in status["why_not_ready"], wiped=status["began"] == "wiped",
-            leads=status["is_leader"],
+            leads=status["is_leader"], linked=len(status["runs"]) > 1,
         )  # fmt: skip
 
     def send_signal(self, number):

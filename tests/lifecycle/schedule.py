@@ -18,6 +18,7 @@ from tests.lifecycle.site import Site
 
 PROTOCOLS = ("raft", "multi-paxos", "epaxos", "virtual-log")
 CPU_S_MAX = 30
+ALARM_S_MAX = 60
 
 
 @dataclass(frozen=True)
@@ -136,8 +137,6 @@ def _finish(site):
     site.load.paused = True
     site.wait(0.5)
     cluster = site.hosts[0].storage.cluster
-    if cluster.tainted:
-        return
     oracle.check_survivor(cluster)
     for _ in range(3):  # a write that timed out may still take effect between two backups
         backups = {h: site.back_up(h) for h in site.hosts if h.name in cluster.voters}  # no spares
@@ -148,13 +147,24 @@ def _finish(site):
     for host, keys in contents.items():
         oracle.check_contents(cluster, keys, str(host))
     site.check()
+    if cluster.tainted and _raises_alarm(site, len(set(contents.values())) > 1):
+        return
     if len(contents) < len(backups):
         raise Violation("false health", "status is content, but a node cannot take a backup")
     if len(set(contents.values())) > 1:
         sizes = ", ".join(f"{host} has {len(keys)}" for host, keys in contents.items())
         raise Violation("divergence", f"the replicas have different keys: {sizes}")
-    if voting := cluster.removed.intersection(cluster.voters):
+    if not cluster.tainted and (voting := cluster.removed.intersection(cluster.voters)):
         raise Violation("false success", f"{min(voting)} was removed, but still votes")
+
+
+def _raises_alarm(site, differ):
+    """Return whether `concur status` fails now, or within a minute if the replicas `differ`."""
+    for _ in range(ALARM_S_MAX // 10 * differ):
+        if site.status(site.hosts)[0]:
+            break
+        site.wait(10)
+    return bool(site.status(site.hosts)[0])
 
 
 def shrink(result):

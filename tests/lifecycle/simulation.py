@@ -78,6 +78,7 @@ class Process(VirtualLoop):
             cluster_id=self._cluster_id, members=replica.members, nodes=server.nodes,
             recovering=replica.recovering, wiped=server.replica.began == "wiped",
             leads=replica.leads or replica.leader is None,
+            linked=any(map(server.transport.reaches, server.nodes.keys() - {server.config.node})),
         )  # fmt: skip
 
     def send_signal(self, number):
