@@ -1,6 +1,7 @@
 """No checker passes a history in which nothing succeeded, and each says what it rests on."""
 
 import pytest
+from msgspec.structs import replace
 
 from concur.faults.catalogue import Loss
 from concur.faults.schedule import Schedule
@@ -18,6 +19,7 @@ from concur.histories.weaker import CONSISTENCIES, check_consistency, spectrum
 from concur.simulate.simulation import Simulation
 from concur.testing import CheckFailed, check_protocol
 from concur.testing.walk import Walk
+from concur.verify.nodes.histories import Checker
 from tests.cli.helpers import concur, concur_json
 
 OUTCOMES = [(), ("info", "info"), ("fail", "fail"), ("fail", "info", None)]
@@ -67,11 +69,19 @@ def test_the_command_shows_how_many_operations_succeeded(mode, tmp_path):
         assert f"{completed} of 2 operations succeeded." in concur(*arguments).stdout
 
 
-def test_a_simulated_cluster_that_is_down_throughout_is_undecided():
+@pytest.mark.parametrize("load", [None, "ycsb-a"], ids=["empty", "preloaded"])
+def test_a_simulated_cluster_that_is_down_throughout_is_undecided(load):
     outage = Schedule((Loss(at_s=0.0, for_s=1e4, rate=1.0),), 1e4)
-    run = Simulation("unreplicated", replicas=1, liveness_s=0).run(seconds=1.0, faults=outage)
+    run = Simulation("unreplicated", replicas=1, liveness_s=0).run(load, seconds=1.0, faults=outage)
     assert (run.verdict_.valid, run.verdict_.completed) == ("unknown", 0)
     assert run.verdict_.operations > 0
+
+
+def test_the_model_check_of_a_protocol_does_not_pass_an_undecided_history(monkeypatch):
+    undecided = replace(check(down(("info",))), reason="ran out of seconds")
+    monkeypatch.setattr(Checker, "verdict", lambda *arguments: undecided)
+    with pytest.raises(CheckFailed, match="undecided: ran out of seconds"):
+        check_protocol("unreplicated", only=["every_order_within_small_bounds_is_safe"])
 
 
 def test_check_protocol_does_not_pass_an_undecided_history(monkeypatch):

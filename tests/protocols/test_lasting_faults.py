@@ -9,8 +9,12 @@ import pytest
 from concur import Raft, Simulation, compare
 from concur.faults.catalogue import Lasting
 from concur.faults.lasting import LASTING
+from concur.faults.schedule import Schedule
 from concur.protocols import all_protocols, as_protocol
+from concur.protocols.two_phase_commit import shard
 from concur.protocols.virtual_log.replica import LOGLETS
+from concur.simulate.liveness import PROPERTY
+from concur.workloads import transactional_workload
 from tests.protocols.lasting import PAUSE_MAX_S, SICK_FROM_S, matrix, pause_s
 
 SURVIVORS = (
@@ -100,6 +104,43 @@ def test_compare_shows_what_a_protocol_cannot_survive() -> None:
     names = ["raft", "nopaxos", "unreplicated"]
     found = compare(names, faults="paused", workload="uniform:think_s=0.1", seconds=1, seeds=[0])
     rows = {row["protocol"]: row["stalled_by"] for row in found.as_json()["rows"]}
-    assert rows == {"raft": [], "nopaxos": ["deaf"], "unreplicated": None}
+    assert rows == {"raft": [], "nopaxos": ["deaf"], "unreplicated": list(LASTING)}
     assert "nopaxos cannot survive a lasting fault of one replica: deaf." in found.findings()
     assert "lasting faults, for unreplicated: any of them can stop it" in found.left_out
+
+
+def test_compare_names_a_protocol_that_needs_every_server():
+    load = f"{transactional_workload(as_protocol('ramp'))}:think_s=0.05"
+    found = compare(["ramp"], workload=load, seconds=0.1, seeds=[0])
+    assert "ramp cannot survive a lasting fault of one replica: any kind." in found.findings()
+
+
+def test_a_slow_disk_lasts_beside_a_lasting_fault():
+    def lasting(faults):
+        run = Simulation("raft", replicas=5, clients=1)
+        run.run("uniform:think_s=0.5", faults=faults, seconds=1, preload=False)
+        return {fault.kind for fault in run.schedule_.lasting}
+
+    assert lasting("deaf,slow-disk") == {"deaf", "lasting-slow-disk"}
+    assert lasting("slow-disk") == set()
+
+
+def test_a_lasting_fault_does_not_wait_for_a_server_that_is_always_wiped():
+    faults = sick("r1", "wiped", for_s=0.3, gap_s=0.05), sick("r2", "deaf")
+    run = Simulation("multi-paxos", replicas=5, clients=1)
+    run.run("uniform:think_s=0.5", faults=Schedule(faults, SICK_FROM_S), seconds=1, preload=False)
+    assert run.world_.sick == dict.fromkeys(("r1", "r2"), SICK_FROM_S * 10**9)
+    assert run.violations_ == ()
+
+
+@pytest.mark.parametrize("faults", ["deaf", "crash"])
+def test_a_lock_that_is_never_released_is_not_excused_as_a_conflict(faults, monkeypatch):
+    def violations():
+        run = Simulation("two-phase-commit", clients=2, check_every=0, liveness_s=4)
+        load = f"{transactional_workload(run.protocol)}:think_s=0.2,reads=0.1,writes=0.9"
+        run.run(load, faults=faults, seconds=1, preload=False)
+        return [violation.property for violation in run.violations_]
+
+    assert violations() == []
+    monkeypatch.setattr(shard, "is_locked_out", lambda *arguments: True)
+    assert violations() == [PROPERTY]

@@ -28,6 +28,8 @@ class FaultTarget(typing.Protocol):
     """All hosts except those of clients, in order."""
     lost: set[str]
     """The servers that have lost their state and not yet recovered it."""
+    sick: dict[str, int | None]
+    """For each server with a lasting fault: when that took effect, or None while it waits."""
     now: int
     """Virtual time in ns."""
     on_observe: Callable[[Any, Any, int], None] | None

@@ -604,7 +604,7 @@ class Lasting(Fault, frozen=True):
     never relents. `peer` is the other end of a cut link, `factor` is the slowdown of a disk or CPU,
     and `clients` is whether a deaf, mute or flapping server's links to the clients fail too.
 
-    It waits while another server recovers lost state, which may need this one.
+    It waits while a healthy server recovers lost state, which may need this one.
     """
 
     host: str
@@ -629,12 +629,13 @@ class Lasting(Fault, frozen=True):
         host = resolve(cluster, self.host)
         if not host:
             return None
-        bout = self._bout(cluster, host)
+        bout, cluster.sick[host] = self._bout(cluster, host), None
 
         def start(_: object) -> None:
-            if cluster.lost - {host}:
+            if cluster.lost - cluster.sick.keys():
                 cluster.at(cluster.now + seconds(RECOVERY_POLL_S), start)
             else:
+                cluster.sick[host] = cluster.now
                 strike(None)
 
         def strike(_: object) -> None:

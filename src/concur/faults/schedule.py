@@ -264,7 +264,10 @@ def _reconfigured(topology: Topology, world: Deployment) -> Topology:
 
 
 def parse(spec: str) -> dict[str, int]:
-    """Parse `kind[=count],...` into counts by kind. Raises BadInput."""
+    """Parse `kind[=count],...` into counts by kind. Raises BadInput.
+
+    Beside a lasting fault, a slow disk lasts too.
+    """
     counts: dict[str, int] = {}
     for part in spec.split(","):
         name, equals, number = part.strip().partition("=")
@@ -287,6 +290,8 @@ def parse(spec: str) -> dict[str, int]:
                 f"faults {spec!r}: {name}={number}, expected a whole number from 1 to {COUNT_MAX}"
             )
         counts[name] = count if equals else 1
+    if "slow-disk" in counts and "lasting-slow-disk" not in counts and counts.keys() & LASTING:
+        counts["lasting-slow-disk"] = counts.pop("slow-disk")
     return counts
 
 

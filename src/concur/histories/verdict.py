@@ -66,7 +66,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
         if completed or self.valid is not True:
             return msgspec.structs.replace(self, completed=completed)
         return msgspec.structs.replace(
-            self, valid="unknown", reason=NOTHING_COMPLETED, certificate=None
+            self, valid="unknown", reason=NOTHING_COMPLETED, certificate=None, completed=0
         )
 
     @property

@@ -4,6 +4,7 @@ import math
 import statistics
 from collections import Counter
 
+from concur.faults.lasting import LASTING
 from concur.score.formatting import counted, figure, listed, names, satisfies, undecided_advice
 from concur.score.results import SEEDS_TO_RANK, Results, Row, rank_groups
 from concur.sessions import IN_FLIGHT_MAX
@@ -142,9 +143,10 @@ def _lost_quorums(rows: list[Row]) -> list[str]:
 
 
 def _stalls(rows: list[Row]) -> list[str]:
+    rows = [row for row in rows if not row.baseline]
     return [
         f"{names([row for row in rows if row.stalled_by == faults])} cannot survive a lasting "
-        f"fault of one replica: {', '.join(faults)}."
+        f"fault of one replica: {'any kind' if faults == LASTING else ', '.join(faults)}."
         for faults in dict.fromkeys(row.stalled_by for row in rows)
         if faults
     ]

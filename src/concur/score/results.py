@@ -16,6 +16,7 @@ import msgspec
 
 from concur._internal.parameters import changed_parameters
 from concur.base import Protocol
+from concur.faults.lasting import LASTING
 from concur.faults.timeline import FaultSpan
 from concur.machines.transactions import Transactions
 from concur.node import Config
@@ -243,8 +244,12 @@ def row_of(
         replica_regions=replica_regions[:1] if baseline else replica_regions,
         sweep=None if broken else sweep,
         machines=len(server_hosts(config, protocol.roles())),
-        stalled_by=protocol.stalled_by(len(replica_regions)) if replica_regions else None,
+        stalled_by=_stalled_by(protocol, len(replica_regions)) if replica_regions else None,
     )
+
+
+def _stalled_by(protocol: Protocol, replicas: int) -> tuple[str, ...] | None:
+    return protocol.stalled_by(replicas) if protocol.crash_tolerance(replicas) else LASTING
 
 
 def _consistency(runs: tuple[Run, ...]) -> str:

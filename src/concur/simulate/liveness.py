@@ -5,7 +5,8 @@ answered within the liveness bound. Three kinds of failure are not the protocol'
 
 * **Overload.** A request that a full queue rejects is not a violation. Neither is one that times
   out while queues are full and other requests are answered.
-* **Conflicts.** A transaction that aborted too often has its answer.
+* **Conflicts.** A transaction that aborted too often has its answer. A lock that is never released
+  looks the same, so the run ends with a lone request, which has neither excuse (`refusal`).
 * **A short deadline.** With `deadline_s` below its default, single timeouts are expected. The run
   is then in violation only if no request at all is answered for the whole bound. Even that is not
   checked if the deadline leaves no time to retry at another replica.
@@ -48,6 +49,9 @@ class Liveness:
         self.answered_ns = -1
         self.violation: tuple[str, str] | None = None
         """The reason and the client of the first violation."""
+        self.refusal: tuple[str, str] | None = None
+        """The same for the latest request that a full queue or a conflict has excused."""
+        self.had_conflicts = False
         protocol = world.protocol
         deadline_ns = seconds(getattr(protocol, "deadline_s", LogProtocol.deadline_s))
         self.deadline_ns = min(deadline_ns, bound_ns or deadline_ns)
@@ -64,11 +68,12 @@ class Liveness:
 
     def ended(self, client: str, command: Any, sent_ns: int, outcome: Outcome, time: int) -> None:
         """Check a request that failed, or that was answered later than the bound allows."""
-        if not self.bound_ns or sent_ns < self.healed_ns or is_overload(outcome):
+        if not self.bound_ns or sent_ns < self.healed_ns:
             return
-        if isinstance(outcome, Definite) and outcome.error.startswith(CONFLICT):
-            return
-        if is_timeout(outcome) and self._short_deadline:
+        if isinstance(outcome, Definite) and outcome.error.startswith((OVERLOADED, CONFLICT)):
+            self.refusal = f"{command}, sent alone at {_s(sent_ns)}: {outcome.error}", client
+            self.had_conflicts |= outcome.error.startswith(CONFLICT)
+        elif is_timeout(outcome) and self._short_deadline:
             self._timed_out_early(client, sent_ns, time)
         elif isinstance(outcome, Ok):
             self._report(client, command, sent_ns, f"was answered after {_s(time - sent_ns)}")

@@ -232,7 +232,7 @@ class Simulation:
         # A weaker model may order the load phase's writes last, which would excuse stale reads.
         preload = preload and self.protocol.tags.consistency == "linearizable"
         replicated = preloaded(specification, requests, history) if preload else specification
-        self.preloaded_ = replicated is not specification
+        self.preloaded_, records = replicated is not specification, len(self.history_)
         world = self.world_ = self._world(net, replicated, recorder, spares)
         self.schedule_ = schedule(
             faults,
@@ -277,6 +277,8 @@ class Simulation:
         self.violations_: tuple[Violation, ...] = tuple(world.violations)
         self.violations_ += tuple(monitor.violations.values()) if monitor else ()
         self.verdict_ = self._check(specification, check)
+        if records:  # the load phase did not go through the protocol
+            self.verdict_ = self.verdict_.resting_on(max(self.verdict_.completed - records, 0))
         # Writes that all timed out prove nothing, but the replicas must still agree on them.
         is_vacuous = self.verdict_.reason == NOTHING_COMPLETED
         if converged is not None and (
@@ -314,15 +316,39 @@ class Simulation:
         """Run until the load is over and answered, then check liveness."""
         world.run(end_ns)
         self._await_answers(world, load, end_ns)
-        if self.schedule_.lasting and load.bound_ns and not world.violations:
-            # A sick server may need a few timeouts to do harm, and the load may have ended sooner.
-            sick_s = max(fault.at_s for fault in self.schedule_.lasting)
-            settled_s = sick_s + SETTLE_FAILOVERS * failover_s(self.protocol)
-            world.run(max(world.now, load.origin_ns + seconds(settled_s)))
+        if not load.bound_ns or world.violations:
+            return
+        if self.schedule_.lasting:
+            self._let_faults_settle(world, load)
+        if self.schedule_.lasting or (self.schedule_.faults and load.liveness.had_conflicts):
             for read in (False, True):
-                if not world.violations:
-                    load.probe(read=read)
-                    self._await_answers(world, load, world.now)
+                self._probe(world, load, read)
+
+    def _let_faults_settle(self, world: World, load: Load) -> None:
+        """Give sick servers a few timeouts in which to do harm, even if the load has ended."""
+        last_s = max(fault.at_s for fault in self.schedule_.lasting)
+        world.run(max(world.now, load.origin_ns + seconds(last_s) + 1))
+        end_ns = world.now + load.bound_ns
+        while None in world.sick.values() and world.now < end_ns and not world.violations:
+            world.run(world.now + SECOND // 10)
+        if None in world.sick.values():  # they all wait for the same recovery
+            world.count["withheld: Lasting"] += world.count.pop("fault: Lasting")
+        sick_ns = max(filter(None, world.sick.values()), default=0)
+        world.run(max(world.now, sick_ns + seconds(SETTLE_FAILOVERS * failover_s(self.protocol))))
+
+    def _probe(self, world: World, load: Load, read: bool) -> None:
+        """Send lone requests until one is not refused, or the liveness bound has passed."""
+        liveness, end_ns = load.liveness, world.now + load.bound_ns
+        while not world.violations:
+            liveness.refusal = None
+            load.probe(read=read)
+            self._await_answers(world, load, world.now)
+            if not liveness.refusal:
+                return
+            if world.now >= end_ns:
+                world.violate(PROPERTY, *liveness.refusal)
+            else:
+                world.run(world.now + seconds(failover_s(self.protocol)))
 
     def _await_answers(self, world: World, load: Load, end_ns: int) -> None:
         # Twice the bound: a request sent before healing may fail late. Its client then sends one

@@ -162,6 +162,7 @@ class World:
         self._strays: Counter[str] = Counter()
         self._stray_ns: Counter[str] = Counter()
         self.lost: set[str] = set()
+        self.sick: dict[str, int | None] = {}
         self.leader: str = ""
         self.overloaded_ns = -1
         """When a replica last reported a full queue."""

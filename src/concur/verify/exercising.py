@@ -155,6 +155,7 @@ def _scenarios(base: Scenario, exercise: Exercise) -> Iterator[Scenario]:
     scripts = parse_scripts(exercise.commands, KeyValue())
     scenario = replace(
         with_clocks(base),
+        protocol=base.protocol if exercise.timed else base.protocol.untimed(),
         replicas=exercise.replicas,
         clients=len(scripts),
         commands=translated(scripts, base.replicated, base.protocol),

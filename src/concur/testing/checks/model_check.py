@@ -7,10 +7,10 @@ events are allowed. This check tries increasing bounds, with a budget of states 
 from typing import Any
 
 from concur.errors import BadInput
-from concur.testing.checks.subject import Inapplicable, Subject
+from concur.testing.checks.subject import CheckUndecided, Inapplicable, Subject
 from concur.verify import Budget, Scenario, Verification, verify_scenario
 from concur.verify.engine.answers import Impure
-from concur.verify.engine.interning import TooMany
+from concur.verify.engine.interning import TooMany, Undecided
 from concur.verify.nodes.clocks import CLOCK_NEEDS
 
 STATES = 10_000
@@ -42,7 +42,10 @@ def every_order_within_small_bounds_is_safe(subject: Subject) -> None:
             raise Inapplicable(str(reason)) from None
         except Impure as error:
             subject.fail(str(error), "a step may depend on state, event and inputs alone")
-        except TooMany:
+        except Undecided as error:
+            raise CheckUndecided(f"{subject.name}: {error}") from None
+        except TooMany as error:
+            subject.needs(at > 0, f"the smallest bounds ({_describe(bounds)}) give {error}")
             continue
         if found.verdict == "violated":
             _fail(subject, scenario, bounds, found)

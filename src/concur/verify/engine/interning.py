@@ -25,6 +25,10 @@ class TooMany(ConcurError):
     """A model exceeds a limit of the checker, such as a field of its packed states."""
 
 
+class Undecided(TooMany):
+    """The check of a state's history has run out of budget."""
+
+
 def same(one: Any, other: Any) -> bool:
     """Return whether two values that compare equal also have the same types at every depth."""
     if one is other:

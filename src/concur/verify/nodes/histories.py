@@ -38,7 +38,7 @@ from concur.sessions import opening
 from concur.status import LEADER, RECOVERED
 from concur.values import Set
 from concur.verify.engine.behaviour import Observer
-from concur.verify.engine.interning import TooMany
+from concur.verify.engine.interning import Undecided
 from concur.verify.nodes.host import LOST
 from concur.verify.nodes.leaders import LEADER_COMPLETENESS, Committed, Inherited, LeaderLogs
 from concur.verify.nodes.step import NodeEvent, Violation
@@ -179,7 +179,7 @@ class Checker(Observer):
             return None
         name = guarantee(self.consistency)
         if verdict.valid is not False:
-            raise TooMany(f"the {name} check of a history is undecided: {verdict.reason}")
+            raise Undecided(f"the {name} check of a history is undecided: {verdict.reason}")
         return name, verdict.reason
 
     def is_exercised(self, value: CheckerState) -> bool:
