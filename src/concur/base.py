@@ -378,7 +378,7 @@ class Protocol(_Described):
     def exercises(self) -> tuple[Exercise, ...]:
         """Return the small scenarios that `concur verify` checks by default.
 
-        The default follows from the tags: writes and reads, a conflict, a restart, a change of
+        The default follows from the tags: writes and reads, a conflict, a restart, changes of
         leader, and mixed faults. To add your own, return `standard_exercises(self.tags, ...)`.
         """
         return standard_exercises(self.tags)

@@ -83,6 +83,9 @@ def standard_exercises(
     ):
         found.setdefault(one.name, one)
     sampled = [Exercise("mixed faults", TWO_SESSIONS, "", 3, faults="crash=1", sampled=True)]
+    if leads and tags.durable:  # a voter restarts between the requests of two candidates
+        contested = Exercise("contested election", "", "leader", 2, (), "crash=1", sampled=True)
+        sampled.append(contested)
     if change := found.get("leader change"):  # a retry lets the clients talk to different leaders
         timers = str(change.timeouts) + ",retry=1" * ("retry" not in str(change.timeouts))
         retrying = timers if isinstance(change.timeouts, str) else 3

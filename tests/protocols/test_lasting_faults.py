@@ -107,6 +107,9 @@ def test_compare_shows_what_a_protocol_cannot_survive() -> None:
     assert rows == {"raft": [], "nopaxos": ["deaf"], "unreplicated": list(LASTING)}
     assert "nopaxos cannot survive a lasting fault of one replica: deaf." in found.findings()
     assert "lasting faults, for unreplicated: any of them can stop it" in found.left_out
+    assert "Not ranked, as measured without the lasting faults: unreplicated." in found.findings()
+    assert not any("for one server" in line for line in found.findings())
+    assert [span.to_s for span in found.stories[0]] == [1]
 
 
 def test_compare_names_a_protocol_that_needs_every_server():
@@ -130,7 +133,7 @@ def test_a_lasting_fault_does_not_wait_for_a_server_that_is_always_wiped():
     run = Simulation("multi-paxos", replicas=5, clients=1)
     run.run("uniform:think_s=0.5", faults=Schedule(faults, SICK_FROM_S), seconds=1, preload=False)
     assert run.world_.sick == dict.fromkeys(("r1", "r2"), SICK_FROM_S * 10**9)
-    assert run.violations_ == ()
+    assert (run.violations_, run.coverage_["lasting: deaf"]) == ((), 1)
 
 
 @pytest.mark.parametrize("faults", ["deaf", "crash"])

@@ -10,6 +10,7 @@ from concur.protocols.raft import Raft
 from concur.verify import Budget, Scenario, verify_scenario
 from concur.verify.exercising import run_exercises
 from tests.cli.helpers import concur, concur_json
+from tests.mutants.raft import R3
 
 SMALL = ("--max-states", "700", "--budget-s", "1000")
 """A budget whose outcome does not depend on the speed of the machine."""
@@ -55,6 +56,15 @@ def test_the_headline_says_what_was_exhausted_and_what_was_only_sampled():
         "HOLDS (exhausted: write then read, conflict, concurrent read, restart; "
         "only sampled: mixed faults)"
     )
+
+
+def test_the_json_names_what_is_not_proved():
+    assert concur_json("verify", "unreplicated", *SMALL)["caveat"] == "only sampled: mixed faults"
+
+
+def test_a_contested_election_exposes_a_vote_that_is_not_durable():
+    (contested,) = (one for one in Raft().exercises() if one.name == "contested election")
+    assert statuses(declaring(R3, contested), 30_000)[0] == {"contested election": "violated"}
 
 
 def test_an_exhausted_scenario_that_misses_its_point_proves_nothing():

@@ -75,6 +75,8 @@ def _print(protocol: "Protocol", *, explain: bool) -> None:
     if served := protocol.serves:
         machines = (f"{name} ({', '.join(kinds)})" for name, kinds in served.items())
         indented(f"serves only: {', '.join(machines)}", 2)
+    if explain and (stalls := protocol.stalled_by(3)):
+        indented(f"stalled by a lasting fault of one replica: {', '.join(stalls)}", 2)
     if not explain or not parameters:
         indented("parameters: " + (", ".join(parameters) or "none"), 2)
         console.print()

@@ -337,9 +337,10 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
     if found.too_short:
         console.print(f"too few commands: seeds {_listed(found.too_short)}")
     if found.exit_status == 0 and found.runs:
+        lasting = " and under the lasting faults" * bool(found.coverage.get("fault: Lasting"))
         console.print(
             f"No violation: every history {satisfies(model)}, every property held, "
-            "and every command was answered after healing.",
+            f"and every command was answered after healing{lasting}.",
             style="green",
         )
     if trace is not None:

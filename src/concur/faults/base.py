@@ -6,6 +6,7 @@ act only through `FaultTarget`, so the catalogue (`concur.faults.catalogue`) dep
 """
 
 import typing
+from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -28,6 +29,8 @@ class FaultTarget(typing.Protocol):
     """All hosts except those of clients, in order."""
     lost: set[str]
     """The servers that have lost their state and not yet recovered it."""
+    count: Counter[str]
+    """The run's coverage."""
     sick: dict[str, int | None]
     """For each server with a lasting fault: when that took effect, or None while it waits."""
     now: int

@@ -420,14 +420,22 @@ class _Execution:
                 steps = tuple(r for r in self.sweep_runs if r.index == i)
                 regions = plan.placements[i].replicas
                 row = row_of(plan.labels[i], protocol, own, regions, sweep, steps)
-                faults = plan.schedules[len(regions), own[0].seed].faults
+                shared_faults = plan.schedules[len(regions), own[0].seed]
+                faults = shared_faults.faults
                 down = sorted({fault.region for fault in faults if isinstance(fault, RegionDown)})
                 tolerated = protocol.crash_tolerance(len(regions))
                 fatal = tuple(region for region in down if regions.count(region) > tolerated)
                 if protocol.tags.consistency != "linearizable":
                     fatal = ()  # it may stay available beyond its tolerance, by serving stale data
                 accepted = not too_weak(protocol, plan.consistency)
-                rows.append(msgspec.structs.replace(row, fatal_regions=fatal, accepted=accepted))
+                spared = bool(shared_faults.lasting) and not tolerated
+                marks = {"fatal_regions": fatal, "accepted": accepted, "spared": spared}
+                rows.append(msgspec.structs.replace(row, **marks))
+        spared_lines = (
+            f"lasting faults, for {row.protocol}: any of them can stop it"
+            for row in rows
+            if row.spared
+        )
         return Comparison(
             setting=plan.setting,
             faults=plan.faults,
@@ -435,20 +443,10 @@ class _Execution:
             rows=tuple(rows),
             skipped=plan.skipped,
             stories={seed: self._faults(seed, runs) for seed, runs in by_seed.items()},
-            left_out=(*plan.left_out, *self._too_late(rows), *self._too_fragile()),
+            left_out=(*plan.left_out, *self._too_late(rows), *spared_lines),
             complete=complete,
             notes=plan.notes,
         )
-
-    def _too_fragile(self) -> Iterator[str]:
-        """Yield a line for each protocol that was spared the lasting faults."""
-        plan = self.plan
-        for label, protocol, where in zip(
-            plan.labels, plan.protocols, plan.placements, strict=True
-        ):
-            size = len(where.replicas)
-            if plan.schedules[size, plan.seeds[0]].lasting and not protocol.crash_tolerance(size):
-                yield f"lasting faults, for {label}: any of them can stop it"
 
     def _too_late(self, rows: list[Row]) -> Iterator[str]:
         """Describe the faults that were scheduled after the end of the load."""
@@ -466,8 +464,9 @@ class _Execution:
         """Describe a seed's faults by region, using the placement of the first row."""
         placement = self.plan.placements[0]
         faults = self.plan.schedules[len(placement.replicas), seed]
+        seconds = self.plan.setting.seconds
         if len(self.plan.setting.network.regions) == 1:
-            return tuple(fault_spans(faults))
+            return tuple(fault_spans(faults, seconds=seconds))
         seen = [r.leader_at_faults for r in runs if len(r.leader_at_faults) == len(faults.faults)]
         leaders = [each[0] if len(set(each)) == 1 else None for each in zip(*seen, strict=True)]
-        return tuple(fault_spans(faults, placement.region_of, leaders))
+        return tuple(fault_spans(faults, placement.region_of, leaders, seconds))

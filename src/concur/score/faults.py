@@ -232,11 +232,12 @@ def fault_spans(
     shared: Schedule,
     region_of: Callable[[str], str] | None = None,
     leaders: Sequence[str | None] = (),
+    seconds: float = 0.0,
 ) -> list[FaultSpan]:
     """Return the faults of a schedule for a timeline, in time order.
 
     `region_of` maps a replica to its region. `leaders` gives the leader's region when each fault
-    began.
+    began. A lasting fault ends with the run, after `seconds`.
     """
     faults = []
     for fault, leader in zip_longest(sorted(shared.faults, key=lambda f: f.at_s), leaders):
@@ -246,5 +247,7 @@ def fault_spans(
         if leader is not None:
             what = what.replace("the leader", f"the leader ({leader})")
         end_s = min(fault.at_s + fault.for_s, shared.heal_at_s) if fault.for_s else shared.heal_at_s
+        if fault in shared.lasting:
+            end_s = max(fault.at_s, seconds)
         faults.append(FaultSpan(fault.at_s, end_s, what))
     return faults

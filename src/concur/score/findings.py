@@ -37,9 +37,9 @@ def findings(found: Results) -> list[str]:
     ranked, *weaker = rank_groups(contenders or measured) or [[]]
     return [
         *_violations(found),
+        *_stalls(found.rows),
         *_nothing_answered(measured),
         *_lost_quorums(measured),
-        *_stalls(measured),
         *_saturation(found, measured),
         *_knees(measured),
         *_ranking(found, ranked),
@@ -142,14 +142,17 @@ def _lost_quorums(rows: list[Row]) -> list[str]:
     ]
 
 
-def _stalls(rows: list[Row]) -> list[str]:
-    rows = [row for row in rows if not row.baseline]
-    return [
+def _stalls(every: tuple[Row, ...]) -> list[str]:
+    rows, spared = [r for r in every if not r.baseline], [r for r in every if r.spared]
+    lines = [
         f"{names([row for row in rows if row.stalled_by == faults])} cannot survive a lasting "
         f"fault of one replica: {'any kind' if faults == LASTING else ', '.join(faults)}."
         for faults in dict.fromkeys(row.stalled_by for row in rows)
         if faults
     ]
+    if spared:
+        lines.append(f"Not ranked, as measured without the lasting faults: {names(spared)}.")
+    return lines
 
 
 def _saturation(found: Results, rows: list[Row]) -> list[str]:
@@ -343,8 +346,8 @@ def _machines(found: Results, rows: list[Row]) -> list[str]:
 def _against_baseline(found: Results, contenders: list[Row]) -> list[str]:
     name = "latency_ms_p50"
     base = next((row for row in found.rows if row.baseline and row.figures.get(name)), None)
-    rows = [row for row in contenders if row.figures[name] is not None]
-    if base is None or not rows:
+    rows = [row for row in contenders if row.figures[name] is not None and not row.spared]
+    if base is None or base.spared or not rows:
         return []
     if favours_near_clients(found):
         return [

@@ -86,6 +86,8 @@ class Row(msgspec.Struct, frozen=True):
     """Whether `guarantee` implies the consistency model that the comparison asks for."""
     stalled_by: tuple[str, ...] | None = None
     """The lasting faults that the protocol cannot survive, if it declares them."""
+    spared: bool = False
+    """Whether the lasting faults of the comparison were withheld from it, so it is not ranked."""
 
     @property
     def leader_region(self) -> str | None:
@@ -136,6 +138,7 @@ class Row(msgspec.Struct, frozen=True):
             "guarantee": self.guarantee,
             "accepted": self.accepted,
             "stalled_by": None if self.stalled_by is None else list(self.stalled_by),
+            "spared": self.spared,
             "consistency": self.consistency,
             "valid": self.valid,
             "reason": self.reason,
@@ -206,7 +209,7 @@ def separated(one: Row, other: Row, name: str) -> bool:
 def rank_groups(rows: Iterable[Row]) -> list[list[Row]]:
     """Group the rows that may be ranked together: the accepted ones, then the others by model."""
     groups: dict[str, list[Row]] = {}
-    for row in sorted(rows, key=lambda row: not row.accepted):
+    for row in sorted((row for row in rows if not row.spared), key=lambda row: not row.accepted):
         groups.setdefault("" if row.accepted else row.guarantee, []).append(row)
     return list(groups.values())
 

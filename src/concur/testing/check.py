@@ -160,7 +160,7 @@ def check_protocol(
     subject = Subject(
         as_protocol(protocol), effort, transcripts=transcripts, unreachable=unreachable
     )
-    names = set(only)
+    names = {only} if isinstance(only, str) else set(only)
     unknown = names - {check.__name__ for check in CHECKS}
     if unknown:
         listed = ", ".join(check.__name__ for check in CHECKS)
@@ -185,7 +185,8 @@ def check_protocol(
         if failures:
             break  # running an invalid description would only produce misleading failures
     if failures:
-        raise CheckFailed(f"{len(failures)} of {len(CHECKS)} checks failed\n" + "\n".join(failures))
+        headline = f"{len(failures)} of {len(names or CHECKS)} checks failed"
+        raise CheckFailed("\n".join((headline, *failures)))
     reached = None if names else subject.reached()
     return Report(
         tuple(passed),

@@ -23,6 +23,7 @@ STOPPED = {
 
 
 EXHAUSTED = "exhausted: "
+UNPROVED = ("only sampled", "not exercised")
 SHOWN_MAX = 40
 """The most events to print of a liveness trace after faults stop."""
 
@@ -132,7 +133,10 @@ def _as_json(report: Report) -> dict[str, Any]:
 
 def _exercises_json(done: "Exercised") -> dict[str, Any]:
     searches = [_search(one) | {"scenario": one.exercise.name} for one in done.attempts]
-    return {"searches": searches, "scenarios": _by_status(done), "skipped": done.skipped}
+    found, names = done.result.found, _by_status(done)
+    unproved = [f"{how}: {', '.join(names[how])}" for how in UNPROVED if names[how]]
+    caveat = "; ".join(filter(None, (found.caveat, *unproved * (found.verdict == "holds"))))
+    return {"searches": searches, "scenarios": names, "skipped": done.skipped, "caveat": caveat}
 
 
 def _by_status(done: "Exercised") -> dict[str, list[str]]:

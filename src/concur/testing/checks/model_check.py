@@ -12,9 +12,10 @@ from concur.verify import Budget, Scenario, Verification, verify_scenario
 from concur.verify.engine.answers import Impure
 from concur.verify.engine.interning import TooMany, Undecided
 from concur.verify.nodes.clocks import CLOCK_NEEDS
+from concur.verify.verify import SearchStrategy
 
 STATES = 10_000
-"""The budget of states for each entry of BOUNDS, at effort 1."""
+"""The budget of states for each search, at effort 1. Random walks follow an incomplete one."""
 
 BOUNDS: tuple[dict[str, Any], ...] = (
     {"clients": 1, "commands": 1, "timeouts_max": 0},
@@ -24,7 +25,7 @@ BOUNDS: tuple[dict[str, Any], ...] = (
     {"clients": 1, "commands": 0, "timeouts_max": 2, "faults": "crash=1"},
     {"clients": 2, "commands": 2, "timeouts_max": 2, "faults": "crash=1"},
 )
-"""The first entry must be explored exhaustively, and the others as far as the budget allows."""
+"""The first entry must be explored exhaustively, and the others as far as the budgets allow."""
 
 
 def every_order_within_small_bounds_is_safe(subject: Subject) -> None:
@@ -32,12 +33,9 @@ def every_order_within_small_bounds_is_safe(subject: Subject) -> None:
     for at, bounds in enumerate(_bounds(subject)):
         scenario = Scenario(protocol=subject.protocol, replicas=subject.replicas, **bounds)
         try:
-            found = verify_scenario(
-                scenario,
-                strategy="breadth-first",
-                budget=Budget(states=subject.times(STATES)),
-                reductions="none",  # with so few states, reductions cost more than they save
-            )
+            found = _search(subject, scenario, "breadth-first")
+            if at and found.verdict == "unknown":
+                found = _search(subject, scenario, "walks")
         except BadInput as reason:  # the protocol needs something that the checker cannot model
             raise Inapplicable(str(reason)) from None
         except Impure as error:
@@ -55,6 +53,12 @@ def every_order_within_small_bounds_is_safe(subject: Subject) -> None:
                 f"the smallest bounds ({_describe(bounds)}) exceed {subject.times(STATES):,} "
                 "states",
             )
+
+
+def _search(subject: Subject, scenario: Scenario, strategy: SearchStrategy) -> Verification:
+    # With so few states, reductions cost more than they save.
+    budget = Budget(states=subject.times(STATES))
+    return verify_scenario(scenario, strategy=strategy, budget=budget, reductions="none")
 
 
 def _bounds(subject: Subject) -> tuple[dict[str, Any], ...]:
@@ -80,15 +84,15 @@ def _fail(
     line = (
         f"from {kind.__module__} import {kind.__qualname__}; from concur.verify import verify; "
         f"print(verify({subject.protocol!r}, replicas={scenario.replicas}, {given}, "
-        'strategy="breadth-first", budget_s=None, reductions="none"))'
+        f'strategy="{found.strategy}", budget_s=None, reductions="none"))'
     )
     width = len(str(len(found.trace)))
     events = "".join(f"\n  {n:{width}}  {event}" for n, event in enumerate(found.trace, 1))
     subject.fail(
         f"{found.property} does not hold: {found.reason}\n  after these events, with "
         f"{scenario.replicas} replicas and {_describe(bounds)}:{events}\n  to reproduce:\n  {line}",
-        "this trace is a shortest one; find the first event at which a node acts on too little "
-        "evidence",
+        "this trace is a shortest one; " * (found.strategy != "walks")
+        + "find the first event at which a node acts on too little evidence",
     )
 
 
