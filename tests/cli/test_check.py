@@ -180,7 +180,7 @@ def test_errors_in_standard_input_name_the_event() -> None:
         app, ["check", "-", "--model", "register"], input=Path("h.jsonl").read_text()
     )
     assert done.exit_code == 2
-    assert done.stderr.startswith("concur: standard input, event 0: event 'put'")
+    assert done.stderr.startswith("concur: standard input, line 1 (event 0): event 'put'")
 
 
 @pytest.mark.parametrize("as_json", [True, False])
@@ -282,12 +282,12 @@ EVENT = '{"process":0,"type":"invoke","f":"get","key":"x","time":1}\n'
         ("", "--model kv --write h.edn --certificate p", "h: no operations, expected at least one"),
         ("[]", "--checker set", "h: no operations, expected at least one"),
         ("{:process :nemesis}", "--model kv", "h: no operations besides those of the nemesis"),
-        (EVENT.replace("get", "a\\u001b[2J"), "--checker set", "h, line 1 (event 0): a\\x1b[2J"),
+        (EVENT.replace("get", "a\\u001b[2J"), "--checker set", "h, line 1: a\\x1b[2J"),
         ("hello\n", "--model kv", "h, line 1: expected an event in one of the formats"),
         (EVENT + EVENT, "--model kv", "h, line 2: expected process 0 to complete its get"),
-        (EVENT, "--model register", "h, line 1 (event 0): event 'get' (key 'x', value None)"),
+        (EVENT, "--model register", "h, line 1: event 'get' (key 'x', value None)"),
         (EVENT + "\x1b[2J\n", "--model kv", "h, line 2: expected an event, found: "),
-        (EVENT.replace("get", "a\\u001b[2J"), "--model kv", "h, line 1 (event 0): event 'a\\x1b"),
+        (EVENT.replace("get", "a\\u001b[2J"), "--model kv", "h, line 1: event 'a\\x1b"),
         ("w(0,1,1,1)\n", "--model kv", "h: holds transactions (plume"),
     ],
 )

@@ -32,6 +32,7 @@ from concur.histories.linearizability.admission import admitted, agrees
 from concur.histories.linearizability.relevant import Relevant
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import Timeline
+from concur.histories.places import citing
 
 SHOWN_MAX = 24
 """The most lines that `verify` returns."""
@@ -53,6 +54,7 @@ def merged(orders: Sequence[Sequence[int]], timeline: Timeline) -> list[int]:
     return [position for *_, position in sorted(points)]
 
 
+@citing
 def verify(history: History, machine: Specification, order: Sequence[int]) -> list[str]:
     """Return lines that describe why `order` is not a linearization; none if it is one.
 

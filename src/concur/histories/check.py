@@ -40,6 +40,7 @@ from concur.histories.models import model
 from concur.histories.models.kv import KvModel
 from concur.histories.models.nondeterministic import StepFailed, TooManyStates
 from concur.histories.models.queue import QueueModel
+from concur.histories.places import citing
 from concur.histories.polynomial import DECIDERS, Decision
 from concur.histories.transactions.levels import TRANSACTION_MODELS
 from concur.histories.verdict import Valid, Verdict, completed_in
@@ -55,6 +56,7 @@ def steps_within(budget_s: float) -> int:
     return max(STEPS_MAX, int(min(budget_s, 1e9) * STEPS_PER_S))
 
 
+@citing
 def check(
     history: History,
     machine: Specification | str = "",

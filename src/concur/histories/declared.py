@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from concur.histories.check import check
 from concur.histories.history import History
 from concur.histories.linearizability.specification import Specification
+from concur.histories.places import citing
 from concur.histories.verdict import Verdict
 from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.catalogue import Task, parse
@@ -14,6 +15,7 @@ WITHOUT_TIME = {"eventual": "monotonic-writes", "bounded-staleness": "writes-fol
 """For each model with a deadline, the strongest model without one that it implies."""
 
 
+@citing
 def check_declared(
     history: History, machine: Specification, consistency: str, budget_s: float, *, timed: bool
 ) -> Verdict:

@@ -3,6 +3,7 @@
 from typing import Any
 
 from concur.histories.history import Operation
+from concur.histories.places import cite
 
 PHRASE_CHARS_MAX = 60
 
@@ -22,9 +23,7 @@ def describe(op: Operation) -> str:
         outcome = f"failed ({op.error})" if op.error else "failed"
     else:
         outcome = "unknown"
-    events = f"event {op.index}"
-    if op.return_index is not None:
-        events = f"events {op.index}-{op.return_index}"
+    events = cite(op.index, op.return_index)
     span = f"from {_seconds(op.call_ns)} on"
     if op.return_ns is not None:
         span = f"{_seconds(op.call_ns)} to {_seconds(op.return_ns)}"

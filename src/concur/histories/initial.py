@@ -15,6 +15,7 @@ from concur.histories.history import History, Operation
 from concur.histories.identity import identity
 from concur.histories.linearizability.admission import admitted
 from concur.histories.linearizability.specification import Specification
+from concur.histories.places import citing
 from concur.histories.polynomial.base import READS, WRITES
 from concur.histories.verdict import Verdict
 
@@ -22,6 +23,7 @@ CANDIDATES_MAX = 6
 REGISTERS = (models.RegisterModel, models.KvModel, models.MultiRegisterModel)
 
 
+@citing
 def find_initial(
     history: History,
     machine: Specification,

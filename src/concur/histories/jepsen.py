@@ -47,12 +47,12 @@ from typing import Any
 
 import msgspec
 
-from concur.errors import BadInput
 from concur.histories.explain import describe, phrase
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
 from concur.histories.linearizability.timeline import loose
 from concur.histories.opaque import Opaque
+from concur.histories.places import bad_event, cite, citing
 from concur.histories.transactions.transaction import READ, Transactions
 from concur.histories.verdict import Valid, Verdict
 
@@ -81,9 +81,7 @@ class _Report:
             if op.f == "broadcast" and name.startswith("set"):  # Maelstrom's name for an add
                 self.operations[number] = msgspec.structs.replace(op, f="add")
             elif op.f not in known:
-                raise BadInput(
-                    f"history, event {op.index}: {op.f}, expected {', '.join(known)} ({name})"
-                )
+                raise bad_event(op.index, f"{op.f}, expected {', '.join(known)} ({name})")
         self.anomaly: list[str] = []
 
     def add(self, what: str, operations: Sequence[Operation], note: str = "") -> None:
@@ -127,13 +125,14 @@ class _Report:
 
 def _elements(read: Operation) -> tuple[Any, ...]:
     if not isinstance(read.result, tuple | list):
-        raise BadInput(
-            f"history, event {read.return_index}: {read.f} returned {phrase(read.result)}, "
-            "expected a list of elements"
+        raise bad_event(
+            read.return_index,
+            f"{read.f} returned {phrase(read.result)}, expected a list of elements",
         )
     return tuple(read.result)
 
 
+@citing
 def set_(history: History) -> Tally:
     """Check that the last read contains every element added before it, and no others.
 
@@ -189,6 +188,7 @@ def set_(history: History) -> Tally:
     )
 
 
+@citing
 def set_full(history: History, linearizable: bool = False) -> Tally:
     """Check every element of a set against all reads.
 
@@ -299,6 +299,7 @@ class _Elements:
         return ("never_read" if seen is None else "stable"), None
 
 
+@citing
 def queue_(history: History) -> Tally:
     """Check that every dequeue can be matched with its own enqueue, called before it returned.
 
@@ -346,6 +347,7 @@ def queue_(history: History) -> Tally:
     return report.tally("every dequeued value had been enqueued", "", counts)
 
 
+@citing
 def total_queue(history: History, exactly_once: bool = False) -> Tally:
     """Check that every enqueued value is dequeued, and that no other value is.
 
@@ -431,6 +433,7 @@ def total_queue(history: History, exactly_once: bool = False) -> Tally:
     )
 
 
+@citing
 def counter(history: History, initial: int = 0) -> Tally:
     """Check that every read lies between the counter's lowest and highest possible total.
 
@@ -466,9 +469,7 @@ def counter(history: History, initial: int = 0) -> Tally:
         for i, op in enumerate(operations):
             number = op.value if op.f == "add" else op.result
             if type(number) is not int:
-                raise BadInput(
-                    f"history, event {op.index}: {op.f} of {phrase(number)}, expected an integer"
-                )
+                raise bad_event(op.index, f"{op.f} of {phrase(number)}, expected an integer")
             events.append((timeline.calls[i], i, False))
             if op.return_ns is not None:
                 events.append((timeline.returns[i], i, True))
@@ -498,7 +499,7 @@ def counter(history: History, initial: int = 0) -> Tally:
         figures["errors"] += len(wrong)
         report.add("reads are out of bounds", [op for op, _, _ in wrong])
         report.anomaly += [
-            f"  event {op.index} must be from {low} to {high}"
+            f"  {cite(op.index)} must be from {low} to {high}"
             for op, low, high in wrong[:SHOWN_MAX]
         ]
     counts = _complete(figures, "adds reads errors")
@@ -506,6 +507,7 @@ def counter(history: History, initial: int = 0) -> Tally:
     return report.tally("every read is within its bounds", "", counts)
 
 
+@citing
 def unique_ids(history: History) -> Tally:
     """Check that all generated ids are distinct.
 
@@ -541,6 +543,7 @@ def unique_ids(history: History) -> Tally:
     return report.tally("all ids are distinct", "", figures)
 
 
+@citing
 def bank(history: History, total: int | None = None, negative_balances: bool = False) -> Tally:
     """Check that every read of all accounts shows the same total, as transfers preserve it.
 
@@ -605,13 +608,14 @@ def _balances(read: Operation) -> dict[str, Any]:
         isinstance(pair, tuple | list) and len(pair) == 2 and type(pair[1]) in (int, type(None))
         for pair in pairs
     ):
-        raise BadInput(
-            f"history, event {read.return_index}: read returned {phrase(read.result)}, "
-            "expected a map from accounts to integers"
+        raise bad_event(
+            read.return_index,
+            f"read returned {phrase(read.result)}, expected a map from accounts to integers",
         )
     return {repr(account): balance for account, balance in pairs}
 
 
+@citing
 def long_fork(history: History) -> Tally:
     """Check that no two reads of the same keys each see a write that the other misses.
 

@@ -6,6 +6,7 @@ import msgspec
 
 from concur.errors import BadInput
 from concur.histories.history import History, held
+from concur.histories.places import Located
 
 
 class Opaque(msgspec.Struct, frozen=True, order=True):
@@ -36,8 +37,7 @@ def _held(value: Any) -> Any:
         return tuple(map(_held, value))
 
 
-class FileHistory(History):
+class FileHistory(History, Located):
     """A history that also accepts `Opaque` values, as one that is read from a file must."""
 
-    __slots__ = ()
     held = staticmethod(_held)

@@ -55,6 +55,7 @@ from concur.histories.linearizability.search import OutOfBudget
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline, loose
 from concur.histories.models import model
+from concur.histories.places import bad_event, citing, part
 from concur.histories.verdict import Valid, Verdict
 
 PIECE_MIN = 256
@@ -72,6 +73,7 @@ STEPS_PER_OP = 20
 """Added to the budgets for each operation read. A history with little concurrency needs less."""
 
 
+@citing
 def check_stream(
     events: Iterable[Event],
     machine: Specification | str,
@@ -149,9 +151,10 @@ def _by_time(events: Iterable[Event]) -> Iterator[tuple[int, Event]]:
     for numbered in enumerate(events):
         buffer.append(numbered)
         if numbered[1].time < latest:
-            raise BadInput(
-                f"history, event {numbered[0]}: at {numbered[1].time}, expected a time of "
-                f"at least {latest}, since earlier events are already checked; sort events by time"
+            raise bad_event(
+                numbered[0],
+                f"at {numbered[1].time}, expected a time of "
+                f"at least {latest}, since earlier events are already checked; sort events by time",
             )
         if len(buffer) == 2 * LATE_MAX:
             buffer.sort(key=_time)
@@ -237,7 +240,7 @@ class _Stream:
             try:
                 command = self.machine.command(event.f, event.key, event.value)
             except BadInput as error:
-                raise BadInput(f"history, event {index}: {error}") from None
+                raise bad_event(index, error) from None
             obj = self.object(event, command)
             if obj.open == 0 and len(obj.piece) >= obj.compact_at and event.time > obj.returned_ns:
                 self.attempt(obj, obj.compact)
@@ -452,7 +455,9 @@ class _Object:
         operations = [one.op for one in kept]
         if self.stream.entangled and self.check(_strict_history(kept)).valid is True:
             return
-        verdict = self.check(Admitted.of(operations))
+        events = (n for op in operations for n in (op.index, op.return_index) if n is not None)
+        with part(sorted(events)):
+            verdict = self.check(Admitted.of(operations))
         if verdict.valid is False:
             raise Violation(list(verdict.anomaly))
         if verdict.valid == "unknown":

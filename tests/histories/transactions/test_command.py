@@ -165,7 +165,7 @@ def edn(f, asked, result=None, process=0):
 @pytest.mark.parametrize(
     ("content", "arguments", "complaint"),
     [
-        (edn("txn", "[[:w 1]]"), "", "h, line 2 (event 1): step ('w', 1), expected [r, w or"),
+        (edn("txn", "[[:w 1]]"), "", "h, line 2: step ('w', 1), expected [r, w or"),
         (edn("txn", "[[:cas 1 2]]"), "", "step ('cas', 1, 2)"),
         (edn("txn", "7"), "", "txn 7, expected a list of steps"),
         (edn("enqueue", "7"), "", "operation 'enqueue', expected a transaction"),

@@ -7,8 +7,17 @@ from random import Random
 
 import pytest
 
-from concur.histories import check_transactions, isolation_levels, read_history
-from concur.histories.formats.places import Places
+from concur.errors import BadInput
+from concur.histories import (
+    assert_consistent,
+    check_transactions,
+    explain,
+    isolation_levels,
+    read_history,
+)
+from concur.histories.formats import open_history
+from concur.histories.jepsen import CHECKERS
+from concur.histories.stream import check_stream
 from tests.cli.helpers import concur, concur_json, refused
 from tests.histories.transactions.generate import history_of, random_transactions, written
 from tests.histories.transactions.test_command import cobra, dbcop
@@ -140,11 +149,38 @@ def test_evidence_cites_the_index_or_the_line_of_the_file(mode, first_index, pla
         assert "'event 0'" in shown
 
 
-def test_a_range_of_events_may_mix_lines_and_indices():
-    places = Places()
-    places.add(0, 5, True)
-    places.add(1, 9, False)
-    assert places.translate("T1's Event 0, events 0-1") == "T1's Line 5, line 5 and event 9"
+def operations(*rows):
+    """Return events for `edn` from rows such as `0 write 1 ok nil`."""
+    return [
+        f"{{:process {process} :type :{kind} :f :{f} :value {value}}}"
+        for process, f, asked, outcome, result in (row.split(" ", 4) for row in rows)
+        for kind, value in (("invoke", asked), (outcome, result))
+    ]
+
+
+NEMESIS = ["{:process :nemesis :type :info :f :start}"] * 10
+
+
+def test_python_callers_get_the_lines_of_the_file_and_their_own_text():
+    edn(*NEMESIS, *operations('0 write 1 fail 1 :error "dropped event 0"', "0 read nil ok 1"))
+    history = read_history("h.edn")
+    with pytest.raises(AssertionError, match=r"\(lines 13 and 14\)"):
+        assert_consistent(history, "register")
+    with pytest.raises(AssertionError, match=r"\(dropped event 0\).*\(lines 11-12\)"):
+        assert_consistent(history, "register", "pram")
+    assert "(lines 13 and 14)" in explain(history=history, machine="register").svg()
+    with open_history("h.edn") as (_, events):
+        assert "(lines 13-14)" in str(check_stream(events, "register"))
+    with pytest.raises(BadInput, match=r"^h.edn, line 11: write"):
+        CHECKERS["set"](history)
+    assert "event 0" in str(check_transactions(written("r x 1")))
+
+
+@pytest.mark.parametrize(("indent", "place"), [(1, "line 2)"), (None, "event 0)")])
+def test_json_is_cited_by_the_first_line_of_an_object_if_that_identifies_it(indent, place):
+    events = [{"process": 0, "type": "ok", "value": [["r", "x", value]]} for value in (1, None)]
+    Path("h").write_text(json.dumps(events, indent=indent))
+    assert f"T0 (process 0, {place}" in concur("check", "h", *REGISTERS).stdout
 
 
 def test_a_stale_read_is_shown_by_its_anti_dependency():

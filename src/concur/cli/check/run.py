@@ -4,15 +4,13 @@ import re
 import shlex
 import sys
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from itertools import chain, islice
 from pathlib import Path
 from time import perf_counter
-from typing import TypeVar
 
 import typer
 from msgspec import to_builtins
-from msgspec.structs import replace
 
 from concur._internal.output import check_target, write_whole
 from concur.cli.check.modes import LINEARIZABLE, Mode
@@ -22,7 +20,7 @@ from concur.histories import Event, Explanation, History, Verdict
 from concur.histories.formats import Source, format_of, open_history, plain, reading, writer
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.stream import check_stream
-from concur.histories.transactions.anomaly import Anomaly, TransactionVerdict
+from concur.histories.transactions.anomaly import TransactionVerdict
 
 UNDECIDED = 3
 INTERRUPTED = 130
@@ -32,8 +30,6 @@ HELD_EVENTS_MAX = 4_000_000
 CHUNK_EVENTS = 4096
 
 PROCESS = re.compile(r"process (-?[0-9]{1,20})")
-
-Evidence = TypeVar("Evidence", Verdict, Explanation, Anomaly)
 
 
 def run(case: "Case", html: Path | None, write: Path | None, json: bool) -> int:
@@ -65,7 +61,6 @@ def run(case: "Case", html: Path | None, write: Path | None, json: bool) -> int:
     if not json:
         _headline(case, verdict)
     explanation = case.explain(verdict)
-    verdict, explanation = case.located(verdict), explanation and case.located(explanation)
     if html is not None:
         if explanation is not None:
             write_whole("explanation", html, explanation.html())
@@ -105,23 +100,9 @@ class Case:
         """The reader's notes on input that it ignored or guessed."""
         return [] if self.source is None else self.source.report()
 
-    def opened(self) -> AbstractContextManager[tuple[Source, Iterator[Event]]]:
-        return open_history(self.file, self.format, keyed=self.keyed, model=self.mode.model)
-
-    def located(self, evidence: Evidence) -> Evidence:
-        """Return a verdict, an explanation or an anomaly that cites the file's indices or lines."""
-        if self.source is None:
-            return evidence
-        translate = self.source.places.translate
-        changes = {
-            name: tuple(self.located(one) if name == "anomalies" else translate(one) for one in old)
-            for name in ("anomaly", "caveat", "lines", "anomalies")
-            if (old := getattr(evidence, name, ()))
-        }
-        return replace(evidence, **changes)
-
     def run(self) -> Verdict:
-        with self.opened() as (source, events):
+        opened = open_history(self.file, self.format, keyed=self.keyed, model=self.mode.model)
+        with opened as (source, events):
             self.source = source
             found = format_of(source, self.format)
             self.format = found.name
@@ -130,12 +111,12 @@ class Case:
             with progress("reading") as advance:
                 read = self.counted(source, events, advance)
                 history = reading.history_of(
-                    reading.fitting(read, HELD_EVENTS_MAX), self.mode.model
+                    reading.fitting(read, HELD_EVENTS_MAX), self.mode.model, source.places
                 )
                 self.read_seconds = perf_counter() - started
                 more = next(read, None)
                 if more is not None and self.mode.streams:
-                    return self.stream(history, chain((more,), read))
+                    return self.stream(source, history, chain((more,), read))
                 if more is not None:
                     raise BadInput(
                         f"{self.file}: more than {HELD_EVENTS_MAX:,} events, or "
@@ -161,27 +142,13 @@ class Case:
 
     @contextmanager
     def working(self, what: str) -> Iterator[None]:
-        """Show a status on a terminal, and add the file position to a BadInput about an event."""
+        """Show a status on a terminal, and escape the control characters of a BadInput."""
         console = err()
         try:
             with console.status(what) if console.is_terminal else nullcontext():
                 yield
         except BadInput as error:
-            of_event = re.match(r"history, event (\d+)", str(error))
-            if of_event is None:
-                raise
-            rest = str(error)[of_event.end() :]
-            raise BadInput(plain(self.place(int(of_event[1])) + rest)) from None
-
-    def place(self, event: int) -> str:
-        """Return the position of an event in the file, which is read again up to that event."""
-        assert self.source is not None
-        if self.file == "-" or not Path(self.file).is_file():  # a pipe cannot be read again
-            return "{}, {} {}".format(self.source.name, *self.source.places.of(event))
-        with self.opened() as (source, events):
-            next(islice(events, event, None), None)
-            noun, place = source.places.of(event)
-            return f"{self.file}, line {source.line} (event {place if noun == 'event' else event})"
+            raise BadInput(plain(str(error))) from None
 
     def explain(self, verdict: Verdict) -> Explanation | None:
         """Return the explanation of a violation, and set `valid_initial`.
@@ -201,7 +168,7 @@ class Case:
             print("concur: stopped before the violation was explained", file=sys.stderr)
             return None
 
-    def stream(self, history: History, rest: Iterator[Event]) -> Verdict:
+    def stream(self, source: Source, history: History, rest: Iterator[Event]) -> Verdict:
         self.streamed = True
         print(
             f"concur: more than {len(history):,} operations: checking them as a stream",
@@ -209,7 +176,7 @@ class Case:
         )
         machine, options = self.mode.machine, self.mode.options
         with self.working("checking the stream"):
-            events = chain(history.events(), rest)
+            events = reading.located(source, chain(history.events(), rest))
             verdict = check_stream(events, machine, options.budget_s, options.steps_max)
         if self.copy is not None:
             for _ in rest:  # finish the copy, which includes the events after a violation

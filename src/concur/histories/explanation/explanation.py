@@ -21,6 +21,7 @@ from concur.histories.linearizability.specification import Specification
 from concur.histories.models import model
 from concur.histories.models.set import SetModel
 from concur.histories.opaque import FileHistory
+from concur.histories.places import Located, Places, cite, citing
 from concur.histories.transactions.anomaly import Anomaly, TransactionVerdict
 from concur.histories.verdict import Verdict
 from concur.machines.counter import Counter
@@ -34,7 +35,7 @@ REPEATED_MAX = 20
 """The most anomaly lines that an explanation copies from the verdict."""
 STATES_SHARE = 0.1
 """The share of the budget for finding the states that the culprit could have seen."""
-EVENTS = re.compile(r"\(events? (\d+)")
+EVENTS = re.compile(r"\((event|line)s? (\d+)")
 
 
 class Shown(msgspec.Struct, frozen=True):
@@ -64,7 +65,7 @@ class Shown(msgspec.Struct, frozen=True):
     culprit: bool
 
 
-class Explanation(msgspec.Struct, frozen=True, kw_only=True):
+class Explanation(msgspec.Struct, Located, frozen=True, kw_only=True):
     """The reason why a history is not consistent, as returned by `explain`.
 
     `str()` gives the text and the timeline. Operation numbers are those that `History.invoke`
@@ -106,6 +107,8 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
         The explanation as text.
     anomalies : tuple of Anomaly
         For transactions, the evidence of the verdict. Their picture is a cycle, not a timeline.
+    places : Places or None
+        Where the history's events are in its file, if it was read from one.
     """
 
     title: str
@@ -123,6 +126,7 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
     outcomes: tuple[str, ...] = ()
     lines: tuple[str, ...] = ()
     anomalies: tuple[Anomaly, ...] = ()
+    places: Places | None = None
 
     def timeline(self, width: int = 100) -> str:
         """Return a text timeline at most `width` columns wide, with one row per process."""
@@ -130,6 +134,7 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
 
         return "" if self.anomalies else draw(self, width)
 
+    @citing
     def svg(self) -> str:
         """Return the timeline as a self-contained SVG file, for light and dark themes."""
         from concur.histories.explanation.picture import svg
@@ -137,6 +142,7 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
 
         return report.svg(self.anomalies) if self.anomalies else svg(self)
 
+    @citing
     def html(self) -> str:
         """Return the text and the timeline as a self-contained HTML file without scripts."""
         from concur.histories.explanation.picture import html
@@ -148,6 +154,7 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
         return "\n".join(self.lines if self.anomalies else (*self.lines, "", self.timeline()))
 
 
+@citing
 def explain(
     history: History,
     machine: Specification | str = "",
@@ -235,6 +242,7 @@ def explain(
         states=found.states if found else (),
         outcomes=found.outcomes if found else (),
         lines=tuple(map(plain, lines)),
+        places=_places(history),
     )
 
 
@@ -254,6 +262,10 @@ def _context(
     keys = phrases.distinct(op.key for op in seen)
     of = "" if len(keys) != 1 or keys[0] is None else f" on {phrases.value(keys[0])}"
     return seen, f"all operations{of}" if others else "these operations"
+
+
+def _places(history: History) -> Places | None:
+    return history.places if isinstance(history, Located) else None
 
 
 def _as_recorded(operations: Sequence[Operation], numbers: Sequence[int]) -> tuple[Shown, ...]:
@@ -429,6 +441,7 @@ def _transactions(history: History, verdict: TransactionVerdict) -> Explanation:
         shown=_as_recorded(raw, verdict.core),
         lines=tuple(map(plain, verdict.anomaly)),
         anomalies=verdict.anomalies,
+        places=_places(history),
     )
 
 
@@ -447,16 +460,18 @@ def _weaker(history: History, machine: Specification, verdict: Verdict) -> Expla
         complete=False,
         shown=shown,
         lines=tuple(map(plain, lines)),
+        places=_places(history),
     )
 
 
 def _named(verdict: Verdict, operations: Sequence[Operation]) -> list[int]:
     """Return the numbers of the operations that the verdict's anomaly lines describe."""
-    number_of = {op.index: number for number, op in enumerate(operations)}
-    named = set()
+    lines: dict[str, list[str]] = {}
     for line in verdict.anomaly:
-        for event in EVENTS.findall(line):
-            number = number_of.get(int(event))
-            if number is not None and describe(operations[number]) in line:
-                named.add(number)
-    return sorted(named)
+        for noun, place in EVENTS.findall(line):
+            lines.setdefault(f"{noun} {place}", []).append(line)
+    return [
+        number
+        for number, op in enumerate(operations)
+        if (found := lines.get(cite(op.index))) and any(describe(op) in line for line in found)
+    ]

@@ -15,6 +15,7 @@ from concur.histories.models.nondeterministic import States
 from concur.histories.models.priority_queue import PriorityQueueModel
 from concur.histories.models.set import SetModel
 from concur.histories.models.stack import StackModel
+from concur.histories.places import cite
 from concur.machines.counter import Counter
 from concur.machines.lock import Lock, LockState
 from concur.machines.queue import Items, Queue
@@ -221,9 +222,9 @@ def sentence(op: Operation, recorded: Operation, clock: Clock, end: int | None =
         if recorded.return_ns is not None:
             later = end is not None and recorded.return_ns >= end
             why = "it returned later" if later else "its outcome is irrelevant"
-        return f"{start} at {clock(op.call_ns)} {clock.unit} (event {op.index}); {why}"
+        return f"{start} at {clock(op.call_ns)} {clock.unit} ({cite(op.index)}); {why}"
     span = f"{clock(op.call_ns)} to {clock(op.return_ns)} {clock.unit}"
-    return f"{start}, {span} (events {op.index} and {op.return_index})"
+    return f"{start}, {span} ({cite(op.index, op.return_index, ' and ')})"
 
 
 def _txn(invoked: Any, result: Any, most: int) -> str:

@@ -28,7 +28,7 @@ from concur.histories.formats.porcupine import (
     looks_like_porcupine_log,
     porcupine_events,
 )
-from concur.histories.formats.reading import admitted, whole
+from concur.histories.formats.reading import admitted, located, whole
 from concur.histories.formats.transactions import (
     COBRA_LOG,
     awdit_events,
@@ -136,7 +136,7 @@ def open_history(
         events = events_of(source, format)
         if model in ("", *TRANSACTION_MODELS):
             events = as_transactions(source, events)
-        yield source, admitted(source, events)
+        yield source, located(source, admitted(source, events))
 
 
 def events_of(source: Source, format: str = "") -> Iterator[Event]:

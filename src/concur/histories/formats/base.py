@@ -22,8 +22,8 @@ import msgspec
 
 from concur._internal.inputs import encoding_of
 from concur.errors import BadInput
-from concur.histories.formats.places import Places
 from concur.histories.history import Event
+from concur.histories.places import Places
 from concur.histories.transactions.levels import RW_REGISTER
 
 LINE_BYTES_MAX = 4 << 20
@@ -89,7 +89,7 @@ class Source:
         self.file_order = False
         self.process_names: dict[int, str] = {}
         self.indexed = True
-        self.places = Places()
+        self.places = Places(plain(name))
         self._notes: dict[str, int] = {}
         self._raw = file
         self._size = _size(file)

@@ -68,10 +68,13 @@ class _Text:
         self._text = ""
         self._at = 0
         self._cut = b""  # the bytes after the last whole line or object
+        self._newlines = 0  # within the latest object, which is cited by its first line
         source.line = 1
 
     def next(self) -> str:
         """Skip whitespace and return the next character without consuming it; "" at the end."""
+        self._source.line += self._newlines
+        self._newlines = 0
         while True:
             start = self._at
             self._at = BLANK.match(self._text, start).end()  # type: ignore[union-attr]
@@ -111,7 +114,7 @@ class _Text:
                 raise source.bad("expected an event, found too deep a nesting") from None
             except ValueError as error:  # an integer that is too long
                 raise source.bad(f"expected an event, found: {str(error)[:80]}") from None
-        source.line += self._text.count("\n", self._at, end)
+        self._newlines = self._text.count("\n", self._at, end)
         self._at = end
         return members
 

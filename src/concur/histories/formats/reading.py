@@ -16,6 +16,7 @@ from concur.histories.formats.values import short_json
 from concur.histories.history import Event, History, filled
 from concur.histories.identity import identity
 from concur.histories.opaque import FileHistory
+from concur.histories.places import Located, Places
 
 PEEK_EVENTS_MAX = 1_000_000
 """The most events that are read ahead to determine the meaning of times and pairs."""
@@ -81,6 +82,17 @@ class Rules:
         return f"{f} of line {line}"
 
 
+class FileEvents(chain[Event], Located):
+    """An iterator over events, with their places in the file."""
+
+
+def located(source: Source, events: Iterable[Event]) -> Iterator[Event]:
+    """Return all the events of `source` as a stream whose evidence cites the file."""
+    stream = FileEvents(events)
+    stream.places = source.places
+    return stream
+
+
 def admitted(source: Source, events: Iterable[Event]) -> Iterator[Event]:
     """Yield the events, and raise BadInput at the first that violates the `Rules` of processes.
 
@@ -92,12 +104,13 @@ def admitted(source: Source, events: Iterable[Event]) -> Iterator[Event]:
         events = _in_file_order(source, events, head[0].time)
     del head
     rules = Rules(source)
-    line, crowded = 0, False  # lines do not identify the events of a file that has many in one
+    places, line = source.places, 0
     for position, event in enumerate(events):
         rules.admit(event)
-        crowded = crowded or (source.line == line and event.type == "invoke")
-        line, by_line = source.line, not (source.indexed or crowded)
-        source.places.add(position, line if by_line else event.index, by_line)
+        if source.line == line and event.type == "invoke":
+            places.crowded = True
+        line = source.line
+        places.add(line, event.index, source.indexed)
         if event.index != position:
             msgspec.structs.force_setattr(event, "index", position)  # a copy is slower
         yield event
@@ -144,7 +157,7 @@ def whole(source: Source, events: Iterator[Event], model: str = "") -> History:
 
     Raises BadInput if it is too large.
     """
-    history = history_of(fitting(events), model)
+    history = history_of(fitting(events), model, source.places)
     if next(events, None) is not None:
         raise BadInput(
             plain(f"{source.name}: more than {VALUES_BYTES_MAX} bytes of values, expected less")
@@ -175,6 +188,8 @@ def _bytes(value: Any) -> int:
     return own + sum(map(_bytes, value)) if value.__class__ is tuple else own
 
 
-def history_of(events: Iterable[Event], model: str = "") -> History:
+def history_of(events: Iterable[Event], model: str = "", places: Places | None = None) -> History:
     """Collect events, which must obey the `Rules` of processes, into a history."""
-    return filled(FileHistory(model), events)
+    history = FileHistory(model)
+    history.places = places
+    return filled(history, events)

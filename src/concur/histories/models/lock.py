@@ -16,9 +16,9 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from concur.errors import BadInput
 from concur.histories.history import Event
 from concur.histories.models.base import Model
+from concur.histories.places import bad_event
 from concur.machines.base import MachineCommand
 from concur.machines.lock import Acquire, Holder, Lock, LockState, Release
 
@@ -66,9 +66,10 @@ class LockModel(Model, Lock):
         if type(value) is int:
             return _with(event, event.value is not False)
         if asked.f == "acquire" and event.value is not None and type(event.value) is not int:
-            raise BadInput(
-                f"history, event {event.index}: acquire of {value!r} returned {event.value!r}, "
-                "expected a token or null; omit the value if the process is the owner"
+            raise bad_event(
+                event.index,
+                f"acquire of {value!r} returned {event.value!r}, "
+                "expected a token or null; omit the value if the process is the owner",
             )
         if asked.f == "release" and event.value in (None, value):
             return _with(event, True)

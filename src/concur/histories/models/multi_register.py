@@ -12,6 +12,7 @@ import msgspec
 from concur.errors import BadInput
 from concur.histories.history import Event
 from concur.histories.models.base import Model, frozen, is_storable, name_of
+from concur.histories.places import bad_event
 from concur.machines.base import MachineCommand, same
 from concur.values import Map
 
@@ -78,7 +79,7 @@ class MultiRegisterModel(Model):
         try:
             steps = _steps(event.value, event.type == "invoke")
         except BadInput as error:
-            raise BadInput(f"history, event {event.index}: {error}") from None
+            raise bad_event(event.index, error) from None
         return msgspec.structs.replace(event, value=steps)
 
     def command(self, f: str, key: Any, value: Any) -> Any:

@@ -28,6 +28,7 @@ from concur.histories.history import Operation
 from concur.histories.identity import identity
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline
+from concur.histories.places import cite
 from concur.histories.polynomial.base import INITIAL, READS, WRITES, Decision, explain_precedence
 from concur.histories.polynomial.overlap import overlap
 
@@ -140,7 +141,7 @@ def _contradiction(
         + (
             "as the initial value"
             if c.write == INITIAL
-            else f"by event {operations[c.write].index}"
+            else f"by {cite(operations[c.write].index)}"
         )
         for c in (first, second)
     ]

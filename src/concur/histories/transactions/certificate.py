@@ -10,6 +10,7 @@ import msgspec
 from concur._internal.output import write_whole
 from concur.histories.certificate import SHOWN_MAX, Certificate, load_certificate
 from concur.histories.history import History
+from concur.histories.places import citing
 from concur.histories.transactions.anomaly import TransactionVerdict
 from concur.histories.transactions.levels import level_named
 from concur.histories.transactions.transaction import Transactions
@@ -24,6 +25,7 @@ class CommitOrder(Certificate, frozen=True, kw_only=True):
     sources: tuple[tuple[int, int, int], ...]
 
 
+@citing
 def verify_order(
     history: History,
     consistency: str,

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from concur._internal.gc_pause import gc_paused
 from concur.histories.history import History
+from concur.histories.places import citing
 from concur.histories.transactions.anomaly import Anomaly, TransactionVerdict, Violation, anomaly_of
 from concur.histories.transactions.census import Census
 from concur.histories.transactions.core import core, violation_among
@@ -62,6 +63,7 @@ class IsolationVerdict(TransactionVerdict, frozen=True, kw_only=True):
 
 
 @gc_paused()
+@citing
 def check_transactions(
     history: History,
     model: str = "",
@@ -132,6 +134,7 @@ def check_transactions(
 
 
 @gc_paused()
+@citing
 def isolation_levels(
     history: History,
     model: str = "",

@@ -13,6 +13,7 @@ from concur.errors import BadInput
 from concur.histories.explain import phrase
 from concur.histories.history import History, Operation
 from concur.histories.opaque import Opaque
+from concur.histories.places import bad_event, cite
 from concur.histories.transactions.levels import (
     LEVELS,
     LIST_APPEND,
@@ -125,7 +126,7 @@ class Transactions:
         if len(shown) < len(steps):
             parts.append(f"and {len(steps) - len(shown):,} more")
         outcome = {"ok": "", "fail": ", aborted", "info": ", outcome unknown"}[op.type]
-        return f"T{number} (process {op.process}, event {op.index}{outcome}): {' '.join(parts)}"
+        return f"T{number} (process {op.process}, {cite(op.index)}{outcome}): {' '.join(parts)}"
 
 
 def canonical(value: Any) -> Any:
@@ -213,4 +214,4 @@ def _has_reads(steps: tuple[Step, ...]) -> bool:
 
 def _bad(op: Operation, problem: str) -> BadInput:
     event = op.return_index if op.type == "ok" else op.index
-    return BadInput(f"history, event {event}: {problem}")
+    return bad_event(event, problem)

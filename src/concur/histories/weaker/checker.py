@@ -6,6 +6,7 @@ from concur.errors import BadInput
 from concur.histories.history import History
 from concur.histories.linearizability.specification import Specification
 from concur.histories.models.nondeterministic import StepFailed, TooManyStates
+from concur.histories.places import citing
 from concur.histories.verdict import Valid, Verdict
 from concur.histories.weaker.accesses import READS, WRITES
 from concur.histories.weaker.budget import Budget, NotApplicable, OutOfBudget, Undecided
@@ -23,6 +24,7 @@ NOT_APPLICABLE = "not applicable: "
 """The prefix of an "unknown" verdict's reason if the model is not defined for the history."""
 
 
+@citing
 def check_consistency(
     history: History,
     machine: Specification,

@@ -17,6 +17,7 @@ writes in opposite orders.
 
 from collections.abc import Sequence
 
+from concur.histories.places import cite
 from concur.histories.weaker.accesses import Accesses
 from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.causal import causal_order
@@ -49,6 +50,6 @@ def convergence(accesses: Accesses, sources: Sequence[int], budget: Budget) -> l
                 *order.path([source, read]),
             ]
         event = accesses.operations[read].index
-        why = f"event {event} depends on both and saw {accesses.value(source)}"
+        why = f"{cite(event)} depends on both and saw {accesses.value(source)}"
         order.infer(write, source, why)
     return []

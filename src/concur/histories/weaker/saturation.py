@@ -14,6 +14,7 @@ Enea and Erradi use the same two stages ("Gradual consistency checking", CAV 201
 
 from collections.abc import Sequence
 
+from concur.histories.places import cite
 from concur.histories.weaker.accesses import INITIAL, UNKNOWN, Accesses
 from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.order import Order
@@ -36,7 +37,7 @@ def saturate(accesses: Accesses, sources: Sequence[int], budget: Budget) -> tupl
                     first, second = accesses.operations[b].index, accesses.operations[a].index
                     return order, [
                         "No single order of all operations explains the reads.",
-                        f"Event {first} must precede event {second}:",
+                        f"{cite(first).capitalize()} must precede {cite(second)}:",
                         *order.chain(b, a),
                         "but also the reverse, because " + why + ":",
                         *(order.path([a]) + order.path([b])),
@@ -51,17 +52,17 @@ def _rules(order: Order, read: int, budget: Budget) -> list[tuple[int, int, str]
     accesses = order.accesses
     source, key = order.sources[read], accesses.key[read]
     found = []
-    event, value = accesses.operations[read].index, accesses.value(source)
+    event, value = cite(accesses.operations[read].index), accesses.value(source)
     writers = order.writes.get(key, {})
     budget.spend(len(writers))
     if source == INITIAL:
-        why = f"event {event} saw the initial value"
+        why = f"{event} saw the initial value"
         return [(read, writes[0], why) for writes in writers.values()]
     for write in order.last_writes(key, read):
         if write != source:
-            found.append((write, source, f"event {event} came later and saw {value}"))
+            found.append((write, source, f"{event} came later and saw {value}"))
     for process in writers:
         write = order.first_write_after(key, process, source)
         if write >= 0:
-            found.append((read, write, f"event {event} saw {value}, not the next write"))
+            found.append((read, write, f"{event} saw {value}, not the next write"))
     return found

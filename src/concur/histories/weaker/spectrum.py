@@ -12,6 +12,7 @@ import msgspec
 
 from concur.histories.history import History
 from concur.histories.linearizability.specification import Specification
+from concur.histories.places import citing
 from concur.histories.verdict import Verdict
 from concur.histories.weaker.budget import Budget, NotApplicable
 from concur.histories.weaker.catalogue import CONSISTENCIES, Model, Task, implies, parse
@@ -116,6 +117,7 @@ class Spectrum(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
+@citing
 def spectrum(
     history: History,
     machine: Specification,

@@ -18,6 +18,7 @@ that were unordered.
 from collections import deque
 from collections.abc import Sequence
 
+from concur.histories.places import cite
 from concur.histories.weaker.accesses import INITIAL, UNKNOWN
 from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.order import Order
@@ -56,7 +57,7 @@ def view(order: Order, reads: Sequence[int], budget: Budget) -> list[str]:
                     *order.chain(write, read),
                 ]
             event = accesses.operations[read].index
-            why = f"event {event} came later and saw {accesses.value(source)}"
+            why = f"{cite(event)} came later and saw {accesses.value(source)}"
             for changed in order.infer(write, source, why):
                 if queued.get(changed) is False:
                     queued[changed] = True
