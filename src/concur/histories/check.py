@@ -17,6 +17,8 @@ from functools import cached_property
 from time import perf_counter
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from concur._internal.gc_pause import gc_paused
 from concur.errors import BadInput
 from concur.histories.certificate import merged, verify
@@ -40,6 +42,7 @@ from concur.histories.models import model
 from concur.histories.models.kv import KvModel
 from concur.histories.models.nondeterministic import StepFailed, TooManyStates
 from concur.histories.models.queue import QueueModel
+from concur.histories.models.set import ECHOES, Echoes, SetModel
 from concur.histories.places import citing
 from concur.histories.polynomial import DECIDERS, Decision
 from concur.histories.transactions.levels import TRANSACTION_MODELS
@@ -116,6 +119,8 @@ def check(
             return check_transactions(history, machine, level, budget_s, steps_max, witness=witness)
         machine = model(machine or history.model)
     verdict = linearize(history, machine, budget_s, steps_max, witness, certificate)
+    if verdict.valid is True and isinstance(machine, SetModel) and Echoes.of(history):
+        verdict = replace(verdict, caveat=(ECHOES,))
     return verdict.resting_on(completed_in(history))
 
 

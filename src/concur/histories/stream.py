@@ -55,6 +55,7 @@ from concur.histories.linearizability.search import OutOfBudget
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline, loose
 from concur.histories.models import model
+from concur.histories.models.set import Echoes, SetModel
 from concur.histories.places import bad_event, citing, part
 from concur.histories.verdict import Valid, Verdict
 
@@ -226,6 +227,7 @@ class _Stream:
         self.returned: dict[int, _Buffered | None] = {}  # by process, in this instant
         self.chained: set[int] = set()  # processes that returned and called again in this instant
         self.entangled = False
+        self.echoes = Echoes()
 
     def on_event(self, event: Event, index: int) -> None:
         """Process event number `index`. Events arrive in time order."""
@@ -255,7 +257,9 @@ class _Stream:
             self.add_pending(call)
             return
         call.obj.returned_ns = event.time
-        self.completed += event.type == "ok"
+        if event.type == "ok":
+            self.completed += 1
+            self.echoes.add(event.f, call.event.value, event.value)
         kept = None
         if not dropped(event):
             kept = _Buffered(_operation(call, event, index), call.command, call.chained)
@@ -368,6 +372,12 @@ class _Stream:
                     break
         if self.gave_up:
             return "unknown", self.gave_up, []
+        if self.violation is not None and isinstance(self.machine, SetModel) and self.echoes:
+            return (
+                "unknown",
+                "undecided: results may be echoes; check without streaming",
+                [],
+            )
         if self.violation is not None:
             obj, lines = self.violation
             return (

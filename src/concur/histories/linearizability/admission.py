@@ -55,16 +55,21 @@ def admitted(history: History, specification: Specification) -> History:
     whole = getattr(specification, "admit_history", None)
     if whole is not None:
         events = whole(history)
-    elif not _admitted_names(specification).isdisjoint(history.operation_names()):
-        events = admitted_events(history.events(), specification)
+    elif names := _admitted_names(specification, history) & history.operation_names():
+        events = admitted_events(history.events(), specification, names)
     else:
         return history
     return filled(Admitted(history.model), events)
 
 
-def admitted_events(events: Iterable[Event], specification: Specification) -> Iterator[Event]:
-    """Normalise a stream of events, like `admitted`. Admission is idempotent."""
-    names = _admitted_names(specification)
+def admitted_events(
+    events: Iterable[Event], specification: Specification, names: frozenset[str] = frozenset()
+) -> Iterator[Event]:
+    """Normalise a stream of events, like `admitted`. Admission is idempotent.
+
+    `names` are the operations to normalise, by default the specification's `words`.
+    """
+    names = names or _admitted_names(specification)
     if not names:
         yield from events
         return
@@ -81,7 +86,9 @@ def admitted_events(events: Iterable[Event], specification: Specification) -> It
             yield admit(event, invokes.pop(event.process))
 
 
-def _admitted_names(specification: Specification) -> frozenset[str]:
+def _admitted_names(specification: Specification, history: History | None = None) -> frozenset[str]:
+    if history is not None and (words_in := getattr(specification, "words_in", None)):
+        return frozenset(words_in(history))
     return frozenset(getattr(specification, "words", ()))
 
 

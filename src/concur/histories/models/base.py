@@ -11,7 +11,7 @@ import msgspec
 
 from concur.errors import BadInput
 from concur.histories.explain import phrase
-from concur.histories.history import Event
+from concur.histories.history import Event, History
 from concur.histories.identity import identity
 from concur.histories.linearizability.admission import MISMATCH
 from concur.histories.opaque import Opaque
@@ -92,8 +92,12 @@ class Model(Machine[Any, Any]):
     def initial(self) -> Any:
         return self.start
 
+    def words_in(self, history: History) -> tuple[str, ...]:
+        """Return the operations to normalise in this history. A stream gets only `words`."""
+        return self.words
+
     def admit(self, event: Event, asked: Event) -> Event:
-        """Normalise `event`, whose `f` is in `words`. `asked` is its normalised invocation.
+        """Normalise `event`, whose `f` is in `words_in`. `asked` is its normalised invocation.
 
         This implementation handles compare-and-set, whose success may be recorded as a boolean.
         """

@@ -1,7 +1,8 @@
 """The set model: add, remove, contains, and a read of all elements in any order.
 
 Most tools do not record the results of `add` and `remove`. A boolean result means whether the
-operation changed the set, even if the element is the same boolean.
+operation changed the set. But some tools echo the element, which may be a boolean itself: a history
+in which every such result equals its element is read that way.
 """
 
 from bisect import bisect_left
@@ -10,7 +11,8 @@ from typing import Any
 
 import msgspec
 
-from concur.histories.history import Event
+from concur.histories.history import Event, History
+from concur.histories.identity import identity
 from concur.histories.models.base import Model, frozen, is_storable, rank, values_of
 from concur.machines.base import MachineCommand
 
@@ -40,6 +42,35 @@ class Read(MachineCommand, frozen=True):
 KINDS = {"add": Add, "remove": Remove, "contains": Contains}
 
 
+ECHOES = "Every add and remove returned its element, so a boolean result is read as that element."
+
+
+class Echoes:
+    """True if every `add` and `remove` so far returned its element, and one of those is boolean."""
+
+    def __init__(self) -> None:
+        self.always, self.boolean = True, False
+
+    def __bool__(self) -> bool:
+        return self.always and self.boolean
+
+    def add(self, f: str, value: Any, result: Any) -> None:
+        """Record an `ok` operation."""
+        if self.always and f in SetModel.blind:
+            self.always = identity(result) == identity(value)
+            self.boolean |= type(result) is bool
+
+    @classmethod
+    def of(cls, history: History) -> "Echoes":
+        """Return the answer for a whole history."""
+        echoes = cls()
+        if bool in map(type, history._values):
+            for op in history.operations():
+                if op.type == "ok":
+                    echoes.add(op.f, op.value, op.result)
+        return echoes
+
+
 class SetModel(Model):
     """A set: `add`, `remove` and `contains` with a value, and `read`.
 
@@ -59,7 +90,12 @@ class SetModel(Model):
             raise self.wrong_initial(initial, "a list of distinct values")
         return values
 
+    def words_in(self, history: History) -> tuple[str, ...]:
+        return (*self.words, *self.blind) if Echoes.of(history) else self.words
+
     def admit(self, event: Event, asked: Event) -> Event:
+        if event.type == "ok" and event.f in self.blind:  # an echo, according to `words_in`
+            return msgspec.structs.replace(event, value=None)
         if event.type == "ok" and isinstance(event.value, tuple):
             return msgspec.structs.replace(event, value=tuple(sorted(event.value, key=rank)))
         return event
