@@ -1,6 +1,7 @@
 """What other tools write is read as they mean it, and the evidence points into their files."""
 
 import json
+import re
 from itertools import count, permutations
 from pathlib import Path
 from random import Random
@@ -18,6 +19,7 @@ from concur.histories import (
 from concur.histories.formats import open_history
 from concur.histories.jepsen import CHECKERS
 from concur.histories.stream import check_stream
+from concur.histories.transactions.certificate import verify_order
 from tests.cli.helpers import concur, concur_json, refused
 from tests.histories.transactions.generate import history_of, random_transactions, written
 from tests.histories.transactions.test_command import cobra, dbcop
@@ -35,7 +37,7 @@ def edn(*events):
     """Write events such as `0 ok [[:r :x 1]]` to h.edn. The process `-` is left out."""
     lines = []
     for event in events:
-        process, kind, value = event.split(" ", 2)
+        process, kind, value = ("{", "", "") if event[0] == "{" else event.split(" ", 2)
         named = "" if process == "-" else f":process {process} "
         lines.append(event if process[0] == "{" else f"{{{named}:type :{kind} :value {value}}}")
     Path("h.edn").write_text("\n".join(lines))
@@ -149,11 +151,14 @@ def test_evidence_cites_the_index_or_the_line_of_the_file(mode, first_index, pla
         assert "'event 0'" in shown
 
 
+ROW = re.compile(r"(\d+) (\S+) (.+?) (ok|fail|info) (.+)")
+
+
 def operations(*rows):
     """Return events for `edn` from rows such as `0 write 1 ok nil`."""
     return [
         f"{{:process {process} :type :{kind} :f :{f} :value {value}}}"
-        for process, f, asked, outcome, result in (row.split(" ", 4) for row in rows)
+        for process, f, asked, outcome, result in (ROW.fullmatch(row).groups() for row in rows)
         for kind, value in (("invoke", asked), (outcome, result))
     ]
 
@@ -243,9 +248,129 @@ def test_read_uncommitted_allows_dirty_reads_but_no_garbage():
         assert check_transactions(written(*lines), consistency="read-uncommitted").valid is valid
 
 
-def test_an_unsupported_level_of_elle_is_refused_with_its_neighbours():
-    check = *edn("0 ok [[:w :x 1]]"), *REGISTERS, "--consistency", "monotonic-atomic-view"
-    assert "check read-atomic, which implies it" in refused(*check)
+@pytest.mark.parametrize(
+    ("lines", "counts"),
+    [
+        (("1 fail 0-0: a x 1", "r x [1 1]"), {"duplicate-elements": 1}),
+        (("w x 1, r x 9",), {"garbage-read": 1}),
+        (("a x 1, r x [9]",), {"garbage-read": 1}),
+        (("a x 1", "a x 2", "r x [1 2]", "r x [9]"), {"garbage-read": 1}),
+        (("a x 1", "a x 2", "r x [1 2]", "r x [2 1]"), {"incompatible-order": 1}),
+        (("a x 1, a x 2", "a x 3", "r x [1 3]"), {"G0": 1}),
+        (("a x 1, r x [1 2]", "a x 2"), {}),
+        (("1 info 0-0: a x 1", "a x 2", "r x [1]", "r x [2]"), {}),
+        (("1 info 0-0: a x 1, a y 1", "a x 2, a y 2", "r x [1 2], r y [2 1]"), {}),
+        (("1 fail 0-0: a x 1", "a x 1", "r x [1]"), {}),
+    ],
+)
+def test_read_uncommitted_is_decided_whatever_else_the_reads_show(lines, counts):
+    verdict = check_transactions(written(*lines), consistency="read-uncommitted")
+    assert (verdict.valid, verdict.counts) == (not counts, counts)
+
+
+def test_no_order_proves_read_uncommitted_for_a_duplicated_element():
+    assert verify_order(written("1 fail 0-0: a x 1", "r x [1 1]"), "read-uncommitted", [1])
+
+
+@pytest.mark.parametrize(
+    ("read", "name"),
+    [("[1 9]", "garbage-read"), ("[1 1]", "duplicate-elements"), ("[2]", "incompatible-order")],
+)
+def test_every_reader_counts(read, name):
+    history = written("a x 1", "a x 2", "r x [1 2]", *[f"r x {read}"] * 5)
+    assert check_transactions(history).counts == {name: 5}
+
+
+def test_a_level_of_elle_is_checked_or_refused_with_its_neighbours():
+    check = *edn("0 ok [[:w :x 1]]"), *REGISTERS, "--consistency"
+    assert "check read-atomic, which implies it" in refused(*check, "monotonic-atomic-view")
+    assert "known level that Concur does not check; check serializable" in refused(*check, "PL-3U")
+    assert "read-uncommitted" in refused(*check, "PL-0")
+    found = concur_json(*check, "strong-session-PL-2")
+    assert found["consistency"] == "strong-session-read-committed"
+
+
+@pytest.mark.parametrize(
+    ("rows", "status"),
+    [
+        (["add true ok true", "add true ok true", "remove true ok true", "remove true ok true"], 0),
+        (["add false ok false", "remove false ok false", "read nil ok []"], 0),
+        (["add false ok false", "read nil ok []"], 1),
+        (["add true ok false"], 1),
+        (["add 1 ok true", "add true ok true", "add true ok true"], 1),
+    ],
+)
+def test_a_boolean_result_of_a_set_is_an_echo_unless_another_is_not(rows, status):
+    check = edn(*operations(*(f"0 {row}" for row in rows)))
+    found = concur_json(*check, "--model", "set", status=status)
+    assert ("explanation" in found, bool(found["caveat"])) == (bool(status), not status)
+    assert check_stream(read_history("h.edn").events(), "set").valid in (not status, "unknown")
+
+
+WRITE, INIT = "0 txn [[:w :x 1]] ok [[:w :x 1]]", "[[:w :x 0] [:w :y 0]]"
+
+
+@pytest.mark.parametrize(
+    ("rows", "status"),
+    [
+        ([WRITE, "0 await-read [[:r :x nil]] ok [[:r :x 99]]"], 1),
+        (["0 initial-read nil ok [[:r :x 99]]", WRITE], 1),
+        ([f"0 init nil ok {INIT}", "0 txn [[:r :x nil]] ok [[:r :x 0]]"], 0),
+        ([f"0 init {INIT} ok nil", "0 txn [[:r :x nil]] ok [[:r :x nil]]"], 1),
+        (
+            ["0 create_table {:name 1} ok :done", "0 load 7 info nil", WRITE, "0 reset nil ok nil"],
+            0,
+        ),
+        ([f"0 init {INIT} ok {INIT}", "0 txn [[:w :x 1]] info nil"], 3),
+        ([WRITE, "0 txn nil info nil"], 2),
+        ([WRITE, "0 load [[:q :x 1]] ok nil"], 2),
+        ([WRITE, "0 load [:w :x 2] ok nil"], 2),
+        ([WRITE, "0 cas [1 2] ok [1 2]"], 2),
+    ],
+)
+def test_only_operations_without_steps_are_setup(rows, status):
+    assert concur(*edn(*operations(*rows)), *REGISTERS).exit_code == status
+
+
+def test_an_invocation_keeps_its_place_until_its_completion_shows_steps():
+    call, done = operations("1 check nil ok [[:r :x nil]]")
+    before, after = operations("2 schema nil ok nil")
+    found = concur_json(*edn(before, call, *operations(WRITE), after, done), *REGISTERS)
+    assert found["completed"] == 2
+    assert found["notes"] == ["h.edn: skipped events of the setup operation 'schema' (2)"]
+
+
+@pytest.mark.parametrize(
+    ("events", "status"),
+    [
+        (["{:type :ok :f :init :value [[:w :x 1]]}"], 0),
+        (["nil ok [[:w :x 1]]"], 0),
+        (["- invoke [[:w :x 1]]", "{:type :info}"], 0),
+        (["- invoke [[:w :x 1]]", "{:type :fail}"], 1),
+        (["- invoke [[:w :x 2]]", "- invoke [[:w :x 1]]", "{:type :fail}", "{:type :fail}"], 1),
+        (["- invoke [[:w :x 2]]", "- invoke [[:w :x 1]]", "{:type :fail}", "{:type :info}"], 0),
+        (["- ok [[:w :x 1]]", "{:type :info}"], 0),
+        (["- ok [[:w :x 2]]", "{:type :fail}"], 1),
+        (["- ok [[:w :x 2]]", "{:type :info}"], 2),  # it may have written the 1
+    ],
+)
+def test_short_forms_without_processes(events, status):
+    assert concur(*edn(*events, "- ok [[:r :x 1]]"), *REGISTERS).exit_code == status
+
+
+@pytest.mark.parametrize(("seen", "status"), [(2, 0), (1, 0), ("nil", 1)])
+def test_a_session_of_completions_continues_after_an_info(seen, status):
+    check = edn("0 ok [[:w :x 1]]", "0 info [[:w :x 2]]", f"0 ok [[:r :x {seen}]]")
+    assert "outside that session (1)" in concur_json(*check, *REGISTERS, status=status)["notes"][1]
+
+
+def test_a_folder_is_cobras_only_if_a_log_has_its_records():
+    Path("store").mkdir()
+    Path("store/jepsen.log").write_text("STARTING WORKERS\n")
+    Path("store/history.edn").touch()
+    assert "history file, such as store/history.edn" in refused("check", "store", *REGISTERS)
+    Path("store/T1.log").write_bytes(cobra([("w", 1, 5)]))
+    assert "jepsen.log, byte" in refused("check", "store", *REGISTERS)
 
 
 @pytest.mark.parametrize("value", ['[1 "a"]', "{:a 1.5}", "#{1 2}", "1.5", "false", "[]", ":a"])
@@ -255,8 +380,7 @@ def test_an_unsupported_level_of_elle_is_refused_with_its_neighbours():
 )
 def test_any_value_can_be_an_element(name, put, take, value):
     for taken, status in ((value, 0), ("[0 0]", 1)):
-        result = "nil" if (name, value) == ("set", "false") else value  # false: "already present"
-        calls = (put, value, result), (take, "nil", f"[{taken}]" if name == "set" else taken)
+        calls = (put, value, value), (take, "nil", f"[{taken}]" if name == "set" else taken)
         check = edn(*(
             f"{{:process 0 :type :{kind} :f :{f} :value {shown}}}"
             for f, *values in calls for kind, shown in zip(("invoke", "ok"), values, strict=True)

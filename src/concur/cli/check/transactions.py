@@ -18,7 +18,6 @@ from concur.histories.transactions.checker import (
 )
 from concur.histories.transactions.levels import LIST_APPEND, level_named
 from concur.histories.transactions.transaction import READ, Transactions
-from concur.histories.verdict import completed_in
 
 STATUS = {True: "holds", False: "broken", "unknown": "unknown"}
 REPEATABLE_READ = (
@@ -72,7 +71,7 @@ class Transactional(Mode):
         faults = verify_order(
             history, level, proof.order, proof.sources, model=self.model, initial=self.initial
         )
-        return TransactionVerdict(
+        verdict = TransactionVerdict(
             valid="unknown" if faults else True,
             reason=f"the order in {path} {'does not prove' if faults else 'proves'} {level}",
             algorithm="certificate",
@@ -81,7 +80,8 @@ class Transactional(Mode):
             seconds=perf_counter() - started,
             anomaly=tuple(faults),
             consistency=level,
-        ).resting_on(completed_in(history))
+        )
+        return Transactions(history, self.model, self.initial).conclude(verdict)
 
     def valid_initial(self, history: History, verdict: Verdict) -> str | None:
         """Try the value that is read but never written, if there is exactly one."""

@@ -30,10 +30,10 @@ from concur.histories.formats.porcupine import (
 )
 from concur.histories.formats.reading import admitted, located, whole
 from concur.histories.formats.transactions import (
-    COBRA_LOG,
     awdit_events,
     cobra_events,
     dbcop_events,
+    has_cobra_log,
     looks_like_awdit,
     looks_like_cobra,
     looks_like_dbcop,
@@ -126,8 +126,10 @@ def open_history(
     guessed. Raises BadInput if the file is unreadable or malformed.
     """
     if path != "-" and os.path.isdir(path):
-        if format not in ("", "cobra") or not any(map(COBRA_LOG.fullmatch, names_in(path))):
-            raise BadInput(plain(f"{path}: is a folder, expected a history file"))
+        if format not in ("", "cobra") or not has_cobra_log(path):
+            found = [name for name in names_in(path) if name.startswith("history.")]
+            example = f", such as {os.path.join(path, found[0])}" if found else ""
+            raise BadInput(plain(f"{path}: is a folder, expected a history file{example}"))
         source = Source(path, io.BytesIO())
         source.is_folder = True
         yield source, cobra_events(source)
@@ -135,7 +137,7 @@ def open_history(
     with opened(path, keyed) as source:
         events = events_of(source, format)
         if model in ("", *TRANSACTION_MODELS):
-            events = as_transactions(source, events)
+            events = as_transactions(source, events, model)
         yield source, located(source, admitted(source, events))
 
 

@@ -1,82 +1,180 @@
 """Accept the short forms of transactional histories that Elle accepts.
 
-* Setup operations, such as `:init`, are skipped, and counted by name.
+* Setup operations, which have steps neither in their invocation nor in their completion, are
+  skipped, and counted by name.
 * A history of completions alone gets its invocations. It has sessions, but no times.
 * In a history without `:process`, completions cannot be paired with certainty, so it has neither
   sessions nor times. Each transaction gets a negative process number of its own.
 """
 
-import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
 from typing import Any
 
 from msgspec.structs import replace
 
 from concur.histories.formats.base import Source
-from concur.histories.formats.members import NO_PROCESS
+from concur.histories.formats.members import NO_PROCESS, RETURNS_VALUE, TAKES_VALUE
 from concur.histories.formats.reading import peeked
 from concur.histories.history import Event
 from concur.histories.transactions.levels import UNTIMED_FIRST_NS, UNTIMED_NS
 from concur.histories.transactions.transaction import KINDS, READ
 
-SETUP = re.compile(r"init|set-?up|tear-?down|clean-?up|create-|drop-|await")
-"""Matches the start of the names of setup operations. Other unknown operations are errors."""
+MODEL_OPERATIONS = TAKES_VALUE | RETURNS_VALUE | {*KINDS, "delete", "acquire", "release"}
+"""The operations of Concur's models. They are never setup, whatever their values are."""
 
 
-def as_transactions(source: Source, events: Iterator[Event]) -> Iterator[Event]:
-    """Yield a history of transactions in its full form, and any other history unchanged."""
+def as_transactions(source: Source, events: Iterator[Event], model: str = "") -> Iterator[Event]:
+    """Yield a history of transactions in its full form, and any other history unchanged.
+
+    Without a `model`, the first event that is not setup shows which of the two it is.
+    """
     head, events = peeked(source, events, lambda event, _: not _is_setup(event))
-    if not head or head[-1].f != "txn":
+    if not head or _is_setup(head[-1]) or not (model or _shows_transactions(head[-1])):
         yield from events
         return
-    first, events = head[-1], _without_setup(source, events)
-    if first.type == "invoke" and first.process != NO_PROCESS:
+    (first,), events = peeked(source, _without_setup(source, events), lambda *_: True)
+    anonymous = first.process == NO_PROCESS
+    if first.type == "invoke" and not anonymous:
         yield from events
         return
-    missing = "processes" if first.process == NO_PROCESS else "invocations"
+    missing = "processes" if anonymous else "invocations"
     source.note(f"no {missing}, so the levels that need them do not apply", counted=False)
     source.file_order = False
-    for number, event in enumerate(_completions(source, events, first.process == NO_PROCESS)):
-        process = -1 - number if first.process == NO_PROCESS else event.process
-        event = replace(event, process=process, time=UNTIMED_NS)
+    events = _self_contained(source, events, anonymous)
+    for number, event in enumerate((_paired if anonymous else _in_sessions)(source, events)):
+        event = replace(event, process=-1 - number if anonymous else event.process, time=UNTIMED_NS)
         call_ns = UNTIMED_NS if number else UNTIMED_FIRST_NS
         yield replace(event, type="invoke", time=call_ns, error=None)
         yield event
 
 
+def _may_be_transaction(event: Event) -> bool:
+    """Return whether an event is a `txn`, or has anything like steps, even malformed ones."""
+    parts = event.value if type(event.value) is tuple else ()
+    return event.f == "txn" or any(type(part) is tuple or part in KINDS for part in parts)
+
+
+def _shows_transactions(event: Event) -> bool:
+    """Return whether an event that is not setup rules out the models of single operations."""
+    return event.f == "txn" or (event.f not in MODEL_OPERATIONS and bool(_steps(event)))
+
+
 def _is_setup(event: Event) -> bool:
-    """Return whether an event is named like a setup step and has no writes to check."""
-    return SETUP.match(event.f) is not None and not _writes(event)
+    return event.f not in MODEL_OPERATIONS and event.key is None and not _may_be_transaction(event)
 
 
 def _without_setup(source: Source, events: Iterator[Event]) -> Iterator[Event]:
-    for event in events:
-        if event.f == "txn" or not _is_setup(event):
+    """Skip the setup operations. Reads ahead from each invocation that may be one."""
+    undecided: dict[int, Event] = {}  # by process
+    kept: set[int] = set()  # the ids of the invocations whose completions have steps
+    running: set[int] = set()  # the processes whose open invocations were kept
+
+    def is_decided(event: Event, _: Event) -> bool:
+        call = undecided.pop(event.process, None)
+        if event.type != "invoke":
+            if call is not None and not _is_setup(event):
+                kept.add(id(call))
+        elif _is_setup(event) and event.process != NO_PROCESS:
+            undecided[event.process] = event
+        return not undecided
+
+    for first in events:
+        batch: Iterable[Event] = (first,)
+        if _is_setup(first):
+            undecided.clear()
+            kept.clear()
+            head, again = peeked(source, chain(batch, events), is_decided)
+            batch = islice(again, len(head))
+        for event in batch:
+            invokes = event.type == "invoke"
+            if _is_setup(event) and not (
+                id(event) in kept if invokes else event.process in running
+            ):
+                source.note(f"skipped events of the setup operation {event.f[:40]!r}")
+                continue
+            if invokes and event.process != NO_PROCESS:
+                running.add(event.process)
+            else:
+                running.discard(event.process)
             yield event
-        else:
-            source.note(f"skipped events of the setup operation {event.f[:40]!r}")
 
 
-def _completions(source: Source, events: Iterator[Event], anonymous: bool) -> Iterator[Event]:
-    """Yield the completions, and then an `info` for the writes of each invocation without one."""
-    pending: dict[Any, list[tuple[Event, int]]] = {}
+def _self_contained(source: Source, events: Iterator[Event], anonymous: bool) -> Iterator[Event]:
+    """Yield the events of a short form. Raises BadInput for one that needs the full form."""
     for event in events:
+        invokes = event.type == "invoke"
         if (event.process == NO_PROCESS) != anonymous:
             raise source.bad("expected a process in every event or in none")
-        if event.type != "invoke":
-            if calls := pending.get(_writes(event)):
-                calls.pop()
-            yield event
-        elif anonymous:
-            pending.setdefault(_writes(event), []).append((event, source.line))
-        else:
+        if invokes and not anonymous:
             raise source.bad("found an invoke, but the first transaction had none: is it cut off?")
-    for calls in pending.values():
-        for event, source.line in calls:
-            yield replace(event, type="info")
+        single_step = event.f in KINDS and not _may_be_transaction(event)
+        if single_step and (invokes or (KINDS[event.f] != READ and event.value is None)):
+            raise source.bad(f"expected a process, an invoke and a completion for each {event.f}")
+        yield event
+
+
+def _in_sessions(source: Source, events: Iterator[Event]) -> Iterator[Event]:
+    """Yield completions. An `info` whose process continues becomes a session of its own."""
+    unknown: dict[int, tuple[Event, int]] = {}  # by process, with its line
+    lowest = 0
+    for event in events:
+        line, lowest = source.line, min(lowest, event.process)
+        if event.process in unknown:
+            info, source.line = unknown.pop(event.process)
+            lowest -= 1
+            source.process_names[lowest] = source.process_names.get(info.process, str(info.process))
+            source.note("an info whose process continues is checked outside that session")
+            yield replace(info, process=lowest)
+            source.line = line
+        if event.type == "info":
+            unknown[event.process] = event, line
+        else:
+            yield event
+    for info, source.line in unknown.values():
+        yield info
+
+
+def _paired(source: Source, events: Iterator[Event]) -> Iterator[Event]:
+    """Yield the completions that have steps, and then one for each invocation that is left."""
+    left: dict[int, tuple[Event, int]] = {}  # by position, with its line
+    calls: dict[Any, list[int]] = {}  # by their writes
+    for position, event in enumerate(events):
+        stepless = event.f not in KINDS and not (type(event.value) is tuple and event.value)
+        if event.type == "invoke":
+            calls.setdefault(None if stepless else _writes(event), []).append(position)
+            left[position] = event, source.line
+        elif stepless and event.type != "ok" and calls:
+            left[position] = event, source.line
+        else:
+            if same := calls.get(_writes(event)) or calls.get(None):
+                del left[same.pop()]
+            yield event
+    # A fail without steps may belong to any open invocation. But once none is open, all that were
+    # invoked since the last info have failed.
+    aborted: set[int] = set()
+    since_info: list[int] = []
+    open_calls = 0
+    for position, (event, source.line) in left.items():
+        open_calls += 1 if event.type == "invoke" else -1
+        if open_calls < 0:
+            raise source.bad(f"expected steps in this {event.type}, or an open invoke before it")
+        if event.type == "invoke":
+            since_info.append(position)
+        elif event.type == "info" or not open_calls:
+            aborted.update(since_info if event.type == "fail" else ())
+            since_info.clear()
+    for _ in range(sum(event.type == "fail" for event, _ in left.values()) - len(aborted)):
+        source.note("a fail without steps that fits several invocations is read as an info")
+    for position, (event, source.line) in left.items():
+        if event.type == "invoke":
+            yield replace(event, type="fail" if position in aborted else "info")
+
+
+def _steps(event: Event) -> list[tuple[Any, ...]]:
+    parts = event.value if type(event.value) is tuple else ()
+    return [part for part in parts if type(part) is tuple and len(part) > 1 and part[0] in KINDS]
 
 
 def _writes(event: Event) -> tuple[Any, ...]:
-    steps = event.value if type(event.value) is tuple else ()
-    triples = (step for step in steps if type(step) is tuple and len(step) == 3)
-    return tuple(step for step in triples if KINDS.get(step[0], READ) != READ)
+    return tuple(step for step in _steps(event) if KINDS[step[0]] != READ)

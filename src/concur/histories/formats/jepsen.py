@@ -15,13 +15,13 @@
 """
 
 from collections.abc import Iterable, Iterator
+from types import NoneType
 from typing import Any
 
 from concur.errors import BadInput
 from concur.histories.formats.base import TIME_MAX, TIME_MIN, Source
 from concur.histories.formats.keys import guess_keys
 from concur.histories.formats.members import (
-    NO_PROCESS,
     STANDARD,
     TIMES_IGNORED,
     Members,
@@ -48,16 +48,16 @@ def _events(source: Source, maps: Iterable[dict[str, Any]]) -> Iterator[Event]:
     timed: bool | None = None
     sort_sets = True
     clock: dict[int, int] = {}
-    index = 0
+    index, f = 0, ""
     for members in maps:
-        name = members.get(":process", NO_PROCESS)
-        process = numbers.get(name) if type(name) is int or type(name) is str else None
+        name = members.get(":process")
+        process = numbers.get(name) if type(name) in (int, str, NoneType) else None
         if process is None and (process := reader.process(name)) is None:
             continue
         kind = TYPES.get(found) if type(found := members.get(":type")) is str else None
         if kind is None:
             raise source.bad(f"expected :invoke, :ok, :fail or :info as :type, found {found!r}")
-        f, value = _f(source, members), members.get(":value", ABSENT)
+        f, value = _f(source, members, f), members.get(":value", ABSENT)
         if value is ABSENT:
             value = None
             if needs_value(kind, f):
@@ -109,13 +109,15 @@ def _events(source: Source, maps: Iterable[dict[str, Any]]) -> Iterator[Event]:
         index += 1
 
 
-def _f(source: Source, members: dict[str, Any]) -> str:
+def _f(source: Source, members: dict[str, Any], previous: str) -> str:
     f = members.get(":f")
     if type(f) is str:
         return f.removeprefix(":")
     value = members.get(":value")
     if f is None and type(value) is tuple and all(type(part) is tuple for part in value):
         return "txn"
+    if f is None and previous == "txn" and TYPES[members[":type"]] in ("info", "fail"):
+        return "txn"  # these may omit their steps
     raise source.bad("expected a keyword as :f" + ("" if f is None else f", found {f!r}"))
 
 

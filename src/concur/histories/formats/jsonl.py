@@ -29,7 +29,6 @@ from concur.errors import BadInput
 from concur.histories.formats.base import TIME_MAX, TIME_MIN, Source, opened
 from concur.histories.formats.keys import split_keys
 from concur.histories.formats.members import (
-    NO_PROCESS,
     STANDARD,
     TIMES_IGNORED,
     Members,
@@ -53,7 +52,7 @@ _Time = Annotated[int, msgspec.Meta(ge=TIME_MIN, le=TIME_MAX)]
 class _Line(msgspec.Struct, kw_only=True, omit_defaults=True):
     """One line of a file. `value` is always written, `key` and `error` only if they are set."""
 
-    process: int | str = NO_PROCESS
+    process: int | str | None = None
     type: EventType
     f: str
     key: Any = None

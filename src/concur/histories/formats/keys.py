@@ -61,8 +61,8 @@ def _split(event: Event) -> tuple[Any, Any] | None:
     if len(value) != 2:
         return None
     key, rest = value
-    if event.f in ("read", "write") and all(map(_is_step, value)):
-        return None  # a transaction of two steps, as in Jepsen's long-fork test
+    if all(map(_is_step, value)):
+        return None  # a transaction of two steps, as in Jepsen's long-fork test or an `:init`
     if event.f == "cas" and event.type == "invoke":
         return value if type(rest) is tuple and len(rest) == 2 else None
     if event.f == "txn":
@@ -75,7 +75,7 @@ def _split(event: Event) -> tuple[Any, Any] | None:
 
 
 def _is_step(part: Any) -> bool:
-    return type(part) is tuple and len(part) == 3 and _bare(part[0]) in ("r", "w")
+    return type(part) is tuple and len(part) == 3 and _bare(part[0]) in ("r", "w", "append")
 
 
 def _bare(name: Any) -> Any:

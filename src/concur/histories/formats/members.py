@@ -37,7 +37,7 @@ class Members:
         self.prefix = prefix
         self.seen = {prefix + name for name in STANDARD}
         """Member names that need no further report."""
-        self.numbers: dict[int | str, int] = {NO_PROCESS: NO_PROCESS}
+        self.numbers: dict[int | str | None, int] = {None: NO_PROCESS}
         """The number of each client process so far."""
         self._taken: set[int] = set()
         self._largest = -1

@@ -23,6 +23,7 @@ STEPS_MAX = 10_000_000
 STRING_BYTES_MAX = 1 << 20
 
 COBRA = re.compile(rb"S.{8}[WRC]", re.DOTALL)
+TEXT = re.compile(rb"[^\x00-\x08]*")
 COBRA_LOG = re.compile(r".+\.log(\.gz)?", re.IGNORECASE)
 COBRA_INITIAL = (0, 0xDEADBEEF, 0xBEBEEBEE)
 COBRA_GC = (0x23332333, 0x66666666)
@@ -194,7 +195,17 @@ def dbcop_events(source: Source) -> Iterator[Event]:
 
 def looks_like_cobra(head: bytes) -> bool:
     """Detect big-endian records: S and a transaction number, its reads and writes, then C."""
-    return COBRA.match(head) is not None
+    return COBRA.match(head) is not None and TEXT.fullmatch(head) is None
+
+
+def has_cobra_log(folder: str) -> bool:
+    """Return whether any `*.log` in a folder starts like one of Cobra's. Raises BadInput."""
+    paths = (os.path.join(folder, name) for name in names_in(folder) if COBRA_LOG.fullmatch(name))
+    for path in filter(os.path.isfile, paths):
+        with opened(path) as log:
+            if looks_like_cobra(log.head):
+                return True
+    return False
 
 
 def names_in(folder: str) -> list[str]:

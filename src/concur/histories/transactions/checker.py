@@ -21,10 +21,10 @@ from concur.histories.transactions.levels import (
     level_named,
 )
 from concur.histories.transactions.ordering import commit_order
-from concur.histories.transactions.reads import Ambiguous, Reads
+from concur.histories.transactions.reads import Ambiguous, DirtyReads, Reads
 from concur.histories.transactions.transaction import Transactions, show, show_key
 from concur.histories.transactions.validator import defects
-from concur.histories.verdict import Valid, completed_in
+from concur.histories.verdict import Valid
 from concur.histories.weaker.budget import Budget, OutOfBudget, Undecided
 
 STEPS_MAX = 20_000_000
@@ -40,8 +40,6 @@ POLYNOMIAL = tuple(
     )
 )
 """The levels that need no search. The first is cheap, and decides the next three if it holds."""
-NEVER_ALLOWED = ("G0", "garbage-read", "duplicate-elements")
-"""The anomalies of single reads that even read uncommitted forbids."""
 
 
 class IsolationVerdict(TransactionVerdict, frozen=True, kw_only=True):
@@ -121,7 +119,8 @@ def check_transactions(
     'G2-item'
     """
     level = level_named(consistency)
-    checker = _Checker(history, model, initial, budget_s, steps_max)
+    dirty = level.isolation == Isolation.READ_UNCOMMITTED
+    checker = _Checker(history, model, initial, budget_s, steps_max, dirty)
     checker.transactions.require(level)
     if witness and not any(defects(checker.transactions, level, witness)):
         checker.algorithms.add("witness")
@@ -130,7 +129,7 @@ def check_transactions(
     if checker.known(level).valid == "unknown" and level not in POLYNOMIAL:
         checker.fall_back(level)
     anomalies = checker.evidence(level) if checker.known(level).valid is False else ()
-    return TransactionVerdict(**checker.fields(level, anomalies)).resting_on(completed_in(history))
+    return checker.transactions.conclude(TransactionVerdict(**checker.fields(level, anomalies)))
 
 
 @gc_paused()
@@ -185,8 +184,8 @@ def isolation_levels(
                 checker.decide(level, budget)
     checker.extend_violations(levels)
     checker.fall_back(levels[-1])
-    completed = completed_in(history)
-    status = {level: checker.known(level).valid if completed else "unknown" for level in levels}
+    tested = checker.transactions.tested
+    status = {level: checker.known(level).valid if tested else "unknown" for level in levels}
     holding = [level for level in levels if status[level] is True]
     violated = [level for level in levels if status[level] is False]
     strongest = [a for a in holding if not any(b != a and b.implies(a) for b in holding)]
@@ -195,12 +194,13 @@ def isolation_levels(
     fields = checker.fields(levels[-1], tuple(anomalies))
     if weakest:
         fields["reason"] = _violated(weakest, anomalies=tuple(anomalies))
-    return IsolationVerdict(
+    verdict = IsolationVerdict(
         **fields,
         levels={level.name: valid for level, valid in status.items()},
         strongest=tuple(level.name for level in strongest),
         weakest_violated=tuple(level.name for level in weakest),
-    ).resting_on(completed)
+    )
+    return checker.transactions.conclude(verdict)
 
 
 class _Outcome(NamedTuple):
@@ -215,14 +215,23 @@ class _Outcome(NamedTuple):
 
 
 class _Checker:
-    """The checks of one history, which share its reads and their outcomes."""
+    """The checks of one history, which share its reads and their outcomes.
+
+    With `dirty`, it checks only the variants of read uncommitted.
+    """
 
     def __init__(
-        self, history: History, model: str, initial: Any, budget_s: float, steps_max: int
+        self,
+        history: History,
+        model: str,
+        initial: Any,
+        budget_s: float,
+        steps_max: int,
+        dirty: bool = False,
     ) -> None:
         self.clock = Budget(0, 0)
         self.transactions = Transactions(history, model, initial)
-        self.reads = Reads(self.transactions)
+        self.reads = (DirtyReads if dirty else Reads)(self.transactions)
         self.found = Dependencies(self.reads, committed(self.reads))
         self.limits = budget_s, steps_max
         self.budget = Budget(*self.limits)
@@ -230,10 +239,8 @@ class _Checker:
         self.outcomes: dict[Level, _Outcome] = {}
         if self.reads.anomalies:
             self.algorithms.add("reads")
-            weakest = LEVELS["read-committed"]
+            weakest = level_named("read-uncommitted" if dirty else "read-committed")
             self.outcomes[weakest] = _Outcome(False, anomalies=tuple(self.reads.anomalies))
-        if worst := tuple(one for one in self.reads.anomalies if one.name in NEVER_ALLOWED):
-            self.outcomes[ON_REQUEST["read-uncommitted"]] = _Outcome(False, anomalies=worst)
 
     @cached_property
     def reserve(self) -> Budget:
@@ -300,9 +307,6 @@ class _Checker:
             found = (
                 Dependencies(reads, committed(reads, choices), choices) if chosen else self.found
             )
-            if level.isolation == Isolation.READ_UNCOMMITTED:  # being read proves no commit here
-                certain = zip(found.numbers, found.ops, strict=True)
-                found = Dependencies(reads, [number for number, op in certain if op.type == "ok"])
             writers = pending.pop()
             try:
                 order = commit_order(found, level, budget, self.algorithms)
@@ -318,8 +322,6 @@ class _Checker:
             if defect is None:
                 return _Outcome(True, tuple(order), sources)
             left = [at for at in range(len(reads.ambiguous)) if at not in writers]
-            if level.isolation == Isolation.READ_UNCOMMITTED:
-                raise Undecided(f"the order of the writes is unclear: {defect[1]}")
             if not left:
                 assert reads.repeated and self.transactions.lists, defect  # noqa: PT018
                 raise Undecided(self._repetition())

@@ -95,18 +95,30 @@ ALIASES = {
     "PL-3": "serializable",
     "PL-SI": "snapshot-isolation",
     "PL-SS": "strict-serializable",
+    "strong-session-PL-1": "strong-session-read-uncommitted",
+    "strong-session-PL-2": "strong-session-read-committed",
+    "strong-PL-1": "strong-read-uncommitted",
+    "strong-PL-2": "strong-read-committed",
+    "1SR": "serializable",
+    "strict-1SR": "strict-serializable",
 }
 
 BETWEEN = {
-    "cursor-stability": ("read-committed", "snapshot-isolation"),
-    "monotonic-atomic-view": ("read-committed", "read-atomic"),
-    "monotonic-view": ("read-committed", "snapshot-isolation"),
-    "monotonic-snapshot-read": ("read-committed", "snapshot-isolation"),
-    "consistent-view": ("read-committed", "snapshot-isolation"),
-    "forward-consistent-view": ("read-committed", "snapshot-isolation"),
-    "update-serializable": ("read-committed", "serializable"),
-    "parallel-snapshot-isolation": ("read-atomic", "strong-session-snapshot-isolation"),
-    "prefix": ("read-atomic", "strong-session-snapshot-isolation"),
+    name: (weaker, stronger)
+    for names, weaker, stronger in (
+        ("monotonic-atomic-view", "read-committed", "read-atomic"),
+        ("cursor-stability PL-CS", "read-committed", "snapshot-isolation"),
+        ("monotonic-view PL-2L", "read-committed", "snapshot-isolation"),
+        ("monotonic-snapshot-read PL-MSR", "read-committed", "snapshot-isolation"),
+        ("consistent-view PL-2+", "read-atomic", "snapshot-isolation"),
+        ("forward-consistent-view PL-FCV", "read-atomic", "snapshot-isolation"),
+        ("update-atomic ROLA", "read-atomic", "snapshot-isolation"),
+        ("update-serializable PL-3U", "read-atomic", "serializable"),
+        ("view-serializable", "read-atomic", "serializable"),
+        ("parallel-snapshot-isolation prefix", "read-atomic", "strong-session-snapshot-isolation"),
+        ("session-serializable", "serializable", "strong-session-serializable"),
+    )
+    for name in names.split()
 }
 """Elle's levels that Concur does not decide, each with a weaker and a stronger one that it does."""
 
@@ -116,12 +128,13 @@ def level_named(name: str) -> Level:
     if name in BETWEEN:
         weaker, stronger = BETWEEN[name]
         raise BadInput(
-            f"consistency {name}: not supported; check {stronger}, which implies it, or {weaker}, "
-            "which it implies"
+            f"consistency {name}: a known level that Concur does not check; check {stronger}, "
+            f"which implies it, or {weaker}, which it implies"
         )
-    level = (LEVELS | ON_REQUEST).get(ALIASES.get(name, name))
+    levels = LEVELS | ON_REQUEST
+    level = levels.get(ALIASES.get(name, name))
     if level is None:
-        raise BadInput(f"consistency {name!r}: expected an isolation level: {', '.join(LEVELS)}")
+        raise BadInput(f"consistency {name!r}: expected an isolation level: {', '.join(levels)}")
     return level
 
 

@@ -7,8 +7,11 @@ among the others is still a violation.
 """
 
 from collections import Counter
+from collections.abc import Iterator
+from itertools import takewhile
 from typing import Any, NamedTuple
 
+from concur.histories.places import bad_event
 from concur.histories.transactions.anomaly import Anomaly, anomaly_of
 from concur.histories.transactions.transaction import INITIAL, READ, Transactions, show, show_key
 
@@ -16,6 +19,7 @@ EXAMPLES_MAX = 3
 """The most anomalies of one name that are reported."""
 
 Read = tuple[Any, int, Any]  # key, writer, value
+_Read = tuple[int, int, Any, int]  # reader, step, value, the number of its own elements in that
 
 
 class Ambiguous(NamedTuple):
@@ -50,6 +54,9 @@ class Reads:
         The number of those anomalies, by name.
     """
 
+    dirty = False
+    """Whether a read may return any write, as under read uncommitted."""
+
     def __init__(self, transactions: Transactions) -> None:
         self.transactions = transactions
         self.of: list[list[Read]] = [[] for _ in transactions.all]
@@ -59,6 +66,7 @@ class Reads:
         self.repeated: tuple[Any, Any] | None = None
         self.anomalies: list[Anomaly] = []
         self.counts = Counter[str]()
+        self._reported: set[str] = set()
         # By key and value: the transactions that wrote it and may have committed, or that aborted.
         self._writers: dict[Any, dict[Any, list[int]]] = {}
         self._aborted: dict[Any, dict[Any, int]] = {}
@@ -69,19 +77,19 @@ class Reads:
                 self._resolve_register(key, reads)
 
     def _report(self, name: str, numbers: list[int], key: Any, argument: str) -> None:
+        if argument in self._reported:
+            return
+        self._reported.add(argument)
         self.counts[name] += 1
         if self.counts[name] <= EXAMPLES_MAX:
             self.anomalies.append(anomaly_of(self.transactions, name, numbers, [key], [argument]))
 
-    def _external_reads(self) -> dict[Any, list[tuple[int, int, Any, int]]]:
-        """Index the writes, and return by key the reads that depend on other transactions.
-
-        A read is its transaction, its step, its value and the number of its own elements in that.
-        """
+    def _external_reads(self) -> dict[Any, list[_Read]]:
+        """Index the writes, and return by key the reads that depend on other transactions."""
         lists = self.transactions.lists
-        external: dict[Any, list[tuple[int, int, Any, int]]] = {}
+        external: dict[Any, list[_Read]] = {}
         for number, transaction in enumerate(self.transactions.all):
-            own, aborted = self.writes[number], transaction.op.type == "fail"
+            own, aborted = self.writes[number], transaction.op.type == "fail" and not self.dirty
             for step, (kind, key, value) in enumerate(transaction.steps):
                 if kind != READ:
                     own.setdefault(key, []).append(value)
@@ -89,7 +97,7 @@ class Reads:
                         self._aborted.setdefault(key, {})[value] = number
                     else:
                         self._writers.setdefault(key, {}).setdefault(value, []).append(number)
-                elif key not in own:
+                elif key not in own or self.dirty:
                     external.setdefault(key, []).append((number, step, value, 0))
                 elif lists and value[-len(own[key]) :] == tuple(own[key]):
                     external.setdefault(key, []).append((number, step, value, len(own[key])))
@@ -100,7 +108,7 @@ class Reads:
                     self._report("internal", [number], key, argument)
         return external
 
-    def _resolve_register(self, key: Any, reads: list[tuple[int, int, Any, int]]) -> None:
+    def _resolve_register(self, key: Any, reads: list[_Read]) -> None:
         written, initial = self._writers.get(key, {}), self.transactions.initial
         installed = {
             value: list(dict.fromkeys(w for w in writers if self.writes[w][key][-1] == value))
@@ -127,7 +135,7 @@ class Reads:
         """Report a read of `value`, which is not the last write of another live transaction."""
         writers = self._writers.get(key, {}).get(value, [])
         other = next((writer for writer in writers if writer != reader), None)
-        read = f"T{reader} read {what}"
+        read, bare = f"T{reader} read {what}", self.transactions.bare
         if other is not None:
             argument = f"{read}, which was not the last write of T{other} to that key"
             self._report("G1b", [reader, other], key, argument)
@@ -135,10 +143,13 @@ class Reads:
             self._report("G1a", [reader, aborted], key, f"{read} from T{aborted}, which aborted")
         elif writers:
             self._report("internal", [reader], key, f"{read} before it wrote that itself")
+        elif unknown := bare.get("info") or (self.dirty and bare.get("fail")):
+            problem = f"expected the steps of this {unknown.type}, which may explain why {read}"
+            raise bad_event(unknown.index, problem)
         else:
             self._report("garbage-read", [reader], key, f"{read}, which no transaction wrote")
 
-    def _resolve_list(self, key: Any, reads: list[tuple[int, int, Any, int]]) -> None:
+    def _resolve_list(self, key: Any, reads: list[_Read]) -> None:
         # Report the aborted elements and go on without them, to find what else the list shows.
         if aborted := self._aborted.get(key, {}).keys() - self._writers.get(key, {}).keys():
             for at, (reader, step, value, own) in enumerate(reads):
@@ -146,23 +157,14 @@ class Reads:
                     first = next(element for element in value if element in aborted)
                     self._unexplained(reader, key, first, f"{show(first)} in {show_key(key)}")
                     reads[at] = reader, step, tuple(e for e in value if e not in aborted), own
-        witness, _, longest, _ = max(reads, key=lambda read: len(read[2]))
-        for reader, _, value, _ in reads:
-            if value != longest[: len(value)]:
-                at = next(i for i, element in enumerate(value) if element != longest[i])
-                argument = (
-                    f"element {at + 1} of {show_key(key)} is {show(value[at])} for T{reader}, "
-                    f"and {show(longest[at])} for T{witness}"
-                )
-                self._report("incompatible-order", [reader, witness], key, argument)
-                return
-        ends = self._version_order(key, longest, witness)
+        reads = list(self._possible(key, reads))
+        ends = self._version_order(key, reads)
         if ends is None:
             return
         known = max(ends)
         for reader, _, value, own in reads:
             length = len(value) - own
-            if length > known and self._is_repeated(key, longest[known]):
+            if length > known and self._is_repeated(key, value[known]):
                 continue
             writer = ends.get(length)
             if writer is None or writer == reader:
@@ -174,22 +176,44 @@ class Reads:
     def _is_repeated(self, key: Any, element: Any) -> bool:
         return len(set(self._writers[key][element])) > 1
 
-    def _version_order(
-        self, key: Any, longest: tuple[Any, ...], witness: int
-    ) -> dict[int, int] | None:
+    def _possible(self, key: Any, reads: list[_Read]) -> Iterator[_Read]:
+        """Report the reads with an element more often than it was appended; yield the others."""
+        written = self._writers.get(key, {})
+
+        def surplus(value: tuple[Any, ...]) -> list[tuple[Any, int]]:
+            return [(e, n) for e, n in Counter(value).items() if n > len(written.get(e, ()))]
+
+        longest = max((value for _, _, value, _ in reads), key=len)
+        sound = () if surplus(longest) else longest
+        for read in reads:
+            reader, _, value, _ = read
+            wrong = [] if value == sound[: len(value)] else surplus(value)
+            if not wrong:
+                yield read
+            for element in [e for e, _ in wrong if e not in written][:1]:
+                self._unexplained(reader, key, element, f"{show(element)} in {show_key(key)}")
+            for element, count in [(e, n) for e, n in wrong if e in written][:1]:
+                argument = f"T{reader} read {show(element)} {count} times in {show_key(key)}"
+                self._report("duplicate-elements", [reader, *written[element]], key, argument)
+
+    def _version_order(self, key: Any, reads: list[_Read]) -> dict[int, int] | None:
         """Split a list into the appends of its writers, up to an element with several writers.
 
         Returns the writer of each version by its length, or None after reporting an anomaly.
         """
+        witness, _, longest, _ = max(reads, key=lambda read: len(read[2]), default=(0, 0, (), 0))
+        diverging = [read for read in reads if read[2] != longest[: len(read[2])]]
+        noun = "committed element" if self.dirty else "element"
+        for reader, _, value, _ in diverging:
+            at = next(i for i, element in enumerate(value) if element != longest[i])
+            argument = (
+                f"{noun} {at + 1} of {show_key(key)} is {show(value[at])} for T{reader}, "
+                f"and {show(longest[at])} for T{witness}"
+            )
+            self._report("incompatible-order", [reader, witness], key, argument)
+        if diverging:
+            return None
         written = self._writers.get(key, {})
-        for element, count in Counter(longest).items():
-            if element not in written:
-                self._unexplained(witness, key, element, f"{show(element)} in {show_key(key)}")
-                return None
-            if count > len(written[element]):
-                argument = f"T{witness} read {show(element)} {count} times in {show_key(key)}"
-                self._report("duplicate-elements", [witness, *written[element]], key, argument)
-                return None
         order = self.versions[key] = []
         ends, at = {0: INITIAL}, 0
         while at < len(longest):
@@ -200,22 +224,52 @@ class Reads:
             appended = tuple(self.writes[writer][key])
             found = longest[at : at + len(appended)]
             if found != appended[: len(found)]:
-                self._torn(key, writer, longest[at:], witness)
+                self._torn(key, writer, [(read[0], read[2][at:]) for read in reads])
                 return None
             order.append(writer)
             at += len(appended)
             ends[at] = writer
         return ends
 
-    def _torn(self, key: Any, writer: int, rest: tuple[Any, ...], witness: int) -> None:
-        """Report that `rest` starts with an element of `writer`, but not with all in order."""
+    def _torn(self, key: Any, writer: int, rests: list[tuple[int, tuple[Any, ...]]]) -> None:
+        """Report the readers whose lists go on with some elements of `writer`, out of order."""
         appended = self.writes[writer][key]
+        witness, rest = max(rests, key=lambda one: len(one[1]))
         at = next(i for i, element in enumerate(appended) if element != rest[i])
         other = self._writers[key][rest[at]][0]
-        name = "G0" if appended[at] in rest[at:] else "G1b"
-        argument = (
-            f"T{writer} appended {show(tuple(appended))} to {show_key(key)}, but T{witness} read "
-            f"{show(rest[at])} in the place of {show(appended[at])}"
-        )
+        name = "G0" if self.dirty or appended[at] in rest[at:] else "G1b"
         name = "incompatible-order" if other == writer else name
-        self._report(name, [writer, other, witness], key, argument)
+        for reader in [witness] if name == "G0" else [r for r, seen in rests if len(seen) > at]:
+            argument = (
+                f"T{writer} appended {show(tuple(appended))} to {show_key(key)}, but T{reader} "
+                f"read {show(rest[at])} in the place of {show(appended[at])}"
+            )
+            self._report(name, [writer, other, reader], key, argument)
+
+
+class DirtyReads(Reads):
+    """The reads of a history under read uncommitted, which may return any write.
+
+    Being read proves no commit, so `of` stays empty, and `versions` has only the writers that are
+    known to have committed. `anomalies` are those that violate read uncommitted.
+    """
+
+    dirty = True
+
+    def _resolve_register(self, key: Any, reads: list[_Read]) -> None:
+        for reader, _, value, _ in reads:
+            if value != self.transactions.initial and value not in self._writers.get(key, ()):
+                self._unexplained(reader, key, value, f"{show_key(key)} = {show(value)}")
+
+    def _resolve_list(self, key: Any, reads: list[_Read]) -> None:
+        reads = list(self._possible(key, reads))
+        committed = {
+            element: {self.transactions.all[writer].op.type == "ok" for writer in writers}
+            for element, writers in self._writers.get(key, {}).items()
+        }
+        for at, (reader, step, value, own) in enumerate(reads):
+            certain = list(takewhile(lambda element: len(committed[element]) == 1, value))
+            if len(certain) < len(value):
+                self.repeated = key, value[len(certain)]
+            reads[at] = reader, step, tuple(e for e in certain if True in committed[e]), own
+        self._version_order(key, reads)

@@ -5,9 +5,11 @@ A transaction is an operation whose value is a list of Elle's micro-operations, 
 """
 
 from collections.abc import Collection
-from typing import Any
+from functools import cached_property
+from typing import Any, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from concur.errors import BadInput
 from concur.histories.explain import phrase
@@ -24,6 +26,7 @@ from concur.histories.transactions.levels import (
     Level,
     Ordering,
 )
+from concur.histories.verdict import Verdict
 
 READ, WRITE, APPEND = "r", "w", "append"
 KINDS = {"r": READ, "read": READ, "get": READ, "w": WRITE, "write": WRITE, "put": WRITE}
@@ -36,7 +39,10 @@ STEPS_SHOWN_MAX = 10
 ELEMENTS_SHOWN_MAX = 6
 _SCALARS = frozenset({int, str, bytes, type(None), Opaque})
 
+ONLY_SETUP = "undecided: only setup operations succeeded, so the history proves nothing"
+
 Step = tuple[str, Any, Any]
+V = TypeVar("V", bound=Verdict)
 
 
 class Transaction(msgspec.Struct, frozen=True, gc=False):
@@ -67,7 +73,17 @@ class Transactions:
     def __init__(self, history: History, model: str = "", initial: Any = None) -> None:
         if model and model not in TRANSACTION_MODELS:
             raise BadInput(f"model {model!r}: expected {' or '.join(TRANSACTION_MODELS)}")
-        self.all = [Transaction(op, _steps(op)) for op in history.operations()]
+        operations = history.operations()
+        self.timed = any(
+            op.call_ns != (UNTIMED_NS if number else UNTIMED_FIRST_NS)
+            or op.return_ns not in (UNTIMED_NS, None)
+            for number, op in enumerate(operations)
+        )
+        self.bare = {} if self.timed else {op.type: op for op in operations if _is_bare(op)}
+        """By outcome, a transaction whose steps were not recorded, if there is one."""
+        self.all = [
+            Transaction(op, [] if self.bare and _is_bare(op) else _steps(op)) for op in operations
+        ]
         self.model = model or (
             history.model if history.model in TRANSACTION_MODELS else self._inferred_model()
         )
@@ -82,13 +98,8 @@ class Transactions:
         """Return False if `level` needs times or sessions, and the history is marked as without."""
         if level.ordering == Ordering.NONE or not self.all:
             return True
-        timed = any(
-            one.op.call_ns != (UNTIMED_NS if number else UNTIMED_FIRST_NS)
-            or one.op.return_ns not in (UNTIMED_NS, None)
-            for number, one in enumerate(self.all)
-        )
         named = any(one.op.process != -1 - number for number, one in enumerate(self.all))
-        return timed or (named and level.ordering == Ordering.SESSIONS)
+        return self.timed or (named and level.ordering == Ordering.SESSIONS)
 
     def require(self, level: Level) -> None:
         """Raise BadInput unless the history `allows` the level."""
@@ -97,6 +108,23 @@ class Transactions:
             if not self.allows(LEVELS["causal"]):
                 problem = "no processes, expected a level without sessions or real time, such as "
             raise BadInput(f"consistency {level.name}: the history has {problem}serializable")
+
+    @cached_property
+    def tested(self) -> bool:
+        """Whether a transaction committed that is not setup.
+
+        Setup is `init` and, in a history with `txn`, every other name but those of steps.
+        """
+        names = {one.op.f for one in self.all}
+        setup = names.difference(KINDS, ["txn"]) if "txn" in names else {"init"}
+        return any(one.op.type == "ok" and one.op.f not in setup for one in self.all)
+
+    def conclude(self, verdict: V) -> V:
+        """Return the verdict with `completed` set. It stays valid only if `tested`."""
+        verdict = verdict.resting_on(sum(one.op.type == "ok" for one in self.all))
+        if verdict.valid is True and not self.tested:
+            return replace(verdict, valid="unknown", reason=ONLY_SETUP, certificate=None)
+        return verdict
 
     def _inferred_model(self) -> str:
         steps = [step for transaction in self.all for step in transaction.steps]
@@ -187,6 +215,11 @@ def _steps(op: Operation) -> list[Step]:
     if shortened and _count_writes(given) < _count_writes(op.value):
         raise _bad(op, "the completion omits a write of the invocation, expected all its steps")
     return steps
+
+
+def _is_bare(op: Operation) -> bool:
+    """Return whether `op` is an `info` or a `fail` without steps, as completions alone allow."""
+    return op.f == "txn" and op.type != "ok" and op.value is None and op.result is None
 
 
 def _is_steps(value: Any) -> bool:

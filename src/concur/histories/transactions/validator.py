@@ -6,6 +6,7 @@ shares nothing with the checker but the parsed steps. No history is called valid
 """
 
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
 from typing import Any
@@ -65,18 +66,19 @@ def defects(
 def _unwritten_reads(transactions: Transactions, order: Sequence[int]) -> Iterator[Defect]:
     """Yield the reads that no write explains, and the lists that contradict the order."""
     steps = [step for one in transactions.all for step in one.steps]
-    written = {(key, value) for kind, key, value in steps if kind != READ}
+    written = Counter((key, value) for kind, key, value in steps if kind != READ)
     ordered: dict[Any, list[Any]] = {}
     for number in order:
         for kind, key, value in transactions.all[number].steps:
             if kind != READ:
                 ordered.setdefault(key, []).append(value)
-    dirty = written - {(key, value) for key, values in ordered.items() for value in values}
+    dirty = written.keys() - {(key, value) for key, values in ordered.items() for value in values}
     for number in order:
         for kind, key, value in transactions.all[number].steps:
             if kind == READ and transactions.lists:
                 clean = [element for element in value if (key, element) not in dirty]
                 is_possible = clean == ordered.get(key, [])[: len(clean)]
+                is_possible &= all(n <= written[key, e] for e, n in Counter[Any](value).items())
             else:
                 is_possible = (key, value) in written or value == transactions.initial
             if not is_possible:
