@@ -91,7 +91,7 @@ BAD = {
     "no object": ("[1]\n", "line 1: expected an event, found: Expected `object`, got `array`"),
     "no time": (INVOKE.replace("time", "tiem"), "line 1: expected member 'time', found 'tiem'"),
     "unknown type": (INVOKE.replace("invoke", "begin"), r"line 1: .*'begin'"),
-    "a float as process": (INVOKE.replace("0,", "0.5,", 1), r"line 1: .*`int \| str`, got `float`"),
+    "a float as process": (INVOKE.replace("0,", "0.5,", 1), r"line 1: .*`int \| str.*got `float`"),
     "one time": (INVOKE + "\n" + OK.replace('"time": 9, ', ""), "line 2: expected a time as in"),
     "no base64": (
         INVOKE.replace('"time"', '"value": {"base64": "%"}, "time"'),

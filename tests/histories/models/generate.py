@@ -6,7 +6,7 @@ from typing import Any
 from concur._internal.rng import Stream
 from concur.histories import History
 from tests.histories.helpers import Call, history_of
-from tests.histories.models.plain import Impossible, Plain
+from tests.histories.models.plain import Impossible, Plain, same, set_
 
 
 def small_history(name: str, plain: Plain, seed: int) -> History:
@@ -43,6 +43,10 @@ def small_history(name: str, plain: Plain, seed: int) -> History:
         calls.append(_record_result(chance, plain, call, result) if call.type == "ok" else call)
     while chance.chance(0.5):
         _corrupt(chance, calls)
+    updates = [call for call in calls if call.type == "ok" and call.f in plain.blind]
+    if plain.perform is set_ and all(same(call.result, call.value) for call in updates):
+        # Booleans would be read as echoes here, which the reference does not model.
+        calls = [replace(call, result=None) if call in updates else call for call in calls]
     calls.sort(key=lambda c: (c.process, c.type in ("info", "open"), c.call, c.end))
     return history_of(calls, name, chance)
 

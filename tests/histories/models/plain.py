@@ -8,8 +8,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from msgspec.structs import replace
-
 from concur.histories import History, Operation
 
 Perform = Callable[[Any, int, str, Any, Any], tuple[Any, Any]]
@@ -67,9 +65,6 @@ def happened(plain: Plain, op: Operation) -> bool:
 def valid(history: History, plain: Plain) -> bool:
     """Try all orders of all subsets that leave out nothing that returned."""
     ops = [op for op in history.operations() if happened(plain, op)]
-    updates = [op for op in ops if op.type == "ok" and op.f in plain.blind]
-    if plain.perform is set_ and all(same(op.result, op.value) for op in updates):
-        ops = [replace(op, result=None) if op in updates else op for op in ops]  # echoes
     before = [
         [a for a, one in enumerate(ops) if a != b and precedes(one, other)]
         for b, other in enumerate(ops)

@@ -44,8 +44,10 @@ from typing import NamedTuple
 from concur.histories.check import STEPS_MAX
 from concur.histories.explanation.questions import SubsetChecker, forgotten
 from concur.histories.history import History, Operation
+from concur.histories.linearizability.admission import Admitted
 from concur.histories.linearizability.timeline import NEVER
 from concur.histories.models.nondeterministic import Nondeterministic
+from concur.histories.models.set import SetModel
 from concur.histories.opaque import FileHistory
 
 SHORT = 5_000
@@ -385,10 +387,10 @@ class Reduction(SubsetChecker):
 
         They are in admitted form, because a lock identifies holders by process number and processes
         may be renumbered. A nondeterministic model's admitted form is private, so it gets the raw
-        operations.
+        operations. A part of a set's history is marked as admitted, lest it look like echoes.
         """
         own = self.raw if isinstance(self.machine, Nondeterministic) else self.operations
-        return FileHistory.of(
+        return (Admitted if isinstance(self.machine, SetModel) else FileHistory).of(
             (own[p] if keep else forgotten(own[p]) for p, keep in shown.items()),
             model,
         )
