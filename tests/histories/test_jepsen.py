@@ -172,7 +172,8 @@ def test_the_last_read_is_the_last_to_return_wherever_it_stands_in_the_file() ->
 
 
 def test_an_add_that_overlaps_the_last_read_is_not_lost() -> None:
-    assert set_(history_of([add(0, 1, 0, 10), read(1, (), 5, 20)])).valid is True
+    calls = [add(2, 2, 0, 1), add(0, 1, 0, 10), read(1, (2,), 5, 20)]
+    assert set_(history_of(calls)).valid is True
 
 
 @pytest.mark.parametrize(("known", "stale"), [(10, 1), (45, 0)])

@@ -13,7 +13,7 @@ from concur.histories import (
     isolation_levels,
     model,
 )
-from concur.histories.jepsen import CHECKERS
+from concur.histories.jepsen import CHECKERS, bank
 from concur.histories.stream import check_stream
 from concur.histories.weaker import CONSISTENCIES, check_consistency, spectrum
 from concur.simulate.simulation import Simulation
@@ -101,3 +101,51 @@ def test_a_session_guarantee_that_holds_shows_a_violation_of_pram():
         assert (verdict.valid, bool(verdict.caveat)) == (True, f == "read")
     assert "But pram" in str(verdict)
     assert "read() -> 10" in str(verdict)
+
+
+def serial(*calls, name="register"):
+    """Return a history of calls `(f, value, outcome, result)`, one after the other."""
+    history = History(name)
+    for at, (f, value, outcome, result) in enumerate(calls):
+        history.complete(history.invoke(at, f, None, value, 2 * at), outcome, result, 2 * at + 1)
+    return history
+
+
+def test_a_valid_verdict_names_what_never_or_seldom_succeeded():
+    history = serial(("write", 1, "ok", 1), *[("read", None, "fail", None)] * 10)
+    register = model("register")
+    for one in (
+        check(history),
+        check_stream(history.events(), register),
+        check_consistency(history, register, "causal"),
+        spectrum(history, register),
+    ):
+        assert "Invoked but never succeeded: read.\nUnder a tenth" in str(one)
+    counter = CHECKERS["counter"](serial(("add", 1, "ok", 1), ("read", None, "info", None)))
+    assert counter.details()[-1] == "Invoked but never succeeded: read."
+    assert "vacuously" in check_consistency(history, register, "eventual=5s").caveat[0]
+
+
+def test_transactions_without_steps_or_reads_show_little():
+    write, read = [("w", "x", 1)], ("txn", [("r", "x", None)], "fail", None)
+    verdict = isolation_levels(serial(("txn", write, "ok", write), read))
+    assert (verdict.valid, verdict.caveat) == (True, ("No transaction with a read succeeded.",))
+    verdict = isolation_levels(serial(("txn", [], "ok", []), read))
+    assert (verdict.valid, verdict.completed, verdict.strongest) == ("unknown", 0, ())
+
+
+@pytest.mark.parametrize("name", ["set", "set-full"])
+def test_a_set_whose_adds_were_not_checked_is_undecided(name):
+    first, second = ("add", 1, "ok", 1), ("add", 2, "ok", 2)
+    early = first, ("read", None, "ok", [1]), second
+    assert CHECKERS[name](serial(*early)).caveat == (
+        "1 of 2 acknowledged adds were never checked.",
+    )
+    assert CHECKERS[name](serial(*early, ("read", None, "info", None))).valid == "unknown"
+    assert CHECKERS[name](serial(("read", None, "ok", []), first)).valid == "unknown"
+    assert CHECKERS[name](serial(*early[:2], ("read", None, "info", None))).valid is True
+
+
+def test_a_bank_without_accounts_is_undecided():
+    history = serial(("read", None, "ok", []))
+    assert (CHECKERS["bank"](history).valid, bank(history, total=5).valid) == ("unknown", False)

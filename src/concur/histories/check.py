@@ -17,8 +17,6 @@ from functools import cached_property
 from time import perf_counter
 from typing import Any, NamedTuple
 
-from msgspec.structs import replace
-
 from concur._internal.gc_pause import gc_paused
 from concur.errors import BadInput
 from concur.histories.certificate import merged, verify
@@ -46,7 +44,7 @@ from concur.histories.models.set import ECHOES, Echoes, SetModel
 from concur.histories.places import citing
 from concur.histories.polynomial import DECIDERS, Decision
 from concur.histories.transactions.levels import TRANSACTION_MODELS
-from concur.histories.verdict import Valid, Verdict, completed_in
+from concur.histories.verdict import Valid, Verdict, outcomes_in
 from concur.machines.queue import Queue
 
 STEPS_MAX = 5_000_000
@@ -119,9 +117,9 @@ def check(
             return check_transactions(history, machine, level, budget_s, steps_max, witness=witness)
         machine = model(machine or history.model)
     verdict = linearize(history, machine, budget_s, steps_max, witness, certificate)
-    if verdict.valid is True and isinstance(machine, SetModel) and Echoes.of(history):
-        verdict = replace(verdict, caveat=(ECHOES,))
-    return verdict.resting_on(completed_in(history))
+    if isinstance(machine, SetModel) and Echoes.of(history):
+        verdict = verdict.with_caveat(ECHOES)
+    return verdict.given(outcomes_in(history))
 
 
 @gc_paused()

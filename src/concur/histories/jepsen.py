@@ -39,7 +39,7 @@ The results deliberately differ from Jepsen's in these cases:
 
 import json
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import pairwise
 from time import perf_counter
@@ -52,7 +52,7 @@ from concur.histories.history import History, Operation
 from concur.histories.identity import identity
 from concur.histories.linearizability.timeline import loose
 from concur.histories.opaque import Opaque
-from concur.histories.places import bad_event, cite, citing
+from concur.histories.places import bad_event, bad_operation, cite, citing
 from concur.histories.transactions.transaction import READ, Transactions
 from concur.histories.verdict import Valid, Verdict
 
@@ -67,7 +67,7 @@ class Tally(Verdict, frozen=True, kw_only=True):
 
     def details(self) -> tuple[str, ...]:
         counts = ", ".join(f"{name} {value}" for name, value in self.figures.items())
-        return (*self.anomaly, counts)
+        return (*self.anomaly, counts, *self.caveat)
 
 
 class _Report:
@@ -81,7 +81,7 @@ class _Report:
             if op.f == "broadcast" and name.startswith("set"):  # Maelstrom's name for an add
                 self.operations[number] = msgspec.structs.replace(op, f="add")
             elif op.f not in known:
-                raise bad_event(op.index, f"{op.f}, expected {', '.join(known)} ({name})")
+                raise bad_operation(op.index, op, f"{op.f}, expected {', '.join(known)} ({name})")
         self.anomaly: list[str] = []
 
     def add(self, what: str, operations: Sequence[Operation], note: str = "") -> None:
@@ -114,13 +114,50 @@ class _Report:
             anomaly=tuple(self.anomaly),
             consistency=self.name,
             figures=figures,
-        ).resting_on(sum(op.type == "ok" for op in self.operations))
+        ).given(Counter((op.f, op.type) for op in self.operations))
 
     def by_key(self) -> list[list[Operation]]:
         parts: dict[Any, list[Operation]] = {}
         for op in self.operations:
             parts.setdefault(identity(op.key), []).append(op)
         return list(parts.values())
+
+
+class _Coverage:
+    """Counts the acknowledged adds that no read of their set could have found missing."""
+
+    def __init__(self) -> None:
+        self.acknowledged = self.unchecked = 0
+        self.final_read_failed = False
+
+    def add(
+        self, operations: list[Operation], last: Operation | None, seen: Container[Any]
+    ) -> None:
+        """Count one set's adds, given its `last` successful read and the elements `seen`."""
+        adds = [op for op in operations if op.f == "add" and op.type == "ok"]
+        late = [op for op in adds if last is None or not _ended_before(op, last)]
+        unchecked = [op for op in late if identity(op.value) not in seen]
+        self.acknowledged += len(adds)
+        self.unchecked += len(unchecked)
+        reads = (op for op in operations if op.f == "read")
+        final = max(reads, key=lambda op: (op.call_ns, op.index), default=None)
+        if final is not None and final.type != "ok":
+            self.final_read_failed |= any(_ended_before(op, final) for op in unchecked)
+
+    @property
+    def caveat(self) -> list[str]:
+        return [f"{self._summary}."] if self.unchecked else []
+
+    @property
+    def unknown(self) -> str:
+        """The reason why the reads decide nothing, or ""."""
+        if self.final_read_failed:
+            return f"the final read did not succeed: {self._summary}"
+        return self._summary if 0 < self.unchecked == self.acknowledged else ""
+
+    @property
+    def _summary(self) -> str:
+        return f"{self.unchecked:,} of {self.acknowledged:,} acknowledged adds were never checked"
 
 
 def _elements(read: Operation) -> tuple[Any, ...]:
@@ -144,8 +181,9 @@ def set_(history: History) -> Tally:
     Returns
     -------
     Tally
-        "unknown" if a set was never read. The figures are `attempts`, `acknowledged`, `ok` (read,
-        and its add did not fail), `lost`, `unexpected` and `recovered` (read, although its add is
+        "unknown" if a set was never read, if its final read did not succeed, or if no acknowledged
+        add was checked. The figures are `attempts`, `acknowledged`, `ok` (read, and its add did not
+        fail), `lost`, `unexpected` and `recovered` (read, although its add is
         pending).
 
     Raises
@@ -155,7 +193,7 @@ def set_(history: History) -> Tally:
     """
     report = _Report(history, "set", ("add", "read"))
     figures = Counter[str]()
-    never_read = False
+    never_read, coverage = False, _Coverage()
     for operations in report.by_key():
         adds = [op for op in operations if op.f == "add"]
         reads = [op for op in operations if op.f == "read" and op.type == "ok"]
@@ -166,6 +204,7 @@ def set_(history: History) -> Tally:
             continue
         last = max(reads, key=lambda op: (op.return_ns, op.return_index))
         found = set(map(identity, _elements(last)))
+        coverage.add(operations, last, found)
         possible = {identity(op.value) for op in adds if op.type != "fail"}
         certain = {identity(op.value) for op in adds if op.type == "ok"}
         figures["ok"] += len(found & possible)
@@ -183,9 +222,9 @@ def set_(history: History) -> Tally:
             report.add(f"the last read has {_some(unexpected)}, never added", [last])
     return report.tally(
         "the last read contains every element added before it, and no others",
-        "the set was never read" if never_read else "",
+        "the set was never read" if never_read else coverage.unknown,
         _complete(figures, "attempts acknowledged ok lost unexpected recovered"),
-    )
+    ).with_caveat(*coverage.caveat)
 
 
 @citing
@@ -208,10 +247,10 @@ def set_full(history: History, linearizable: bool = False) -> Tally:
     -------
     Tally
         Invalid if an element is lost, was never added, or appears twice in one read. "unknown" if
-        no element is stable. The figures are `attempts`, `stable`, `lost`, `never_read`, `stale`,
-        `unexpected`, `duplicated`, `stale_ns_p50` and `stale_ns_max`. The last two are taken over
-        the stable elements, and measure the time from when an element was known to the call of the
-        last read that missed it.
+        no element is stable, or as for `set_`. The figures are `attempts`, `stable`, `lost`,
+        `never_read`, `stale`, `unexpected`, `duplicated`, `stale_ns_p50` and `stale_ns_max`. The
+        last two are taken over the stable elements, and measure the time from when an element was
+        known to the call of the last read that missed it.
 
     Raises
     ------
@@ -221,8 +260,13 @@ def set_full(history: History, linearizable: bool = False) -> Tally:
     report = _Report(history, "set-full", ("add", "read"))
     figures = Counter[str]()
     delays: list[int] = []
+    coverage = _Coverage()
     for operations in report.by_key():
         elements = _Elements(operations)
+        reads = (op for op in operations if op.f == "read" and op.type == "ok")
+        coverage.add(
+            operations, max(reads, key=lambda op: op.call_ns, default=None), elements.last_seen
+        )
         lost, stale = [], []
         for name, add in elements.added.items():
             outcome, delay = elements.outcome(name)
@@ -248,9 +292,9 @@ def set_full(history: History, linearizable: bool = False) -> Tally:
     counts["stale_ns_max"] = delays[-1] if delays else 0
     return report.tally(
         "no known element was lost",
-        "" if figures["stable"] else "no element was ever read",
+        coverage.unknown if figures["stable"] else "no element was ever read",
         counts,
-    )
+    ).with_caveat(*coverage.caveat)
 
 
 Moment = tuple[int, int]  # rank, and time in nanoseconds
@@ -560,8 +604,8 @@ def bank(history: History, total: int | None = None, negative_balances: bool = F
     Returns
     -------
     Tally
-        "unknown" without a read. The figures are `reads`, `total`, and the numbers of reads with
-        `wrong_accounts` (not those of most reads), a `nil_balance`, a `wrong_total` or a
+        "unknown" if no account was read. The figures are `reads`, `total`, and the numbers of reads
+        with `wrong_accounts` (not those of most reads), a `nil_balance`, a `wrong_total` or a
         `negative_balance`.
 
     Raises
@@ -595,7 +639,7 @@ def bank(history: History, total: int | None = None, negative_balances: bool = F
         report.add(problem, wrong[name])
     return report.tally(
         f"every read has the total {total}",
-        "" if reads else "the accounts were never read",
+        "" if any(balances for _, balances in reads) else "the accounts were never read",
         {"reads": len(reads), "total": total} | {name: len(ops) for name, ops in wrong.items()},
     )
 

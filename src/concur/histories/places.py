@@ -14,6 +14,7 @@ from functools import wraps
 from typing import ParamSpec, TypeVar
 
 from concur.errors import BadInput
+from concur.histories.history import Event, Operation
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -115,3 +116,9 @@ def bad_event(event: int | None, problem: object) -> BadInput:
     assert event is not None
     places, events = _current.get()
     return BadInput(f"{places.in_full(events[event] if events else event)}: {problem}")
+
+
+def bad_operation(event: int, call: Event | Operation, problem: object) -> BadInput:
+    """Like `bad_event`, for an operation that the model or the checker does not define."""
+    advice = "; if it only sets up the test, remove its events"
+    return bad_event(event, f"{problem}{advice * (call.key is None and call.value is None)}")

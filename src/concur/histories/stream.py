@@ -56,8 +56,8 @@ from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline, loose
 from concur.histories.models import model
 from concur.histories.models.set import Echoes, SetModel
-from concur.histories.places import bad_event, citing, part
-from concur.histories.verdict import Valid, Verdict
+from concur.histories.places import bad_event, bad_operation, citing, part
+from concur.histories.verdict import Outcomes, Valid, Verdict
 
 PIECE_MIN = 256
 """The fewest operations of an object that are compacted at once, to amortise the fixed cost."""
@@ -139,7 +139,7 @@ def check_stream(
         steps=stream.steps,
         seconds=perf_counter() - started,
         anomaly=tuple(anomaly),
-    ).resting_on(stream.completed)
+    ).given(stream.outcomes)
 
 
 def _by_time(events: Iterable[Event]) -> Iterator[tuple[int, Event]]:
@@ -210,7 +210,8 @@ class _Stream:
         self.steps_max = steps_max
         self.piece_min = piece_min
         self.algorithms: set[str] = set()
-        self.count = self.completed = 0
+        self.count = 0
+        self.outcomes = Outcomes()
         self.steps = 0
         self.first: Ends = ((machine.initial(), frozenset()),)
         self.open: dict[int, _Open] = {}
@@ -242,7 +243,7 @@ class _Stream:
             try:
                 command = self.machine.command(event.f, event.key, event.value)
             except BadInput as error:
-                raise bad_event(index, error) from None
+                raise bad_operation(index, event, error) from None
             obj = self.object(event, command)
             if obj.open == 0 and len(obj.piece) >= obj.compact_at and event.time > obj.returned_ns:
                 self.attempt(obj, obj.compact)
@@ -253,12 +254,12 @@ class _Stream:
             return
         call = self.open.pop(process)
         call.obj.open -= 1
+        self.outcomes[event.f, event.type] += 1
         if event.type == "info":
             self.add_pending(call)
             return
         call.obj.returned_ns = event.time
         if event.type == "ok":
-            self.completed += 1
             self.echoes.add(event.f, call.event.value, event.value)
         kept = None
         if not dropped(event):
@@ -363,6 +364,7 @@ class _Stream:
             obj.forget()
 
     def finish(self) -> tuple[Valid, str, list[str]]:
+        self.outcomes.update((call.event.f, None) for call in self.open.values())
         if self.violation is None:
             for call in self.open.values():
                 self.add_pending(call)

@@ -1,5 +1,6 @@
 """`Verdict`: the result of a consistency check."""
 
+from collections import Counter
 from typing import Literal, Self
 
 import msgspec
@@ -7,13 +8,30 @@ import msgspec
 from concur.histories.history import History
 
 Valid = bool | Literal["unknown"]
+Outcomes = Counter[tuple[str, str | None]]
+"""The number of operations by name and outcome, which is None for an open one."""
 
 NOTHING_COMPLETED = "undecided: no operation succeeded, so the history proves nothing"
 
 
-def completed_in(history: History) -> int:
+def succeeded_in(outcomes: Outcomes) -> int:
     """Return the number of operations that ended with "ok"."""
-    return history._types.count("ok")
+    return sum(count for (_, outcome), count in outcomes.items() if outcome == "ok")
+
+
+def thin_evidence(outcomes: Outcomes) -> tuple[str, ...]:
+    """Return the caveats for a history in which some operations never or seldom succeeded."""
+    succeeded = {name for name, outcome in outcomes if outcome == "ok"}
+    never = sorted({name for name, _ in outcomes} - succeeded)
+    lines = [f"Invoked but never succeeded: {', '.join(never)}."] if never else []
+    if 10 * succeeded_in(outcomes) < sum(outcomes.values()):
+        lines.append("Under a tenth of the operations succeeded, so the history shows little.")
+    return tuple(lines)
+
+
+def outcomes_in(history: History) -> Outcomes:
+    """Return the number of operations by name and outcome."""
+    return Counter(zip(history._fs, history._types, strict=True))
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,6 +86,17 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
         return msgspec.structs.replace(
             self, valid="unknown", reason=NOTHING_COMPLETED, certificate=None, completed=0
         )
+
+    def given(self, outcomes: Outcomes) -> Self:
+        """Like `resting_on`, from `outcomes_in`. A valid verdict gets its `thin_evidence`."""
+        verdict = self.resting_on(succeeded_in(outcomes))
+        return verdict.with_caveat(*thin_evidence(outcomes))
+
+    def with_caveat(self, *lines: str) -> Self:
+        """Return the verdict, with more lines in `caveat` if it is valid."""
+        if not lines or self.valid is not True:
+            return self
+        return msgspec.structs.replace(self, caveat=self.caveat + lines)
 
     @property
     def basis(self) -> str:

@@ -364,6 +364,44 @@ def test_a_session_of_completions_continues_after_an_info(seen, status):
     assert "outside that session (1)" in concur_json(*check, *REGISTERS, status=status)["notes"][1]
 
 
+@pytest.mark.parametrize("member", ["proc", "client", "session-id"])
+def test_another_name_for_the_process_is_not_ignored(member):
+    check = edn(f"{{:{member} 0 :type :ok :value [[:w :x 1]]}}")
+    assert "expected member 'process'" in refused(*check, *REGISTERS)
+
+
+def test_evidence_invents_no_process():
+    check = *edn("- ok [[:r :x 1]]"), *REGISTERS, "--consistency", ":serializable"
+    assert "T0 (line 1)" in concur(*check).stdout
+
+
+def test_a_setup_operation_of_another_model_gets_advice():
+    check = edn(*operations("0 init nil ok nil"))
+    for mode in (("--model", "register"), ("--checker", "set")):
+        assert "remove its events" in refused(*check, *mode)
+
+
+def test_a_duration_needs_times():
+    rows = "0 write 1 ok 1", "0 write 2 ok 2", "1 read nil ok 1"
+    found = concur_json(*edn(*operations(*rows)), "--model", "register", "--consistency",
+                        "spectrum", "--write", "copy.jsonl", status=1)  # fmt: skip
+    assert [one["status"] for one in found["models"] if "stale" in one["consistency"]] == [
+        "not applicable"
+    ]
+    for file, name in (("h.edn", "bounded-staleness=1ms"), ("copy.jsonl", "eventual=1s")):
+        assert "no times" in refused("check", file, "--model", "register", "--consistency", name)
+
+
+def test_an_empty_or_cut_log_of_cobra_is_named():
+    Path("logs").mkdir()
+    whole = cobra([("w", 1, 5)])
+    for name, content in (("T0", whole), ("T1", b""), ("T2", whole[:-9])):
+        Path(f"logs/{name}.log").write_bytes(content)
+    empty, cut = concur_json("check", "logs", *REGISTERS)["notes"]
+    assert "T1.log is empty" in empty
+    assert "T2.log ends within a transaction" in cut
+
+
 def test_a_folder_is_cobras_only_if_a_log_has_its_records():
     Path("store").mkdir()
     Path("store/jepsen.log").write_text("STARTING WORKERS\n")

@@ -176,6 +176,7 @@ def check(
     between("--budget-s", budget_s, 0.0, BUDGET_S_MAX)
     if certificate is not None and verify_certificate is not None:
         raise BadInput("--certificate: cannot be combined with --verify-certificate")
+    consistency = consistency and consistency.removeprefix(":")  # as Jepsen writes it
     named = LINEARIZABLE if consistency is None else consistency
     options = Options(
         model, checker, named, initial, failed_cas, certificate, verify_certificate, budget_s

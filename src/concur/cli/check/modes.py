@@ -16,7 +16,7 @@ from concur.histories.formats.values import from_json, json_text
 from concur.histories.initial import find_initial
 from concur.histories.jepsen import CHECKERS
 from concur.histories.models import DROPPED, UNSET, model
-from concur.histories.verdict import completed_in
+from concur.histories.verdict import outcomes_in
 from concur.histories.weaker import Spectrum, check_consistency, parse, spectrum
 
 LINEARIZABLE = "linearizable"
@@ -121,7 +121,7 @@ class VerifyCertificate(Mode):
             steps=len(order),
             seconds=perf_counter() - started,
             anomaly=tuple(faults),
-        ).resting_on(completed_in(history))
+        ).given(outcomes_in(history))
 
 
 class Weaker(Mode):
@@ -156,6 +156,7 @@ class AllModels(Mode):
             seconds=self.spectrum.seconds,
             anomaly=() if broken is None or broken.verdict is None else broken.verdict.anomaly,
             consistency=SPECTRUM,
+            caveat=self.spectrum.caveat,
         )
 
     def explain(self, history: History, verdict: Verdict) -> Explanation | None:

@@ -14,6 +14,9 @@ STANDARD = ("process", "type", "f", "key", "value", "time", "index", "error")
 ANNOTATIONS = frozenset({"node", "exception", "debug", "final?"})
 """Members that Jepsen and Maelstrom add, and that cannot be another name for `value`."""
 
+PROCESS_NAMES = ("proc", "pid", "client", "session", "thread", "worker")
+"""How other names for `process` start. Transactions without one would lose their sessions."""
+
 TAKES_VALUE = frozenset({
     "write", "put", "append", "cas", "add", "fetch-add", "broadcast", "remove", "contains",
     "enqueue", "push", "insert", "txn", "scan",
@@ -80,7 +83,8 @@ class Members:
             if name in self.seen:
                 continue
             bare = name.removeprefix(":")[:40]
-            for meant in get_close_matches(bare.lower(), absent, 1, 0.75):
+            spelt = "process" if bare.lower().startswith(PROCESS_NAMES) else bare.lower()
+            for meant in get_close_matches(spelt, absent, 1, 0.75):
                 raise self.source.bad(f"expected member {meant!r}, found {bare!r}: rename it")
             if len(self.seen) < len(STANDARD) + IGNORED_MAX:
                 self.seen.add(name)

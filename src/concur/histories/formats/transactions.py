@@ -203,7 +203,8 @@ def has_cobra_log(folder: str) -> bool:
     paths = (os.path.join(folder, name) for name in names_in(folder) if COBRA_LOG.fullmatch(name))
     for path in filter(os.path.isfile, paths):
         with opened(path) as log:
-            if looks_like_cobra(log.head):
+            is_cut = log.head.startswith(b"S") and len(log.head) < 10  # within its first record
+            if is_cut or looks_like_cobra(log.head):
                 return True
     return False
 
@@ -231,6 +232,12 @@ def cobra_events(source: Source) -> Iterator[Event]:
         source.process_names[session] = name
         with opened(os.path.join(source.name, name)) as log:
             _read_cobra_log(file, session, _Binary(log))
+        if not log.head:
+            source.note(f"{name} is empty", counted=False)
+        elif file.transactions[-1].outcome == "info":
+            source.note(
+                f"{name} ends within a transaction, whose outcome is unknown", counted=False
+            )
     yield from file.events()
 
 

@@ -11,7 +11,7 @@ from concur.errors import BadInput
 from concur.histories.history import Operation
 from concur.histories.linearizability.admission import dropped, separate
 from concur.histories.linearizability.specification import Specification
-from concur.histories.places import bad_event
+from concur.histories.places import bad_operation
 
 
 class Relevant:
@@ -48,4 +48,4 @@ def _command(machine: Specification, op: Operation) -> Any:
     try:
         return machine.command(op.f, op.key, op.value)
     except BadInput as error:
-        raise bad_event(op.index, error) from None
+        raise bad_operation(op.index, op, error) from None

@@ -125,6 +125,7 @@ BETWEEN = {
 
 def level_named(name: str) -> Level:
     """Return the level with this name or alias. Raises BadInput if there is none."""
+    name = name.removeprefix(":")
     if name in BETWEEN:
         weaker, stronger = BETWEEN[name]
         raise BadInput(

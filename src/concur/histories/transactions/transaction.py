@@ -26,7 +26,7 @@ from concur.histories.transactions.levels import (
     Level,
     Ordering,
 )
-from concur.histories.verdict import Verdict
+from concur.histories.verdict import Outcomes, Verdict
 
 READ, WRITE, APPEND = "r", "w", "append"
 KINDS = {"r": READ, "read": READ, "get": READ, "w": WRITE, "write": WRITE, "put": WRITE}
@@ -79,6 +79,7 @@ class Transactions:
             or op.return_ns not in (UNTIMED_NS, None)
             for number, op in enumerate(operations)
         )
+        self.named = any(op.process != -1 - number for number, op in enumerate(operations))
         self.bare = {} if self.timed else {op.type: op for op in operations if _is_bare(op)}
         """By outcome, a transaction whose steps were not recorded, if there is one."""
         self.all = [
@@ -98,8 +99,7 @@ class Transactions:
         """Return False if `level` needs times or sessions, and the history is marked as without."""
         if level.ordering == Ordering.NONE or not self.all:
             return True
-        named = any(one.op.process != -1 - number for number, one in enumerate(self.all))
-        return self.timed or (named and level.ordering == Ordering.SESSIONS)
+        return self.timed or (self.named and level.ordering == Ordering.SESSIONS)
 
     def require(self, level: Level) -> None:
         """Raise BadInput unless the history `allows` the level."""
@@ -111,19 +111,24 @@ class Transactions:
 
     @cached_property
     def tested(self) -> bool:
-        """Whether a transaction committed that is not setup.
+        """Whether a transaction committed that has steps and is not setup.
 
         Setup is `init` and, in a history with `txn`, every other name but those of steps.
         """
         names = {one.op.f for one in self.all}
         setup = names.difference(KINDS, ["txn"]) if "txn" in names else {"init"}
-        return any(one.op.type == "ok" and one.op.f not in setup for one in self.all)
+        return any(one.op.type == "ok" and one.steps and one.op.f not in setup for one in self.all)
 
     def conclude(self, verdict: V) -> V:
-        """Return the verdict with `completed` set. It stays valid only if `tested`."""
-        verdict = verdict.resting_on(sum(one.op.type == "ok" for one in self.all))
+        """Return the verdict with `completed` and its caveats. It stays valid only if `tested`."""
+        outcomes = Outcomes((one.op.f, one.op.type if one.steps else None) for one in self.all)
+        verdict = verdict.given(outcomes)
         if verdict.valid is True and not self.tested:
-            return replace(verdict, valid="unknown", reason=ONLY_SETUP, certificate=None)
+            return replace(verdict, valid="unknown", reason=ONLY_SETUP, certificate=None, caveat=())
+        for noun, reads in (("read", True), ("write", False)):
+            committed = (step for one in self.all if one.op.type == "ok" for step in one.steps)
+            if not any((step[0] == READ) is reads for step in committed):
+                verdict = verdict.with_caveat(f"No transaction with a {noun} succeeded.")
         return verdict
 
     def _inferred_model(self) -> str:
@@ -154,7 +159,8 @@ class Transactions:
         if len(shown) < len(steps):
             parts.append(f"and {len(steps) - len(shown):,} more")
         outcome = {"ok": "", "fail": ", aborted", "info": ", outcome unknown"}[op.type]
-        return f"T{number} (process {op.process}, {cite(op.index)}{outcome}): {' '.join(parts)}"
+        process = f"process {op.process}, " * (self.named or self.timed)
+        return f"T{number} ({process}{cite(op.index)}{outcome}): {' '.join(parts)}"
 
 
 def canonical(value: Any) -> Any:

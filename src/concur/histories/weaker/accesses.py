@@ -26,7 +26,7 @@ from concur.histories.history import History, Operation
 from concur.histories.identity import identity
 from concur.histories.linearizability.admission import dropped
 from concur.histories.linearizability.specification import Specification
-from concur.histories.places import bad_event
+from concur.histories.places import bad_operation
 from concur.histories.weaker.budget import NotApplicable
 
 READS = ("read", "get")
@@ -153,7 +153,7 @@ def command_of(machine: Specification, op: Operation) -> Any:
     try:
         return machine.command(op.f, op.key, op.value)
     except BadInput as error:
-        raise bad_event(op.index, error) from None
+        raise bad_operation(op.index, op, error) from None
 
 
 def _initial_values(operations: Sequence[Operation], machine: Specification) -> dict[Any, Any]:
@@ -178,7 +178,7 @@ def _initial_values(operations: Sequence[Operation], machine: Specification) -> 
             if not machine.read_only(read):
                 raise NotApplicable(f"{op.f} of {machine.name} is not a register access")
         except BadInput as error:
-            raise bad_event(op.index, error) from None
+            raise bad_operation(op.index, op, error) from None
         initial[key] = identity(machine.completion(read, machine.apply(state, read)[1])[1])
     return initial
 

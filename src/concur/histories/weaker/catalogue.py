@@ -17,8 +17,9 @@ from concur.histories.check import linearize
 from concur.histories.history import History
 from concur.histories.linearizability.admission import admitted
 from concur.histories.linearizability.specification import Specification
+from concur.histories.places import Located
 from concur.histories.transactions.levels import is_level, level_named
-from concur.histories.verdict import completed_in
+from concur.histories.verdict import outcomes_in
 from concur.histories.weaker import sessions
 from concur.histories.weaker.accesses import Accesses
 from concur.histories.weaker.budget import Budget, NotApplicable, OutOfBudget, Undecided
@@ -36,13 +37,24 @@ QUICK_SHARE = 16
 """The first search for the reads-from relation gets 1/QUICK_SHARE of the budget."""
 
 
+def _from_untimed_file(history: History) -> bool:
+    """Return whether the times of a file, or of its copy, are positions or are all the same."""
+    if not isinstance(history, Located) or history.places is None or not history:
+        return False
+    first = next(history.events()).time
+    return all(event.time == event.index for event in history.events()) or all(
+        event.time == first for event in history.events()
+    )
+
+
 class Task:
     """A history and its specification, with cached results that several models share."""
 
     def __init__(self, history: History, machine: Specification) -> None:
         self.history = admitted(history, machine)
         self.machine = machine
-        self.completed = completed_in(history)
+        self.outcomes = outcomes_in(history)
+        self.timed = not _from_untimed_file(history)
         self._accesses: Accesses | NotApplicable | None = None
         self._sequential: bool | None = None
 
@@ -74,7 +86,7 @@ class Task:
 
 
 class Answer(NamedTuple):
-    """A checker's result. `anomaly` is empty if the model holds; `note` extends the reason."""
+    """A checker's result. `anomaly` is empty if the model holds; `note` says why vacuously."""
 
     anomaly: list[str]
     algorithm: str
@@ -217,7 +229,7 @@ def _eventual(task: Task, settling_ns: int, budget: Budget) -> Answer:
     if anomaly:
         return Answer(anomaly, "values")
     anomaly, settled = eventual(accesses, settling_ns)
-    note = "" if settled else " (no read began after the last write had settled)"
+    note = "" if settled else "no read began after the last write had settled"
     return Answer(anomaly, "convergence", note)
 
 
@@ -244,7 +256,7 @@ _WEAKEST_FIRST = (
     ),
     Consistency(
         name="monotonic-reads",
-        holds="no process reads an older value after a newer one",
+        holds="the reads of each process move forward in some order of the writes",
         broken="a process reads an older value after a newer one",
         implies=("monotonic-writes",),
         decide=_searched(sessions.monotonic_reads, "sessions"),
@@ -343,6 +355,11 @@ class Model(NamedTuple):
 
     consistency: Consistency
     parameter: int
+
+    @property
+    def needs_times(self) -> bool:
+        """Whether the model measures a duration, for which an order of events is not enough."""
+        return self.consistency.parameter == "duration" and self.parameter > 0
 
     @property
     def name(self) -> str:

@@ -20,6 +20,7 @@ SESSION_GUARANTEES = (
 )  # fmt: skip
 """Each alone may reorder a process's own writes, so it accepts more than its name suggests."""
 
+NO_TIMES = "the file has no times"
 NOT_APPLICABLE = "not applicable: "
 """The prefix of an "unknown" verdict's reason if the model is not defined for the history."""
 
@@ -60,7 +61,8 @@ def check_consistency(
     ------
     BadInput
         If the model's name is unknown, the machine does not support an operation, or the `step` of
-        a `Nondeterministic` specification raises.
+        a `Nondeterministic` specification raises. Also if the model has a duration, and the
+        history comes from a file without times.
 
     Examples
     --------
@@ -74,22 +76,30 @@ def check_consistency(
     False
     """
     task, budget = Task(history, machine), Budget(budget_s, steps_max)
-    verdict = check_model(task, parse(consistency), budget)
+    model = parse(consistency)
+    if model.needs_times and not task.timed:
+        raise BadInput(
+            f"consistency {model.name}: {NO_TIMES}, expected a time in each event, or a model "
+            "without a duration, such as k-atomic"
+        )
+    verdict = check_model(task, model, budget)
     if verdict.valid is True and consistency in SESSION_GUARANTEES:
         pram = check_model(task, parse("pram"), budget)
         if pram.valid is False:
             but = f"But pram, which combines session guarantees, is violated: {pram.reason}."
-            return replace(verdict, caveat=(but, *pram.anomaly))
+            return verdict.with_caveat(but, *pram.anomaly)
     return verdict
 
 
 def check_model(task: Task, model: Model, budget: Budget) -> Verdict:
     """Check one model. `task` may be shared with the checks of other models."""
     valid: Valid = "unknown"
-    algorithm, anomaly = "none", list[str]()
+    algorithm, anomaly, caveat = "none", list[str](), list[str]()
     try:
         if model.consistency.decide is None:
             return _check_isolation(task, model.name, budget)
+        if model.needs_times and not task.timed:
+            raise NotApplicable(NO_TIMES)
         answer = model.consistency.decide(task, model.parameter, budget)
     except (OutOfBudget, TooManyStates) as out:
         reason = f"undecided: ran out of {out} within the budget"
@@ -102,7 +112,10 @@ def check_model(task: Task, model: Model, budget: Budget) -> Verdict:
     else:
         algorithm, anomaly = answer.algorithm, answer.anomaly
         valid = not anomaly
-        reason = model.consistency.broken if anomaly else model.consistency.holds + answer.note
+        reason = model.consistency.broken if anomaly else model.consistency.holds
+        if valid and answer.note:
+            reason += f" ({answer.note})"
+            caveat.append(f"The model holds vacuously: {answer.note}.")
     return Verdict(
         valid=valid,
         reason=reason,
@@ -112,7 +125,8 @@ def check_model(task: Task, model: Model, budget: Budget) -> Verdict:
         seconds=budget.seconds_spent,
         anomaly=tuple(anomaly),
         consistency=model.name,
-    ).resting_on(task.completed)
+        caveat=tuple(caveat),
+    ).given(task.outcomes)
 
 
 def _check_isolation(task: Task, level: str, budget: Budget) -> Verdict:

@@ -13,7 +13,7 @@ import msgspec
 from concur.histories.history import History
 from concur.histories.linearizability.specification import Specification
 from concur.histories.places import citing
-from concur.histories.verdict import Verdict
+from concur.histories.verdict import Verdict, succeeded_in, thin_evidence
 from concur.histories.weaker.budget import Budget, NotApplicable
 from concur.histories.weaker.catalogue import CONSISTENCIES, Model, Task, implies, parse
 from concur.histories.weaker.checker import NOT_APPLICABLE, STEPS_MAX, check_model
@@ -59,12 +59,15 @@ class Spectrum(msgspec.Struct, frozen=True, kw_only=True):
         The wall-clock time of all checks.
     completed : int
         How many operations succeeded. If none did, no model holds.
+    caveat : tuple of str
+        Lines that say why the history shows little, if it does.
     """
 
     placements: tuple[Placement, ...]
     operations: int
     seconds: float
     completed: int = 0
+    caveat: tuple[str, ...] = ()
 
     def __getitem__(self, consistency: str) -> Placement:
         """Return a model's result by name, with or without its parameter. Raises KeyError."""
@@ -113,7 +116,11 @@ class Spectrum(msgspec.Struct, frozen=True, kw_only=True):
         if broken is not None and broken.verdict is not None:
             lines += ["", f"{broken.consistency} is broken:", *broken.verdict.anomaly]
         return "\n".join(
-            [*lines, f"{self.completed:,} of {self.operations:,} operations succeeded"]
+            [
+                *lines,
+                *self.caveat,
+                f"{self.completed:,} of {self.operations:,} operations succeeded",
+            ]
         )
 
 
@@ -181,11 +188,13 @@ def spectrum(
         found[model.name] = _place(model, verdict)
         if verdict.valid != "unknown":
             _propagate(model, verdict.valid, models, found)
+    completed = succeeded_in(task.outcomes)
     return Spectrum(
         placements=tuple(found[model.name] for model in models),
         operations=len(history),
         seconds=whole.seconds_spent,
-        completed=task.completed,
+        completed=completed,
+        caveat=thin_evidence(task.outcomes) if completed else (),
     )
 
 
