@@ -43,6 +43,7 @@ from concur.serve.description import Description, TlsFiles, Where, discover
 from concur.serve.description import describe as describe
 from concur.serve.direct import (
     DIRECT_SUFFIX,
+    LINK_S,
     LOCAL_CODEC,
     ReadClient,
     ReadReply,
@@ -449,8 +450,12 @@ class AsyncClient:
         began = self._loop.time()
         try:
             async with asyncio.timeout(timeout_s), self._clock_lock:
-                if self._needs_clock():
-                    await self._read_local(DbSize(), "", timeout_s)
+                nodes = list(self.replicas)
+                while self._needs_clock():
+                    await self.local.read(self._encode(DbSize()), nodes, timeout_s)
+                    if self._needs_clock():  # that node has just started, so ask the next
+                        nodes.append(nodes.pop(0))
+                        await asyncio.sleep(LINK_S)
         except TimeoutError:
             raise DefiniteError(
                 f"could not get the time from any node within {timeout_s:g} s"

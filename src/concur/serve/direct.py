@@ -43,11 +43,15 @@ class LocalRead(Message, frozen=True):
 
 
 class LocalResult(Message, frozen=True):
-    """The reply to a `LocalRead`. `now_ms` is the node's wall-clock time."""
+    """The reply to a `LocalRead`. `now_ms` is the node's wall-clock time.
+
+    `settled` is false until the node has compared its clock with its peers'.
+    """
 
     number: int
     result: bytes
     now_ms: int
+    settled: bool = True
 
 
 class HeldRead(Message, frozen=True):
@@ -112,10 +116,11 @@ class ReadServer:
         batched: bool,
         reply: Callable[[str, Message], None],
         clock_ms: Callable[[], int] = lambda: env.wall_ns() // 1_000_000,
+        is_settled: Callable[[], bool] = lambda: True,
     ) -> None:
         """`batched` says whether the replica runs `batch`, or only its inner machine."""
         self._replica, self._batch, self._batched, self._reply = replica, batch, batched, reply
-        self._clock_ms = clock_ms
+        self._clock_ms, self._is_settled = clock_ms, is_settled
         self._held: list[tuple[str, HeldRead, float]] = []  # client, request, deadline
         self._checked: Any = None  # the state on which all held reads returned None
         self._timer: asyncio.TimerHandle | None = None
@@ -134,7 +139,8 @@ class ReadServer:
             raise BadInput("local read: the command is not read-only")
         result = self._query(request.body)
         if isinstance(request, LocalRead):
-            self._reply(client, LocalResult(request.number, result, self._clock_ms()))
+            time = self._clock_ms(), self._is_settled()
+            self._reply(client, LocalResult(request.number, result, *time))
         elif result != NO_RESULT:
             self._answer(client, request, result)
         elif len(self._held) < HELD_MAX:
@@ -212,7 +218,8 @@ class ReadClient:
             request = LocalRead(next(self._numbers), Batch.join([body]))
             reply = await self._exchange(next(turns), request, min(left_s, self._retry_s))
             if type(reply) is LocalResult:
-                self.clock = (sent_ns + env.uptime_ns()) // 2, reply.now_ms
+                if reply.settled:
+                    self.clock = (sent_ns + env.uptime_ns()) // 2, reply.now_ms
                 (result,) = Batch.split(reply.result)
                 return result
         raise DefiniteError("no node answered in time")

@@ -97,6 +97,8 @@ class Server:
         """The initial state of a restored cluster."""
         self._lay_out()
         self.addresses: dict[str, str] = {}
+        self.listen_address = ""
+        """The address for peers as it was given. `addresses` has the resolved one."""
         self.codec = Codec(self.protocol.messages())
         self.store: Store
         self.transport: Transport
@@ -111,8 +113,9 @@ class Server:
         )  # fmt: skip
         batched, reply = self.machine is self._batch, partial(reply_direct, self)
         self.reads = ReadServer(
-            lambda: self.replica, self._batch, batched, reply, self.clock.now_ms
-        )
+            lambda: self.replica, self._batch, batched, reply, self.clock.now_ms,
+            self.clock.settled.is_set,
+        )  # fmt: skip
         self.redis: RedisServer | None = None
         self._opened = AsyncExitStack()
         """Closes the open resources, in reverse order. All groups share it."""
@@ -239,7 +242,8 @@ class Server:
             self._opened.callback(server.reads.stop)
             self._opened.callback(server.host.stop)
             self._opened.push_async_callback(server._cancel_tasks)
-        peers = await transport.listen(config.listen.peers or self.nodes[config.node])
+        self.listen_address = config.listen.peers or self.nodes[config.node]
+        peers = await transport.listen(self.listen_address)
         gateways = sum(bool(server.config.listen.redis) for server in servers)
         for server in servers:
             server.addresses["peers"] = peers
@@ -474,6 +478,10 @@ class Server:
 
         self.host.invoke(operator, encode(order), on_outcome)
         return done
+
+    def alarms(self) -> list[str]:
+        """Return what makes this group unhealthy although it serves."""
+        return [line for service in self.services for line in service.alarms()]
 
     def status(self) -> dict[str, Any]:
         """Return this node's status, as served at `/status`."""

@@ -43,6 +43,10 @@ class Remedy(StrEnum):
         "start the missing nodes with their storage; if it is gone, use concur recover on the "
         "survivors, or restore a backup"
     )
+    RECOVER_GROUP = (
+        "start the missing nodes with this group's storage; if it is gone, restore the group's "
+        "backup as a cluster of its own"
+    )
 
 
 class WrongCluster(Mismatch):

@@ -80,6 +80,7 @@ class Admin:
         guarded, needs = tls is not None and bool(self._token), "TLS and a token_file"
         check_exposure(address, guarded, server="admin", needs=needs, insecure=security.insecure)
         self.readiness = Readiness(server)
+        self._other_groups = tuple(map(Readiness, server.others))
         self.http = HttpServer(self.handle, limits=limits, tls=tls)
         self._registry = metrics.registry_of(server)
         self._routes: dict[str, tuple[str, bool, Handler]] = {
@@ -165,7 +166,9 @@ class Admin:
         return Response(200, generate_latest(self._registry), CONTENT_TYPE_LATEST)
 
     async def status(self, request: Request) -> Response:
-        why = await self.readiness.why_no_write()
+        why, *of_groups = await asyncio.gather(
+            self.readiness.why_no_write(), *map(self._alarms_of, self._other_groups)
+        )
         server, host = self.server, self.server.host
         status = server.replica_status()
         times = host.watchdog.sync_times
@@ -183,7 +186,17 @@ class Admin:
             "links": [link._asdict() for link in server.transport.links],
             "why_not_ready": why,
         }
-        return Response.json(200, server.status() | extra)
+        facts = server.status() | extra
+        facts["alarms"] += [line for lines in of_groups for line in lines]
+        return Response.json(200, facts)
+
+    async def _alarms_of(self, readiness: Readiness) -> list[str]:
+        """Return what is wrong with another group of this process. It may have no endpoint."""
+        group, why = readiness.server, "it is starting"
+        if self.server.started:
+            why = await readiness.why_no_write()
+        lines = [f"{group.config.node} is not ready: {why}"] if why else group.alarms()
+        return [f"group {group.config.group}: {line}" for line in lines]
 
     # --- POST -------------------------------------------------------------------------------------
 

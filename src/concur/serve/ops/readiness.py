@@ -121,7 +121,8 @@ class Readiness:
         why = f"the majority is lost: {', '.join(reasons)}"
         if lost.issuperset(members) and not server.config.bootstrap:
             why += "; if the cluster is new, move each node's storage away and start with --init"
-        return f"{why}; {Remedy.RECOVER}"
+        has_groups = server.config.group or server.others  # `concur recover` refuses those
+        return f"{why}; {Remedy.RECOVER_GROUP if has_groups else Remedy.RECOVER}"
 
     def _at(self, member: str) -> str:
         address = self.server.nodes.get(member)
@@ -131,7 +132,7 @@ class Readiness:
         """Give advice if this node reaches its peers, and none of them reaches it."""
         server, name = self.server, self.server.config.node
         address, known = server.config.nodes[name], server.nodes[name]
-        if address != known != server.addresses.get("peers") and not server.config.listen.peers:
+        if server.listen_address == address != known and not server.config.listen.peers:
             return f"the cluster has it at {known}; if it is here, {Remedy.MOVE} {name} {address}"
         if server.peers.announced or not any(map(server.transport.reaches, server.nodes)):
             return ""

@@ -55,7 +55,7 @@ def status_of(server: "Server") -> dict[str, Any]:
         "cpu_s": dict(sorted(profiler.cpu_s.items())),
         "failed": server.host.failed.done(),
         "warnings": [line for service in server.services for line in service.warnings()],
-        "alarms": [line for service in server.services for line in service.alarms()],
+        "alarms": server.alarms(),
         **{key: value for each in server.services for key, value in each.status().items()},
         **chain_status(server),
     }

@@ -48,7 +48,7 @@ async def serve_redis(
     clock_ms = server.clock.now_ms
     submit = server.upgrades.submitter()
     if expires_keys(server.protocol, batch):
-        submit = Timekeeper(submit, batch, clock_ms).submit
+        submit = server.clock.once_settled(Timekeeper(submit, batch, clock_ms).submit)
     gateway = Gateway(
         submit,
         loop.call_soon,
