@@ -216,6 +216,14 @@ def test_nodes_that_are_listed_later_become_members(tmp_path):
         assert members["b"].counter("n").add() == 2
 
 
+def test_a_founder_that_lists_only_itself_warns_once_the_cluster_has_grown(tmp_path, caplog):
+    with (
+        concur.embed("a", addresses("a"), directory=tmp_path / "a", linger_s=0) as first,
+        concur.embed("b", addresses("b"), directory=tmp_path / "b", join=first.address, linger_s=0),
+    ):
+        until(lambda: "a lists only a, so after losing its disk" in caplog.text)
+
+
 def test_a_node_with_another_class_is_refused_before_it_gets_a_vote(tmp_path):
     nodes, own = addresses("ab"), {"directory": tmp_path / "a", "objects": {"bank": Bank}}
     concur.embed("a", {"a": nodes["a"]}, **own).close()

@@ -16,7 +16,17 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from concur.embedded import control
-from concur.embedded.control import Answer, Call, Failure, Launch, Ready, Stalled, Stopped, Waiting
+from concur.embedded.control import (
+    Answer,
+    Call,
+    Failure,
+    Launch,
+    Notice,
+    Ready,
+    Stalled,
+    Stopped,
+    Waiting,
+)
 from concur.embedded.machine import Embedded
 from concur.embedded.objects.execution import CodeMismatch, MissingCode
 from concur.embedded.objects.shipping import load_classes
@@ -37,6 +47,7 @@ log = logging.getLogger("concur.serve")
 POLL_S = 0.02
 PARENT_CHECK_S = 0.1
 STALL_S = 5.0
+NOTICE_S = 1.0
 PACKAGE = str(Path(__file__).parents[1])
 
 
@@ -111,7 +122,7 @@ async def main(channel: int, parent: int) -> int:
 
 
 async def report_progress(server: Server, writer: asyncio.StreamWriter) -> None:
-    """Tell the parent what the server is waiting for, until it is ready."""
+    """Tell the parent what the server is waiting for, until it is ready, and then its warnings."""
     readiness, reported = Readiness(server), ""
     while True:
         if server.started:
@@ -125,6 +136,13 @@ async def report_progress(server: Server, writer: asyncio.StreamWriter) -> None:
         await asyncio.sleep(POLL_S)
     save_config(server.config)
     control.send(writer, Ready(server.describe()))
+    told: list[str] = []
+    while True:  # an embedded node has no admin endpoint at which `concur status` would see these
+        before, told = told, [*server.lineage.warnings(), *server.alarms()]
+        for line in told:
+            if line not in before:
+                control.send(writer, Notice(line))
+        await asyncio.sleep(NOTICE_S)
 
 
 async def answer_calls(

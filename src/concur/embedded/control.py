@@ -75,6 +75,12 @@ class Stalled(msgspec.Struct, tag=True):
     why: str
 
 
+class Notice(msgspec.Struct, tag=True):
+    """Child -> parent: a warning or an alarm for the program's log."""
+
+    text: str
+
+
 class Stopped(msgspec.Struct, tag=True):
     """Child -> parent, last: why the replica stops, and whether a restart may help."""
 
@@ -82,7 +88,7 @@ class Stopped(msgspec.Struct, tag=True):
     restart: bool
 
 
-Message = Launch | Call | Answer | Waiting | Ready | Stalled | Stopped
+Message = Launch | Call | Answer | Waiting | Ready | Stalled | Notice | Stopped
 
 _LENGTH = struct.Struct(">I")
 _decode = msgspec.msgpack.Decoder(Message).decode

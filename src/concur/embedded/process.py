@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from concur.embedded import control
-from concur.embedded.control import Answer, Call, Launch, Ready, Stalled, Stopped, Waiting
+from concur.embedded.control import Answer, Call, Launch, Notice, Ready, Stalled, Stopped, Waiting
 from concur.errors import BadInput, ConcurError, DefiniteError, IndefiniteError
 from concur.serve.description import Description
 
@@ -129,6 +129,8 @@ class ReplicaProcess:
                     self.why_not_ready = why or why_not_ready
                     if why:
                         log.error("the replica of %s is stuck: %s", self._launch.config.node, why)
+                case Notice(text):
+                    log.warning("%s", text)
                 case Ready(description):
                     self.why_not_ready = why_not_ready = ""
                     if not self.started.done():
