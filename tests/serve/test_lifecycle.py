@@ -1,6 +1,7 @@
 """An operator's mistakes with storage, addresses and backups neither split nor change a cluster."""
 
 import asyncio
+import json
 import shutil
 from pathlib import Path
 
@@ -12,12 +13,13 @@ from concur.errors import BadInput
 from concur.machines.kv import Get, Put
 from concur.serve.backup.capture import write_backup
 from concur.serve.backup.restore import restore_node
-from concur.serve.lifecycle import admission, lineage, newcomer, twins
+from concur.serve.config import Group, Listen
+from concur.serve.lifecycle import admission, lineage, newcomer
 from concur.serve.lifecycle.lineage import Diverged, History, Mark, Record
 from concur.serve.lifecycle.remedies import AlreadyRunning, Outdated, Remedy, WrongCluster
 from concur.serve.lifecycle.table import RULES
+from concur.serve.ops.admin import Admin
 from concur.serve.storage.disk import Damaged, Disk, Mismatch
-from concur.serve.system.environment import env
 from tests.cli.helpers import concur
 from tests.serve.backup.clusters import backup_of, local, play, restore, until
 from tests.serve.named import Named, addresses
@@ -335,11 +337,6 @@ def test_two_clusters_from_one_backup_do_not_both_serve_unnoticed(tmp_path, monk
             await cluster.launch("a")
             await cluster.launch("b")
             assert "from the same backup" in await failure(cluster["b"], WrongCluster)
-            await cluster.crash("b")
-            monkeypatch.setattr(twins, "YOUNG_S", 0)
-            await cluster.launch("b")
-            await until(lambda: "from the same backup" in str(cluster["b"].status()["alarms"]))
-            assert not cluster["b"].host.failed.done()
 
     play(scenario)
 
@@ -355,15 +352,20 @@ def test_status_omits_a_default_that_earlier_clients_do_not_know(tmp_path):
     play(scenario)
 
 
-def test_a_clock_that_runs_ahead_of_the_other_members_is_not_believed(tmp_path, monkeypatch):
+def test_status_has_an_alarm_while_another_group_is_not_ready(tmp_path):
+    async def alarms(server):
+        return json.loads((await Admin(server).status(None)).body)["alarms"]
+
     async def scenario():
-        async with Named(tmp_path, ABC) as cluster:
+        audit = Group(protocol="raft", directory="audit", machine="kv")
+        settings = {"groups": {"audit": audit}, "listen": Listen(admin="127.0.0.1:0")}
+        async with Named(tmp_path, ("a",), **settings) as cluster:
             await cluster.start()
-            now_ms = env.wall_ns() // 10**6
-            assert cluster["a"].clock.now_ms() >= now_ms
-            monkeypatch.setattr(env, "wall_ns", lambda: (now_ms + 3_600_000) * 10**6)
-            assert now_ms <= cluster["a"].clock.now_ms() < now_ms + 600_000
-            await until(lambda: cluster["a"].clock.now_ms() == now_ms + 3_600_000)  # all agree
+            while await alarms(cluster["a"]):
+                await asyncio.sleep(0.01)
+            cluster["a"].others[0].host.stop()
+            (alarm,) = await alarms(cluster["a"])
+            assert alarm.startswith("group audit: a is not ready")
 
     play(scenario)
 

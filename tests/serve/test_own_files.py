@@ -72,6 +72,14 @@ def test_up_does_not_delete_folders_that_are_named_like_nodes(tmp_path, name):
     assert path.read_text() == "mine = 1"
 
 
+def test_up_keeps_storage_that_has_served_although_the_plan_and_the_log_are_gone(tmp_path):
+    (config,) = local.make(tmp_path, Raft(), 1, "kv", 0)
+    (tmp_path / local.PLAN).unlink()
+    (config.path(config.directory) / "cluster-id.json").write_text("{}")
+    with pytest.raises(BadInput, match="holds r1/storage"):
+        local.make(tmp_path, Raft(), 1, "kv", 0)
+
+
 def test_up_repeats_an_interrupted_creation_but_keeps_a_cluster_that_ran(tmp_path):
     (tmp_path / "lost+found").mkdir()
     first = local.make(tmp_path, Raft(), 1, "kv", 0)

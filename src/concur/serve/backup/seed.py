@@ -55,14 +55,10 @@ class Seed(NamedTuple):
     cluster_id: str
     backup: Backup
 
-    @property
-    def founded_ms(self) -> int:
-        """The Unix time at which the restored cluster was founded."""
-        return int(self.cluster_id[:_TIME_DIGITS], 16)
-
     def state(self, machine: Machine[Any, Any]) -> Any:
         """Return the state before the first command of the log. Raises BadInput."""
-        return machine.after_restore(self.backup.load(machine), self.founded_ms)
+        founded_ms = int(self.cluster_id[:_TIME_DIGITS], 16)
+        return machine.after_restore(self.backup.load(machine), founded_ms)
 
     def chunk(self, digest: str, offset: int) -> bytes:
         """Return part of the file for a peer; nothing at its end, or if this node lacks it."""
@@ -101,7 +97,7 @@ def check_fits(backup: Backup, protocol: Protocol, machine: str, groups: bool = 
     """Raise BadInput unless a cluster with these settings can start from `backup`."""
     check_protocol(protocol, "restored")
     if groups:
-        raise BadInput("a configuration with [groups] cannot be restored; remove them for now")
+        raise BadInput("a restored cluster cannot have [groups]; make each a cluster of its own")
     if machine != backup.header.machine:
         raise BadInput(
             f"{backup.path}: a backup of machine {backup.header.machine}, but the cluster is to "

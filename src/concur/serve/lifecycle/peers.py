@@ -94,7 +94,6 @@ class Peers(Service):
         self._sent: dict[str, Announcement] = {}
         self._met: dict[str, tuple[Met, float]] = {}
         self._rejected: dict[str, tuple[str, float]] = {}
-        self._twins: dict[str, str] = {}
         self._propose_at_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
@@ -123,7 +122,7 @@ class Peers(Service):
         """Start polling the replica, which must already have been added to the host."""
         self._timer = self.server.host.loop.call_later(POLL_S, self._poll)
         if self.server.seed:
-            self.server.spawn(look_for_twins(self.server, self.server.seed, self._twins))
+            self.server.spawn(look_for_twins(self.server, self.server.seed))
 
     def expects_id(self) -> bool:
         """Return whether the node has no ID yet, although a leader is free to generate one."""
@@ -142,9 +141,6 @@ class Peers(Service):
             for peer, (why, at_s) in self._rejected.items()
             if at_s > since_s and not reaches(peer)
         }
-
-    def alarms(self) -> list[str]:
-        return list(self._twins.values())
 
     def warnings(self) -> list[str]:
         reaches = self.server.transport.reaches

@@ -41,6 +41,8 @@ from concur.serve.storage.disk import Damaged, Disk, make_directories, replace
 from concur.serve.topology import is_numbered, universe
 
 PLAN, LOCK = "cluster.toml", "lock"
+WRITTEN_AT_START = (layout.CLUSTER_ID, layout.LINEAGE, layout.TOKEN)
+"""Storage with one of these files has served, under this release or an earlier one."""
 
 
 class Plan(msgspec.Struct, frozen=True):
@@ -148,7 +150,8 @@ def _check_unused(folder: Path) -> None:
             "local-"
         ):
             names.discard(config.name)
-            if storage.is_dir() and not layout.foreign_file(storage):
+            has_run = any((storage / name).exists() for name in WRITTEN_AT_START)
+            if storage.is_dir() and not (has_run or layout.foreign_file(storage)):
                 names.discard(storage.name)
     except OSError as error:
         raise BadInput(f"{folder}: {error.strerror}, expected a new or empty --dir") from None
