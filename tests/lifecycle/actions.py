@@ -111,6 +111,16 @@ def partition(site, rng):
 
 
 @action
+def set_clock(site, rng):
+    if not site.backend.simulated:
+        return False
+    host = rng.choice(site.hosts)
+    host.clock_error_s = rng.choice((0, -86_400, -60, 60, 86_400))
+    site.note(f"set the clock of {host} to {host.clock_error_s:+} s")
+    return True
+
+
+@action
 def upgrade(site, rng):
     if host := pick(rng, (host for host in site.hosts if host.level)):
         if host.seen and rng.random() < 0.5:
@@ -169,9 +179,11 @@ def roll_back(site, rng):
             return False
         site.wait(rng.choice((1, 5)))
     host, image = rng.choice([(host, image) for host, image in site.images if host in site.hosts])
+    witness_runs = site.oracle.runs_that_saw_writes(host, image[1].imaged_s)
     site.kill(host)
     site.note(f"roll {host} back")
     site.install(host, image)
+    host.storage.witness_runs = witness_runs
     host.storage.forgotten_runs = range(host.storage.run + 1, host.run + 1)
     host.storage.mistake = "rollback"
     site.oracle.count_losses(True)

@@ -3,6 +3,8 @@
 from contextlib import contextmanager
 from unittest.mock import patch
 
+from msgspec.structs import replace
+
 from concur.errors import BadInput
 from concur.serve.backup import restore, seed
 from concur.serve.cluster_id import seed_of
@@ -82,4 +84,16 @@ def restore_does_nothing():
 def rollback_unnoticed():
     """Peers accept any state of a node's storage."""
     with patch.object(lineage.History, "covers", lambda *arguments: True):
+        yield
+
+
+@fault
+def rollback_in_a_run_unnoticed():
+    """Peers compare the runs of a node's storage, but not its writes."""
+    covers = lineage.History.covers
+
+    def ignoring_syncs(history, mark):
+        return covers(history, replace(mark, syncs=0))
+
+    with patch.object(lineage.History, "covers", ignoring_syncs):
         yield

@@ -70,6 +70,10 @@ class Storage:
     """Whether it is a "rollback" or a "copy", until a process has served from it."""
     forgotten_runs: range = range(0)
     """The runs that a rollback has undone."""
+    imaged_s: float = 0.0
+    """In an image, when it was taken."""
+    witness_runs: frozenset = frozenset()
+    """After a rollback, the peers' processes that have seen it write after the image was taken."""
 
     @property
     def intact(self):
@@ -100,6 +104,9 @@ class Host:
     flags: tuple = ()
     run: int = 0
     started_s: float = 0.0
+    clock_error_s: int = 0
+    written_s: tuple = ()
+    """When each write that its process has acknowledged was sent and answered."""
     seen: Any = None
     """The latest observation of the process."""
 

@@ -10,7 +10,7 @@ exist, and for the old one to be *disposable*.
 | restored, recovered or used `--init` | one new cluster | |
 | destroyed most voters' storage | a new cluster | |
 | started an empty sole founder without `join` or witness | a new cluster | lists its address |
-| rolled storage back | tainted | has worked with a later run |
+| rolled storage back | tainted | has seen a later run, or a later write |
 | started a copy while its original was unreachable | tainted | is the original |
 
 The last three are the mistakes that no node can detect alone. After `STOP_S_MAX` with a witness,
@@ -59,6 +59,7 @@ class Oracle:
 
     def acknowledged(self, host, key):
         cluster = host.storage.cluster
+        host.written_s += ((self.sent_s[key], self.backend.now),)
         if cluster is None:  # after --init, the ID follows the first election
             self._unattributed.setdefault(host.process, []).append(key)
             return
@@ -97,7 +98,7 @@ class Oracle:
                 self._require_stop(host, self._members(cluster.twin, host), "second restore")
             elif host.running and host.founds_alone:
                 self._watch_founder(host)
-            if host.running and host.storage.forgotten_runs:
+            if host.running and (host.storage.forgotten_runs or host.storage.witness_runs):
                 self._watch_rollback(host)
         for copy in site.copies:
             if copy.running:
@@ -208,6 +209,18 @@ class Oracle:
                 if now > since_s + MEET_S and a.storage.cluster:
                     a.storage.met[b.name] = b.run
 
+    def runs_that_saw_writes(self, host, after_s):
+        """Return the peers' runs to which `host` has reported a sync later than `after_s`."""
+        now, cluster = self.backend.now, host.storage.cluster
+        if not (host.seen and host.storage.complete and host.name in cluster.voters):
+            return frozenset()
+        sent_s = max((sent for sent, answered in host.written_s if answered < now - 1), default=0)
+        return frozenset(
+            peer
+            for (peer, run), since_s in self._together_s.items()
+            if run == host.run and now > since_s + MEET_S and sent_s > max(after_s, since_s)
+        )
+
     def _dials(self, a, b):
         return a.seen and a.seen.nodes.get(b.name) == b.peers and self.backend.reaches(a, b)
 
@@ -225,13 +238,16 @@ class Oracle:
     def _watch_rollback(self, host):
         storage = host.storage
         if host.seen and host.seen.wiped and host.seen.recovering:
-            storage.forgotten_runs = range(0)  # it has set the storage aside
+            storage.forgotten_runs, storage.witness_runs = range(0), frozenset()  # set aside
             return
         witnesses = [
             each
             for each in self._witnesses(host)
             if each.storage.cluster is storage.cluster
-            and each.storage.met.get(host.name) in storage.forgotten_runs
+            and (
+                each.storage.met.get(host.name) in storage.forgotten_runs
+                or each.run in storage.witness_runs
+            )
         ]
         self._require_stop(host, witnesses, "rollback")
 

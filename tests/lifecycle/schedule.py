@@ -82,7 +82,7 @@ def run(schedule, backend=Simulation, verbose=False):
         try:
             signal.signal(signal.SIGVTALRM, _give_up)
             signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_MAX)
-            _found(site, Random(schedule.seed))
+            found(site, Random(schedule.seed))
             for name, seed in schedule.steps:
                 rng = Random(f"{name} {seed}")
                 site.note(f"== {name}:{seed}")
@@ -91,9 +91,9 @@ def run(schedule, backend=Simulation, verbose=False):
                 site.wait(rng.choice((0, 0.3, 1, 2, 4)))
             site.note("== the end")
             _finish(site)
-        except Violation as found:
-            violation = found
-            found.args = (str(found).replace(f"{root}/", ""),)
+        except Violation as raised:
+            violation = raised
+            raised.args = (str(raised).replace(f"{root}/", ""),)
         except KeyboardInterrupt as interrupt:
             if not interrupt.args:
                 raise
@@ -108,7 +108,7 @@ def _give_up(number, frame):
     raise KeyboardInterrupt("".join(traceback.format_stack(frame, 8)))  # no task catches this
 
 
-def _found(site, rng):
+def found(site, rng):
     schedule = site.schedule
     site.hosts += [site.new_host() for _ in range(schedule.size)]
     first = site.hosts[0]
@@ -159,12 +159,12 @@ def _finish(site):
 
 
 def _raises_alarm(site, differ):
-    """Return whether `concur status` fails now, or within a minute if the replicas `differ`."""
-    for _ in range(ALARM_S_MAX // 10 * differ):
-        if site.status(site.hosts)[0]:
-            break
-        site.wait(10)
-    return bool(site.status(site.hosts)[0])
+    """Return whether there is an alarm or a stop now, or within a minute if replicas `differ`."""
+    for wait_s in (0, *[10] * (ALARM_S_MAX // 10) * differ):
+        site.wait(wait_s)
+        if site.status(site.hosts)[1]["alarms"] or not all(host.running for host in site.hosts):
+            return True
+    return False
 
 
 def shrink(result):

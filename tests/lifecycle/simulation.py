@@ -56,6 +56,7 @@ class Process(VirtualLoop):
         super().__init__(simulation.clock)
         self.simulation, self.network = simulation, simulation.network
         self.ip, self.directory, self.level = host.ip, host.directory, host.level
+        self.host = host
         self.sockets, self.readers, self.signals = {}, {}, {}
         self.server = None
         self.output = ""
@@ -240,7 +241,7 @@ class Simulation(ExitStack):
             (
                 env,
                 {
-                    "wall_ns": lambda: EPOCH_NS + clock.now,
+                    "wall_ns": lambda: EPOCH_NS + clock.now + self._clock_error_ns(),
                     "monotonic": lambda: clock.now / SECOND,
                     "uptime_ns": lambda: clock.now,
                     "random_bytes": self._rng.randbytes,
@@ -279,6 +280,9 @@ class Simulation(ExitStack):
         handlers[0].emit = self._emit
         self.callback(lambda: [process.kill() for process in self._processes])
         return self
+
+    def _clock_error_ns(self):
+        return self.current.host.clock_error_s * SECOND if self.current else 0
 
     def _emit(self, record):
         if self._log and self.current and self.current.status is None:

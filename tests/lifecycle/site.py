@@ -115,6 +115,7 @@ class Site:
         if "--init" in flags and host.storage.cluster is None:
             host.storage.initialised = True
         host.run, host.started_s, host.flags = next(self._runs), self.backend.now, flags
+        host.written_s = ()
         host.process = self.backend.serve(host, "--config", host.config, *flags)
         self.oracle.observe()
 
@@ -144,7 +145,8 @@ class Site:
         """Return a copy of the storage at this instant, as a snapshot of its disk would be."""
         self.oracle.observe()
         with host.process.paused() if host.running else nullcontext():
-            return read_image(host.directory), replace(host.storage, met=dict(host.storage.met))
+            storage = replace(host.storage, met=dict(host.storage.met), imaged_s=self.backend.now)
+            return read_image(host.directory), storage
 
     def install(self, host, image):
         files, storage = image

@@ -16,7 +16,7 @@ SHORT_RUN = (
     "multi-paxos r 3 init 2 start-copy:1 swap-directories:1 move:1 kill:1 start:1 snapshot:1",
     "epaxos db 3 bootstrap 3 keep-image:1 stop:1 partition:1 roll-back:1 follow-advice:1 recover:1",
     "virtual-log r 3 old 4 upgrade:1 transfer-leadership:1 upgrade:2 upgrade:3 switch:1 back-up:1",
-    "virtual-log db 2 bootstrap 5 kill-in-a-write:1 switch-badly:1 outage:1",
+    "virtual-log db 2 bootstrap 5 kill-in-a-write:1 set-clock:1 switch-badly:1 outage:1",
 )
 
 FOUND = {
@@ -27,6 +27,7 @@ FOUND = {
         "false success", "raft db 3 grown 1027 restore:617 follow-advice:547 restore:394",
     ),
     "rollback-unnoticed": ("no stop", "raft db 3 grown 1 roll-back:11"),
+    "rollback-in-a-run-unnoticed": ("no stop", "raft r 3 bootstrap 1 roll-back:1"),
 }  # fmt: skip
 """For each fault, the kind of violation and the shrunk schedule in which the campaign found it."""
 

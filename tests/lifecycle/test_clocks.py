@@ -1,0 +1,73 @@
+"""One node's wrong clock expires no key early, also at its start and while another node is down."""
+
+import re
+from contextlib import contextmanager
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from tests.lifecycle.files import scratch
+from tests.lifecycle.schedule import Schedule, found
+from tests.lifecycle.simulation import Simulation
+from tests.lifecycle.site import Site
+
+DAY_S = 86_400
+
+
+@contextmanager
+def cluster():
+    with scratch() as root, Simulation(1) as system:
+        site = Site(Schedule.parse("raft r 3 bootstrap 1"), system, Path(root), lambda line: None)
+        found(site, Random(1))
+        yield site, *site.hosts
+
+
+def first_reply(site, host, command):
+    """Send `command` as soon as the port of `host` is open."""
+    for _ in range(1000):
+        if reply := site.redis(host, command):
+            return reply
+        site.backend.sleep(0.0005)
+    pytest.fail(f"{host} does not answer")
+
+
+@pytest.mark.parametrize("other_is_down", [False, True])
+def test_a_node_that_starts_with_a_fast_clock_expires_nothing(other_is_down):
+    with cluster() as (site, a, b, c):
+        assert site.redis(a, "SET session x EX 3600") == b"+OK\r\n"
+        for host in (c, b)[: 1 + other_is_down]:
+            site.stop(host)
+        c.clock_error_s = DAY_S
+        site.backend.partition([c])
+        site.start(c, "--bootstrap")
+        site.backend.clock.at(site.backend.clock.now + 10**9, lambda _: site.heal())
+        first_reply(site, c, "SET other 1 EX 3600")
+        site.wait(5)
+        assert [site.redis(host, "EXISTS session") for host in (c, a)] == [b":1\r\n"] * 2
+        assert re.search(r"r3 is over \d+ s ahead", str(site.status([c])[1]["warnings"]))
+
+
+def test_a_fast_clock_stays_overruled_while_another_node_is_down():
+    with cluster() as (site, a, b, c):
+        assert site.redis(a, "SET session x EX 3600") == b"+OK\r\n"
+        c.clock_error_s = DAY_S
+        site.stop(b)
+        site.wait(5)
+        assert [site.redis(host, "EXISTS session") for host in (c, a)] == [b":1\r\n"] * 2
+
+
+def test_a_slow_clock_does_not_shorten_a_ttl():
+    with cluster() as (site, a, _, c):
+        c.clock_error_s = -DAY_S
+        assert site.redis(c, "SET session x EX 3600") == b"+OK\r\n"
+        site.wait(2)
+        assert site.redis(a, "EXISTS session") == b":1\r\n"
+
+
+def test_keys_expire_by_the_clocks_of_the_majority():
+    with cluster() as (site, a, b, c):
+        assert site.redis(a, "SET session x EX 3600") == b"+OK\r\n"
+        a.clock_error_s = b.clock_error_s = DAY_S
+        site.wait(3)
+        assert site.redis(c, "EXISTS session") == b":0\r\n"
