@@ -218,7 +218,8 @@ def _recover(site, host, said):
     cluster = wanted(site)
     survivors = [each for each in site.hosts if cluster and each.storage.cluster is cluster]
     intact = {each.name for each in survivors if each.storage.intact}
-    if cluster and not cluster.tainted and cluster.has_majority(intact):
+    stranded = host.previous not in (None, cluster) and host.previous.destroyed
+    if cluster and not (cluster.tainted or stranded) and cluster.has_majority(intact):
         return False  # no storage is gone, so there must be a way that loses nothing
     if survivors and recover_from(site, survivors):
         return True

@@ -56,6 +56,14 @@ def test_a_founder_that_starts_alone_is_excused_and_its_cluster_returns():
     assert passes(Schedule.parse("raft db 3 grown 1 outage:8")).counts["excuse: sole founder"]
 
 
+def test_a_replica_that_lacks_the_leaders_session_is_found_to_have_diverged():
+    text = (
+        "virtual-log db 3 grown 36 kill:529 switch:153 roll-back:851 reuse-address:563 "
+        "reuse-address:770 start-copy:294"
+    )
+    assert passes(Schedule.parse(text)).counts["excuse: rollback"]
+
+
 def test_a_schedule_runs_the_same_under_any_hash_seed():
     script = (
         "from tests.lifecycle.schedule import Schedule, run\n"

@@ -61,7 +61,9 @@ class Digester:
             speculated = self._reached is not None and self._reached[0] == command
             self._reached, self.seen_s = None, env.monotonic()
             idle = speculated or (self._work is None and self.seen_s >= self._rest_until_s)
-            if idle and outcome[1] is not sessions:  # a retry leaves the session table alone
+            # A retry leaves the session table alone. So does any command of a session that this
+            # replica lacks, and if the others have that session, it has diverged.
+            if idle and (outcome[1] is not sessions or command.session not in sessions.table):
                 start_s = env.thread_time()
                 held = [machine.capture(state)]
                 self._reached = command, held, (cost_s := env.thread_time() - start_s)
