@@ -104,8 +104,10 @@ def test_the_campaign_fails_if_an_action_never_ran(capsys):
         "epaxos db 3 bootstrap 136 transfer-leadership:699 keep-image:987 move:741 move:366 wipe:5",
         "multi-paxos r 3 bootstrap 190 reuse-address:606 transfer-leadership:813 reuse-address:713 "
         "reuse-address:935 reuse-address:399 remove:795 remove:841 remove:804 remove:965",
+        "raft db 3 bootstrap 115 outage:504 stop:974 reuse-address:328 transfer-leadership:235 "
+        "outage:388 transfer-leadership:735 stop:192 outage:26",
     ],
-    ids=["moved back", "fixed members", "initialised again", "wiped at an earlier address"],
+    ids=["moved back", "fixed members", "initialised again", "wiped elsewhere", "joins the wiped"],
 )
 def test_the_advice_leads_out_of_a_rare_situation(text):
     passes(Schedule.parse(text))

@@ -68,10 +68,11 @@ class Gate:
         """Return why `commands`, which need the level `needed`, must be refused, or ""."""
         if needed > self.level:
             old = [node for node in self.nodes if self.known.level_of(node) < needed]
-            return (
-                f"this needs feature level {needed}, but the cluster is at level {self.level}; "
-                f"upgrade {', '.join(old)} first"
-            )
+            why = f"this needs feature level {needed}, but the cluster is at level {self.level}"
+            why += f"; upgrade {', '.join(old)} first"
+            if silent := ", ".join(node for node in old if node not in self.known.releases):
+                why += f". Not having heard from {silent}, this node presumes an earlier release"
+            return why
         for node, lacking in self.lacking.items():
             if node in self.nodes and (tags := lacking & {_tag(type(c)) for c in commands}):
                 return f"the state machine of {node} has no {min(tags)}; upgrade {node} first"

@@ -66,7 +66,10 @@ def answer(server: "Server", body: bytes, names: frozenset[str] | None) -> bytes
         return encode(report)
     entry = asker.book.entries.get(asker.node)
     fits = not disagreement(report, asker) and (not asker.seed or admits_restored(report, asker))
-    if question.join and names is None and fits and entry and asker.node not in report.book.entries:
+    # A wiped node knows too little to refuse anyone; the newcomer asks again.
+    adds = question.join and names is None and server.started
+    adds = adds and not server.replica_status().recovering
+    if adds and fits and entry and asker.node not in report.book.entries:
         try:
             server.changes.begin_add(asker.node, entry.address)
         except (BadInput, DefiniteError) as error:
