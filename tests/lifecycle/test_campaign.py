@@ -106,9 +106,14 @@ def test_the_campaign_fails_if_an_action_never_ran(capsys):
         "reuse-address:935 reuse-address:399 remove:795 remove:841 remove:804 remove:965",
         "raft db 3 bootstrap 115 outage:504 stop:974 reuse-address:328 transfer-leadership:235 "
         "outage:388 transfer-leadership:735 stop:192 outage:26",
+        "raft r 3 bootstrap 148 transfer-leadership:253 transfer-leadership:69 remove:362 "
+        "reuse-address:262 swap-directories:536 reuse-address:457 remove:103",
     ],
-    ids=["moved back", "fixed members", "initialised again", "wiped elsewhere", "joins the wiped"],
-)
+    ids=[
+        "moved back", "fixed members", "initialised again", "wiped elsewhere", "joins the wiped",
+        "initialised with old members",
+    ],
+)  # fmt: skip
 def test_the_advice_leads_out_of_a_rare_situation(text):
     passes(Schedule.parse(text))
 

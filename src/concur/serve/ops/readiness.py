@@ -121,6 +121,8 @@ class Readiness:
         why = f"the majority is lost: {', '.join(reasons)}"
         if lost.issuperset(members) and not server.config.bootstrap:
             why += "; if the cluster is new, move each node's storage away and start with --init"
+        if not peers.record.id and any(peers.announced[p].record.id for p in peers.conflicts):
+            return f"{why}; to enter that cluster, {Remedy.REJOIN}"
         has_groups = server.config.group or server.others  # `concur recover` refuses those
         return f"{why}; {Remedy.RECOVER_GROUP if has_groups else Remedy.RECOVER}"
 
