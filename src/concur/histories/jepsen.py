@@ -247,7 +247,7 @@ def set_full(history: History, linearizable: bool = False) -> Tally:
     -------
     Tally
         Invalid if an element is lost, was never added, or appears twice in one read. "unknown" if
-        no element is stable, or as for `set_`. The figures are `attempts`, `stable`, `lost`,
+        no element is stable, or half went unread. The figures are `attempts`, `stable`, `lost`,
         `never_read`, `stale`, `unexpected`, `duplicated`, `stale_ns_p50` and `stale_ns_max`. The
         last two are taken over the stable elements, and measure the time from when an element was
         known to the call of the last read that missed it.
@@ -290,6 +290,8 @@ def set_full(history: History, linearizable: bool = False) -> Tally:
     delays.sort()
     counts["stale_ns_p50"] = delays[len(delays) // 2] if delays else 0
     counts["stale_ns_max"] = delays[-1] if delays else 0
+    # Reads run throughout this test, so one that is cut off at its end leaves little unchecked.
+    coverage.final_read_failed &= 2 * coverage.unchecked >= coverage.acknowledged
     return report.tally(
         "no known element was lost",
         coverage.unknown if figures["stable"] else "no element was ever read",

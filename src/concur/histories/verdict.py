@@ -84,7 +84,12 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
         if completed or self.valid is not True:
             return msgspec.structs.replace(self, completed=completed)
         return msgspec.structs.replace(
-            self, valid="unknown", reason=NOTHING_COMPLETED, certificate=None, completed=0
+            self,
+            valid="unknown",
+            reason=NOTHING_COMPLETED,
+            certificate=None,
+            completed=0,
+            caveat=(),
         )
 
     def given(self, outcomes: Outcomes) -> Self:

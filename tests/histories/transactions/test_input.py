@@ -375,6 +375,18 @@ def test_evidence_invents_no_process():
     assert "T0 (line 1)" in concur(*check).stdout
 
 
+@pytest.mark.parametrize("value", ["{1 []}", "[1 7]"])
+def test_an_operation_that_returns_data_is_not_setup(value, tmp_path):
+    (file := tmp_path / "h.edn").write_text(
+        "{:process 0 :type :invoke :f :txn :value [[:append 1 1]]}\n"
+        "{:process 0 :type :ok :f :txn :value [[:append 1 1]]}\n"
+        "{:process 1 :type :invoke :f :final-read :value nil}\n"
+        f"{{:process 1 :type :ok :f :final-read :value {value}}}\n"
+    )
+    done = concur("check", str(file), "--model", "list-append", "--no-keyed")
+    assert (done.exit_code, "final-read returned data" in done.output) == (2, True)
+
+
 def test_a_setup_operation_of_another_model_gets_advice():
     check = edn(*operations("0 init nil ok nil"))
     for mode in (("--model", "register"), ("--checker", "set")):

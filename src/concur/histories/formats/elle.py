@@ -64,11 +64,16 @@ def _is_setup(event: Event) -> bool:
     return event.f not in MODEL_OPERATIONS and event.key is None and not _may_be_transaction(event)
 
 
+def _has_data(event: Event) -> bool:
+    return event.value not in (None, ()) and type(event.value) not in (bool, str)
+
+
 def _without_setup(source: Source, events: Iterator[Event]) -> Iterator[Event]:
     """Skip the setup operations. Reads ahead from each invocation that may be one."""
     undecided: dict[int, Event] = {}  # by process
     kept: set[int] = set()  # the ids of the invocations whose completions have steps
     running: set[int] = set()  # the processes whose open invocations were kept
+    begun = False
 
     def is_decided(event: Event, _: Event) -> bool:
         call = undecided.pop(event.process, None)
@@ -91,12 +96,18 @@ def _without_setup(source: Source, events: Iterator[Event]) -> Iterator[Event]:
             if _is_setup(event) and not (
                 id(event) in kept if invokes else event.process in running
             ):
+                if begun and event.type == "ok" and _has_data(event):
+                    raise source.bad(
+                        f"{event.f[:40]} returned data, expected steps such as [:r key value]; "
+                        "if it tests nothing, remove its events"
+                    )
                 source.note(f"skipped events of the setup operation {event.f[:40]!r}")
                 continue
             if invokes and event.process != NO_PROCESS:
                 running.add(event.process)
             else:
                 running.discard(event.process)
+            begun = True
             yield event
 
 

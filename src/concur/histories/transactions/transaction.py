@@ -113,11 +113,15 @@ class Transactions:
     def tested(self) -> bool:
         """Whether a transaction committed that has steps and is not setup.
 
-        Setup is `init` and, in a history with `txn`, every other name but those of steps.
+        Setup is `init` and, in a history with `txn`, the blind writes under other names.
         """
         names = {one.op.f for one in self.all}
         setup = names.difference(KINDS, ["txn"]) if "txn" in names else {"init"}
-        return any(one.op.type == "ok" and one.steps and one.op.f not in setup for one in self.all)
+        return any(
+            one.op.f not in setup or (one.op.f != "init" and any(s[0] == READ for s in one.steps))
+            for one in self.all
+            if one.op.type == "ok" and one.steps
+        )
 
     def conclude(self, verdict: V) -> V:
         """Return the verdict with `completed` and its caveats. It stays valid only if `tested`."""
