@@ -99,7 +99,12 @@ class Changes:
 
     async def move(self, name: str, address: str, *, timeout_s: float = TIMEOUT_S) -> None:
         """Tell all nodes and clients to reach `name` at `address`."""
-        self.server.upgrades.require(COLLECTIONS)  # earlier nodes have no address book
+        # Earlier nodes have no address book. A wiped node may have to move the others before it can
+        # hear of their releases.
+        upgrades = self.server.upgrades
+        has_heard = not upgrades.known.releases.keys() <= {self.server.config.node}
+        if has_heard or not self.server.replica_status().recovering:
+            upgrades.require(COLLECTIONS)
         self._check_known(name, self.server.nodes)
         self._check_free(name, address)
         await self._check_unused(name, address)
