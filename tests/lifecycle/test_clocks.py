@@ -45,7 +45,9 @@ def test_a_node_that_starts_with_a_fast_clock_expires_nothing(other_is_down):
         first_reply(site, c, "SET other 1 EX 3600")
         site.wait(5)
         assert [site.redis(host, "EXISTS session") for host in (c, a)] == [b":1\r\n"] * 2
-        assert re.search(r"r3 is over \d+ s ahead", str(site.status([c])[1]["warnings"]))
+        assert re.search(
+            r"r3 is over \d+ s ahead|clocks differ", str(site.status([c])[1]["warnings"])
+        )
 
 
 def test_a_fast_clock_stays_overruled_while_another_node_is_down():
@@ -71,3 +73,17 @@ def test_keys_expire_by_the_clocks_of_the_majority():
         a.clock_error_s = b.clock_error_s = DAY_S
         site.wait(3)
         assert site.redis(c, "EXISTS session") == b":0\r\n"
+
+
+def test_no_expiry_is_set_while_two_clocks_disagree():
+    with cluster() as (site, a, b, c):
+        c.clock_error_s = -3600
+        for host in (b, a):
+            site.stop(host)
+        site.start(a, "--bootstrap")
+        site.wait(5)
+        assert site.redis(a, "SET lock me EX 600").startswith(b"-TRYAGAIN")
+        assert site.redis(a, "SET plain 1") == b"+OK\r\n"
+        site.start(b, "--bootstrap")
+        site.wait(3)
+        assert site.redis(a, "SET lock me EX 600") == b"+OK\r\n"

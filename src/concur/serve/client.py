@@ -43,6 +43,7 @@ from concur.serve.description import Description, TlsFiles, Where, discover
 from concur.serve.description import describe as describe
 from concur.serve.direct import (
     DIRECT_SUFFIX,
+    DISPUTED,
     LINK_S,
     LOCAL_CODEC,
     ReadClient,
@@ -423,6 +424,8 @@ class AsyncClient:
         timed = not read and is_timed(self.machine, command)
         if (timed or self._expires) and self._needs_clock():
             timeout_s -= await self._sync_clock(timeout_s)
+        if timed and self.local.disputed:
+            raise DefiniteError(DISPUTED)
         lane = self._reads if read else self._writes
         if len(lane.waiting) >= WAITING_MAX:
             raise DefiniteError(f"the client's queue is full: {WAITING_MAX:,} commands")
@@ -463,8 +466,8 @@ class AsyncClient:
         return self._loop.time() - began
 
     def _needs_clock(self) -> bool:
-        clock = self.local.clock
-        return clock is None or env.uptime_ns() - clock[0] > CLOCK_AGE_NS_MAX
+        clock, age_ns_max = self.local.clock, 10**9 if self.local.disputed else CLOCK_AGE_NS_MAX
+        return clock is None or env.uptime_ns() - clock[0] > age_ns_max
 
     def _now_ms(self) -> int:
         assert self.local.clock is not None

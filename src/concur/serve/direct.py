@@ -8,7 +8,7 @@ are built on it.
 import asyncio
 import itertools
 from collections.abc import Callable, Sequence
-from typing import Annotated, Any, get_args
+from typing import Annotated, Any, Literal, get_args
 
 import msgspec
 
@@ -34,6 +34,13 @@ RECHECK_S = 0.05
 NO_RESULT = msgspec.msgpack.encode([msgspec.msgpack.encode(None)])
 """The encoded result of a batch whose only command returned None."""
 
+Standing = Literal["agreed", "disputed", "unknown"]
+"""What a node knows of its time, from comparing clocks (`concur.serve.clock`)."""
+DISPUTED = (
+    "the nodes' clocks differ by over a minute and no majority agrees, so no expiry can be set; "
+    "correct the clocks, or start the missing nodes"
+)
+
 
 class LocalRead(Message, frozen=True):
     """Ask a replica to run the read-only `body` on its current state, which may be stale."""
@@ -43,15 +50,12 @@ class LocalRead(Message, frozen=True):
 
 
 class LocalResult(Message, frozen=True):
-    """The reply to a `LocalRead`. `now_ms` is the node's wall-clock time.
-
-    `settled` is false until the node has compared its clock with its peers'.
-    """
+    """The reply to a `LocalRead`. `now_ms` is the node's time, which has that `standing`."""
 
     number: int
     result: bytes
     now_ms: int
-    settled: bool = True
+    standing: Standing = "agreed"
 
 
 class HeldRead(Message, frozen=True):
@@ -116,11 +120,11 @@ class ReadServer:
         batched: bool,
         reply: Callable[[str, Message], None],
         clock_ms: Callable[[], int] = lambda: env.wall_ns() // 1_000_000,
-        is_settled: Callable[[], bool] = lambda: True,
+        standing: Callable[[], Standing] = lambda: "agreed",
     ) -> None:
         """`batched` says whether the replica runs `batch`, or only its inner machine."""
         self._replica, self._batch, self._batched, self._reply = replica, batch, batched, reply
-        self._clock_ms, self._is_settled = clock_ms, is_settled
+        self._clock_ms, self._standing = clock_ms, standing
         self._held: list[tuple[str, HeldRead, float]] = []  # client, request, deadline
         self._checked: Any = None  # the state on which all held reads returned None
         self._timer: asyncio.TimerHandle | None = None
@@ -139,7 +143,7 @@ class ReadServer:
             raise BadInput("local read: the command is not read-only")
         result = self._query(request.body)
         if isinstance(request, LocalRead):
-            time = self._clock_ms(), self._is_settled()
+            time = self._clock_ms(), self._standing()
             self._reply(client, LocalResult(request.number, result, *time))
         elif result != NO_RESULT:
             self._answer(client, request, result)
@@ -201,6 +205,8 @@ class ReadClient:
         self._waiting: dict[int, asyncio.Future[Any]] = {}
         self.clock: tuple[int, int] | None = None
         """The last clock reading from a node: local `uptime_ns`, and the node's time in ms."""
+        self.disputed = False
+        """Whether that time may be far too early, so that no expiry may be set by it."""
         self.leader: str | None = None
         """The leader that the last reply to a held read named."""
 
@@ -218,7 +224,8 @@ class ReadClient:
             request = LocalRead(next(self._numbers), Batch.join([body]))
             reply = await self._exchange(next(turns), request, min(left_s, self._retry_s))
             if type(reply) is LocalResult:
-                if reply.settled:
+                if reply.standing != "unknown":
+                    self.disputed = reply.standing == "disputed"
                     self.clock = (sent_ns + env.uptime_ns()) // 2, reply.now_ms
                 (result,) = Batch.split(reply.result)
                 return result

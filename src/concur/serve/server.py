@@ -114,7 +114,7 @@ class Server:
         batched, reply = self.machine is self._batch, partial(reply_direct, self)
         self.reads = ReadServer(
             lambda: self.replica, self._batch, batched, reply, self.clock.now_ms,
-            self.clock.settled.is_set,
+            self.clock.standing,
         )  # fmt: skip
         self.redis: RedisServer | None = None
         self._opened = AsyncExitStack()

@@ -134,7 +134,9 @@ class Readiness:
         """Give advice if this node reaches its peers, and none of them reaches it."""
         server, name = self.server, self.server.config.node
         address, known = server.config.nodes[name], server.nodes[name]
-        if server.listen_address == address != known and not server.config.listen.peers:
+        if server.listen_address != address and not server.config.listen.peers:
+            return ""  # it has followed a move, which overrides its configuration
+        if address != known and not server.config.listen.peers:
             return f"the cluster has it at {known}; if it is here, {Remedy.MOVE} {name} {address}"
         if server.peers.announced or not any(map(server.transport.reaches, server.nodes)):
             return ""

@@ -11,6 +11,7 @@ import msgspec
 from concur.errors import BadInput
 from concur.machines import Redis
 from concur.machines.keyspace import Keyspace, due, has_ttls
+from concur.machines.redis import Tick
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.limits import Limits
@@ -48,7 +49,8 @@ async def serve_redis(
     clock_ms = server.clock.now_ms
     submit = server.upgrades.submitter()
     if expires_keys(server.protocol, batch):
-        submit = server.clock.once_settled(Timekeeper(submit, batch, clock_ms).submit)
+        submit = Timekeeper(submit, batch, clock_ms).submit
+        submit = server.clock.guard(submit, lambda body: type(batch.recall(body)[0]) is Tick)
     gateway = Gateway(
         submit,
         loop.call_soon,
@@ -97,4 +99,4 @@ class TickPolicy:
                 "much later; check the clocks of all nodes (docs/redis.md, Expiry)", ahead_s,
             )  # fmt: skip
         self._warned_of_clock = delayed
-        return leads and due(space, now_ms)
+        return leads and server.clock.standing() == "agreed" and due(space, now_ms)
