@@ -147,3 +147,19 @@ def test_an_instance_of_a_lost_lane_is_no_rival_of_the_checkpoint_that_starts_th
     s.run(5)
     assert s.value("r3", first) == chosen is not None
     assert s.value("r3", old) is None
+
+
+def test_a_replica_that_hears_no_quorum_does_not_outbid_a_recovery():
+    """Its ballots would put off the recoverers that can finish, again and again."""
+    s = Scenario()
+    id = s.submit("r1", Put("x", 1))
+    s.deliver("r1", "r2", "PreAccept")
+    s.recover("r2", id)
+    while s["r2"].live_peers():
+        s.cluster.fire(s.cluster.slots["r2"], ("", "heartbeat"))
+    s.recover("r2", id)
+    assert s["r2"].votes[id].joined == (1, "r2")
+    s.cluster.fire(s.cluster.slots["r3"], ("", "heartbeat"))
+    s.deliver("r3", "r2", "Status")
+    s.recover("r2", id)
+    assert s["r2"].votes[id].joined == (2, "r2")

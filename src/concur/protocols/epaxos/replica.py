@@ -523,12 +523,17 @@ class Replica(
 
     @on(Timer("recover"), paper="recovery protocol, starting a ballot")
     def on_recovery_timeout(self, lane: str) -> None:
-        """Recover the uncommitted instances of a lane that has stalled."""
+        """Recover the uncommitted instances of a lane that has stalled.
+
+        Only a replica that hears from a quorum outbids an earlier recovery. Each new ballot puts
+        off the other recoverers, so one that mostly cannot hear the replies would stall the lane.
+        """
+        is_connected = 1 + len(self.live_peers()) >= self.quorum
         first = self.committed.get(lane, 0) + 1
         last = 0 if self.recovering else min(self.known.get(lane, 0), first + INSTANCES_MAX - 1)
         for number in range(first, last + 1):
             vote = self.votes.get((lane, number), NO_VOTE)
-            if vote.phase != COMMITTED:
+            if vote.phase != COMMITTED and (is_connected or vote.joined == FIRST_BALLOT):
                 self.observe("recovery")
                 self.begin_round(Recover((lane, number), (vote.joined[0] + 1, self.lane)))
         self.reset_recovery_timer(lane)
