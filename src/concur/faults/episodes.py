@@ -45,6 +45,10 @@ RATES = {
     "leader": (0.4, 0.7),
 }
 """How often a reactive fault takes each kind of moment. An election has many messages."""
+MINIMAL_CHANCES = (0.0, 0.15, 0.6)
+"""How often partitions leave bare majorities, if none, one or more of the replicas may fail. In a
+small cluster, most partitions do anyway.
+"""
 
 
 def failover_s(protocol: Protocol) -> float:
@@ -316,7 +320,8 @@ def reactive_phase(
         share = stream.choice((0.1, 0.2, 0.4, 0.5))
         yield Holdback(**together or at(*moments, *led, "timeout"), share=share)
     if can("partition", 0.4 if holds or not topology.tolerance else 1.0):
-        yield Repartition(**together or at(*moments, *led, *led))
+        minimal = stream.chance(MINIMAL_CHANCES[min(topology.tolerance, 2)])
+        yield Repartition(**together or at(*moments, *led, *led), minimal=minimal)
     if can("duplication", 0.35):
         yield Echo(**together or at(*moments, *led))
     hold_s = round(period_s * stream.choice((0.0, 0.0, 0.05, 1.5)), 4)
@@ -329,3 +334,5 @@ def reactive_phase(
         yield Interruption(**when, action="wipe", hold_s=hold_s)
     if can("pause", 0.1):
         yield Interruption(**at(*moments, *led, scale=0.3), action="pause", hold_s=2 * period_s)
+    if can("duplication", 0.3):
+        yield Echo(**at("message", *led, *led), latest=True)

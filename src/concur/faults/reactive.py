@@ -63,13 +63,19 @@ class Interruption(Reactive, frozen=True, kw_only=True):
 
 
 class Repartition(Reactive, frozen=True):
-    """A new partition replaces the last, at each moment or after one to three periods without."""
+    """A new partition replaces the last, at each moment or after one to three periods without.
+
+    With `minimal`, the servers form a bare majority and a minority, which swap one member about
+    once per period. That member brings the minority's unfinished work, without those who began it.
+    """
+
+    minimal: bool = False
 
     def begin(self, cluster: FaultTarget) -> object:
-        return _Repartitions(self, cluster)
+        return (_Majorities if self.minimal else _Repartitions)(self, cluster)
 
     def __str__(self) -> str:
-        return f"{self._when()}: a new partition"
+        return f"{self._when()}: a new {'bare majority' if self.minimal else 'partition'}"
 
 
 class Holdback(Reactive, frozen=True, kw_only=True):
@@ -89,7 +95,13 @@ class Holdback(Reactive, frozen=True, kw_only=True):
 
 
 class Echo(Reactive, frozen=True):
-    """A host receives some old messages again, at its moments and when it restarts."""
+    """A host receives some old messages again, at its moments and when it restarts.
+
+    With `latest` they are the last one of each class from each sender. Those include the replies
+    from the last time that the host campaigned, led or recovered, however long ago that was.
+    """
+
+    latest: bool = False
 
     def begin(self, cluster: FaultTarget) -> object:
         return _Echoes(self, cluster)
@@ -290,6 +302,32 @@ class _Repartitions(_Reaction):
         self.cluster.unblock(self.blocked)
 
 
+class _Majorities(_Repartitions):
+    def start(self) -> None:
+        self.order = self.stream.shuffled(self.cluster.replica_hosts)  # the minority comes first
+        self.calm_until_ns = 0
+        super().start()
+
+    def react(self, host: str, peer: str) -> None:
+        if self.cluster.now >= self.calm_until_ns:
+            self.cut(self.stream.choice((host, host, peer)))
+
+    def cut(self, victim: str, shape: str = "") -> None:
+        """Swap `victim`, or any server of the majority, with one of the minority."""
+        stream, order = self.stream, self.order
+        size = (len(order) - 1) // 2
+        leaving = order.index(victim if victim in order[size:] else stream.choice(order[size:]))
+        joining = stream.below(max(size, 1))
+        order[leaving], order[joining] = order[joining], order[leaving]
+        pairs = [(a, b) for a in order for b in order if (a in order[:size]) != (b in order[:size])]
+        self.cluster.block(pairs)
+        self.undo()
+        self.blocked, self.count = pairs, self.count + 1
+        calm_ns = stream.choice((0, self.period_ns // 2, self.period_ns))  # time for a recovery
+        self.calm_until_ns = self.cluster.now + calm_ns
+        self.later(calm_ns + stream.between(0, self.period_ns), self.expire, self.count)
+
+
 class _Holdbacks(_Reaction):
     taps_messages = True
 
@@ -332,10 +370,13 @@ class _Echoes(_Reaction):
 
     def start(self) -> None:
         self.kept: dict[str, list[Any]] = {host: [] for host in self.cluster.all_hosts()}
+        self.latest: dict[str, dict[Hashable, Any]] = {host: {} for host in self.kept}
 
     def intercept(self, deliver: Callable[[Any], None], envelope: Any) -> None:
         host = envelope[0].host.name
-        if self.stream.chance(self.rarity((type(envelope[1]), host))):
+        if self.fault.latest:
+            self.latest[host][type(envelope[1]), envelope[3]] = deliver, envelope
+        elif self.stream.chance(self.rarity((type(envelope[1]), host))):
             kept = self.kept[host]
             kept.append((deliver, envelope))
             if len(kept) > ECHOES_MAX:
@@ -343,5 +384,6 @@ class _Echoes(_Reaction):
         deliver(envelope)
 
     def react(self, host: str, peer: str) -> None:
-        for deliver, envelope in self.stream.shuffled(self.kept[host])[: ECHOES_MAX // 2]:
+        some = self.stream.shuffled(self.kept[host])[: ECHOES_MAX // 2]
+        for deliver, envelope in some or self.stream.shuffled(list(self.latest[host].values())):
             self.later(0, deliver, envelope)

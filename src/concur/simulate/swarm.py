@@ -159,6 +159,8 @@ FAULTS = (
     *("reactive",) * 4,
 )
 """Consecutive seeds cycle through these, so that even a short campaign includes each."""
+FOR_LEADERS = ("steered:restart-within-lease", "steered:slow-quorum")
+"""A leaderless protocol that orders conflicting commands gets reactive faults in place of these."""
 
 
 def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
@@ -175,6 +177,10 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
 
     faults = FAULTS[case.seed % len(FAULTS)] if case.faults == "all" else case.faults
     focus = FOCUS.get(faults, {}) if isinstance(faults, str) else {}
+    is_egalitarian = protocol.tags.ordering == "partial" and not protocol.tags.leader
+    if case.faults == "all" and faults in FOR_LEADERS and is_egalitarian:
+        # Concurrent coordinators, and the recovery of their commands, need a minority of two.
+        faults, focus = "reactive", FOCUS["reactive"] | {"replicas": (5,), "think": (0.05, 0.1)}
     if faults == "reactive" and not protocol.tags.crash_tolerant:
         focus = focus | {"replicas": (2, 2, 3)}  # every server is needed, so more only cost time
 
