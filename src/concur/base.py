@@ -299,6 +299,14 @@ class Protocol(_Described):
         """
         return ()
 
+    def audit(self, nodes: Mapping[str, Any], memory: dict[Any, Any], /) -> Iterable[str]:
+        """Yield a message for each invariant over several nodes that is violated; by default none.
+
+        In a run with faults, the simulator calls this with the running nodes by id. It must not
+        change them, and may keep notes in `memory`. `concur.audits` has helpers.
+        """
+        return ()
+
     def crash_tolerance(self, replicas: int) -> int:
         """Return how many of `replicas` can be down or wiped while the cluster stays available.
 

@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from concur.protocols import abd, chain_replication, raft, u2pc, zab
-from concur.simulate.monitor import PROMISES
+from concur.protocols import abd, chain_replication, multi_paxos, raft, u2pc, zab
+from concur.simulate.monitor import AUDIT, PROMISES
 from concur.values import Map
 from tests.mutants.base import SAFETY, SwarmMutant
 
@@ -18,6 +18,42 @@ class LongestLog(raft.Raft):
 
     name = "mutant-longest-log"
     replica = ComparesLengths
+
+
+class CountsStaleAppends(raft.replica.Replica):
+    def handle_appended(self, source, m):
+        super().handle_appended(source, replace(m, term=max(m.term, self.term)))
+
+
+class StaleAppended(raft.Raft):
+    """A leader counts acknowledgements from earlier terms."""
+
+    name = "mutant-stale-appended"
+    replica = CountsStaleAppends
+
+
+class SkipsCatchUp(multi_paxos.replica.Replica):
+    def handle_welcome(self, source, m):
+        super().handle_welcome(source, replace(m, slot=0))
+
+
+class RejoinsEarly(multi_paxos.MultiPaxos):
+    """A wiped replica votes again before it has learned what its forgotten votes helped choose."""
+
+    name = "mutant-rejoins-early"
+    replica = SkipsCatchUp
+
+
+class CountsWiped(zab.replica.Replica):
+    def counts_for_discovery(self, m):
+        return super().counts_for_discovery(replace(m, recovering=False))
+
+
+class ZabCountsWiped(zab.Zab):
+    """A wiped replica counts toward the majority that readmits it."""
+
+    name = "mutant-zab-counts-wiped"
+    replica = CountsWiped
 
 
 class RanksByLastEntry(zab.replica.Replica):
@@ -99,9 +135,12 @@ ATOMIC = ("atomic_commitment", "strict-serializable")
 
 SLIP_MUTANTS = (
     SwarmMutant(LongestLog(), 3, (*SAFETY, "terms_never_decrease_along_the_log"), 5, raft.Raft()),
+    SwarmMutant(StaleAppended(), 3, (AUDIT,), 14, raft.Raft()),
+    SwarmMutant(RejoinsEarly(), 3, (AUDIT,), 6, multi_paxos.MultiPaxos()),
+    SwarmMutant(ZabCountsWiped(), 3, (AUDIT,), 4, zab.Zab()),
     SwarmMutant(ZabLastZxid(), 3, (PROMISES,), 2, zab.Zab()),
     SwarmMutant(VolatileChainSeal(), 3, (PROMISES,), 0, chain_replication.ChainReplication()),
-    SwarmMutant(EqualTags(), 3, SAFETY, 79, abd.ABD()),
+    SwarmMutant(EqualTags(), 3, (PROMISES,), 11, abd.ABD()),
     SwarmMutant(CopyWithoutLocks(), 3, ATOMIC, 5, u2pc.U2PC()),
-    SwarmMutant(IgnoresEpochs(), 3, ATOMIC, 11, u2pc.U2PC()),
+    SwarmMutant(IgnoresEpochs(), 3, ATOMIC, 46, u2pc.U2PC()),
 )

@@ -231,7 +231,7 @@ VIRTUAL_LOG_MUTANTS: tuple[Mutant, ...] = (
     SwarmMutant(UnconditionalWrite(), 3, CHAIN, 10, NativeOnly()),
     SwarmMutant(ReadsPastTheStop(), 3, CHAIN, 4, VirtualLog()),
     SwarmMutant(NoRollForward(), 3, LIVENESS, 6, VirtualLog()),
-    SwarmMutant(DeduplicationReset(), 3, CHAIN, 19, VirtualLog()),
+    SwarmMutant(DeduplicationReset(), 3, CHAIN, 6, VirtualLog()),
     PacedMutant(TrimBeforeSnapshot(), 1, LIVENESS, 0, VirtualLog(), **directed("trim", 1.0)),
     PacedMutant(SequencerResumes(), 3, CHAIN, 31, NativeOnly(), **directed("torn", 2.0)),
     PacedMutant(WipedKeepsItsName(), 3, CHAIN, 0, VirtualLog(), **directed("wipe", 3.5)),

@@ -1,16 +1,16 @@
-"""A broken promise or lease is reported even if no client suffers from it."""
+"""A broken promise, lease or cluster invariant is reported even if no client suffers from it."""
 
 import pytest
 from msgspec.structs import replace
 
-from concur.faults.catalogue import Crash, Isolation, Wipe
+from concur.faults.catalogue import Crash, Isolation, Partition, Wipe
 from concur.faults.schedule import Schedule
 from concur.promises import Ledger, Monotonic, Reached, Reports, Unique
 from concur.properties import Broken
 from concur.protocols.raft import Raft
 from concur.protocols.raft.messages import Appended
 from concur.protocols.raft.replica import Replica
-from concur.simulate.monitor import LEASES, PROMISES
+from concur.simulate.monitor import AUDIT, LEASES, PROMISES
 from concur.simulate.simulation import Simulation
 
 QUICK = {"heartbeat_s": 0.03, "election_timeout_s": (0.1, 0.2), "retry_s": 0.05}
@@ -85,5 +85,33 @@ def test_a_lease_that_outlasts_its_leader_is_reported_without_any_read():
         replica = Endless
 
     cut = Isolation(at_s=0.2, host="leader")
-    assert violated(EndlessLease(reads="lease", **QUICK), cut) == [LEASES]
+    assert violated(EndlessLease(reads="lease", **QUICK), cut) == [AUDIT, LEASES]
     assert violated(Raft(reads="lease", **QUICK), cut) == []
+
+
+def test_a_commit_that_a_majority_lacks_is_reported_although_its_leader_survives():
+    class Hasty(Replica):
+        def quorum_index(self):
+            return max([self.committed, *(p.match for p in self.progress)])
+
+    class HastyRaft(Raft):
+        replica = Hasty
+
+    groups = ("leader", "follower-1"), ("follower-2", "follower-3", "follower-4")
+    faults = Schedule((Partition(at_s=0.2, for_s=0.06, groups=groups),), 0.3)
+    for protocol, expected in ((HastyRaft, [AUDIT]), (Raft, [])):
+        run = Simulation(protocol(**QUICK), replicas=5, clients=1)
+        run.run("uniform:reads=0,updates=1,think_s=0.01", faults=faults, seconds=0.4)
+        assert [violation.property for violation in run.violations_] == expected
+        assert run.verdict_.valid is True
+
+
+def test_an_audit_sees_only_running_nodes_and_keeps_its_notes():
+    class Audited(Raft):
+        def audit(self, nodes, memory):
+            if "r3" not in nodes:
+                memory["was down"] = nodes["r1"].committed > 0 if "r1" in nodes else False
+            elif memory.get("was down"):
+                yield "r3 is back"
+
+    assert violated(Audited(**QUICK), Crash(at_s=0.3, for_s=0.2, host="r3")) == [AUDIT]

@@ -32,7 +32,7 @@ BUILDING_BLOCKS = (
     "concur.base", "concur.clocks", "concur._internal.gc_pause", "concur.effects", "concur.errors",
     "concur.logs", "concur.messages", "concur.node", "concur.ordering", "concur.parts",
     "concur.properties", "concur.quorums", "concur.search_hints", "concur.sessions",
-    "concur.promises", "concur.status", "concur.values",
+    "concur.audits", "concur.promises", "concur.status", "concur.values",
     "concur.exercises", "concur.numerics", "concur._internal.steps", "concur.features",
 )  # fmt: skip
 MACHINES_INTERFACE = {"concur.machines", "concur.machines.base", "concur.machines.batch"}

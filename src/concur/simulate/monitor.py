@@ -1,10 +1,11 @@
-"""Check promises and leases, whose violation can take long to reach a client.
+"""Check promises, leases and the protocol's audit, whose violation can take long to reach a client.
 
-Neither check stops the run, so the harm is reported too if it follows.
+No check stops the run, so the harm is reported too if it follows.
 """
 
 from typing import Any
 
+from concur.base import Protocol
 from concur.effects import Decide, Multicast, Send
 from concur.parts.reads import QuorumReads
 from concur.promises import Ledger
@@ -14,6 +15,9 @@ from concur.simulate.world import World
 
 PROMISES = "promises_are_kept"
 LEASES = "leases_are_respected"
+AUDIT = "cluster_invariants_hold"
+ROUTINE_STEPS = 100
+"""A message triggers an audit unless its sender sent one of its class within so many steps."""
 
 
 class Monitor:
@@ -25,6 +29,10 @@ class Monitor:
         self._durable = world.protocol.tags.durable
         self._ledgers: dict[tuple[str, str], tuple[Any, Ledger]] = {}
         self._sent: tuple[Any, Any] = None, None
+        self._audits = type(world.protocol).audit is not Protocol.audit and world.serving is None
+        self._audited, self._memory = -1, dict[Any, Any]()
+        self._decided = 0  # the highest slot
+        self._sent_at: dict[tuple[str, type], int] = {}  # the last step, by sender and class
         self._next_transmit, self._next_observe = world.on_transmit, world.on_observe
         if world.serving is None:  # thrifty sending holds messages back behind later ones
             world.on_transmit = self._check_promises
@@ -44,6 +52,11 @@ class Monitor:
         if message is self._sent[0] and slot is self._sent[1]:
             return  # the next recipient of a broadcast
         self._sent = message, slot
+        if self._audits and slot.role.place != "client":
+            kind, step = (slot.id, type(message)), self.world.steps
+            if step - self._sent_at.get(kind, -ROUTINE_STEPS) >= ROUTINE_STEPS:
+                self._audit(slot)
+            self._sent_at[kind] = step
         sender = slot.node and slot.node.descendant_at(path)
         for statement in sender.params.promises(message) if sender else ():
             # A wipe replaces `stored`, and a restart replaces `node`.
@@ -60,6 +73,11 @@ class Monitor:
         """No replica executes an entry that the holder of a lease would leave out of a read."""
         if self._next_observe is not None:
             self._next_observe(slot, effect, at)
+        if type(effect) is not Decide:
+            self._audit(slot)
+        elif effect.slot > self._decided:
+            self._decided = effect.slot
+            self._audit(slot)
         node = slot.node
         if type(effect) is not Decide or not isinstance(node, QuorumReads):
             return
@@ -77,3 +95,27 @@ class Monitor:
                     f"holds a lease to serve reads at index {holder.read_index()}"
                 )
                 self._report(LEASES, reason, other.id)
+
+    def _audit(self, slot: NodeSlot) -> None:
+        """The nodes satisfy the protocol's invariants over several nodes (`concur.audits`)."""
+        world = self.world
+        if not self._audits or world.steps == self._audited:
+            return
+        self._audited = world.steps
+        # An idle host's clock stands at its last step, so bring all clocks to the same time.
+        clocks = {host: host.clock for host in world.hosts.values()}
+        now = max(world.now, *clocks.values())
+        for host in clocks:
+            host.clock = now
+        nodes = {id: s.node for id, s in world.places.items() if s.node and s.node.began}
+        try:
+            reason = next(iter(world.protocol.audit(nodes, self._memory)), None)
+        except Exception as error:  # a node's state is too broken to be read
+            if world.raise_errors:
+                raise
+            reason = f"the audit raised {type(error).__name__}: {error}"
+        if reason is not None:
+            self._report(AUDIT, reason, slot.id)
+            self._audits = False
+        for host, clock in clocks.items():
+            host.clock = clock

@@ -71,7 +71,9 @@ from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts.parameters import RESEND_S, LogProtocol, scaled_timeouts
 from concur.properties import Property
+from concur.protocols.abd.audit import audit
 from concur.protocols.abd.client import Client
+from concur.protocols.abd.promises import promises
 from concur.protocols.abd.replica import Replica
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
 
@@ -106,6 +108,8 @@ class ABD(Protocol):
     summary = "Clients read and overwrite single keys at majorities, with no leader and no log."
     paper = "Attiya, Bar-Noy and Dolev, JACM 1995; Lynch and Shvartsman, FTCS 1997"
     tags = Tags(ordering="none")
+    promises = staticmethod(promises)
+    audit = staticmethod(audit)
     # Each command reads one key, or overwrites one and returns nothing. Redis's DEL is missing
     # because it returns whether the key existed.
     serves = {

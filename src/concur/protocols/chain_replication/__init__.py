@@ -82,6 +82,7 @@ from concur.base import Circumstances, Role, Tags, parameter
 from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
+from concur.protocols.chain_replication.audit import audit
 from concur.protocols.chain_replication.client import ChainClient
 from concur.protocols.chain_replication.master import Master
 from concur.protocols.chain_replication.promises import promises
@@ -110,6 +111,7 @@ class ChainReplication(shared.BatchedProtocol):
     paper = "van Renesse and Schneider, Chain Replication, OSDI 2004"
     tags = Tags(leader=True)
     promises = staticmethod(promises)
+    audit = staticmethod(audit)
 
     chain_length: int | None = parameter(
         default=None,

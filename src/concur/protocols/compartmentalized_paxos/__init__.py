@@ -76,6 +76,7 @@ from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.protocols.compartmentalized_paxos.acceptor import Acceptor
+from concur.protocols.compartmentalized_paxos.audit import audit
 from concur.protocols.compartmentalized_paxos.client import GridClient
 from concur.protocols.compartmentalized_paxos.leader import Leader
 from concur.protocols.compartmentalized_paxos.promises import promises
@@ -109,6 +110,7 @@ class CompartmentalizedPaxos(shared.PreVoteProtocol):
     paper = "Whittaker et al., Scaling Replicated State Machines with Compartmentalization, 2021"
     tags = Tags(leader=True)
     promises = staticmethod(promises)
+    audit = staticmethod(audit)
 
     leaders: int = parameter(
         default=2, at_least=1, at_most=SERVERS_MAX, doc="proposers; one leads, the others stand by"

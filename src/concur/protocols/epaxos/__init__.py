@@ -79,6 +79,7 @@ from concur.exercises import CONFLICT, Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.properties import Property
+from concur.protocols.epaxos.audit import audit
 from concur.protocols.epaxos.client import EPaxosClient
 from concur.protocols.epaxos.promises import promises
 from concur.protocols.epaxos.properties import InstanceAgreement, Visibility
@@ -106,6 +107,7 @@ class EPaxos(shared.HeartbeatProtocol):
     paper = "Moraru, Andersen and Kaminsky, SOSP 2013; Ryabinin, Gotsman and Sutra, OPODIS 2025"
     tags = Tags(ordering="partial")
     promises = staticmethod(promises)
+    audit = staticmethod(audit)
 
     heartbeat_s: float = parameter(
         default=0.1, above=0, doc="interval at which replicas tell each other what is committed"

@@ -72,6 +72,7 @@ from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
+from concur.protocols.multi_paxos.audit import audit
 from concur.protocols.multi_paxos.promises import promises
 from concur.protocols.multi_paxos.replica import Replica
 from concur.quorums import QuorumSystem, flexible
@@ -105,6 +106,7 @@ class MultiPaxos(shared.PreVoteProtocol):
     paper = "Lamport, Paxos Made Simple, 2001; van Renesse and Altinbuken, 2015"
     tags = Tags(leader=True)
     promises = staticmethod(promises)
+    audit = staticmethod(audit)
 
     phase1_quorum: int | None = parameter(
         default=None,

@@ -117,6 +117,7 @@ from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
 from concur.parts.membership import OPERATOR
+from concur.protocols.raft.audit import audit
 from concur.protocols.raft.promises import promises
 from concur.protocols.raft.replica import Replica
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
@@ -149,6 +150,7 @@ class Raft(shared.HeartbeatProtocol):
     paper = "Ongaro and Ousterhout, USENIX ATC 2014; Ongaro's dissertation, 2014"
     tags = Tags(leader=True, membership=True, learners=True)
     promises = staticmethod(promises)
+    audit = staticmethod(audit)
 
     reads: str = parameter(
         default="quorum",

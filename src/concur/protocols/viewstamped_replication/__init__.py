@@ -131,6 +131,7 @@ from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client
 from concur.parts.membership import OPERATOR
+from concur.protocols.viewstamped_replication.audit import audit
 from concur.protocols.viewstamped_replication.promises import promises
 from concur.protocols.viewstamped_replication.replica import Replica, ReplicaOnDisk
 
@@ -168,6 +169,7 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
     paper = "Liskov and Cowling, Viewstamped Replication Revisited, 2012"
     tags = Tags(leader=True, durable=False, recovers_wiped=True, membership=True)
     promises = staticmethod(promises)
+    audit = staticmethod(audit)
 
     reads: str = parameter(
         default="quorum",

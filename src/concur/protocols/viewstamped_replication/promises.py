@@ -15,7 +15,10 @@ def promises(m: Message) -> Iterator[Statement]:
             yield Reached(("log in epoch", m.epoch), (m.view, m.op_number))
         case vr.Prepare():
             yield Unique(("entry", m.epoch, m.view, m.op_number), m.entry)
-        case vr.StartViewChange() | vr.StartView() | vr.Commit():
+        case vr.Commit():
+            yield Monotonic(("view in epoch", m.epoch), m.view)
+            yield Monotonic(("heartbeat round", m.epoch, m.view), m.round)
+        case vr.StartViewChange() | vr.StartView():
             yield Monotonic(("view in epoch", m.epoch), m.view)
         case vr.DoViewChange():
             yield Monotonic(("view in epoch", m.epoch), m.view)

@@ -74,6 +74,7 @@ from concur.parts import parameters as shared
 from concur.parts.switching import SPECIFICATION_CHARS_MAX, SWITCHING_OPERATOR
 from concur.properties import Property
 from concur.protocols import split_settings
+from concur.protocols.virtual_log.audit import audit
 from concur.protocols.virtual_log.client import VirtualLogClient
 from concur.protocols.virtual_log.promises import promises
 from concur.protocols.virtual_log.properties import AgreementWhereOrdered, OneChain
@@ -117,6 +118,7 @@ class VirtualLog(shared.HeartbeatProtocol):
     paper = "Balakrishnan and others, Virtual Consensus in Delos, OSDI 2020"
     tags = Tags(leader=True, membership=True, ordering="partial", loglets=tuple(LOGLETS))
     promises = staticmethod(promises)
+    audit = staticmethod(audit)
 
     loglet: str = parameter(
         default="raft", doc="the protocol of the first segment, such as zab or raft:reads=lease"

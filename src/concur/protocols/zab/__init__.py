@@ -83,6 +83,7 @@ from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.properties import Property
+from concur.protocols.zab.audit import audit
 from concur.protocols.zab.client import ZabClient
 from concur.protocols.zab.ordering import FifoClientOrder
 from concur.protocols.zab.promises import promises
@@ -111,6 +112,7 @@ class Zab(shared.HeartbeatProtocol):
     paper = "Junqueira, Reed and Serafini, Zab, DSN 2011"
     tags = Tags(leader=True)
     promises = staticmethod(promises)
+    audit = staticmethod(audit)
 
     reads: str = parameter(
         default="quorum",

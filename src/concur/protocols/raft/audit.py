@@ -1,0 +1,40 @@
+"""Invariants over the servers of a Raft cluster (`concur.audits`)."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from concur.audits import LEASE_SLACK, Memory, Standing, audit_logs, of_class
+from concur.protocols.raft.replica import CANDIDATE, Replica
+
+
+def audit(nodes: Mapping[str, Any], memory: Memory) -> Iterator[str]:
+    """Commits survive any election, leases are granted, and configurations come from the log."""
+    servers = {r.name: r for r in of_class(nodes, Replica).values() if not r.installing}
+    yield from audit_logs({name: _standing(r) for name, r in servers.items()}, memory)
+    for name, r in servers.items():
+        at, configuration = r.configurations[-1]
+        if at > r.committed and (at not in r.log or r.log[at].configuration != configuration):
+            yield f"{name} uses a configuration from index {at}, which its log does not have"
+        if r.leads() and at < r.term_start:  # it still has the configuration that elected it
+            against = [
+                o
+                for o, s in servers.items()
+                if s.term < r.term or (s.term == r.term and s.voted_for != name)
+            ]
+            if not configuration.quorums.is_phase1({*configuration.names} - {*against}):
+                yield f"{name} leads term {r.term} without the votes of {' '.join(against)}"
+        if r.leads() and r.holds_lease():
+            left_ns = r.leased_until - r.uptime - LEASE_SLACK * r.lease_ns()
+            others = {other: s for other, s in servers.items() if s is not r}
+            free = [o for o, s in others.items() if max(s.quiet_until - s.uptime, 0) < left_ns]
+            if r.configuration.quorums.is_phase1(free):
+                yield f"{' '.join(free)} may vote before the lease of {name} ends"
+            if any(s.role == CANDIDATE and s.invited and s.term > r.term for s in others.values()):
+                yield f"{name} holds a lease while a successor that it invited campaigns"
+
+
+def _standing(r: Replica) -> Standing:
+    log, quorums = r.log, r.configuration.quorums
+    matched = {p.name: (r.term_at(p.match), p.match) for p in r.progress if p.match in log}
+    recency = r.term_at(log.last_index), log.last_index
+    return Standing(r, r.born, r.term, recency, log, quorums.is_phase1, matched)

@@ -1,0 +1,24 @@
+"""Invariants over the acceptors of the MetaStore (`concur.audits`)."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from concur.audits import Memory
+from concur.protocols.virtual_log.metastore import MetaStore
+
+
+def audit(nodes: Mapping[str, Any], memory: Memory) -> Iterator[str]:
+    """A majority has promised each ballot in phase 2, and has voted for each chosen segment."""
+    stores = [node for node in nodes.values() if isinstance(node, MetaStore)]
+    acceptors = [a for a in stores if a.latest.includes(a.id, a.born)]
+    for r in stores:
+        segment = r.latest
+        earlier = [a for a in acceptors if a.latest.number == segment.number - 1]
+        unaware = [a.id for a in earlier if a.vote is None or a.vote[1] != segment]
+        if unaware and 2 * len(unaware) > len(earlier[0].latest.members):
+            yield f"{r.id} has learned segment {segment.number} without {' '.join(unaware)}"
+        if r.accepting and r.ballot[0]:
+            peers = [a for a in acceptors if a.latest.number == segment.number]
+            behind = [a.id for a in peers if a.promised < r.ballot]
+            if 2 * len(behind) >= len(segment.members):
+                yield f"{r.id} proposes in {r.ballot}, which {' '.join(behind)} have not promised"
