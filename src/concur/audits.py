@@ -29,7 +29,11 @@ def of_class(nodes: Mapping[str, Any], kind: type[T]) -> dict[str, T]:
 
 
 def owed(memory: Memory, id: str, born: int, settled: T) -> T | None:
-    """Return what was `settled` before `id` lost its state, if it has just recovered; or None."""
+    """Return what was `settled` before `id` lost its state, if it has just recovered; or None.
+
+    Do not take `settled` from another node's commit index, which may rest on a write of that node
+    that a crash can still undo.
+    """
     earlier: tuple[int, T] = memory.get(id, (born, settled))
     memory[id] = born, settled
     return None if earlier[0] == born else earlier[1]
@@ -91,8 +95,9 @@ def audit_logs(replicas: Mapping[str, Standing], memory: Memory) -> Iterator[str
     entry = first.log[index] if index in first.log else None  # noqa: SIM401 - not a dict
     for id, one in replicas.items():
         log, node = one.log, one.node
-        if (before := owed(memory, id, one.born, index)) and log.last_index < before:
-            yield f"{id} has recovered without entry {before}, committed before it lost its state"
+        before = owed(memory, id, one.born, node.executed_index())
+        if before and log.last_index < before:
+            yield f"{id} has recovered without entry {before}, which it had executed"
         differs = entry is not None and index in log and log[index] != entry
         if (differs or log.last_index < index) and node.executed_index() < index:
             voters = [name for name, voter in replicas.items() if voter.recency <= one.recency]

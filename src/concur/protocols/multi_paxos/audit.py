@@ -16,9 +16,9 @@ def audit(nodes: Mapping[str, Any], memory: Memory) -> Iterator[str]:
     first = max(replicas, key=lambda r: r.committed)
     yield from audit_crash_vectors(replicas, first.is_phase1_quorum)
     leaders = [r for r in replicas if r.leads()]
-    settled = max([r.ballot for r in leaders], default=NO_BALLOT), first.committed
+    elected = max([r.ballot for r in leaders], default=NO_BALLOT)
     for r in replicas:
-        if before := owed(memory, r.id, r.born, settled):
+        if before := owed(memory, r.id, r.born, (elected, r.committed)):
             kept = r.promised, r.committed + len(r.stored_log().batches)
             if kept[0] < before[0] or kept[1] < before[1]:
                 yield f"{r.id} has recovered the ballot and slot {kept}, but must know of {before}"
