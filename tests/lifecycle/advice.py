@@ -52,6 +52,12 @@ def _correct_addresses(site, host, said):
     return any(at in said for at in wrong) and _reconfigure(site, host, site.addresses, host.join)
 
 
+@handles("correct the clocks")
+def _correct_clocks(site, host, said):
+    for each in site.hosts:
+        each.clock_error_s = 0
+
+
 # --- flags and configurations ---------------------------------------------------------------------
 
 

@@ -45,9 +45,7 @@ def test_a_node_that_starts_with_a_fast_clock_expires_nothing(other_is_down):
         first_reply(site, c, "SET other 1 EX 3600")
         site.wait(5)
         assert [site.redis(host, "EXISTS session") for host in (c, a)] == [b":1\r\n"] * 2
-        assert re.search(
-            r"r3 is over \d+ s ahead|clocks differ", str(site.status([c])[1]["warnings"])
-        )
+        assert re.search(r"r3 is over \d+ s ahead|clocks differ", str(site.status([c])[1]))
 
 
 def test_a_fast_clock_stays_overruled_while_another_node_is_down():

@@ -106,9 +106,12 @@ class Clock(Service):
 
     def warnings(self) -> list[str]:
         if self.disputed or not (error_ms := self._error_ms()):
-            return [DISPUTED] if self.disputed else []
+            return []
         node, side = self.server.config.node, "ahead of" if error_ms > 0 else "behind"
         return [f"the clock of {node} is over {abs(error_ms) // 1000} s {side} its peers'"]
+
+    def alarms(self) -> list[str]:
+        return [DISPUTED] if self.disputed else []
 
     def _error_ms(self) -> int:
         """Return how far this host's clock is ahead of the time in use; 0 if it is that time."""
