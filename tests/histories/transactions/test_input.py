@@ -375,7 +375,7 @@ def test_evidence_invents_no_process():
     assert "T0 (line 1)" in concur(*check).stdout
 
 
-@pytest.mark.parametrize("value", ["{1 []}", "[1 7]"])
+@pytest.mark.parametrize("value", ["{1 []}", "[1 7]", "[]"])
 def test_an_operation_that_returns_data_is_not_setup(value, tmp_path):
     (file := tmp_path / "h.edn").write_text(
         "{:process 0 :type :invoke :f :txn :value [[:append 1 1]]}\n"

@@ -64,8 +64,8 @@ def _is_setup(event: Event) -> bool:
     return event.f not in MODEL_OPERATIONS and event.key is None and not _may_be_transaction(event)
 
 
-def _has_data(event: Event) -> bool:
-    return event.value not in (None, ()) and type(event.value) not in (bool, str)
+def _has_data(event: Event, argument: Any) -> bool:
+    return event.value not in (None, argument) and type(event.value) not in (bool, str)
 
 
 def _without_setup(source: Source, events: Iterator[Event]) -> Iterator[Event]:
@@ -73,6 +73,7 @@ def _without_setup(source: Source, events: Iterator[Event]) -> Iterator[Event]:
     undecided: dict[int, Event] = {}  # by process
     kept: set[int] = set()  # the ids of the invocations whose completions have steps
     running: set[int] = set()  # the processes whose open invocations were kept
+    arguments: dict[int, Any] = {}  # by process, the value of its last skipped event
     begun = False
 
     def is_decided(event: Event, _: Event) -> bool:
@@ -96,7 +97,8 @@ def _without_setup(source: Source, events: Iterator[Event]) -> Iterator[Event]:
             if _is_setup(event) and not (
                 id(event) in kept if invokes else event.process in running
             ):
-                if begun and event.type == "ok" and _has_data(event):
+                argument, arguments[event.process] = arguments.get(event.process), event.value
+                if begun and event.type == "ok" and _has_data(event, argument):
                     raise source.bad(
                         f"{event.f[:40]} returned data, expected steps such as [:r key value]; "
                         "if it tests nothing, remove its events"
