@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from concur.serve.clock import Clock
 from tests.lifecycle.files import scratch
 from tests.lifecycle.schedule import Schedule, found
 from tests.lifecycle.simulation import Simulation
@@ -48,13 +49,25 @@ def test_a_node_that_starts_with_a_fast_clock_expires_nothing(other_is_down):
         assert re.search(r"r3 is over \d+ s ahead|clocks differ", str(site.status([c])[1]))
 
 
-def test_a_fast_clock_stays_overruled_while_another_node_is_down():
+def test_a_fast_clock_expires_nothing_while_another_node_is_down():
     with cluster() as (site, a, b, c):
         assert site.redis(a, "SET session x EX 3600") == b"+OK\r\n"
         c.clock_error_s = DAY_S
         site.stop(b)
         site.wait(5)
         assert [site.redis(host, "EXISTS session") for host in (c, a)] == [b":1\r\n"] * 2
+
+
+def test_a_node_whose_peers_have_not_replied_submits_nothing(monkeypatch):
+    with cluster() as (site, a, _, c):
+        assert site.redis(a, "SET session x EX 3600") == b"+OK\r\n"
+        site.stop(c)
+        monkeypatch.setattr(Clock, "receive", lambda *arguments: None)
+        c.clock_error_s = DAY_S
+        site.start(c, "--bootstrap")
+        site.wait(3)
+        assert site.redis(c, "SET other 1") == b""
+        assert site.redis(a, "EXISTS session") == b":1\r\n"
 
 
 def test_a_slow_clock_does_not_shorten_a_ttl():

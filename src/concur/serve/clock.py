@@ -1,7 +1,7 @@
 """The time by which keys expire: this node's clock, unless most voters' clocks contradict it.
 
 Any gateway may put its time into the log, where it deletes the keys of all clients. So the nodes
-tell each other the time, and one whose clock is wrong uses the latest time that a majority has
+ask each other the time, and one whose clock is wrong uses the latest time that a majority has
 reached. A node that has just started submits nothing until it has compared its clock.
 
 Without a majority the time may be *disputed*. Keys then expire by the earliest clock, since that
@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from concur.effects import Definite
+from concur.features import ANNOUNCED
 from concur.messages import Count, decode, encode
 from concur.parts.parameters import LogProtocol
 from concur.serve.batch_pacer import Done
@@ -25,15 +26,22 @@ from concur.serve.system.environment import env
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-SEND_S = 1.0
+ASK_S = 1.0
+ROUND_TRIP_MS_MAX = 1000
+"""A slower reply says too little about the time, such as one that waited for a paused process."""
+AGE_MS_MAX = 3500
+"""How long a reply counts. This host's own clocks may have stood still since."""
 ERROR_MS_MAX = 2000
-"""How far a clock may be from the nodes' time, which includes the delay of a message."""
+"""How far a clock may be from the nodes' time."""
 DISPUTE_MS = 60_000
 """Clocks that differ by less only make a TTL that much shorter or longer."""
 SETTLE_S = 1.5
-"""How long a starting node waits for a majority that agrees, once it has reached a voter. Peers
-redial every second, and those of earlier releases never tell the time.
+"""How long a starting node waits for a majority that agrees, once one voter has told the time or is
+known never to do so. Peers redial every second.
 """
+
+_Frame = tuple[Count, Count | None]
+"""The uptime of the node that asks, and in a reply the other's time; both in milliseconds."""
 
 
 class Clock(Service):
@@ -45,8 +53,8 @@ class Clock(Service):
         super().__init__(server)
         self.settled = asyncio.Event()
         """Set once this process has compared its clock with as many others as it can."""
-        # Of each node's clock from this host's uptime, so an offset outlasts its link.
-        self._offsets_ms: dict[str, int] = {}
+        # When each peer replied, and the offset of its clock; both by this host's uptime.
+        self._replies_ms: dict[str, tuple[int, int]] = {}
         self._agreed_ms: int | None = None
         self.disputed = False
 
@@ -59,7 +67,7 @@ class Clock(Service):
         now_ms = env.wall_ns() // 1_000_000
         if self._agreed_ms is None:
             return now_ms
-        agreed_ms = env.uptime_ns() // 1_000_000 + self._agreed_ms
+        agreed_ms = _uptime_ms() + self._agreed_ms
         return now_ms if abs(now_ms - agreed_ms) <= ERROR_MS_MAX else agreed_ms
 
     def guard(self, submit: Submit, has_time: Callable[[bytes], bool]) -> Submit:
@@ -91,18 +99,35 @@ class Clock(Service):
         self.server.spawn(self._run())
 
     def link_up(self, peer: str) -> None:
-        server = self.server
-        if peer in server.nodes and server.transport.reaches(peer):
-            route, now_ms = server.config.group + self.route, max(env.wall_ns() // 1_000_000, 0)
-            server.transport.send(route, server.config.node, peer, "", encode(now_ms))
-            server.transport.flush()
-            if not self.settled.is_set() and peer in self._voters():
-                server.host.loop.call_later(SETTLE_S, self.settled.set)
+        self._send(peer, _uptime_ms(), None)
+        release = self.server.upgrades.known.releases.get(peer)
+        if release and release.level < ANNOUNCED and self.server.transport.reaches(peer):
+            self._settle_soon(peer)
 
     def receive(self, source: str, data: bytes) -> None:
-        if source in self.server.nodes:
-            self._offsets_ms[source] = decode(data, Count) - env.uptime_ns() // 1_000_000
+        (asked_ms, time_ms), now_ms = decode(data, _Frame), _uptime_ms()
+        if source not in self.server.nodes:
+            return
+        if time_ms is None:
+            self._send(source, asked_ms, max(env.wall_ns() // 1_000_000, 0))
+            if source not in self._replies_ms:  # its link may have been down when this node asked
+                self._replies_ms[source] = -AGE_MS_MAX, 0
+                self._send(source, now_ms, None)
+        elif 0 <= now_ms - asked_ms <= ROUND_TRIP_MS_MAX:
+            self._replies_ms[source] = now_ms, time_ms - (asked_ms + now_ms) // 2
             self._update()
+            self._settle_soon(source)
+
+    def _send(self, peer: str, *frame: int | None) -> None:
+        server = self.server
+        if peer in server.nodes and server.transport.reaches(peer):
+            route = server.config.group + self.route
+            server.transport.send(route, server.config.node, peer, "", encode(frame))
+            server.transport.flush()
+
+    def _settle_soon(self, peer: str) -> None:
+        if not self.settled.is_set() and peer in self._voters():
+            self.server.host.loop.call_later(SETTLE_S, self.settled.set)
 
     def warnings(self) -> list[str]:
         if self.disputed or not (error_ms := self._error_ms()):
@@ -121,7 +146,7 @@ class Clock(Service):
     async def _run(self) -> None:
         while True:
             self._update()
-            await asyncio.sleep(SEND_S)
+            await asyncio.sleep(ASK_S)
             for peer in self.server.nodes:
                 self.link_up(peer)
 
@@ -131,13 +156,26 @@ class Clock(Service):
         return (slot and slot.node.began and server.members) or server.topology.members
 
     def _update(self) -> None:
-        voters = self._voters()
-        own = {self.server.config.node: (env.wall_ns() - env.uptime_ns()) // 1_000_000}
-        known = sorted(ms for node, ms in (self._offsets_ms | own).items() if node in voters)
+        voters, now_ms = self._voters(), _uptime_ms()
+        known = [
+            offset_ms
+            for peer, (at_ms, offset_ms) in self._replies_ms.items()
+            if peer in voters and now_ms - at_ms < AGE_MS_MAX
+        ]
+        if not known and len(voters) > 1:
+            return  # nothing commits either, and the last comparison is better than none
+        is_alone = not known
+        if self.server.config.node in voters:
+            known.append(env.wall_ns() // 1_000_000 - now_ms)
+        known.sort()
         majority = len(voters) // 2 + 1
         agreed_ms = min(known[-majority:], default=0)
-        self._agreed_ms = agreed_ms if self._offsets_ms.keys() & voters else None
+        self._agreed_ms = None if is_alone else agreed_ms
         # One wrong clock decides the time only if it is the earliest, and no other is near it.
         self.disputed = 1 < len(known) <= majority and known[1] - known[0] > DISPUTE_MS
         if sum(abs(each - agreed_ms) <= ERROR_MS_MAX for each in known) >= majority:
             self.settled.set()
+
+
+def _uptime_ms() -> int:
+    return env.uptime_ns() // 1_000_000
