@@ -5,6 +5,7 @@ import statistics
 from collections import Counter
 
 from concur.faults.lasting import LASTING
+from concur.histories.verdict import NOTHING_COMPLETED
 from concur.score.formatting import counted, figure, listed, names, satisfies, undecided_advice
 from concur.score.results import SEEDS_TO_RANK, Results, Row, rank_groups
 from concur.sessions import IN_FLIGHT_MAX
@@ -97,7 +98,10 @@ def _violations(found: Results) -> list[str]:
             elif row.consistency.startswith("not "):
                 what = f"VIOLATED its declared {row.guarantee} consistency"
             lines.append(f"{row.protocol} {what} ({row.reason}). Its metrics are left out.")
-    undecided = [row for row in found.rows if row.valid == "unknown"]
+    # `_nothing_answered` reports the others, for which no budget would help.
+    undecided = [
+        r for r in found.rows if r.valid == "unknown" and NOTHING_COMPLETED not in r.reason
+    ]
     for model in dict.fromkeys(row.guarantee for row in undecided):
         rows = [row for row in undecided if row.guarantee == model]
         lines.append(
