@@ -20,7 +20,7 @@ SHORT_RUN = (
 )
 
 FOUND = {
-    "restore-splits": ("split", "virtual-log db 3 grown 1009 restore:494"),
+    "restore-splits": ("split", "virtual-log db 3 grown 1019 restore:56"),
     "copy-displaces": ("no stop", "virtual-log db 2 grown 1008 start-copy:345"),
     "old-node-skips": ("divergence", "virtual-log r 2 old 1001 upgrade:960"),
     "restore-does-nothing": (
