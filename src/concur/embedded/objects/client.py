@@ -22,10 +22,10 @@ from concur.embedded.objects.execution import (
     ObjectUpgrade,
     Result,
 )
+from concur.embedded.objects.refusals import refusal
 from concur.embedded.objects.schema import Schema
 from concur.embedded.objects.shapes import ANY, Unfit
-from concur.errors import BadInput, CommandRefused, ConcurError, DefiniteError, between, whole
-from concur.machines.base import MachineError
+from concur.errors import BadInput, ConcurError, DefiniteError, between, whole
 
 
 class ReplicaTraceback(Exception):
@@ -116,7 +116,7 @@ class AsyncObject:
                     f"{self._name}.{method}: no such command or query, expected one of "
                     f"{', '.join(code.methods)}"
                 )
-                raise _refusal(AttributeError, "AttributeError", problem)
+                raise refusal(AttributeError, "AttributeError", problem)
         # Without the class, a query goes through the log, which is just as linearizable.
         read_only = code is not None and method in code.methods and code.methods[method].read_only
 
@@ -149,10 +149,10 @@ def _encode_arguments(where: str, args: tuple[Any, ...], kwargs: dict[str, Any])
         positional = tuple(_LENIENT.freeze_item(i, x, ANY, 0) for i, x in enumerate(args))
         data = stored.encode((positional, _LENIENT.freeze(kwargs)))
     except Unfit as error:
-        raise _refusal(TypeError, "TypeError", str(error.inside(f"{where}: arguments"))) from None
+        raise refusal(TypeError, "TypeError", str(error.inside(f"{where}: arguments"))) from None
     if len(data) > VALUE_BYTES_MAX:
         problem = f"{where}: arguments of {len(data)} bytes, expected at most 4 MiB"
-        raise _refusal(ValueError, "ValueError", problem)
+        raise refusal(ValueError, "ValueError", problem)
     return data
 
 
@@ -170,7 +170,7 @@ def _unpack(result: Result, code: Code | None) -> Any:
     names, message, attributes = value
     known = vars(builtins) | ({} if code is None else code.errors)
     kind = next((known[name] for name in names if _can_rebuild(known.get(name))), Exception)
-    error = _refusal(kind, names[0], message)
+    error = refusal(kind, names[0], message)
     for name, attribute in attributes:
         if name == "args":
             error.args = attribute
@@ -185,13 +185,3 @@ def _can_rebuild(kind: Any) -> bool:
     """Return whether an error of this type can be raised without misleading asyncio or a caller."""
     special = (ConcurError, StopIteration, StopAsyncIteration, ExceptionGroup)
     return isinstance(kind, type) and issubclass(kind, Exception) and not issubclass(kind, special)
-
-
-def _refusal(kind: type[Exception], name: str, message: str) -> CommandRefused:
-    """Return an error that is a `kind` and a `CommandRefused`. No constructor of `kind` is run."""
-    bases = (CommandRefused,) if kind is Exception else (kind, CommandRefused)
-    members = {"__str__": lambda self: message, "__module__": kind.__module__}
-    builtin: Any = next(base for base in kind.__mro__ if base.__module__ == "builtins")
-    error: CommandRefused = builtin.__new__(type(name, bases, members))
-    error.args, error.error = (message,), MachineError(name, message)
-    return error
