@@ -214,8 +214,8 @@ class AsyncClient:
         token : str, optional
             The token of the admin address, which is required beyond loopback.
         machine : Machine, optional
-            The cluster's state machine. By default, the one that the cluster names. With peer
-            addresses, its module must already be imported.
+            The cluster's state machine. By default, the one that the cluster names. With bare
+            host:port addresses, its module must already be imported.
 
         Raises
         ------

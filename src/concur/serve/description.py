@@ -1,11 +1,12 @@
 """Discover a cluster's protocol, state machine and node addresses on behalf of a client.
 
 The source is the peer or admin address of any node, a node's configuration file, or the directory
-of `concur up --dir`. The module of a machine is imported if a file or an admin address names it,
-which programs rely on, but not if a peer address does.
+of `concur up --dir`. The module of a machine is imported if a file or an http(s):// address names
+it, which programs rely on, but not if a bare host:port does, whichever protocol answers there.
 """
 
 import asyncio
+import inspect
 import re
 import ssl
 import sys
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import astuple
 
 from concur._internal.inputs import parse_json
 from concur.base import Protocol
@@ -82,12 +84,15 @@ class Description(msgspec.Struct, frozen=True):
 
 
 class Received(Description, frozen=True):
-    """A description that came from a peer address."""
+    """A description that came from a bare host:port."""
 
     def make_machine(self) -> Machine[Any, Any]:
         """Return the machine, if it is built in or the program has imported its module itself."""
-        module, colon, _ = self.machine.partition(":")
-        if colon and module not in sys.modules:
+        module, colon, path = re.sub(r"(-batch)+\Z", "", self.machine).partition(":")
+        found: object = sys.modules.get(module)
+        for name in path.split("."):  # a module's `__getattr__` may import what it is asked for
+            found = None if found is None else inspect.getattr_static(found, name, None)
+        if colon and found is None:
             raise BadInput(
                 f"the cluster's machine is {self.machine!r:.200}: import that module first, or "
                 "pass the machine as machine="
@@ -224,7 +229,7 @@ def describe(
     _check_credentials(tls, token)
     text = str(where)
     if isinstance(where, str) and re.fullmatch(r"[^/]+:[0-9]+", where) and not Path(where).exists():
-        text = f"http://{where}"
+        return Received(*astuple(describe(f"http://{where}", tls, token)))
     if _is_url(text):
         request = urllib.request.Request(f"{text.rstrip('/')}/status")
         if token:  # do not forward the token if the server redirects

@@ -1,0 +1,52 @@
+"""What a client imports on the word of the address that it is given."""
+
+import http.server
+import json
+import sys
+import threading
+import types
+
+import pytest
+
+from concur.errors import BadInput
+from concur.machines import Batch
+from concur.machines.kv import KeyValue
+from concur.serve.client import Client, describe
+from concur.serve.description import Received
+
+
+@pytest.fixture
+def listener(tmp_path, monkeypatch):
+    """Yield the address of an HTTP server whose status names a module that must not be run."""
+    (tmp_path / "named_by_a_listener.py").write_text("raise RuntimeError('imported')")
+    monkeypatch.syspath_prepend(tmp_path)
+    status = {"cluster": "c", "protocol": "raft", "machine": "named_by_a_listener:M"}
+
+    class Answer(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(json.dumps(status | {"nodes": {"a": address}}).encode())
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Answer) as server:
+        address = f"127.0.0.1:{server.server_port}"
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield address
+        server.shutdown()
+
+
+def test_only_an_explicit_url_may_name_a_module_to_import(listener):
+    for connect in (Client, lambda where: describe(where).make_machine()):
+        with pytest.raises(BadInput, match="import that module first"):
+            connect(listener)
+        with pytest.raises(RuntimeError, match="imported"):
+            connect(f"http://{listener}")
+
+
+def test_a_received_name_does_not_trigger_a_lazy_import(monkeypatch):
+    lazy = types.ModuleType("lazy")
+    lazy.Known, lazy.__getattr__ = KeyValue, lambda name: 1 / 0 if name == "plugin" else None
+    monkeypatch.setitem(sys.modules, "lazy", lazy)
+    with pytest.raises(BadInput, match="import that module first"):
+        Received("c", "raft", "lazy:plugin.M", {}).make_machine()
+    assert isinstance(Received("c", "raft", "lazy:Known-batch", {}).make_machine(), Batch)
