@@ -1,13 +1,29 @@
 """Concur's exception types and range checks for input. Any other escaping exception is a bug."""
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from concur.machines.base import MachineError
 
 
-class ConcurError(Exception):
-    """Base class of the errors that Concur raises deliberately."""
+class Picklable(Exception):
+    """An exception that pickle and `copy` rebuild from its attributes.
+
+    By default they call the constructor with `args`, which fails if it takes anything else.
+    """
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _without_constructor, (type(self), self.args), vars(self)
+
+
+def _without_constructor(kind: type[Exception], args: tuple[Any, ...]) -> Exception:
+    error = kind.__new__(kind, *args)
+    error.args = args
+    return error
+
+
+class ConcurError(Picklable):
+    """Base class of the errors that Concur raises deliberately. All of them can be pickled."""
 
 
 class BadInput(ConcurError, ValueError):

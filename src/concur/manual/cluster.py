@@ -42,6 +42,7 @@ from concur.effects import (
     TimerName,
     TurnEnd,
 )
+from concur.errors import Picklable
 from concur.machines import Machine
 from concur.manual.reach import Reach
 from concur.messages import Message
@@ -61,7 +62,7 @@ LOCAL_MAX = 10_000
 """The most messages within one host that a single event may cause. More indicates a loop."""
 
 
-class Violated(AssertionError):
+class Violated(Picklable, AssertionError):
     """A property or invariant was violated.
 
     Parameters

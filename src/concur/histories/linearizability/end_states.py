@@ -39,6 +39,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import heappop, heappush
 from typing import Any, Literal
 
+from concur.errors import Picklable
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
@@ -74,7 +75,7 @@ class TooManyConfigs(Exception):
     """The piece has too many configurations to be compacted here."""
 
 
-class Violation(Exception):
+class Violation(Picklable):
     """The object is not linearizable. `lines` describe the anomaly."""
 
     def __init__(self, lines: list[str]) -> None:
