@@ -32,6 +32,13 @@ class Unknown(SimpleNamespace):
     def __hash__(self) -> int:  # type: ignore[override]
         return hash(tuple(vars(self).values()))
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _new_unknown, (type(self).__name__, vars(self))
+
+
+def _new_unknown(name: str, fields: dict[str, Any]) -> Unknown:
+    return _unknown(name)(**fields)
+
 
 @lru_cache(256)
 def _unknown(name: str) -> type[Unknown]:
