@@ -11,6 +11,7 @@ from concur import compiled
 from concur._internal import moved
 from concur.errors import (
     BadInput,
+    ClusterReplaced,
     CommandRefused,
     ConcurError,
     DefiniteError,
@@ -155,6 +156,7 @@ __all__ = [
     "AdaptiveLog",
     "BadInput",
     "ChainReplication",
+    "ClusterReplaced",
     "CodeMismatch",
     "CommandRefused",
     "Compacted",

@@ -46,6 +46,13 @@ class NoQuorum(DefiniteError):
     """A node could not start in time, because too few of the cluster's nodes answered."""
 
 
+class ClusterReplaced(DefiniteError):
+    """A restored or newly founded cluster has taken the place of the one that the client knew.
+
+    Retrying does not help. Connect again, and read what the program needs from the new cluster.
+    """
+
+
 class CommandRefused(DefiniteError):
     """The state machine rejected the command.
 

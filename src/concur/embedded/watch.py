@@ -155,7 +155,8 @@ class AsyncWatch(Generic[T]):
 
     It waits through outages, and needs no closing. Without `since`, it starts at its first use:
     enter it with `async with` to fix the start before iterating. Iteration raises `Compacted` if
-    the store has discarded changes that the watch has not delivered.
+    the store has discarded changes that the watch has not delivered, and `ClusterReplaced` if a
+    restored cluster has taken the place of the watch's.
 
     Examples
     --------

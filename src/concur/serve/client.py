@@ -28,7 +28,7 @@ from msgspec.structs import replace
 
 from concur.base import Protocol
 from concur.effects import Definite, Indefinite, Ok, Outcome, Persist, SaveSnapshot, Start
-from concur.errors import BadInput, between
+from concur.errors import BadInput, ClusterReplaced, between
 from concur.errors import CommandRefused as CommandRefused
 from concur.errors import DefiniteError as DefiniteError
 from concur.errors import IndefiniteError as IndefiniteError
@@ -39,7 +39,16 @@ from concur.node import Config
 from concur.parts import batching
 from concur.serve import releases
 from concur.serve.batch_pacer import Lane
-from concur.serve.description import Description, TlsFiles, Where, discover
+from concur.serve.cluster_id import seed_of
+from concur.serve.description import (
+    Configured,
+    Description,
+    Question,
+    TlsFiles,
+    Where,
+    ask,
+    discover,
+)
 from concur.serve.description import describe as describe
 from concur.serve.direct import (
     DIRECT_SUFFIX,
@@ -53,6 +62,7 @@ from concur.serve.gate import ClientGate
 from concur.serve.host import Host
 from concur.serve.members.book import ROUTE, Book, Gossip
 from concur.serve.net.frames import Hello
+from concur.serve.net.query import NoAnswer
 from concur.serve.net.tls import client_context
 from concur.serve.net.transport import Transport
 from concur.serve.redis.ticks import Timekeeper, expires_keys, is_timed, tick
@@ -81,6 +91,8 @@ COMMAND_BYTES_MAX = batching.COMMAND_BYTES_MAX - 64
 """Size limit of one command, leaving room for the batch framing within the leader's limit."""
 LINKS_S_MAX = 1.0
 """How long `connect` waits for links to all nodes if the protocol has no `retry_s`."""
+SEARCH_S = 0.5
+"""How often a client that reaches no majority checks whether its cluster moved or was replaced."""
 LOCAL = "local"
 
 
@@ -182,6 +194,7 @@ class AsyncClient:
             self._invoke = Timekeeper(self._invoke, self._batch, self._now_ms).submit
         for name, address in description.nodes.items():
             self._transport.connect(name, address)
+        self._searching = self._loop.create_task(self._search(description.nodes))
 
     @classmethod
     async def connect(
@@ -291,12 +304,46 @@ class AsyncClient:
             self._foreign = {name for name in ids if ids[name] not in ("", self._cluster_id)}
 
     def _require_same_cluster(self) -> None:
-        """Raise DefiniteError if a new cluster has taken the place of this client's."""
-        if self._foreign and 2 * len(self._foreign & {*self.replicas}) > len(self.replicas):
-            raise DefiniteError(
-                "the cluster was replaced by a new one with another ID, at "
-                f"{', '.join(sorted(self._foreign))}; connect again to use that one"
+        """Raise ClusterReplaced if another cluster has taken the place of this client's.
+
+        A restored cluster may be smaller, so one of its nodes suffices if no own replica is left.
+        """
+        if not self._foreign:
+            return
+        own = {*self.replicas} - self._foreign
+        restored = any(seed_of(self._reported_ids[name]) for name in self._foreign)
+        if 2 * len(own) < len(self.replicas) or (restored and own <= {*self.unreachable}):
+            raise ClusterReplaced(
+                f"the cluster was replaced by a new one with another ID{' in a restore' * restored}"
+                f", at {', '.join(sorted(self._foreign))}; connect again to use that one"
             )
+
+    async def _search(self, listed: dict[str, str]) -> None:
+        """Whenever no majority is reachable, find out what redialling cannot."""
+        while True:
+            await asyncio.sleep(SEARCH_S)
+            if 2 * len(self.unreachable) < len(self.replicas):
+                continue
+            if isinstance(self.description, Configured):
+                before, listed = listed, self.description.listed_now() or listed
+                for name in self.unreachable:
+                    if name in listed and listed[name] != before.get(name):
+                        nodes = self.description.nodes | {name: listed[name]}
+                        self.description = replace(self.description, nodes=nodes)
+                        self._transport.connect(name, listed[name])
+            await asyncio.gather(*map(self._identify, self.unreachable))
+
+    async def _identify(self, node: str) -> None:
+        """Ask for the cluster ID at the address of `node`. A restored cluster admits no link."""
+        try:
+            address = self.description.nodes[node]
+            report = await ask(address, Question(), self._transport.client_tls)
+        except (KeyError, NoAnswer):  # KeyError: it has just been removed
+            return
+        own = self._cluster_id or (self._book.id if self._book else "")
+        if own and report.book.id and node in self.unreachable:
+            self._cluster_id = own
+            self._note_cluster_id(node, report.book.id)
 
     def _follow(self, book: Book) -> None:
         """Connect to the nodes that were added or moved, and leave those that were removed."""
@@ -581,6 +628,7 @@ class AsyncClient:
         if self._closed:
             return
         self._closed = True
+        self._searching.cancel()
         for request in (*self._writes.waiting, *self._reads.waiting):
             if not request.future.done():
                 request.future.set_exception(DefiniteError("the client was closed"))

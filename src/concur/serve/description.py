@@ -100,6 +100,20 @@ class Received(Description, frozen=True):
         return super().make_machine()
 
 
+class Configured(Description, frozen=True):
+    """A description that came from the configuration file at `path`."""
+
+    path: str = ""
+
+    def listed_now(self) -> dict[str, str]:
+        """Return the nodes that the file lists now; none if it no longer describes this cluster."""
+        try:
+            config = read(Path(self.path))
+        except BadInput:
+            return {}
+        return config.nodes if config.cluster == self.cluster else {}
+
+
 class Report(msgspec.Struct, frozen=True):
     """What a node answers to a query at its peer address.
 
@@ -249,9 +263,9 @@ def describe(
     if found is None:
         raise BadInput(f"{text!r}: {EXPECTED}")
     config = read(found)
-    return Description(
+    return Configured(
         config.cluster, config.protocol, config.machine, config.nodes, config.parameters,
-        founders=config.founders,
+        founders=config.founders, path=str(found.absolute()),
     )  # fmt: skip
 
 
