@@ -14,7 +14,14 @@ from typing import Any, Self
 from concur.embedded.background import Background
 from concur.embedded.connection import Connection
 from concur.embedded.errors import LeaseLost
-from concur.errors import BadInput, CommandRefused, DefiniteError, IndefiniteError, between
+from concur.errors import (
+    BadInput,
+    ClusterReplaced,
+    CommandRefused,
+    DefiniteError,
+    IndefiniteError,
+    between,
+)
 from concur.machines.coordination import Grant, LeaseClock, Renew, Revoke, Tick
 from concur.machines.coordination.commands import TICK_MS_MAX, TTL_MS_MAX
 
@@ -146,7 +153,7 @@ class AsyncLease:
         while True:
             try:
                 await self._connection.propose(Revoke(self.id))
-            except CommandRefused:
+            except (CommandRefused, ClusterReplaced):
                 return  # it has expired, or an earlier attempt took effect
             except (DefiniteError, IndefiniteError):
                 await asyncio.sleep(RETRY_S)

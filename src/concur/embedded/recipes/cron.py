@@ -21,7 +21,7 @@ from concur.embedded.leases import RETRY_S
 from concur.embedded.recipes.base import Recipe
 from concur.embedded.recipes.locks import AsyncHold, AsyncLock
 from concur.embedded.recipes.support import check_callable, in_background, log
-from concur.errors import BadInput, DefiniteError, IndefiniteError, between, whole
+from concur.errors import BadInput, ClusterReplaced, DefiniteError, IndefiniteError, between, whole
 from concur.machines.coordination import Put
 
 if TYPE_CHECKING:
@@ -137,7 +137,7 @@ class AsyncCron(Recipe):
                     await self._lead(term, job, idempotent, lookup)
             except (DefiniteError, IndefiniteError, LeaseLost) as error:
                 # Ending the term fences off any write of unknown outcome.
-                if self._node.background.closed:
+                if self._node.background.closed or isinstance(error, ClusterReplaced):
                     raise
                 log.info("%s: standing for election again: %s", self, error)
                 await asyncio.sleep(RETRY_S)

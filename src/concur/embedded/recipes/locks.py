@@ -22,7 +22,7 @@ from concur.embedded.errors import Compacted, NotAcquired, cause_of
 from concur.embedded.leases import AsyncLease, LossGuard, check_ttl
 from concur.embedded.recipes.base import Recipe
 from concur.embedded.store import Item, Page
-from concur.errors import BadInput, DefiniteError, IndefiniteError, between, whole
+from concur.errors import BadInput, ClusterReplaced, DefiniteError, IndefiniteError, between, whole
 from concur.machines.coordination import Compare, Put, Range, prefix_end
 
 if TYPE_CHECKING:
@@ -104,7 +104,7 @@ class AsyncLock(Recipe):
                 return hold
         except TimeoutError:
             raise NotAcquired(f"{self} was not acquired within {self._timeout_s:g} s") from None
-        except NotAcquired:
+        except (NotAcquired, ClusterReplaced):
             raise
         except (DefiniteError, IndefiniteError) as error:
             raise NotAcquired(f"{self} was not acquired: {cause_of(error)}") from error

@@ -20,7 +20,14 @@ from concur.embedded.leases import AsyncLease, LossGuard, check_ttl
 from concur.embedded.recipes.base import Recipe
 from concur.embedded.recipes.support import absent, any_change, below, number_of, unchanged
 from concur.embedded.store import Item, Page
-from concur.errors import BadInput, CommandRefused, DefiniteError, IndefiniteError, between
+from concur.errors import (
+    BadInput,
+    ClusterReplaced,
+    CommandRefused,
+    DefiniteError,
+    IndefiniteError,
+    between,
+)
 from concur.machines.coordination import Append, Compare, Delete, Put, Range, Txn
 from concur.machines.coordination.commands import LEASE_NOT_FOUND, Operation, numbered
 
@@ -92,7 +99,7 @@ class AsyncDelivery:
         except TimeoutError:
             what = "no job was delivered" if self._lease.id else "the cluster did not answer"
             raise NotAcquired(f"{queue}: {what} within {self._timeout_s:g} s") from None
-        except NotAcquired:
+        except (NotAcquired, ClusterReplaced):
             raise
         except (DefiniteError, IndefiniteError) as error:
             raise NotAcquired(f"{queue}: no job was taken: {cause_of(error)}") from error

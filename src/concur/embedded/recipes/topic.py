@@ -22,7 +22,15 @@ from concur.embedded.recipes.base import Recipe
 from concur.embedded.recipes.containers import AsyncDict
 from concur.embedded.recipes.registry import AsyncRegistration
 from concur.embedded.recipes.support import absent, any_change, below, number_of, segment, unchanged
-from concur.errors import BadInput, CommandRefused, DefiniteError, IndefiniteError, between, whole
+from concur.errors import (
+    BadInput,
+    ClusterReplaced,
+    CommandRefused,
+    DefiniteError,
+    IndefiniteError,
+    between,
+    whole,
+)
 from concur.machines.base import INT_MAX
 from concur.machines.coordination import Add, Append, Compare, Delete, Put, Range, Txn
 from concur.machines.coordination.commands import Operation, numbered
@@ -247,7 +255,7 @@ class AsyncProducer:
                     except IndefiniteError:
                         unsure = True
                     except DefiniteError as error:
-                        final = isinstance(error, CommandRefused | ProducerFenced)
+                        final = isinstance(error, CommandRefused | ProducerFenced | ClusterReplaced)
                         if final or self._topic._node.background.closed:
                             if unsure:
                                 break
