@@ -20,6 +20,7 @@ import msgspec
 from msgspec.structs import astuple
 
 from concur._internal.inputs import parse_json
+from concur._internal.threads import in_thread
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.machines import Machine
@@ -173,7 +174,7 @@ async def discover(
     """
     if isinstance(where, str | Path | bytes) or not isinstance(where, Iterable):
         try:
-            return await asyncio.to_thread(describe, where, tls, token)
+            return await in_thread(describe, where, tls, token)
         except NoNodeAnswers as error:
             if _is_url(where):
                 raise
@@ -194,7 +195,7 @@ async def discover(
     async def describe_one(address: str) -> Description | None:
         try:
             if _is_url(address):
-                return await asyncio.to_thread(describe, address, tls, token)
+                return await in_thread(describe, address, tls, token)
             report = await ask(address, Question(), context)
             if report.token:
                 raise NoAnswer(f"{report.node} is waiting to found or join a cluster")

@@ -4,10 +4,12 @@ import asyncio
 import random
 import ssl
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from concur.serve.net.addresses import split_address
 from concur.serve.net.links import Link
+from concur.serve.net.resolve import dial
 
 if TYPE_CHECKING:
     from concur.serve.net.transport import Transport
@@ -60,9 +62,8 @@ class Dialler:
         link = Link(owner, self.id)
         try:
             async with asyncio.timeout(owner.limits.handshake_s):
-                await owner.loop.create_connection(
-                    lambda: link, self.host, self.port, **owner.tls_arguments(owner.client_tls)
-                )
+                connect = partial(owner.loop.create_connection, lambda: link)
+                await dial(connect, self.host, self.port, **owner.tls_arguments(owner.client_tls))
         except TimeoutError:
             return f"no connection within {owner.limits.handshake_s:g} s"
         except ssl.SSLError as error:

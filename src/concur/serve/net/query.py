@@ -11,6 +11,7 @@ import ssl
 from concur.errors import BadInput, ConcurError
 from concur.serve.net.addresses import split_address
 from concur.serve.net.frames import HEADER_BYTES, Answer, Query, control, decode_control
+from concur.serve.net.resolve import dial
 from concur.serve.net.tls import certificate_names
 
 ANSWER_S_MAX = 2.0
@@ -31,7 +32,7 @@ async def query(
     host, port = split_address(address)
     try:
         async with asyncio.timeout(ANSWER_S_MAX):
-            reader, writer = await asyncio.open_connection(host, port, ssl=tls)
+            reader, writer = await dial(asyncio.open_connection, host, port, ssl=tls)
             try:
                 names = certificate_names(writer.get_extra_info("peercert")) if tls else None
                 writer.write(control(Query(body)))
