@@ -14,8 +14,8 @@ import pytest
 import trustme
 
 import concur
-from concur.embedded.blocking import LoopThread
 from concur.embedded.leases import AsyncLease
+from concur.embedded.loop_thread import Call, LoopThread
 from concur.embedded.tcp import TcpConnection
 from concur.serve.config import NodeConfig
 from concur.serve.server import Server
@@ -291,16 +291,17 @@ def test_a_lease_is_lost_when_the_machine_was_suspended_past_its_ttl(monkeypatch
 
 
 def test_a_signal_handler_can_close_the_node_in_the_middle_of_a_call(monkeypatch):
-    thread, submit = LoopThread(), asyncio.run_coroutine_threadsafe
+    thread = LoopThread(AsyncMock())
+    thread.start()
 
     def interrupted(*arguments):
         monkeypatch.undo()
         thread.stop()
-        return submit(*arguments)
+        thread.post(*arguments)
 
-    monkeypatch.setattr(asyncio, "run_coroutine_threadsafe", interrupted)
+    monkeypatch.setattr(thread, "post", interrupted)
     with pytest.raises(concur.DefiniteError, match="closed"):
-        thread.run(int)
+        thread.run(Call(int))
 
 
 def test_a_watch_asks_the_leader_that_the_last_reply_named_first():

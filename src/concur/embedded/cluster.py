@@ -78,6 +78,7 @@ class AsyncClusterNode(AsyncNode):
         self._timeout_s, self._start_timeout_s, self._wait = timeout_s, start_timeout_s, wait
         self._waiting_for = "it has not been started; use `async with` or `await`"
         self._closing: asyncio.Task[None] | None = None
+        self._pid: int | None = None
 
     # --- start and close --------------------------------------------------------------------------
 
@@ -91,7 +92,7 @@ class AsyncClusterNode(AsyncNode):
         if getattr(asyncio.get_running_loop(), "simulated", False):
             raise BadInput("a simulated program cannot embed or connect; use the node that it gets")
         if self._tcp.starter is None:
-            self._tcp.starter = asyncio.create_task(self._start())
+            self._tcp.starter, self._pid = asyncio.create_task(self._start()), os.getpid()
         if self._wait:
             try:
                 await self.wait_ready(self._start_timeout_s)
@@ -161,6 +162,8 @@ class AsyncClusterNode(AsyncNode):
 
     async def close(self) -> None:
         """End leases and watches, and stop the replica if there is one. Later calls fail."""
+        if self._pid not in (None, os.getpid()):
+            return  # a fork must leave the parent's sockets and replica alone
         if self._closing is None:
             self._closing = asyncio.create_task(self._close())
         await asyncio.shield(self._closing)
@@ -173,9 +176,11 @@ class AsyncClusterNode(AsyncNode):
             await self._prepare_to_leave()
         finally:
             self._tcp.fail(DefiniteError(CLOSED))
-            if self._tcp.client is not None:
-                await self._tcp.client.close()
-            await self._stop_replica()
+            try:
+                if self._tcp.client is not None:
+                    await self._tcp.client.close()
+            finally:
+                await self._stop_replica()
 
     async def _open(self) -> AsyncClient:
         """Wait until the cluster is found, and return a client for it."""

@@ -1,10 +1,10 @@
 """`AsyncNode`: what a program holds, whether it embeds a replica, connects, or is simulated."""
 
-import inspect
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Self
 
 from concur.embedded.background import Background
+from concur.embedded.callbacks import Callback
 from concur.embedded.connection import Connection
 from concur.embedded.objects.client import AsyncObject, Objects
 from concur.embedded.recipes.containers import AsyncCounter, AsyncDict, AsyncSet
@@ -48,6 +48,7 @@ class AsyncNode:
     """
 
     cancels_tasks = True
+    _threaded_callbacks = False
 
     def __init__(self, connection: Connection, objects: Mapping[str, type] | None = None) -> None:
         self.connection = connection
@@ -89,8 +90,10 @@ class AsyncNode:
 
     async def run_callback(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Call a user's function for a recipe, and await its result if that is awaitable."""
-        result = function(*arguments)
-        return await result if inspect.isawaitable(result) else result
+        return await self._callback().run(function, *arguments)
+
+    def _callback(self) -> Callback:
+        return Callback(self.background, self._threaded_callbacks)
 
     # --- replicated objects -----------------------------------------------------------------------
 

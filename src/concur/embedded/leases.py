@@ -96,10 +96,26 @@ class AsyncLease:
         if self.id:
             raise BadInput("the lease was already granted; create a new one")
         sent_s = self._clock()
-        _, self.id = await self._connection.propose(Grant(math.ceil(self.ttl_s * 1000)))
+        granting = asyncio.create_task(
+            self._connection.propose(Grant(math.ceil(self.ttl_s * 1000)))
+        )
+        try:
+            await asyncio.wait([granting])
+        except asyncio.CancelledError:
+            if self._background.closed:
+                granting.cancel()
+            else:
+                self._background.spawn(self._discard(granting), cleanup=True)
+            raise
+        _, self.id = granting.result()
         self._renewed_s = sent_s
         if self._keep_alive:
             self._renewing = self._background.spawn(self._renew_forever())
+
+    async def _discard(self, granting: "asyncio.Task[Any]") -> None:
+        """Revoke the lease that a cancelled `grant` creates."""
+        with suppress(DefiniteError, IndefiniteError):
+            await self._connection.propose(Revoke((await granting)[1]))
 
     async def renew(self, *, timeout_s: float | None = None) -> bool:
         """Restart the time to live. Returns False if the lease has expired or was revoked."""

@@ -30,6 +30,11 @@ LOG_BYTES_MAX = 10_000_000
 """A larger log is renamed to replica.log.1 when the replica starts."""
 
 
+class _Writer(asyncio.StreamWriter):
+    def __del__(self) -> None:
+        """Do not close: in a fork, that would remove the socket from the parent's epoll object."""
+
+
 class ReplicaProcess:
     """The child process of one embedded node.
 
@@ -118,7 +123,10 @@ class ReplicaProcess:
                 ours.close()
                 problem = f"{error.filename or self.log_path.parent}: {error.strerror}"
                 return Stopped(control.Failure.of(BadInput(problem)), restart=True)
-        reader, self._writer = await asyncio.open_unix_connection(sock=ours)
+        loop, reader = asyncio.get_running_loop(), asyncio.StreamReader()
+        protocol = asyncio.StreamReaderProtocol(reader)
+        transport, _ = await loop.create_unix_connection(lambda: protocol, sock=ours)
+        self._writer = _Writer(transport, protocol, reader, loop)
         control.send(self._writer, self._launch)
         stopped, why_not_ready = None, self.why_not_ready
         while (message := await control.receive(reader)) is not None:

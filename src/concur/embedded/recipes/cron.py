@@ -7,7 +7,7 @@ the job was called, so it skips that run unless the job is idempotent or can be 
 
 import asyncio
 from collections.abc import Callable, Iterator
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from datetime import UTC, datetime
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
@@ -145,7 +145,10 @@ class AsyncCron(Recipe):
     def running(
         self, job: Job, *, idempotent: bool = False, lookup: Job | None = None
     ) -> AbstractAsyncContextManager[None]:
-        """Return a context manager that does what `run` does, in the background."""
+        """Return a context manager that does what `run` does, in the background.
+
+        Leaving it cancels a job that is a coroutine, and keeps the leadership until the job ends.
+        """
         self._check(job, lookup)
         return in_background(
             self._node.background, lambda: self.run(job, idempotent=idempotent, lookup=lookup)
@@ -209,8 +212,17 @@ class AsyncCron(Recipe):
         run, status = await self._record(term, at_s, "running"), "done"
         if not term.valid:  # after a pause, a successor may have dealt with this run
             raise LeaseLost(f"{self}: the lease is in doubt")
+        callback = self._node._callback()
         try:
-            await self._node.run_callback(job, run)
+            await callback.run(job, run)
+        except asyncio.CancelledError:
+            if callback.ended and term.valid:  # or a successor would take the run as interrupted
+                if callback.error is not None:
+                    log.error("%s failed", run.name, exc_info=callback.error)
+                    status = "failed"
+                with suppress(DefiniteError, IndefiniteError, LeaseLost):
+                    await self._record(term, at_s, status)
+            raise
         except Exception:
             log.exception("%s failed", run.name)
             status = "failed"

@@ -1,0 +1,254 @@
+"""The thread on which the blocking API runs the asyncio API, and calls that survive interrupts.
+
+A signal handler can raise in the calling thread between almost any two instructions. The caller
+therefore owns no state and takes no lock that the loop needs. It only posts messages: "start this
+call", and if it is interrupted, "I have abandoned it". The loop, which no signal handler
+interrupts, then cancels the call, or undoes it if it has already succeeded.
+"""
+
+import asyncio
+import inspect
+import logging
+import os
+import selectors
+import threading
+import weakref
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from typing import Any
+
+from concur.embedded.background import CLOSE_S, CLOSED
+from concur.errors import DefiniteError, IndefiniteError
+
+log = logging.getLogger("concur.embed")
+
+
+class Call:
+    """A call of `work` on the loop, which awaits the result if that is a coroutine.
+
+    If the caller abandons it, it is cancelled, or `undo(result)` follows it. A call that `releases`
+    something runs to its end instead.
+    """
+
+    def __init__(
+        self,
+        work: Callable[[], Any],
+        undo: Callable[[Any], Awaitable[None]] | None = None,
+        *,
+        releases: bool = False,
+    ) -> None:
+        self.work, self.undo, self.releases = work, undo, releases
+        self.task: asyncio.Task[None] | None = None
+        self.result: Any = None
+        self.error: BaseException | None = DefiniteError(CLOSED)  # unless it starts
+        self.running = threading.Lock()  # an interrupt can corrupt a Condition or an Event
+        self.running.acquire()
+
+    async def execute(self) -> None:
+        try:
+            result = self.work()
+            self.result = await result if inspect.iscoroutine(result) else result
+            self.error = None
+        except asyncio.CancelledError:
+            self.error = IndefiniteError("the node was closed during the call")
+        except BaseException as error:  # SystemExit would otherwise stop the loop
+            self.error = error
+        self.running.release()
+
+
+class LoopThread:
+    """An event loop on a daemon thread, on which other threads run calls and wait for them.
+
+    `close` is awaited on the loop before it stops.
+    """
+
+    def __init__(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        self._close, self._pid = close, os.getpid()
+        # A fork shares an epoll object with its parent, and would empty it when it exits.
+        selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
+        self._loop = asyncio.SelectorEventLoop(selector())
+        self._calls: set[Call] = set()
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._stop, self._hurry = asyncio.Event(), asyncio.Event()
+        self._stopped = False
+        self._running = threading.Lock()
+        self._thread = threading.Thread(target=self._main, name="concur", daemon=True)
+
+    @property
+    def forked(self) -> bool:
+        """Whether this is a fork of the process that has the thread."""
+        return os.getpid() != self._pid
+
+    def start(self) -> None:
+        """Start the thread."""
+        self._thread.start()
+
+    def post(self, function: Callable[..., Any], *arguments: Any) -> None:
+        """Have the loop call `function`, unless it has stopped. Any thread may post."""
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(function, *arguments)
+
+    def run(self, call: Call) -> Any:
+        """Wait for `call`, and return its result."""
+        if self.forked:
+            raise DefiniteError(
+                "this node was opened before the process forked; call concur.connect after the fork"
+            )
+        self._check_thread()
+        try:
+            self._calls.add(call)  # before the check: `_main` ends the calls that it finds here
+            if not self._stopped:
+                self.post(self._begin, call)
+                call.running.acquire()
+            self._calls.discard(call)
+            if call.error is None:
+                return call.result
+        except BaseException:
+            self.post(self._abandon, call)
+            raise
+        raise call.error
+
+    def request_stop(self) -> None:
+        """Begin to stop, without waiting."""
+        self.post(self._stop.set)
+
+    def stop(self) -> None:
+        """Await `close`, cancel the calls in progress, and end the thread.
+
+        After an interrupt, `close` gets only a moment more.
+        """
+        self._check_thread()
+        try:
+            self._join()
+        except BaseException:
+            self.post(self._hurry.set)
+            self._join()
+            raise
+
+    def _join(self) -> None:
+        if not self.forked:
+            self.request_stop()
+            with self._running:  # an interrupted `join` can mark a live thread as ended
+                pass
+            if self._thread.is_alive():
+                self._thread.join()
+
+    def _check_thread(self) -> None:
+        if threading.get_ident() == self._thread.ident and not (self._stopped or self.forked):
+            raise RuntimeError("a blocking call from the node's own thread would never return")
+
+    # --- on the loop's thread ---------------------------------------------------------------------
+
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> "asyncio.Task[Any]":
+        """Run `work` as a task, whose outcome may be ignored."""
+        task = self._loop.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(lambda _: task.cancelled() or task.exception())
+        return task
+
+    def _begin(self, call: Call) -> None:
+        if call.task is None and not self._stopped:
+            call.task = self.spawn(call.execute())
+
+    def _abandon(self, call: Call) -> None:
+        self._calls.discard(call)
+        if call.releases:
+            self._begin(call)
+        elif call.task is not None:
+            call.task.cancel()
+            self.spawn(self._undo(call, call.task))
+
+    async def _undo(self, call: Call, task: "asyncio.Task[None]") -> None:
+        await asyncio.wait([task])
+        if call.error is None and call.undo is not None:
+            await call.undo(call.result)
+
+    def _main(self) -> None:
+        with self._running:
+            serving = self._loop.create_task(self._serve())
+            serving.add_done_callback(lambda _: self._loop.stop())
+            while not serving.done():
+                try:
+                    self._loop.run_forever()
+                except (SystemExit, KeyboardInterrupt):
+                    log.exception("a task on the node's thread tried to end the program")
+            self._loop.close()
+            for call in self._calls.copy():
+                if call.running.locked():
+                    call.running.release()
+
+    async def _serve(self) -> None:
+        async def hurried() -> None:
+            await self._hurry.wait()
+            await asyncio.sleep(CLOSE_S)
+
+        await self._stop.wait()
+        closing = [asyncio.create_task(self._close()), asyncio.create_task(hurried())]
+        await asyncio.wait(closing, return_when=asyncio.FIRST_COMPLETED)
+        self._stopped = True
+        while tasks := asyncio.all_tasks() - {asyncio.current_task()}:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+        await self._loop.shutdown_asyncgens()
+
+
+class Block:
+    """One `with` block. A task of its own enters and exits it, as `async with` would.
+
+    It is in `blocks` while it is open. `statement` refers to an object that lives as long as the
+    `with` statement does; if that dies first, an interrupt has kept `__exit__` from running.
+    """
+
+    def __init__(
+        self,
+        manager: Any,
+        thread: LoopThread,
+        blocks: list["Block"],
+        statement: Callable[[], object],
+    ) -> None:
+        self._manager, self._thread = manager, thread
+        self._blocks, self._statement = blocks, statement
+        self._watch: weakref.ref[object] | None = None
+        self.owner = threading.get_ident()
+
+    async def enter(self) -> Any:
+        loop = asyncio.get_running_loop()
+        entered, self._exit = loop.create_future(), loop.create_future()
+        self._task = self._thread.spawn(self._run(entered))
+        self._blocks.append(self)
+        if (statement := self._statement()) is not None:
+            self._watch = weakref.ref(statement, lambda _: self._thread.post(self.abandon))
+        del statement
+        try:
+            await asyncio.wait([entered, self._task], return_when=asyncio.FIRST_COMPLETED)
+            return entered.result() if entered.done() else self._task.result()
+        except BaseException:
+            self.abandon()
+            if not entered.done():
+                self._task.cancel()
+            raise
+
+    def abandon(self) -> None:
+        """Exit as a cancelled block does, unless the block has ended."""
+        self._end((asyncio.CancelledError, asyncio.CancelledError(), None))
+
+    async def exit(self, exc_info: tuple[Any, ...]) -> Any:
+        self._end(exc_info)
+        return await self._task
+
+    def _end(self, exc_info: tuple[Any, ...]) -> None:
+        if not self._exit.done():
+            self._watch = None
+            self._blocks.remove(self)
+            self._exit.set_result(exc_info)
+
+    async def _run(self, entered: "asyncio.Future[Any]") -> Any:
+        entered.set_result(await self._manager.__aenter__())
+        try:
+            exc_info = await asyncio.shield(self._exit)
+        except asyncio.CancelledError as error:
+            await self._manager.__aexit__(type(error), error, error.__traceback__)
+            raise
+        return await self._manager.__aexit__(*exc_info)

@@ -1,0 +1,244 @@
+"""Interrupts, odd exceptions, forks and a main thread that returns: the host program's habits."""
+
+import asyncio
+import itertools
+import random
+import signal
+import subprocess
+import sys
+import threading
+import time
+from contextlib import ExitStack, suppress
+
+import pytest
+
+import concur
+from concur.machines.coordination import Status
+from tests.embedded.clusters import DEADLINE_S, addresses, until
+from tests.scale import scaled
+
+pytestmark = pytest.mark.xdist_group("embedded")
+
+TTL_S = 10 * DEADLINE_S  # nothing may be left to expiry
+
+
+class Interrupt(BaseException):
+    pass
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with concur.embed(directory=tmp_path_factory.mktemp("node"), timeout_s=DEADLINE_S) as node:
+        yield node
+
+
+def interrupt_at(point, operation):
+    """Raise at the `point`th place where a signal handler can run. Return whether there was one."""
+    points = itertools.count()
+
+    def profile(frame, event, argument):
+        inside = event in ("call", "c_return") and frame.f_globals is not globals()
+        if inside and next(points) == point:
+            raise Interrupt
+
+    sys.setprofile(profile)
+    try:
+        operation()
+    except Interrupt as error:
+        return error  # its traceback keeps the frames alive, as a REPL does
+    finally:
+        sys.setprofile(None)
+
+
+def interrupt_after(delay_s, operation):
+    def handler(*_):
+        raise Interrupt
+
+    previous = signal.signal(signal.SIGALRM, handler)
+    with suppress(Interrupt):
+        try:
+            signal.setitimer(signal.ITIMER_REAL, delay_s)
+            operation()
+        finally:
+            signal.setitimer(signal.ITIMER_REAL, 0)
+    signal.signal(signal.SIGALRM, previous)
+
+
+def enter(manager):
+    with manager:
+        pass
+
+
+def take(node):
+    if not node.queue("q").size():
+        node.queue("q").put("job")
+    enter(node.queue("q").take(ttl_s=TTL_S))
+
+
+def acquire(node, cleanup):
+    hold = node.lock("l", ttl_s=TTL_S).acquire()
+    cleanup.append(hold)
+
+
+OPERATIONS = {
+    "lock": lambda node, _: enter(node.lock("l", ttl_s=TTL_S)),
+    "acquire": acquire,
+    "semaphore": lambda node, _: enter(node.semaphore("s", 2, ttl_s=TTL_S)),
+    "rwlock": lambda node, _: enter(node.rwlock("rw", ttl_s=TTL_S).read()),
+    "election": lambda node, _: enter(node.election("e", ttl_s=TTL_S).lead()),
+    "lease": lambda node, _: enter(node.store.lease(TTL_S)),
+    "take": lambda node, _: take(node),
+    "registry": lambda node, _: enter(node.registry("r").register("a", ttl_s=TTL_S)),
+    "consumer": lambda node, _: enter(node.topic("t").consumer("g", ttl_s=TTL_S)),
+    "rate_limit": lambda node, _: enter(node.rate_limit("r", 1, ttl_s=TTL_S)),
+    "cron": lambda node, _: enter(node.cron("c", "@yearly", ttl_s=TTL_S).running(id)),
+    "saga": lambda node, _: node.saga("s", {"a": (bool, None)}, ttl_s=TTL_S).run(node.unique()),
+}
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.parametrize("name", OPERATIONS)
+def test_an_interrupt_at_any_point_leaves_nothing_behind(node, name):
+    rng, holds, errors = random.Random(name), [], []
+    threads = set(threading.enumerate())
+
+    def operation():
+        OPERATIONS[name](node, holds)
+
+    def settle():
+        while holds:
+            holds.pop().release()
+
+    began = time.monotonic()
+    operation()
+    took_s = time.monotonic() - began
+    stride = scaled(5, 1)
+    for point in itertools.count(rng.randrange(stride), stride):
+        settle()
+        errors.append(interrupt_at(point, operation))
+        if errors[-1] is None:
+            break
+    for _ in range(scaled(10, 300)):
+        settle()
+        interrupt_after(rng.uniform(1e-6, took_s), operation)
+    settle()
+    operation()
+    settle()
+    until(lambda: node.connection.read(Status())[4] == 0)  # every lock and claim has a lease
+    until(lambda: set(threading.enumerate()) <= threads)
+
+
+def test_an_interrupt_before_the_first_instruction_of_exit_releases_the_lock(node):
+    def profile(frame, event, argument):
+        if event == "call":
+            raise Interrupt
+
+    def hold():
+        with node.lock("exit", ttl_s=TTL_S):
+            sys.setprofile(profile)
+
+    with pytest.raises(Interrupt):
+        hold()
+    enter(node.lock("exit", timeout_s=DEADLINE_S))
+
+
+def test_a_block_that_is_entered_without_a_with_statement_lasts_until_its_exit(node):
+    lock = node.lock("explicit")
+    enter(lock)
+    with ExitStack() as stack:
+        held = stack.enter_context(lock)
+        assert node.store.txn([held.guard]).succeeded
+    held = lock.__enter__()
+    assert node.store.txn([held.guard]).succeeded
+    lock.__exit__(None, None, None)
+    assert not held.valid
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+def test_an_interrupted_connect_leaves_no_thread(node):
+    threads, address, rng = set(threading.enumerate()), [node.address], random.Random(0)
+    clients = []
+    for _ in range(scaled(10, 100)):
+        interrupt_after(rng.uniform(1e-6, 0.02), lambda: clients.append(concur.connect(address)))
+    for client in clients:
+        client.close()
+    until(lambda: set(threading.enumerate()) <= threads)
+
+
+ODD = [SystemExit, KeyboardInterrupt, StopIteration, GeneratorExit, asyncio.CancelledError]
+
+
+@pytest.mark.parametrize("kind", ODD)
+def test_any_exception_in_a_step_fails_only_that_step(node, kind):
+    def step(_):
+        raise kind
+
+    async def coroutine(_):
+        raise kind
+
+    for function in (step, coroutine):
+        undone = []
+        outcome = node.saga("odd", {"a": (function, undone.append)}).run(node.unique())
+        assert (outcome.completed, len(undone)) == (False, 1)
+        assert kind.__name__ in outcome.error
+
+
+def test_under_asyncio_a_step_may_end_the_program_but_not_cancel_the_recipe(node):
+    async def cancel(_):
+        asyncio.current_task().cancel()
+        await asyncio.Event().wait()
+
+    async def main():
+        async with concur.aio.connect([node.address]) as client:
+            assert not (await client.saga("aio", {"a": (cancel, None)}).run("1")).completed
+            await client.saga("aio", {"a": (sys.exit, None)}).run("2")
+
+    with pytest.raises(SystemExit):
+        asyncio.run(main())
+
+
+def test_leaving_a_schedule_keeps_the_leadership_until_the_job_has_ended(node):
+    started, release = threading.Event(), threading.Event()
+    cron = node.cron("slow", "* * * * * *", ttl_s=TTL_S)
+
+    def leave():
+        with cron.running(lambda _: (started.set(), release.wait(DEADLINE_S))):
+            assert started.wait(DEADLINE_S)
+            signal.setitimer(signal.ITIMER_REAL, 0.1)  # the exit waits until this interrupt
+
+    interrupt_after(DEADLINE_S, leave)
+    assert node.store.range(prefix="concur/cron/slow/leader/").total == 1
+    release.set()
+    until(lambda: node.store.range(prefix="concur/cron/slow/leader/").total == 0)
+    assert cron.last().status == "done"
+
+
+HOST = """
+import asyncio, os, sys, threading, concur
+
+node = concur.embed("a", {"a": sys.argv[1]}, directory="data", timeout_s=60)
+with node.lock("parent") as held:
+    if os.fork() == 0:
+        sys.exit()
+    assert os.wait()[1] == 0
+    node.dict("d").put("k", 1, guard=held.guard)
+node.backup("saved")
+
+async def count(where):
+    async with concur.aio.connect(where, start_timeout_s=60) as client:
+        print(await client.counter("n").add())
+
+def work():
+    threading.main_thread().join()
+    asyncio.run(count([sys.argv[1]]))
+    asyncio.run(count("data"))
+
+threading.Thread(target=work).start()
+"""
+
+
+def test_a_node_outlives_a_forked_worker_and_the_main_thread(tmp_path):
+    address = addresses("a")["a"].replace("127.0.0.1", "localhost")
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", HOST, address]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, timeout=2 * DEADLINE_S)
+    assert (done.stdout.split(), done.stderr.decode()) == ([b"1", b"2"], "")
