@@ -1,0 +1,69 @@
+"""Store a member of an enum by its names, and find it again without importing anything."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from enum import Enum
+from functools import lru_cache
+from typing import Any, get_args, get_origin, get_type_hints
+from weakref import WeakValueDictionary
+
+_SCRIPTS = {"", "__main__", "__mp_main__"}
+"""Module names that match any other: one program's script may be another program's import."""
+
+_last_used: WeakValueDictionary[tuple[str, str], type[Enum]] = WeakValueDictionary()
+"""By qualified name and module. It decides between classes that a program defines repeatedly."""
+
+
+def reference(member: Enum) -> tuple[str, str, str]:
+    """Return the qualified name of the class of `member`, its own name, and the class's module."""
+    cls = type(member)
+    if member._name_ not in cls.__members__:
+        raise TypeError(f"found a combination of {cls.__name__} flags, expected a set of them")
+    _last_used[cls.__qualname__, cls.__module__] = _last_used[cls.__qualname__, ""] = cls
+    return cls.__qualname__, member._name_, cls.__module__
+
+
+def find(kind: Any, qualname: str, name: str, module: str) -> Enum | str:
+    """Return the member with this `reference`, or its `name` if the program has no such member.
+
+    An enum in the type `kind` comes first, and may have moved to another module or class.
+    """
+    short = qualname.rpartition(".")[2]
+    classes = [cls for cls in _declared(kind) if cls.__name__ == short]
+    if not classes and (known := _last_used.get((qualname, module))) is not None:
+        return known.__members__.get(name, name)
+    declared = bool(classes)
+    classes = classes or [
+        cls
+        for cls in _subclasses(Enum)
+        if cls.__qualname__ == qualname
+        and name in cls.__members__
+        and (cls.__module__ == module or _SCRIPTS & {cls.__module__, module})
+    ]
+    if not classes:
+        return name
+    best = max(
+        reversed(classes), key=lambda c: (c.__qualname__ == qualname, c.__module__ == module)
+    )
+    if not declared and best.__module__ == module:
+        _last_used[qualname, module] = best
+    return best.__members__.get(name, name)
+
+
+def _subclasses(base: type[Enum]) -> Iterator[type[Enum]]:
+    for cls in base.__subclasses__():
+        yield cls
+        yield from _subclasses(cls)
+
+
+@lru_cache(256)
+def _declared(kind: Any) -> list[type[Enum]]:
+    """Return the enums that occur in the type `kind`, or in the fields of its classes."""
+    types = [kind]
+    for each in types:
+        parts = [get_origin(each), *get_args(each)]
+        if isinstance(each, type) and not issubclass(each, Enum):
+            with suppress(NameError):  # the conversion reports it
+                parts += get_type_hints(each).values()
+        types += [part for part in parts if part not in types]
+    return [each for each in types if isinstance(each, type) and issubclass(each, Enum)]
