@@ -10,7 +10,7 @@ LOWEST := .venv-lowest
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test test-long test-lowest docs verify lint fix bench campaign campaign-lifecycle clean env-plots env-dev
+.PHONY: help demo test test-long test-lowest docs verify lint fix stubs bench campaign campaign-lifecycle clean env-plots env-dev
 
 help:
 	@echo "make demo         compare six protocols under faults, write concur-report.html"
@@ -21,6 +21,7 @@ help:
 	@echo "make verify       ruff, mypy, the docs and the tests; changes no file of yours"
 	@echo "make lint         ruff and mypy"
 	@echo "make fix          format, and repair what ruff can"
+	@echo "make stubs        generate the signatures of the blocking API from the asyncio classes"
 	@echo "make bench        measure: speed, and the simulator against theory"
 	@echo "make campaign     a swarm of short runs with faults, for each protocol"
 	@echo "make campaign-lifecycle  a random operator's mistakes, on whole servers in virtual time"
@@ -62,6 +63,11 @@ lint: env-dev
 fix: env-dev
 	$(BIN)/ruff check --fix
 	$(BIN)/ruff format
+
+stubs: env-dev
+	$(BIN)/python -m tests.embedded.stubs
+	$(BIN)/ruff check -q --select I --fix src/concur/embedded/blocking.pyi
+	$(BIN)/ruff format -q src/concur/embedded/blocking.pyi
 
 # The benchmarks run one at a time, so that they do not slow each other down. If one fails, the
 # others still run.

@@ -22,7 +22,13 @@ from concur.errors import (
 if TYPE_CHECKING:
     from concur import aio
     from concur.base import Protocol, Role, Tags, parameter
-    from concur.embedded.blocking import connect, embed
+    from concur.embedded.blocking import (
+        BlockingConnectedNode,
+        BlockingEmbeddedNode,
+        BlockingNode,
+        connect,
+        embed,
+    )
     from concur.embedded.errors import Compacted, LeaseLost, NotAcquired
     from concur.embedded.objects.classes import command, field, query, replicated
     from concur.embedded.objects.execution import CodeMismatch
@@ -79,6 +85,9 @@ sys.meta_path.insert(0, moved.Importer())
 _HOME = {
     "ABD": "concur.protocols.abd",
     "AdaptiveLog": "concur.protocols.adaptive_log",
+    "BlockingConnectedNode": "concur.embedded.blocking",
+    "BlockingEmbeddedNode": "concur.embedded.blocking",
+    "BlockingNode": "concur.embedded.blocking",
     "CRAQ": "concur.protocols.craq",
     "ChainReplication": "concur.protocols.chain_replication",
     "CodeMismatch": "concur.embedded.objects.execution",
@@ -155,6 +164,9 @@ __all__ = [
     "U2PC",
     "AdaptiveLog",
     "BadInput",
+    "BlockingConnectedNode",
+    "BlockingEmbeddedNode",
+    "BlockingNode",
     "ChainReplication",
     "ClusterReplaced",
     "CodeMismatch",

@@ -1,231 +1,52 @@
-"""`embed` and `connect` for code that blocks: the asyncio API, run on a background thread."""
+"""`embed` and `connect` for code that blocks, and the types of what they return.
+
+Each class `AsyncX` of the API has a blocking form `BlockingX` here. At run time these are proxies.
+Their signatures are in blocking.pyi, which `make stubs` generates from the asyncio classes.
+"""
 
 import atexit
 import inspect
-import threading
-import weakref
-from collections.abc import Callable, Iterator
-from functools import cache, partial, wraps
-from typing import Any, ParamSpec, Self
+from collections.abc import Callable
+from typing import Any, ParamSpec
 
 from concur.embedded import entry
-from concur.embedded.cluster import AsyncClusterNode
+from concur.embedded.cluster import AsyncClusterNode, AsyncConnectedNode, AsyncEmbeddedNode
 from concur.embedded.leases import AsyncLease
-from concur.embedded.loop_thread import Block, Call, LoopThread
-from concur.embedded.recipes.containers import MISSING, AsyncDict, AsyncSet
-from concur.embedded.recipes.locks import AsyncHold
+from concur.embedded.loop_thread import Call
+from concur.embedded.objects.client import AsyncObject
+from concur.embedded.proxies import FORMS, Blocking, BlockingNode
+from concur.embedded.recipes import containers, cron, locks, queue, registry, topic
+from concur.embedded.recipes.rate_limit import AsyncRateLimit
+from concur.embedded.recipes.saga import AsyncSaga
+from concur.embedded.recipes.sequence import AsyncSequence
+from concur.embedded.store import AsyncStore
+from concur.embedded.watch import AsyncWatch
 
 P = ParamSpec("P")
 
-
-class _Exit:
-    """An `__exit__` that reveals when its `with` statement has ended.
-
-    An interrupt can end any `__exit__` before its first instruction. But a `with` statement looks
-    the method up before it calls `__enter__`, and drops it when it ends, however it ends. Each
-    look-up therefore gives a new object, whose lifetime `__enter__` can watch.
-    """
-
-    def __get__(self, instance: "Blocking | None", owner: type["Blocking"]) -> Callable[..., Any]:
-        if instance is None:
-            return owner._leave
-        method = partial(instance._leave)  # it has no frame, so no traceback keeps it alive
-        instance._statements[threading.get_ident()] = weakref.ref(method)
-        return method
-
-
-class Blocking:
-    """The blocking form of an asyncio object. Any thread may use it.
-
-    It has the same methods and attributes, without `await`. `async with` becomes `with`, and
-    `async for` becomes `for`.
-    """
-
-    def __init__(self, target: Any, thread: LoopThread) -> None:
-        self._target = target
-        self._thread = thread
-        self._blocks: list[Block] = []
-        self._statements: dict[int, Callable[[], object]] = {}
-
-    def __getattr__(self, name: str) -> Any:
-        if name.startswith("_"):
-            raise AttributeError(name)
-        if isinstance(getattr(type(self._target), name, None), property):
-            return self._call(getattr, (self._target, name), {})  # it may read the loop's clock
-        try:
-            value = getattr(self._target, name)
-        except AttributeError as error:
-            raise AttributeError(str(error).replace("'Async", "'", 1)) from None
-        if inspect.isroutine(value) or isinstance(value, partial):
-            return wraps(value)(lambda *args, **kwargs: self._call(value, args, kwargs))
-        return self._wrap(value)
-
-    def __setattr__(self, name: str, value: Any) -> None:
-        if not name.startswith("_"):
-            raise AttributeError(f"cannot set {name!r} on {self!r}; use its methods")
-        super().__setattr__(name, value)
-
-    def __dir__(self) -> list[str]:
-        return [name for name in dir(self._target) if not name.startswith("_")]
-
-    def __repr__(self) -> str:
-        return repr(self._target).replace("Async", "", 1)
-
-    def __enter__(self) -> Any:
-        self._special("__aenter__", "a context manager")
-        block = Block(self._target, self._thread, self._blocks, self._statement())
-
-        async def enter() -> Any:
-            return self._wrap(await block.enter())
-
-        async def undo(_: Any) -> None:
-            block.abandon()
-
-        return self._thread.run(Call(enter, undo))
-
-    __exit__ = _Exit()
-
-    def _statement(self) -> Callable[[], object]:
-        return self._statements.pop(threading.get_ident(), lambda: None)
-
-    def _leave(self, *exc_info: Any) -> Any:
-        owner = threading.get_ident()
-
-        def leave() -> Any:  # threads may share a lock, and each must release its own hold
-            own = [block for block in self._blocks if block.owner == owner]
-            return (own or self._blocks)[-1].exit(exc_info)
-
-        if self._thread.forked:
-            return None  # the block is the parent's
-        return self._thread.run(Call(leave, releases=True))
-
-    def __iter__(self) -> Iterator[Any]:
-        return self._iterate(self._thread.run(Call(self._special("__aiter__", "iterable"))))
-
-    def __next__(self) -> Any:
-        try:
-            return self._call(_next, (self._target,), {})
-        except StopAsyncIteration:
-            raise StopIteration from None
-
-    def _iterate(self, iterator: Any) -> Iterator[Any]:
-        while True:
-            try:
-                yield self._call(_next, (iterator,), {})
-            except StopAsyncIteration:
-                return
-
-    def _special(self, name: str, what: str) -> Any:
-        if not hasattr(type(self._target), name):
-            raise TypeError(f"{self!r} is not {what}")
-        return getattr(self._target, name)
-
-    def _call(
-        self, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]
-    ) -> Any:
-        method = getattr(function, "__func__", None)
-
-        async def work() -> Any:
-            named = {name: _unwrap(value) for name, value in kwargs.items()}
-            result = function(*map(_unwrap, args), **named)
-            return self._wrap(await result if inspect.iscoroutine(result) else result)
-
-        async def undo(result: Any) -> None:
-            if isinstance(hold := _unwrap(result), AsyncHold):
-                await hold.release()
-            elif method is AsyncLease.grant:
-                await self._target.revoke()
-
-        releases = method in (AsyncHold.release, AsyncLease.revoke)
-        return self._thread.run(Call(work, undo, releases=releases))
-
-    def _wrap(self, value: Any) -> Any:
-        kind: type = type(value)
-        if value is self._target:
-            return self
-        if kind in FORMS:
-            return FORMS[kind](value, self._thread)
-        return Blocking(value, self._thread) if _is_asynchronous(kind) else value
-
-
-@cache
-def _is_asynchronous(kind: type) -> bool:
-    """Return whether instances of `kind` need the event loop, as opposed to being plain values."""
-    if hasattr(kind, "__aenter__") or hasattr(kind, "__aiter__"):
-        return True
-    return kind.__module__.startswith("concur.") and (
-        kind.__name__.startswith("Async")
-        or bool(inspect.getmembers(kind, inspect.iscoroutinefunction))
+for _kind in (
+    AsyncEmbeddedNode, AsyncConnectedNode, AsyncObject, AsyncStore, AsyncLease, AsyncWatch,
+    containers.AsyncCounter, locks.AsyncHold, locks.AsyncLock, locks.AsyncReadWriteLock,
+    locks.AsyncSemaphore, locks.AsyncElection, registry.AsyncRegistry, registry.AsyncRegistration,
+    queue.AsyncQueue, queue.AsyncDelivery, queue.AsyncJob, topic.AsyncTopic, topic.AsyncProducer,
+    topic.AsyncConsumer, topic.AsyncBatch, AsyncSequence, cron.AsyncCron, AsyncRateLimit, AsyncSaga,
+):  # fmt: skip
+    _name, _base = (
+        _kind.__name__.replace("Async", "Blocking"),
+        FORMS.get(_kind.__mro__[1], Blocking),
     )
-
-
-class BlockingCollection(Blocking):
-    """The blocking form of a set, with `in`, `len` and iteration."""
-
-    def __contains__(self, key: Any) -> bool:
-        return bool(self.contains(key))
-
-    def __len__(self) -> int:
-        return int(self.size())
-
-    def __iter__(self) -> Iterator[Any]:
-        return iter(self.members())
-
-
-class BlockingDict(BlockingCollection):
-    """The blocking form of a dict, which can also be indexed. Values are copies."""
-
-    def __getitem__(self, key: Any) -> Any:
-        if (value := self.get(key, MISSING)) is MISSING:
-            raise KeyError(key)
-        return value
-
-    def __setitem__(self, key: Any, value: Any) -> None:
-        self.put(key, value)
-
-    def __delitem__(self, key: Any) -> None:
-        if not self.delete(key):
-            raise KeyError(key)
-
-    def __iter__(self) -> Iterator[Any]:
-        return iter(self.keys())
-
-
-FORMS: dict[type, type[Blocking]] = {AsyncDict: BlockingDict, AsyncSet: BlockingCollection}
-
-
-class BlockingNode(Blocking):
-    """The result of `concur.embed` and `concur.connect`. `with` closes it at the end."""
-
-    def __init__(self, node: AsyncClusterNode) -> None:
-        super().__init__(node, LoopThread(node.close))
-        node.cancels_tasks = False  # a thread cannot be cancelled
-        node._threaded_callbacks = True  # they may block on the node
-        self._watch: weakref.ref[object] | None = None
-
-    def __getitem__(self, name: str) -> Any:
-        return self._wrap(self._target[name])
-
-    def close(self) -> None:
-        """End leases and watches, and stop the replica if there is one. Later calls fail."""
-        self._thread.stop()
-        self._watch = None
-        atexit.unregister(self.close)
-
-    def __enter__(self) -> Self:
-        if (statement := self._statement())() is not None:
-            self._watch = weakref.ref(statement(), lambda _: self._thread.request_stop())
-        return self
-
-    def _leave(self, *exc_info: Any) -> None:
-        self.close()
+    _doc = f"The blocking form of `{_kind.__name__}`."
+    FORMS[_kind] = type(_name, (_base,), {"__doc__": _doc, "__module__": __name__})
+globals().update({form.__name__: form for form in FORMS.values()})
 
 
 def _blocking(function: Callable[P, AsyncClusterNode], example: str) -> Callable[P, BlockingNode]:
     """Return the blocking form of `function`, with the same parameters and their documentation."""
 
+    form: Any = FORMS[inspect.signature(function).return_annotation]
+
     def start(*args: P.args, **kwargs: P.kwargs) -> BlockingNode:
-        node = BlockingNode(function(*args, **kwargs))
+        node: BlockingNode = form(function(*args, **kwargs))
         try:
             node._thread.start()
             atexit.register(node.close)
@@ -237,7 +58,7 @@ def _blocking(function: Callable[P, AsyncClusterNode], example: str) -> Callable
 
     start.__name__ = start.__qualname__ = function.__name__
     start.__doc__ = f"{(function.__doc__ or '').partition('>>>')[0]}{example}"
-    signature = inspect.signature(function).replace(return_annotation=BlockingNode)
+    signature = inspect.signature(function).replace(return_annotation=form)
     start.__signature__ = signature  # type: ignore[attr-defined]
     return start
 
@@ -254,11 +75,3 @@ connect = _blocking(
     ...     print(node.dict("config")["mode"])
     """,
 )
-
-
-async def _next(iterator: Any) -> Any:
-    return await anext(iterator)
-
-
-def _unwrap(value: Any) -> Any:
-    return value._target if isinstance(value, Blocking) else value

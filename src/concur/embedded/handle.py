@@ -1,7 +1,7 @@
 """`AsyncNode`: what a program holds, whether it embeds a replica, connects, or is simulated."""
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
 from concur.embedded.background import Background
 from concur.embedded.callbacks import Callback
@@ -22,8 +22,43 @@ from concur.embedded.recipes.saga import AsyncSaga, Steps
 from concur.embedded.recipes.sequence import AsyncSequence
 from concur.embedded.recipes.topic import AsyncTopic
 from concur.embedded.store import AsyncStore
+from concur.errors import BadInput
+
+P = ParamSpec("P")
+R = TypeVar("R")
+T = TypeVar("T")
 
 TTL_S = 10.0
+
+
+class AsyncTypedObject(Generic[T]):
+    """A proxy for a replicated object whose calls a type checker can check: `node.object`.
+
+    Python's types cannot express "the methods of this class, but awaitable", so `call` takes the
+    method as an argument.
+
+    Examples
+    --------
+    >>> async def example(node, Bank):
+    ...     return await node.object("bank", Bank).call(Bank.deposit, "ann", 5)
+    """
+
+    def __init__(self, proxy: AsyncObject) -> None:
+        self._proxy = proxy
+
+    async def call(
+        self, method: Callable[Concatenate[T, P], R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> R:
+        """Call the command or query `method` of the object's class, and return its result."""
+        if not callable(method):
+            raise BadInput(f"call: {method!r:.60}, expected a method, such as Bank.deposit")
+        result: R = await getattr(self._proxy, method.__name__)(*args, **kwargs)
+        return result
+
+    if not TYPE_CHECKING:  # a type checker would accept any name
+
+        def __getattr__(self, name):
+            return getattr(object.__getattribute__(self, "_proxy"), name)
 
 
 class AsyncNode:
@@ -53,6 +88,7 @@ class AsyncNode:
     def __init__(self, connection: Connection, objects: Mapping[str, type] | None = None) -> None:
         self.connection = connection
         self._objects = Objects(connection, objects)
+        self._classes = {name: (cls, self._objects) for name, cls in (objects or {}).items()}
         self.background = Background()
         self.store = AsyncStore(connection, self.background)
 
@@ -100,6 +136,32 @@ class AsyncNode:
     def __getitem__(self, name: str) -> AsyncObject:
         """Return a proxy for the replicated object `name`."""
         return self._objects[name]
+
+    def object(
+        self, name: str, cls: type[T], *, local: bool = False, timeout_s: float | None = None
+    ) -> AsyncTypedObject[T]:
+        """Return a proxy for the replicated object `name`, with the types of its class.
+
+        Parameters
+        ----------
+        name : str
+        cls : class
+            The object's class. Raises `BadInput` if this node knows `name` by another class.
+        local : bool, default False
+            Whether queries read one replica's state, which needs no quorum but may be stale.
+        timeout_s : float, optional
+            How long each call is retried. Default: the node's `timeout_s`.
+        """
+        return AsyncTypedObject(self._proxy(name, cls, local, timeout_s))
+
+    def _proxy(self, name: str, cls: type, local: bool, timeout_s: float | None) -> AsyncObject:
+        if name not in self._classes:
+            self._classes[name] = cls, Objects(self.connection, {name: cls})
+        known, objects = self._classes[name]
+        if cls not in known.__mro__:
+            raise BadInput(f"object {name!r}: got {cls!r}, but its class here is {known!r}")
+        proxy = objects[name].local if local else objects[name]
+        return proxy if timeout_s is None else proxy.with_timeout(timeout_s)
 
     async def upgrade(self, name: str, version: int) -> None:
         """Switch the object `name` to the code of `version`.

@@ -63,6 +63,10 @@ class Record(NamedTuple):
 class AsyncTopic(Recipe):
     """A log of records in partitions: `node.topic(name, partitions=)`.
 
+    Attributes
+    ----------
+    partitions : int
+
     Examples
     --------
     >>> async def shout(node):

@@ -1,0 +1,250 @@
+"""The proxies that turn the asyncio API into the blocking one."""
+
+import atexit
+import inspect
+import threading
+import weakref
+from collections.abc import Callable, Iterator
+from functools import cache, partial, wraps
+from types import GenericAlias
+from typing import Any, Self, TypeVar
+
+from concur.embedded.cluster import AsyncClusterNode
+from concur.embedded.leases import AsyncLease
+from concur.embedded.loop_thread import Block, Call, LoopThread
+from concur.embedded.recipes.containers import MISSING, AsyncDict, AsyncSet
+from concur.embedded.recipes.locks import AsyncHold
+
+T = TypeVar("T")
+
+
+class _Exit:
+    """An `__exit__` that reveals when its `with` statement has ended.
+
+    An interrupt can end any `__exit__` before its first instruction. But a `with` statement looks
+    the method up before it calls `__enter__`, and drops it when it ends, however it ends. Each
+    look-up therefore gives a new object, whose lifetime `__enter__` can watch.
+    """
+
+    def __get__(self, instance: "Blocking | None", owner: type["Blocking"]) -> Callable[..., Any]:
+        if instance is None:
+            return owner._leave
+        method = partial(instance._leave)  # it has no frame, so no traceback keeps it alive
+        instance._statements[threading.get_ident()] = weakref.ref(method)
+        return method
+
+
+class Blocking:
+    """The blocking form of an asyncio object. Any thread may use it.
+
+    It has the same methods and attributes, without `await`. `async with` becomes `with`, and
+    `async for` becomes `for`.
+    """
+
+    def __init__(self, target: Any, thread: LoopThread) -> None:
+        self._target = target
+        self._thread = thread
+        self._blocks: list[Block] = []
+        self._statements: dict[int, Callable[[], object]] = {}
+
+    def __class_getitem__(cls, item: Any) -> GenericAlias:
+        return GenericAlias(cls, item)
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        if isinstance(getattr(type(self._target), name, None), property):
+            return self._call(getattr, (self._target, name), {})  # it may read the loop's clock
+        try:
+            value = getattr(self._target, name)
+        except AttributeError as error:
+            raise AttributeError(str(error).replace("'Async", "'", 1)) from None
+        if inspect.isroutine(value) or isinstance(value, partial):
+            return wraps(value)(lambda *args, **kwargs: self._call(value, args, kwargs))
+        return self._wrap(value)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        if not name.startswith("_"):
+            raise AttributeError(f"cannot set {name!r} on {self!r}; use its methods")
+        super().__setattr__(name, value)
+
+    def __dir__(self) -> list[str]:
+        return [name for name in dir(self._target) if not name.startswith("_")]
+
+    def __repr__(self) -> str:
+        return repr(self._target).replace("Async", "", 1)
+
+    def __enter__(self) -> Any:
+        self._special("__aenter__", "a context manager")
+        block = Block(self._target, self._thread, self._blocks, self._statement())
+
+        async def enter() -> Any:
+            return self._wrap(await block.enter())
+
+        async def undo(_: Any) -> None:
+            block.abandon()
+
+        return self._thread.run(Call(enter, undo))
+
+    __exit__ = _Exit()
+
+    def _statement(self) -> Callable[[], object]:
+        return self._statements.pop(threading.get_ident(), lambda: None)
+
+    def _leave(self, *exc_info: Any) -> Any:
+        owner = threading.get_ident()
+
+        def leave() -> Any:  # threads may share a lock, and each must release its own hold
+            own = [block for block in self._blocks if block.owner == owner]
+            return (own or self._blocks)[-1].exit(exc_info)
+
+        if self._thread.forked:
+            return None  # the block is the parent's
+        return self._thread.run(Call(leave, releases=True))
+
+    def __iter__(self) -> Iterator[Any]:
+        return self._iterate(self._thread.run(Call(self._special("__aiter__", "iterable"))))
+
+    def __next__(self) -> Any:
+        try:
+            return self._call(_next, (self._target,), {})
+        except StopAsyncIteration:
+            raise StopIteration from None
+
+    def _iterate(self, iterator: Any) -> Iterator[Any]:
+        while True:
+            try:
+                yield self._call(_next, (iterator,), {})
+            except StopAsyncIteration:
+                return
+
+    def _special(self, name: str, what: str) -> Any:
+        if not hasattr(type(self._target), name):
+            raise TypeError(f"{self!r} is not {what}")
+        return getattr(self._target, name)
+
+    def _call(
+        self, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> Any:
+        method = getattr(function, "__func__", None)
+
+        async def work() -> Any:
+            named = {name: _unwrap(value) for name, value in kwargs.items()}
+            result = function(*map(_unwrap, args), **named)
+            return self._wrap(await result if inspect.iscoroutine(result) else result)
+
+        async def undo(result: Any) -> None:
+            if isinstance(hold := _unwrap(result), AsyncHold):
+                await hold.release()
+            elif method is AsyncLease.grant:
+                await self._target.revoke()
+
+        releases = method in (AsyncHold.release, AsyncLease.revoke)
+        return self._thread.run(Call(work, undo, releases=releases))
+
+    def _wrap(self, value: Any) -> Any:
+        kind: type = type(value)
+        if value is self._target:
+            return self
+        form = _form_of(kind)
+        return value if form is None else form(value, self._thread)
+
+
+@cache
+def _form_of(kind: type) -> type[Blocking] | None:
+    named = (FORMS[base] for base in kind.__mro__ if base in FORMS)
+    return next(named, Blocking) if _is_asynchronous(kind) else None
+
+
+def _is_asynchronous(kind: type) -> bool:
+    """Return whether instances of `kind` need the event loop, as opposed to being plain values."""
+    if hasattr(kind, "__aenter__") or hasattr(kind, "__aiter__"):
+        return True
+    return kind.__module__.startswith("concur.") and (
+        kind.__name__.startswith("Async")
+        or bool(inspect.getmembers(kind, inspect.iscoroutinefunction))
+    )
+
+
+class _Collection(Blocking):
+    def __contains__(self, key: Any) -> bool:
+        return bool(self.contains(key))
+
+    def __len__(self) -> int:
+        return int(self.size())
+
+
+class BlockingSet(_Collection):
+    """The blocking form of a set, with `in`, `len` and iteration."""
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self.members())
+
+
+class BlockingDict(_Collection):
+    """The blocking form of a dict, which can also be indexed. Values are copies."""
+
+    def __getitem__(self, key: Any) -> Any:
+        if (value := self.get(key, MISSING)) is MISSING:
+            raise KeyError(key)
+        return value
+
+    def __setitem__(self, key: Any, value: Any) -> None:
+        self.put(key, value)
+
+    def __delitem__(self, key: Any) -> None:
+        if not self.delete(key):
+            raise KeyError(key)
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self.keys())
+
+
+class BlockingNode(Blocking):
+    """The result of `concur.embed` and `concur.connect`. `with` closes it at the end."""
+
+    def __init__(self, node: AsyncClusterNode) -> None:
+        super().__init__(node, LoopThread(node.close))
+        node.cancels_tasks = False  # a thread cannot be cancelled
+        node._threaded_callbacks = True  # they may block on the node
+        self._watch: weakref.ref[Any] | None = None
+
+    def __getitem__(self, name: str) -> Any:
+        return self._wrap(self._target[name])
+
+    def object(
+        self, name: str, cls: type[T], *, local: bool = False, timeout_s: float | None = None
+    ) -> T:
+        """Return a proxy for the replicated object `name`, which has the methods of `cls`."""
+        proxy: T = self._wrap(self._target._proxy(name, cls, local, timeout_s))
+        return proxy
+
+    def close(self) -> None:
+        """End leases and watches, and stop the replica if there is one. Later calls fail."""
+        self._thread.stop()
+        self._watch = None
+        atexit.unregister(self.close)
+
+    def __enter__(self) -> Self:
+        if (statement := self._statement())() is not None:
+            self._watch = weakref.ref(statement(), lambda _: self._thread.request_stop())
+        return self
+
+    def _leave(self, *exc_info: Any) -> None:
+        self.close()
+
+
+FORMS: dict[type, type[Blocking]] = {
+    AsyncClusterNode: BlockingNode,
+    AsyncDict: BlockingDict,
+    AsyncSet: BlockingSet,
+}
+"""The blocking form of each asyncio class. `concur.embedded.blocking` adds the plain ones."""
+
+
+async def _next(iterator: Any) -> Any:
+    return await anext(iterator)
+
+
+def _unwrap(value: Any) -> Any:
+    return value._target if isinstance(value, Blocking) else value
