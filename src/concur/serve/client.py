@@ -484,6 +484,11 @@ class AsyncClient:
         finally:
             timer.cancel()
 
+    @property
+    def gate(self) -> ClientGate:
+        """What this client knows of the nodes' releases."""
+        return self._gate
+
     def decode_result(self, data: bytes) -> Any:
         """Decode the result of a command. Raises CommandRefused if it is an error."""
         result = self.machine.decode_result(data)

@@ -41,6 +41,9 @@ DISPUTED = (
     "correct the clocks, or start the missing nodes"
 )
 
+Delegate = Callable[[Any, Callable[[Any], None]], bool]
+"""Takes a held read's command and a function to call with its result. Returns False to decline."""
+
 
 class LocalRead(Message, frozen=True):
     """Ask a replica to run the read-only `body` on its current state, which may be stale."""
@@ -126,10 +129,12 @@ class ReadServer:
         self._replica, self._batch, self._batched, self._reply = replica, batch, batched, reply
         self._clock_ms, self._standing = clock_ms, standing
         self._held: list[tuple[str, HeldRead, float]] = []  # client, request, deadline
+        self._delegations: dict[tuple[str, int], asyncio.TimerHandle] = {}
         self._checked: Any = None  # the state on which all held reads returned None
         self._timer: asyncio.TimerHandle | None = None
         self._check_scheduled = False
         self.leaving = False
+        self.delegate: Delegate | None = None
 
     def handle(self, client: str, request: ReadRequest) -> None:
         """Answer or hold `request`. Raises BadInput if its command is not read-only."""
@@ -139,8 +144,11 @@ class ReadServer:
                 client, ProbeResult(request.number, status.leader, status.members, self.leaving)
             )
             return
-        if not self._batch.read_only(self._batch.recall(request.body)):
+        commands = self._batch.recall(request.body)
+        if not self._batch.read_only(commands):
             raise BadInput("local read: the command is not read-only")
+        if type(request) is HeldRead and len(commands) == 1 and self._delegated(client, request):
+            return
         result = self._query(request.body)
         if isinstance(request, LocalRead):
             time = self._clock_ms(), self._standing()
@@ -152,6 +160,21 @@ class ReadServer:
             self._held.append((client, request, loop.time() + request.hold_ms / 1000))
             self._timer = self._timer or loop.call_later(RECHECK_S, self._on_timer)
 
+    def _delegated(self, client: str, request: HeldRead) -> bool:
+        """Return whether `delegate` takes the request. It is answered in time in either case."""
+
+        def answer(value: Any) -> None:
+            if (timer := self._delegations.pop((client, request.number), None)) is not None:
+                timer.cancel()
+                result = self._batch.encode_result((self._batch.inner.encode_result(value),))
+                self._answer(client, request, result)
+
+        if not (self.delegate and self.delegate(self._batch.recall(request.body)[0], answer)):
+            return False
+        timer = asyncio.get_running_loop().call_later(request.hold_ms / 1000, answer, None)
+        self._delegations[client, request.number] = timer
+        return True
+
     def on_progress(self, *_: object) -> None:
         """Repeat the held reads after the current turn, in which the replica may have executed."""
         if self._held and not self._check_scheduled:
@@ -160,6 +183,8 @@ class ReadServer:
 
     def stop(self) -> None:
         self._held.clear()
+        while self._delegations:
+            self._delegations.popitem()[1].cancel()
         if self._timer is not None:
             self._timer.cancel()
 

@@ -1,16 +1,21 @@
 """Give a machine's background task (`Machine.maintenance`) access to the node that it runs on."""
 
 import asyncio
+from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any
 
 from concur.effects import Ok, Outcome
 from concur.errors import CommandRefused, IndefiniteError
 from concur.machines import Batch, MachineError
+from concur.parts.transfer import TakeSnapshot
+from concur.serve.direct import Delegate
+from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-POLL_S = 0.05
+POLL_S, SETTLE_S = 0.05, 0.5
+LAG_ENTRIES, LAG_ENTRIES_MAX = 256, 10_000
 
 
 class OwnNode:
@@ -32,6 +37,47 @@ class OwnNode:
         if type(result := self._machine.decode_result(data)) is MachineError:
             raise CommandRefused(result)
         return result
+
+    read = propose
+    """The protocol's client reads if a command is read-only."""
+
+    @property
+    def state(self) -> Any:
+        """The machine's state on this replica."""
+        return self._server.replica.machine_state
+
+    @property
+    def feature_level(self) -> int:
+        """The level of the cluster."""
+        return self._server.upgrades.level
+
+    def unique(self) -> str:
+        """Return a new, globally unique identifier."""
+        return env.token()
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run `work` until the server stops. If it raises, the server fails."""
+        self._server.spawn(work)
+
+    def answer_held_reads(self, delegate: Delegate) -> None:
+        """Offer each held read to `delegate` first. It must not reply before it has returned."""
+        self._server.reads.delegate = delegate
+
+    async def cut_log(self, no_op: Any) -> None:
+        """Replace the log so far with a snapshot. Raises IndefiniteError.
+
+        A replica keeps up to `lag_max` entries before its snapshot, so `no_op` fills those first.
+        """
+        server = self._server
+        for _ in range(min(getattr(server.protocol, "lag_max", LAG_ENTRIES), LAG_ENTRIES_MAX) + 1):
+            await self.propose(no_op)
+        await asyncio.sleep(SETTLE_S)  # a follower learns of the last commit with a heartbeat
+        self.take_snapshot()
+
+    def take_snapshot(self) -> None:
+        """Have this replica save a snapshot, if it takes any."""
+        if self._server.handles(TakeSnapshot):
+            self._server.host.receive(self.name, self.name, "", TakeSnapshot())
 
     async def poll(self, command: Any, *, timeout_s: float) -> Any:
         """Return the first result of the read-only `command` other than None, or None in time."""
