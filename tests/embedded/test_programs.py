@@ -154,7 +154,7 @@ def test_a_node_leaves_its_host_alone_and_a_busy_host_causes_no_election(tmp_pat
 
 
 STUCK = """
-import time, concur
+import os, time, concur
 
 @concur.replicated
 class Loop:
@@ -163,24 +163,27 @@ class Loop:
         while True:
             time.sleep(0.1)
 
+    @concur.command
+    def pid(self) -> int:
+        return os.getpid()
+
 node = concur.embed(directory="data", objects={"loop": Loop})
+node["loop"].pid()
 try:
-    node["loop"].with_timeout(0.5).forever()
-except concur.IndefiniteError:
-    while (state := node.status().replica) == "running":
-        time.sleep(0.1)
-    print(node.replica_pid, state, flush=True)
+    node["loop"].with_timeout(2).forever()
+except TimeoutError:
+    print(node.replica_pid, node["loop"].pid(), node.status().replica, flush=True)
     time.sleep(600)
 """
 
 
-def test_a_command_that_never_returns_is_named_and_leaves_no_orphan(tmp_path, start):
+def test_a_command_that_never_returns_fails_alone_and_leaves_no_orphan(tmp_path, start):
     (tmp_path / "stuck.py").write_text(STUCK)
     program = start("stuck.py", "host")
-    pid, state = until((tmp_path / "host.out").read_text).split(maxsplit=1)
-    assert re.search(r"in forever \(.*stuck.py, line 9\)", state)
+    *pids, state = until((tmp_path / "host.out").read_text).split()
+    assert (len(set(pids)), state) == (2, "running")
     program.kill()
-    until(lambda: not is_running(int(pid)))
+    until(lambda: not any(is_running(int(pid)) for pid in pids))
 
 
 def is_running(pid):

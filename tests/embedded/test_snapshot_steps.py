@@ -8,7 +8,7 @@ import pytest
 
 from concur._internal.steps import advance
 from concur.embedded.machine import Embedded, EmbeddedState
-from concur.embedded.objects.execution import Instance, ObjectsState, Release
+from concur.embedded.objects.state import Instance, ObjectsState, Release
 from concur.embedded.objects.stored import Record, StoredDict, StoredList
 from concur.errors import BadInput
 from concur.machines import frames

@@ -141,8 +141,9 @@ def test_objects_are_digested_by_value():
         ["record", "A", "x", 1], ["record", "B", "x", 1], ["enum", "A", "x"],
     ]  # fmt: skip
     assert len(set(map(of, distinct))) == len(distinct)
-    with pytest.raises(MissingCode):
-        digest_of(Embedded(), replica.state)
+    assert digest_of(Embedded(), replica.state) == digest_of(replica.machine, replica.state)
+    with pytest.raises(MissingCode):  # before its commits, the class has the unwritten fields
+        digest_of(Embedded(), Replica({"bank": Bank}).state)
 
 
 @pytest.mark.parametrize(

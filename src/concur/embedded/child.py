@@ -30,6 +30,7 @@ from concur.embedded.control import (
 from concur.embedded.machine import Embedded
 from concur.embedded.objects.execution import CodeMismatch, MissingCode
 from concur.embedded.objects.shipping import load_classes
+from concur.embedded.objects.worker import note_program_state
 from concur.embedded.settings import save_config
 from concur.errors import ConcurError
 from concur.serve.backup.capture import write_backup
@@ -100,6 +101,7 @@ async def main(channel: int, parent: int) -> int:
     try:
         move_into_storage(Path(launch.config.base), launch.config.path(launch.config.directory))
         server = Server(launch.config, machine=Embedded(load_classes(launch.classes)))
+        note_program_state()
         threading.Thread(target=watch_over, args=watch, daemon=True).start()
         tasks = [
             asyncio.create_task(report_progress(server, writer)),

@@ -7,6 +7,8 @@ deterministically in the simulator.
 
 from typing import Any, Protocol
 
+from concur.errors import ConcurError
+
 
 class Connection(Protocol):
     """Carries commands of the embedded machine to a cluster: over TCP, or in the simulator.
@@ -22,6 +24,15 @@ class Connection(Protocol):
       call that is cancelled.
     """
 
+    timeout_s: float
+    """The default timeout."""
+
+    async def supports(self, command: Any, timeout_s: float | None = None) -> bool:
+        """Return whether every node's release understands `command`."""
+
+    def explained(self, error: ConcurError) -> ConcurError:
+        """Add the likely cause to `error`, and what it means for the operation."""
+
     async def propose(self, command: Any, *, timeout_s: float | None = None) -> Any:
         """Execute `command` at most once, with retries, and return its result."""
 
@@ -34,10 +45,11 @@ class Connection(Protocol):
         That state may be stale, and older than the state that an earlier call saw.
         """
 
-    async def poll(self, command: Any, *, timeout_s: float) -> Any:
+    async def poll(self, command: Any, *, timeout_s: float, near: bool = False) -> Any:
         """Like `read_local`, but the replica holds the request until the result is not None.
 
-        Returns None after `timeout_s` seconds.
+        Returns None after `timeout_s` seconds. It asks the leader first, or with `near` the
+        program's own replica.
         """
 
     def leader(self) -> str | None:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import suppress
 from io import BytesIO
 from itertools import chain
 from typing import Any
@@ -11,21 +12,18 @@ import msgspec
 from concur._internal.steps import finish
 from concur.embedded.leases import RETRY_S, expire_leases
 from concur.embedded.objects import snapshot as objects_snapshot
-from concur.embedded.objects.execution import (
-    COMMANDS,
-    Executor,
-    ObjectAnnounce,
-    ObjectCheck,
-    ObjectQuery,
-    ObjectsState,
-)
-from concur.errors import IndefiniteError
+from concur.embedded.objects.evaluator import Evaluator
+from concur.embedded.objects.execution import COMMANDS, READS, Executor, ObjectAnnounce
+from concur.embedded.objects.state import ObjectCommit, ObjectsState
+from concur.embedded.objects.worker import ForkedWorker
+from concur.errors import DefiniteError, IndefiniteError
 from concur.machines.base import Machine
 from concur.machines.coordination import Coordination, State
 from concur.machines.coordination import snapshot as store_snapshot
 from concur.machines.frames import FrameReader, join_frames
 
 SNAPSHOT_VERSION = 1
+CONVERT_S = 0.25
 
 _OBJECT_COMMANDS = frozenset(COMMANDS)
 
@@ -56,14 +54,14 @@ class Embedded(Machine[EmbeddedState, Any]):
 
     def __init__(self, objects: Mapping[str, type] | None = None) -> None:
         self._store = Coordination()
-        self._executor = Executor(objects)
+        self.executor = Executor(objects)
         self.objects = dict(objects or {})
         self._has_program = objects is not None
 
     async def maintenance(self, node: Any, leads: Callable[[], bool]) -> None:
-        """Expire leases. An ordinary server first announces that it has no classes.
+        """Expire leases, and evaluate calls. An ordinary server first says that it has no classes.
 
-        Otherwise nodes that join it could create an object, whose first command would stop it.
+        Otherwise nodes that join it could create an object, which it could never serve.
         """
         while not self._has_program:
             try:
@@ -71,6 +69,12 @@ class Embedded(Machine[EmbeddedState, Any]):
                 break
             except IndefiniteError:
                 await asyncio.sleep(RETRY_S)
+        if self.objects:
+            evaluator = Evaluator(
+                self.executor, lambda: node.state.objects, node, ForkedWorker, node.spawn
+            )
+            node.answer_held_reads(evaluator.take)
+            node.spawn(_convert_objects(evaluator, node, leads))
         await expire_leases(node, leads)
 
     def initial(self) -> EmbeddedState:
@@ -78,7 +82,7 @@ class Embedded(Machine[EmbeddedState, Any]):
 
     def apply(self, state: EmbeddedState, command: Any) -> tuple[EmbeddedState, Any]:
         if type(command) in _OBJECT_COMMANDS:
-            objects, outcome = self._executor.apply(state.objects, command)
+            objects, outcome = self.executor.apply(state.objects, command)
             return EmbeddedState(state.store, objects), outcome
         store, result = self._store.apply(state.store, command)
         return state if store is state.store else EmbeddedState(store, state.objects), result
@@ -100,7 +104,7 @@ class Embedded(Machine[EmbeddedState, Any]):
 
     def read_only(self, command: Any) -> bool:
         if type(command) in _OBJECT_COMMANDS:
-            return type(command) in (ObjectQuery, ObjectCheck)
+            return type(command) in READS
         return self._store.read_only(command)
 
     def event(self, command: Any) -> tuple[str, Any, Any]:
@@ -108,7 +112,7 @@ class Embedded(Machine[EmbeddedState, Any]):
 
     def digest_items(self, state: EmbeddedState) -> Iterator[Any]:
         yield from self._store.digest_items(state.store)
-        yield from self._executor.digest_items(state.objects)
+        yield from self.executor.digest_items(state.objects)
 
     def snapshot(self, state: EmbeddedState) -> bytes:
         parts = store_snapshot.to_frames(state.store), objects_snapshot.to_frames(state.objects)
@@ -140,7 +144,7 @@ class Embedded(Machine[EmbeddedState, Any]):
         )
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Embedded) and self._executor.releases == other._executor.releases
+        return isinstance(other, Embedded) and self.executor.releases == other.executor.releases
 
     def __hash__(self) -> int:
         return hash(self.name)
@@ -151,3 +155,21 @@ class Embedded(Machine[EmbeddedState, Any]):
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Embedded, (self.objects,)
+
+
+async def _convert_objects(evaluator: Evaluator, node: Any, leads: Callable[[], bool]) -> None:
+    """Once all nodes are upgraded, commit the objects, and drop the calls that the log has.
+
+    Until then a replay would need the code that ran those calls.
+    """
+    while True:
+        await asyncio.sleep(CONVERT_S)
+        if node.feature_level < ObjectCommit.feature_level:
+            continue
+        if evaluator.unconverted():
+            if leads():
+                evaluator.convert()
+        elif evaluator.executor.has_run_calls:
+            with suppress(DefiniteError, IndefiniteError):
+                await node.cut_log(ObjectCommit("", "", "no-op", b""))
+                evaluator.executor.has_run_calls = False

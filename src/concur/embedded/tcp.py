@@ -31,7 +31,7 @@ class TcpConnection:
     def __init__(
         self, replica: str | None, timeout_s: float, why_not_ready: Callable[[], str]
     ) -> None:
-        self._replica, self._timeout_s, self._why_not_ready = replica, timeout_s, why_not_ready
+        self._replica, self.timeout_s, self._why_not_ready = replica, timeout_s, why_not_ready
         self.client: AsyncClient | None = None
         self.starter: asyncio.Task[None] | None = None
         """The task that starts the node. Its commands need not wait for `open`."""
@@ -57,7 +57,7 @@ class TcpConnection:
         """Wait until the node has started, and return its client."""
         if not self.is_open and asyncio.current_task() is not self.starter:
             try:
-                async with asyncio.timeout(self._timeout_s if timeout_s is None else timeout_s):
+                async with asyncio.timeout(self.timeout_s if timeout_s is None else timeout_s):
                     await self._settled.wait()
             except TimeoutError:
                 raise DefiniteError(
@@ -72,22 +72,22 @@ class TcpConnection:
         try:
             return await client.propose(command, deadline_s=timeout_s)
         except (DefiniteError, IndefiniteError) as error:
-            raise self._explained(error) from None
+            raise self.explained(error) from None
 
     async def read(self, command: Any, *, timeout_s: float | None = None) -> Any:
         client = await self.opened(timeout_s)
         try:
             return await client.read(command, deadline_s=timeout_s)
         except DefiniteError as error:
-            raise self._explained(error) from None
+            raise self.explained(error) from None
 
     async def read_local(self, command: Any, *, timeout_s: float | None = None) -> Any:
         client = await self.opened(timeout_s)
         body, replicas = client.machine.encode(command), self._replicas(first=self._replica)
-        timeout_s = self._timeout_s if timeout_s is None else timeout_s
+        timeout_s = self.timeout_s if timeout_s is None else timeout_s
         return client.decode_result(await client.local.read(body, replicas, timeout_s))
 
-    async def poll(self, command: Any, *, timeout_s: float) -> Any:
+    async def poll(self, command: Any, *, timeout_s: float, near: bool = False) -> Any:
         if not self._settled.is_set():
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s):
@@ -96,10 +96,13 @@ class TcpConnection:
         client = await self.opened()
         # Ask the leader: a follower may learn of a commit only with the next heartbeat.
         # A program that only watches never corrects `client.leader`, which may no longer answer.
-        leader = client.local.leader or client.leader
+        leader = self._replica if near else client.local.leader or client.leader
         body, replicas = client.machine.encode(command), self._replicas(first=leader)
         result = await client.local.poll(body, replicas, timeout_s)
         return None if result is None else client.decode_result(result)
+
+    async def supports(self, command: Any, timeout_s: float | None = None) -> bool:
+        return not (await self.opened(timeout_s)).gate.refusal_of(command)
 
     async def probe_all(self) -> dict[str, ProbeResult]:
         """Return the view of each replica that answers."""
@@ -123,8 +126,7 @@ class TcpConnection:
         assert self.client is not None
         return sorted(self.client.replicas, key=lambda name: name != first)
 
-    def _explained(self, error: ConcurError) -> ConcurError:
-        """Add the likely cause to `error`, and what it means for the operation."""
+    def explained(self, error: ConcurError) -> ConcurError:
         if isinstance(error, CommandRefused) or self.client is None:
             return error
         replicas, down = self.client.replicas, self.client.unreachable

@@ -1,43 +1,98 @@
 """Replicas of the embedded machine that share a log, behind the objects' real client."""
 
+import asyncio
+import atexit
+import itertools
+
 from concur.embedded.machine import Embedded
 from concur.embedded.objects.client import Objects
+from concur.embedded.objects.evaluator import Evaluator
+from concur.embedded.objects.worker import Worker
 from concur.errors import CommandRefused
 from concur.machines import MachineError
 
+_LOOP = asyncio.new_event_loop()
+_REPLICAS = []
+_numbers = itertools.count()
+
 
 def wait(coroutine):
-    """Run a coroutine that never suspends."""
-    try:
-        coroutine.send(None)
-    except StopIteration as done:
-        return done.value
-    raise AssertionError("suspended")
+    """Run a coroutine on the loop that the replicas share."""
+    return _LOOP.run_until_complete(coroutine)
+
+
+@atexit.register
+def stop_replicas():
+    """End the tasks and the workers of all replicas."""
+    while _REPLICAS:
+        _REPLICAS.pop().stop()
 
 
 class Replica:
-    """A `Connection` to one replica, which executes commands at once and keeps their log."""
+    """A `Connection` to one replica, which executes commands at once and keeps their log.
 
-    def __init__(self, objects, name="a"):
-        self.log = []
+    Without `commits`, it belongs to a cluster that has a node of an earlier release.
+    """
+
+    timeout_s = 60.0
+
+    def __init__(self, objects, name="a", commits=True, worker=Worker):
+        self.log, self.commits, self._worker, self._tasks = [], commits, worker, []
         self.state = Embedded().initial()
+        _REPLICAS.append(self)
         self.restart(objects, name)
 
     def restart(self, objects, name="a", members=()):
         """Start again from a snapshot, with other classes."""
+        self.stop()
         self.machine = Embedded(objects)
         self.state = self.machine.restore(self.snapshot())
+        self.evaluator = self.new_evaluator()
         self.objects = Objects(self, objects)
         wait(self.objects.start(name, members))
+
+    def new_evaluator(self):
+        def spawn(work):
+            self._tasks.append(_LOOP.create_task(work))
+
+        executor = self.machine.executor
+        return Evaluator(executor, lambda: self.state.objects, self, self._worker, spawn)
+
+    def stop(self):
+        for task in self._tasks:
+            task.cancel()
+        if self._tasks:
+            wait(asyncio.wait(self._tasks))
+        self._tasks.clear()
 
     def snapshot(self):
         return Embedded().snapshot(self.state)
 
+    def contents(self):
+        """Return the objects' versions and fields, without the records of their commits."""
+        instances = self.state.objects.instances.values()
+        return [(each.release, each.fields) for each in instances]
+
     def __getitem__(self, name):
         return Blocking(self.objects[name])
 
+    def unique(self):
+        return str(next(_numbers))
+
+    def explained(self, error):
+        return error
+
+    async def supports(self, command, timeout_s=None):
+        return self.commits
+
+    async def poll(self, command, *, timeout_s, near=False):
+        self.request = self.machine.decode(self.machine.encode(command))
+        answer = _LOOP.create_future()
+        self.evaluator.take(self.request, lambda value: answer.done() or answer.set_result(value))
+        await asyncio.wait([answer], timeout=1)
+        return answer.result() if answer.done() else None
+
     async def propose(self, command, *, timeout_s=None):
-        self.timeout_s = timeout_s
         self.log.append(self.machine.encode(command))
         self.state, result = self.machine.run(self.state, self.log[-1])
         return self._result(result)

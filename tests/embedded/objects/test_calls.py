@@ -27,9 +27,9 @@ OBJECTS = {"bank": Bank}
 SNAPSHOT = Path(__file__).parent / "data" / "snapshot-1.bin"
 
 
-@pytest.fixture
-def replica():
-    return Replica(OBJECTS)
+@pytest.fixture(params=[True, False], ids=["commits", "calls in the log"])
+def replica(request):
+    return Replica(OBJECTS, commits=request.param)
 
 
 @pytest.fixture
@@ -77,7 +77,7 @@ def test_a_malformed_or_newer_snapshot_is_bad_input(data):
 
 
 def test_a_command_that_raises_changes_nothing_and_the_caller_gets_its_error(replica, bank):
-    before = replica.snapshot()
+    before = replica.contents()
     with pytest.raises(Overdrawn, match=r"^zoe lacks 7\.5$") as caught:
         bank.transfer("zoe", "bob", 10)
     assert isinstance(caught.value, DefiniteError)
@@ -85,7 +85,7 @@ def test_a_command_that_raises_changes_nothing_and_the_caller_gets_its_error(rep
     with pytest.raises(KeyError) as missing:
         bank.balance("bob")
     assert missing.value.args == ("bob",)
-    assert replica.snapshot() == before
+    assert replica.contents() == before
 
 
 @pytest.mark.parametrize(
@@ -113,8 +113,9 @@ def test_any_error_of_a_command_is_definite(bank, error, kind):
 
 def test_endless_recursion_fails_only_that_call(bank):
     name = action(lambda self: self.do(name))
-    with pytest.raises(CommandRefused, match="RecursionError"):
+    with pytest.raises(CommandRefused) as caught:
         bank.do(name)
+    assert caught.value.error.type == "RecursionError"
     assert bank.deposit("ann") == 1
 
 
@@ -150,11 +151,11 @@ def cycle(self):
 )
 def test_a_value_that_cannot_be_stored_fails_that_call(replica, bank, change, message):
     """PySyncObj's issue 147, where it breaks a snapshot much later."""
-    before = replica.snapshot()
+    before = replica.contents()
     with pytest.raises(TypeError, match=message) as caught:
         bank.do(action(change))
     assert isinstance(caught.value, DefiniteError)
-    assert replica.snapshot() == before
+    assert replica.contents() == before
 
 
 def test_nesting_cannot_grow_past_the_limit_step_by_step(replica, bank):
@@ -189,15 +190,16 @@ def test_unknown_objects_fields_and_malformed_arguments_are_explained(replica):
         replica["bnak"].deposit("ann")
     with pytest.raises(AttributeError, match="is a field"):
         replica["bank"].accounts  # noqa: B018
-    before = replica.snapshot()
+    before = replica.contents()
     for data in (b"\xc1", b"\x01", b"\x92\xa4dict\x01", b"\x92\xa7Decimal\xa1x"):
         assert wait(replica.propose(ObjectCall("bank", "deposit", data)))[0] == "raised"
-    assert replica.snapshot() == before
+    assert replica.contents() == before
 
 
-def test_a_timeout_reaches_the_connection(replica):
+def test_a_timeout_limits_the_method():
+    replica = Replica(OBJECTS)
     wait(replica.objects["bank"].with_timeout(2).deposit("ann"))
-    assert replica.timeout_s == 2
+    assert replica.request.calls[0].limit_s == 1.5
 
 
 @pytest.mark.parametrize(
@@ -283,7 +285,6 @@ def test_the_work_of_a_call_does_not_grow_with_the_object():
         del self.names[:2], self.names[-2:], self.accounts[next(iter(self.accounts))]
         self.accounts["moved"] = self.accounts.popitem()[1]
         self.tags |= {self.tags.pop() + "x"}
-        self.anything, self.other = self.other, self.anything
 
     def work(size):
         replica = Replica(OBJECTS)
@@ -306,8 +307,9 @@ def test_the_work_of_a_call_does_not_grow_with_the_object():
     assert work(2000) <= work(10)
 
 
-def test_batches_mix_puts_and_calls(replica, bank):
-    batch = Batch(replica.machine)
+def test_batches_mix_puts_and_calls():
+    replica = Replica(OBJECTS, commits=False)
+    batch, bank = Batch(replica.machine), replica["bank"]
     deposit = bank.deposit("ann") and replica.machine.decode(replica.log[-1])
     puts = Put(b"a", b"1"), Put(b"b", b"2")
     assert replica.machine.run_all(replica.state, puts, 1000)[0].objects is replica.state.objects

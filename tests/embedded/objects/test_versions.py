@@ -211,28 +211,9 @@ def test_objects_must_be_replicated_classes_by_name(objects):
         Embedded(objects)
 
 
-@pytest.mark.parametrize(
-    ("imports", "call"),
-    [
-        ("import time", "time.time()"),
-        ("from random import random", "random()"),
-        ("import random", "random.choice([1])"),
-        ("from datetime import datetime", "datetime.now()"),
-        ("import datetime", "datetime.date.today()"),
-        ("from uuid import uuid4", "uuid4()"),
-    ],
-)
-def test_a_clock_or_a_random_value_in_a_command_gives_a_warning(define, imports, call, recwarn):
-    source = f"{imports}\n@replicated\nclass Shop:\n    @query\n    def go(self): return {call}"
-    code_of(define(source))
-    assert not recwarn
-    with pytest.warns(RuntimeWarning, match=r"class Shop uses \w+\(\); replicas diverge"):
-        code_of(define(edited(source, "@query", "@command")))
-
-
 def test_a_node_with_other_code_does_not_start_and_does_not_execute(define):
     shop, other = define(SHOP), define(edited(SHOP, "FEE = 1", "FEE = 2"))
-    cluster = Replica({"shop": shop})
+    cluster = Replica({"shop": shop}, commits=False)
     cluster["shop"].add("pen", 3)
     log = list(cluster.log)
     with pytest.raises(CodeMismatch, match="node 'b' has other code for that version"):
@@ -311,10 +292,11 @@ def test_a_class_that_the_child_process_imports_differently_is_refused(define):
             load_classes(data)
 
 
-def test_a_rolling_upgrade_switches_all_replicas_at_one_point_in_the_log(define):
+@pytest.mark.parametrize("commits", [True, False])
+def test_a_rolling_upgrade_switches_all_replicas_at_one_point_in_the_log(define, commits):
     old = {"shop": define(SHOP)}
     new = {"shop": define(NEXT, OLD=old["shop"])}
-    cluster = Replica(old, "a")
+    cluster = Replica(old, "a", commits)
     cluster.restart(old, "b")
     cluster.restart(new, "a")
     assert cluster["shop"].add("pen", 3) == 4
@@ -330,8 +312,11 @@ def test_a_rolling_upgrade_switches_all_replicas_at_one_point_in_the_log(define)
     assert cluster["shop"].add("ink", 3) == 6
     assert cluster["shop"].stock("pen") == (1, 10)
     assert replay(new, cluster.log) == cluster.snapshot()
-    with pytest.raises(MissingCode, match="no class for that version"):
-        replay(old, cluster.log)
+    if commits:
+        assert replay({}, cluster.log) == cluster.snapshot()
+    else:
+        with pytest.raises(MissingCode, match="no class for that version"):
+            replay(old, cluster.log)
 
     cluster.restart({"shop": define(NEXT, OLD=None)})  # from a snapshot, without version 1
     assert cluster["shop"].stock("ink") == (1, 10)
@@ -370,10 +355,10 @@ def test_an_upgrade_keeps_all_data_or_fails(define, old, new, problem):
         wait(cluster.objects.upgrade("shop", 2))
         assert cluster["shop"].all()[0]["pen"].stock == 1
     else:
-        before = cluster.snapshot()
+        before = cluster.contents()
         with pytest.raises(TypeError, match=problem):
             wait(cluster.objects.upgrade("shop", 2))
-        assert cluster.snapshot() == before
+        assert cluster.contents() == before
 
 
 def test_a_subclass_adds_a_field_without_copying_the_others(define):

@@ -4,7 +4,6 @@ import dataclasses
 import hashlib
 import inspect
 import typing
-import warnings
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from copy import deepcopy
@@ -28,9 +27,9 @@ _RESERVED = ("local", "with_timeout")
 def command(method: F) -> F:
     """Mark a method of a `replicated` class that may change the object.
 
-    Every replica runs each call once, in the same order. The method must therefore depend only on
-    the object and its arguments: pass the time and random values in. If it raises, the object is
-    unchanged and the caller gets the exception.
+    One node runs the method, and the cluster stores what it has changed, so it may read clocks and
+    draw random numbers. A call takes effect once, but may run more often: keep other side effects
+    out of it. If it raises, the object is unchanged and the caller gets the exception.
     """
     method.__concur_read_only__ = False  # type: ignore[attr-defined]
     return method
@@ -88,8 +87,8 @@ def replicated(
     previous : class, optional
         The unchanged class of the version before, which the node runs until `node.upgrade`.
     fingerprint : str, optional
-        Use this fingerprint instead of computing one from the code. It asserts that an edit, such
-        as a new log message, changes the outcome of no command. If it does, replicas diverge.
+        Use this fingerprint instead of computing one from the code. It admits an edit, such as
+        a fix, without a new version. Calls that were acknowledged keep their effects.
 
     Raises
     ------
@@ -180,13 +179,6 @@ class Code:
         initial = {name: getattr(cls, name) for name in self.fields if hasattr(cls, name)}
         self.defaults = self.schema.freeze_fields(initial, self.fields, 0)
         self.errors = description.errors
-        if sources := ", ".join(sorted(description.unrepeatable)):
-            warnings.warn(
-                f"class {cls.__name__} uses {sources}; replicas diverge if a command depends on "
-                "that, so pass the value as an argument",
-                RuntimeWarning,
-                stacklevel=1,
-            )
         shapes = [self.fields, *[method.shapes for method in self.methods.values()]]
         shapes += [self.schema.fields[name] for name in sorted(self.schema.fields)]
         lines = [f"{name}: {shape.text}" for group in shapes for name, shape in group.items()]
@@ -219,9 +211,19 @@ class Code:
         if dataclasses.is_dataclass(kind):
             self.schema.fields[name] = _field_shapes(kind, nested)
         self.schema.classes[name] = kind
+        self.schema.has_own_equality |= _has_own_equality(kind)
         description.add(name, kind)
         for each in nested:
             self._register(each, description)
+
+
+def _has_own_equality(kind: Any) -> bool:
+    """Return whether `kind` can be a key, and does not compare by its name or by all its fields."""
+    if kind.__hash__ is None or not dataclasses.is_dataclass(kind):
+        return kind.__hash__ is not None and kind.__eq__ is not object.__eq__
+    code = getattr(vars(kind).get("__eq__"), "__code__", None)
+    is_generated = code is not None and code.co_filename == "<string>"
+    return not (is_generated and all(each.compare for each in dataclasses.fields(kind)))
 
 
 @dataclasses.dataclass

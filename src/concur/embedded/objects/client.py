@@ -7,24 +7,22 @@ from typing import Any
 
 from concur.embedded.connection import Connection
 from concur.embedded.objects import stored
+from concur.embedded.objects.caller import Route
 from concur.embedded.objects.classes import NAME_LENGTH_MAX, Code, versions_of
 from concur.embedded.objects.execution import (
     MISMATCH,
     OK,
     PENDING,
-    VALUE_BYTES_MAX,
     CodeMismatch,
     Executor,
     ObjectAnnounce,
-    ObjectCall,
     ObjectCheck,
-    ObjectQuery,
-    ObjectUpgrade,
-    Result,
 )
 from concur.embedded.objects.refusals import refusal
+from concur.embedded.objects.requests import UPGRADE, VALUE_BYTES_MAX, Mode
 from concur.embedded.objects.schema import Schema
 from concur.embedded.objects.shapes import ANY, Unfit
+from concur.embedded.objects.state import Result
 from concur.errors import BadInput, ConcurError, DefiniteError, between, whole
 
 
@@ -38,11 +36,14 @@ class Objects:
     def __init__(self, connection: Connection, objects: Mapping[str, type] | None = None) -> None:
         self._connection = connection
         self._executor = Executor(objects)
+        self._routes: dict[str, Route] = {}
 
     def __getitem__(self, name: str) -> "AsyncObject":
         if not isinstance(name, str) or not 0 < len(name) <= NAME_LENGTH_MAX:
             raise BadInput(f"object {name!r}: expected a name of 1 to {NAME_LENGTH_MAX} characters")
-        return AsyncObject(self._connection, name, self._code(name))
+        if name not in self._routes:
+            self._routes[name] = Route(self._connection, name)
+        return AsyncObject(self._connection, name, self._code(name), route=self._routes[name])
 
     async def start(self, replica: str | None, members: Sequence[str] = ()) -> None:
         """Announce the classes of `replica`, which is None in a program that holds no replica.
@@ -65,8 +66,8 @@ class Objects:
         announced the same code for it.
         """
         whole("version", version, 1, 1 << 31)
-        command = ObjectUpgrade(name, version, tuple(members))
-        _unpack(await self._connection.propose(command), self._code(name))
+        arguments = stored.encode((version, tuple(members)))
+        _unpack(await self[name]._route.call("command", UPGRADE, arguments, None), self._code(name))
 
     def _code(self, name: str) -> Code | None:
         return next(iter(self._executor.versions.get(name, {}).values()), None)
@@ -80,7 +81,7 @@ class AsyncObject:
     call had no effect, and `IndefiniteError` that it may have had one.
     """
 
-    __slots__ = ("_code", "_connection", "_local", "_name", "_timeout_s")
+    __slots__ = ("_code", "_connection", "_local", "_name", "_route", "_timeout_s")
 
     def __init__(
         self,
@@ -89,19 +90,25 @@ class AsyncObject:
         code: Code | None,
         local: bool = False,
         timeout_s: float | None = None,
+        route: Route | None = None,
     ) -> None:
+        self._route = route or Route(connection, name)
         self._connection, self._name, self._code = connection, name, code
         self._local, self._timeout_s = local, timeout_s
 
     @property
     def local(self) -> "AsyncObject":
         """A proxy whose queries read one replica's state. It needs no quorum, and may be stale."""
-        return AsyncObject(self._connection, self._name, self._code, True, self._timeout_s)
+        return AsyncObject(
+            self._connection, self._name, self._code, True, self._timeout_s, self._route
+        )
 
     def with_timeout(self, timeout_s: float) -> "AsyncObject":
         """Return a proxy whose calls give up after `timeout_s` seconds."""
         between("timeout_s", timeout_s, 0.001, 1e9)
-        return AsyncObject(self._connection, self._name, self._code, self._local, timeout_s)
+        return AsyncObject(
+            self._connection, self._name, self._code, self._local, timeout_s, self._route
+        )
 
     def __getattr__(self, method: str) -> Callable[..., Coroutine[Any, Any, Any]]:
         if method.startswith("_"):
@@ -122,14 +129,8 @@ class AsyncObject:
 
         async def call(*args: Any, **kwargs: Any) -> Any:
             data = _encode_arguments(f"{self._name}.{method}()", args, kwargs)
-            connection, timeout_s = self._connection, self._timeout_s
-            if self._local or read_only:
-                read = connection.read_local if self._local else connection.read
-                result = await read(ObjectQuery(self._name, method, data), timeout_s=timeout_s)
-            else:
-                command = ObjectCall(self._name, method, data)
-                result = await connection.propose(command, timeout_s=timeout_s)
-            return _unpack(result, code)
+            mode: Mode = "local" if self._local else "query" if read_only else "command"
+            return _unpack(await self._route.call(mode, method, data, self._timeout_s), code)
 
         call.__name__ = call.__qualname__ = method
         return call

@@ -21,8 +21,9 @@ from collections.abc import (
 from operator import index as to_index
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
+from concur.embedded.objects.changes import Origin
 from concur.embedded.objects.shapes import ANY, Shape, Unfit
-from concur.embedded.objects.stored import StoredDict, StoredList, encode, unchanged
+from concur.embedded.objects.stored import Member, Record, StoredDict, StoredList, encode, unchanged
 
 if TYPE_CHECKING:
     from concur.embedded.objects.schema import Schema
@@ -56,13 +57,16 @@ def _reflected(update: Callable[[set[Any], Any], None]) -> Any:
 class Draft:
     """A view of the stored container `_node`, at `_depth` in the state, with items of `_shapes`."""
 
-    __slots__ = ("_depth", "_live", "_node", "_schema", "_shapes")
+    __slots__ = ("_base", "_depth", "_keys", "_live", "_node", "_removed", "_schema", "_shapes")
     _kind: ClassVar[type]
     _node: Any
     _schema: "Schema"
     _shapes: tuple[Shape, ...]
     _depth: int
     _live: dict[Any, Any]
+    _base: Any  # the container that it was opened on, unless it was cleared since
+    _removed: dict[Any, None]  # the keys of `_base` that were removed
+    _keys: dict[int, Any]  # by `id`, those that the method has had, which may equal only themselves
 
     def __new__(cls, items: Iterable[Any] = ()) -> Any:
         return cls._kind(items)  # `dataclasses.asdict` builds its copies with `type(value)(items)`
@@ -71,8 +75,15 @@ class Draft:
     def _open(cls, node: Any, schema: "Schema", shapes: tuple[Shape, ...], depth: int) -> Self:
         draft = object.__new__(cls)
         draft._node, draft._schema, draft._shapes, draft._depth = node, schema, shapes, depth
-        draft._live = {}
+        draft._live, draft._base, draft._removed, draft._keys = {}, node, {}, {}
         return draft
+
+    def _noted(self, node: Any) -> Any:
+        """Return `node`, which this draft has become, after recording how."""
+        origins = self._schema.origins
+        if origins is not None and self._base is not None and self._base is not node:
+            origins[id(node)] = Origin(node, self._base, list(self._live), dict(self._removed))
+        return node
 
     def _freeze(self) -> Any:
         """Return the stored container with the changes; the same object if there are none."""
@@ -165,7 +176,7 @@ class DraftList(Draft, MutableSequence[Any]):
 
     def clear(self) -> None:
         if self:
-            self._node, self._live = StoredList(), {}
+            self._node, self._live, self._base = StoredList(), {}, None
 
     def sort(self, *, key: Any = None, reverse: bool = False) -> None:
         self[:] = sorted(self, key=key, reverse=reverse)
@@ -206,7 +217,13 @@ class DraftList(Draft, MutableSequence[Any]):
             new = self._schema.freeze_item(position - start, value, self._shapes[0], self._depth)
             if not unchanged(new, items[position]):
                 items = items.put(position, new)
-        return self._node if items is self._node.items else StoredList(items, start)
+        node = self._node if items is self._node.items else StoredList(items, start)
+        return self._noted(node)  # type: ignore[no-any-return]
+
+
+def _is_plain(key: Any) -> bool:
+    """Return whether a stored key holds no instance of a user's class."""
+    return all(map(_is_plain, key)) if type(key) is tuple else type(key) not in (Member, Record)
 
 
 class _Keyed(Draft):
@@ -224,10 +241,33 @@ class _Keyed(Draft):
 
     def _find(self, key: Any) -> Any:
         """Return the entry of `key`, or None."""
+        schema = self._schema
         try:
-            return self._node.entries.get(self._stored(key))
+            entry = self._node.entries.get(stored := self._stored(key))
         except Unfit:
-            return None
+            return None if schema.origins is None else self._search(key)
+        if schema.origins is None or not schema.has_own_equality:
+            return entry
+        if entry is None:
+            is_plain = _is_plain(stored) and not self._shapes[0].allows_named()
+            return None if is_plain else self._search(key)
+        if id(key) not in self._keys and schema.open(entry.key, ANY, 0) != key:
+            raise Unfit(
+                f"the key {key!r:.40} differs from its own copy, expected equal fields to suffice"
+            )
+        return entry
+
+    def _known(self, key: Any) -> Any:
+        if self._schema.has_own_equality:
+            self._keys[id(key)] = key
+        return key
+
+    def _search(self, key: Any) -> Any:
+        """Find a key whose stored form does not show what it equals, as a built-in dict would."""
+        wanted = {key}
+        return next(
+            (e for e in self._node.walk() if self._schema.open(e.key, ANY, 0) in wanted), None
+        )
 
     def __contains__(self, key: object) -> bool:
         return self._find(key) is not None
@@ -235,7 +275,7 @@ class _Keyed(Draft):
     def _walk(self, backwards: bool) -> Iterator[Any]:
         length = len(self)
         for entry in self._node.walk(backwards):
-            yield self._schema.open(entry.key, ANY, 0)
+            yield self._known(self._schema.open(entry.key, ANY, 0))
             if len(self) != length:
                 raise RuntimeError(f"{self._kind.__name__} changed size during iteration")
 
@@ -243,20 +283,22 @@ class _Keyed(Draft):
         return self._walk(False)
 
     def _put(self, key: Any, value: Any) -> None:
-        stored = self._stored(key)
-        if (entry := self._node.entries.get(stored)) is None:
-            self._node = self._node.put(stored, None)
+        if (entry := self._find(key)) is None:
+            self._node = self._node.put(stored := self._stored(key), None)
+            self._known(key)
         self._live[stored if entry is None else entry.key] = value
 
     def _remove(self, key: Any) -> bool:
         if (entry := self._find(key)) is not None:
             self._node = self._node.remove(entry.key)
             self._live.pop(entry.key, None)
+            if self._base is not None and entry.key in self._base.entries:
+                self._removed[entry.key] = None
         return entry is not None
 
     def clear(self) -> None:
         if self:
-            self._node, self._live = StoredDict(self._node.is_set), {}
+            self._node, self._live, self._base = StoredDict(self._node.is_set), {}, None
 
     def _freeze(self) -> StoredDict:
         node, schema = self._node, self._schema
@@ -266,7 +308,7 @@ class _Keyed(Draft):
             new = schema.freeze_item(key, value, self._shapes[1], self._depth)
             if not unchanged(new, node.entries[stored].value):
                 node = node.put(stored, new)
-        return node
+        return self._noted(node)  # type: ignore[no-any-return]
 
 
 class DraftDict(_Keyed, MutableMapping[Any, Any]):
@@ -359,7 +401,7 @@ class DraftSet(_Keyed, MutableSet[Any]):
 
     def copy(self) -> "DraftSet":
         copy = self._open(self._node, self._schema, self._shapes, self._depth)
-        copy._live = dict(self._live)
+        copy._live, copy._base, copy._removed = dict(self._live), self._base, dict(self._removed)
         return copy
 
     __copy__ = copy

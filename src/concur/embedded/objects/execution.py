@@ -1,7 +1,10 @@
-"""The commands and the state of replicated objects, and how a replica executes those commands.
+"""The commands of replicated objects, how a replica executes them, and how a method is run.
 
-The state names the version and the fingerprint of the code that runs each object. A replica that
-lacks that code stops instead of guessing, so replicas cannot diverge through different classes.
+A replica runs no method when it applies a commit (`state`). It does so only for `ObjectCall` and
+`ObjectUpgrade`, which earlier releases wrote, and which an object refuses after its first commit.
+
+The state names the version and the fingerprint of the code that runs each object, and a replica
+that lacks the code for such a command stops instead of guessing.
 To keep that from happening, every replica announces its code when it starts. An object is created
 when all known replicas have a class for it and most members have the same one, so that the first to
 start cannot lock the others out. It is upgraded when all members have announced the same code.
@@ -10,7 +13,7 @@ start cannot lock the others out. It is upgraded when all members have announced
 import re
 import sys
 import traceback
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import PurePath
 from typing import Annotated, Any
 
@@ -18,14 +21,24 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.embedded.objects import stored
-from concur.embedded.objects.classes import NAME_LENGTH_MAX, Code, versions_of
+from concur.embedded.objects.classes import Code, versions_of
+from concur.embedded.objects.requests import VALUE_BYTES_MAX, ObjectHead, ObjectRequest
+from concur.embedded.objects.schema import Schema
 from concur.embedded.objects.shapes import Unfit
+from concur.embedded.objects.state import (
+    Instance,
+    Name,
+    ObjectCommit,
+    ObjectsState,
+    Release,
+    Result,
+    committed,
+)
 from concur.errors import DefiniteError
 from concur.machines.base import MachineCommand, RolledBack
 from concur.values import Map
 
-VALUE_BYTES_MAX = 4 << 20
-"""The largest encoding of a call's arguments, and of its result."""
+OUTDATED_CALLER = "all nodes have been upgraded, so upgrade Concur in this program too"
 
 MESSAGE_LENGTH_MAX = 2000
 """The most characters of an exception's message that reach the caller."""
@@ -39,8 +52,8 @@ DIGEST_VERSION = 1
 OK, RAISED, MISMATCH, PENDING = "ok", "raised", "mismatch", "pending"
 """A result is one of these and an encoded value: the method's result, its error, or a message."""
 
-Name = Annotated[str, msgspec.Meta(max_length=NAME_LENGTH_MAX)]
-Result = tuple[str, bytes]
+RECENT_MAX, RECENT_BYTES_MAX = 1024, 16 << 20
+"""How many commits, and how many bytes of their steps, a replica keeps for its workers."""
 
 
 class CodeMismatch(DefiniteError):
@@ -52,14 +65,6 @@ class MissingCode(RolledBack):
 
     Machines let a `RolledBack` escape instead of turning it into the command's result.
     """
-
-
-class Release(msgspec.Struct, frozen=True, array_like=True, order=True):
-    """Identifies one version of the code of the object `name`."""
-
-    name: Name
-    version: int
-    fingerprint: Name
 
 
 class ObjectCall(MachineCommand, frozen=True):
@@ -97,33 +102,18 @@ class ObjectUpgrade(MachineCommand, frozen=True):
     members: tuple[Name, ...]
 
 
-COMMANDS = (ObjectCall, ObjectQuery, ObjectAnnounce, ObjectCheck, ObjectUpgrade)
-
-
-class Instance(msgspec.Struct, frozen=True, array_like=True):
-    """An object: the code that runs it, and the stored values of the fields that were written."""
-
-    release: Release
-    fields: Map[str, Any] = Map()
-
-
-class ObjectsState(msgspec.Struct, frozen=True, array_like=True):
-    """The objects, and the code that each replica last announced, by name."""
-
-    instances: Map[str, Instance] = Map()
-    replicas: Map[str, tuple[Release, ...]] = Map()
-
-    def with_values(self, convert: Callable[[Any], Any]) -> "ObjectsState":
-        """Return a copy with `convert` applied to the value of every field."""
-        instances = {
-            name: replace(each, fields=Map((k, convert(v)) for k, v in each.fields.items()))
-            for name, each in self.instances.items()
-        }
-        return replace(self, instances=Map(instances))
+COMMANDS = (
+    ObjectCall, ObjectQuery, ObjectAnnounce, ObjectCheck, ObjectUpgrade, ObjectCommit, ObjectHead,
+    ObjectRequest,
+)  # fmt: skip
+READS = (ObjectQuery, ObjectCheck, ObjectHead, ObjectRequest)
 
 
 class Executor:
-    """Executes the objects' commands with the classes in `objects`. It holds no state."""
+    """Executes the objects' commands with the classes in `objects`.
+
+    It remembers the last commits that it has applied, on which no result depends.
+    """
 
     def __init__(self, objects: Mapping[str, type] | None) -> None:
         self.versions = versions_of(objects)
@@ -132,21 +122,37 @@ class Executor:
             for name, versions in sorted(self.versions.items())
             for code in versions.values()
         )
+        self._recent: dict[str, tuple[Instance, str, bytes]] = {}  # by token, with its base
+        self._recent_bytes = 0
+        self.has_run_calls = False
+        """Whether the log that this replica has executed has commands that need the code."""
 
-    def apply(self, state: ObjectsState, command: Any) -> tuple[ObjectsState, Result]:
+    def apply(self, state: ObjectsState, command: Any) -> tuple[ObjectsState, Any]:
         """Return the next state and the result. Raises MissingCode."""
         if type(command) is ObjectAnnounce:
             return _announce(state, command)
         if type(command) is ObjectCheck:
             return state, _check(state, command)
+        if type(command) is ObjectCommit:
+            return self._commit(state, command)
+        if type(command) is ObjectRequest:
+            return state, None
         name = command.name
         try:
             if (old := state.instances.get(name)) is None:
                 raise _no_object(state, name)
+            if type(command) is ObjectHead:
+                return state, (OK, stored.encode((old.ledger.serial, old.ledger.token)))
+            if old.commits and type(command) is not ObjectQuery:
+                return state, (PENDING, stored.encode(f"object {name!r}: {OUTDATED_CALLER}"))
+            self.has_run_calls |= type(command) is not ObjectQuery
             if type(command) is ObjectUpgrade:
-                new, result = self._upgrade(state, old, command), stored.encode(None)
+                new = self.upgraded(old, state.replicas, command.version, command.members)
+                result = stored.encode(None)
             else:
-                new, result = _call(self._code(old.release), old, command)
+                code, is_query = self.code(old.release), type(command) is ObjectQuery
+                call = command.method, command.arguments, is_query
+                new, result = run_method(code, code.schema, old, *call)
         except MissingCode as error:
             if type(command) is not ObjectQuery:
                 raise
@@ -156,37 +162,71 @@ class Executor:
         except CodeMismatch as error:
             return state, (MISMATCH, stored.encode(str(error)))
         except BaseException as error:  # even `sys.exit()` must not stop every replica
-            code = None if old is None else self._code(old.release)
-            return state, (RAISED, _encode_error(error, code))
+            return state, (RAISED, encode_error(error, old and self.code(old.release)))
         return replace(state, instances=state.instances.put(name, new)), (OK, result)
+
+    def _commit(self, state: ObjectsState, commit: ObjectCommit) -> tuple[ObjectsState, bool]:
+        old = state.instances.get(commit.name)
+        if old is None or (done := committed(old, commit)) is None:
+            return state, False
+        new, effects = done
+        if effects is not None and commit.token not in self._recent:
+            self._recent[commit.token] = new, commit.base, effects.steps
+            self._recent_bytes += len(effects.steps)
+            while len(self._recent) > RECENT_MAX or self._recent_bytes > RECENT_BYTES_MAX:
+                self._recent_bytes -= len(self._recent.pop(next(iter(self._recent)))[2])
+        return replace(state, instances=state.instances.put(commit.name, new)), True
+
+    def instance_at(self, token: str) -> Instance | None:
+        """Return the object as the commit `token` left it, if that was recent."""
+        return self._recent[token][0] if token in self._recent else None
+
+    def steps_between(self, old: Instance, new: Instance) -> list[bytes] | None:
+        """Return the steps of the commits that lead from `old` to `new`, if all were recent."""
+        steps: list[bytes] = []
+        start, token = old.ledger.token, new.ledger.token
+        while token != start and token in self._recent and len(steps) < RECENT_MAX:
+            _, token, each = self._recent[token]
+            steps.append(each)
+        return steps[::-1] if token == start and (start or old is new) else None
 
     def digest_items(self, state: ObjectsState) -> Iterator[Any]:
         """Yield the logical contents of `state`. Raises MissingCode.
 
         Whether a field that has its default value is stored depends on the identity of containers,
-        which a snapshot does not keep. Every field is therefore listed.
+        which a snapshot does not keep. Every field is therefore listed. Commits store them all.
         """
         yield "objects", DIGEST_VERSION, state.replicas
         for name, instance in state.instances.items():
             yield "object", instance.release
-            for field, default in self._code(instance.release).defaults.items():
-                yield from stored.contents((name, field), instance.fields.get(field, default))
+            ledger, fields = instance.ledger, dict(instance.fields.items())
+            if ledger.serial < 2:
+                fields = self.code(instance.release).defaults | fields
+            if ledger.serial:
+                yield name, replace(ledger, receipts=Map())
+                yield from ((name, *item) for item in ledger.receipts.items())
+            for field, value in fields.items():
+                yield from stored.contents((name, field), value)
 
-    def _code(self, release: Release) -> Code:
+    def code(self, release: Release) -> Code:
+        """Return the code of `release`. Raises MissingCode."""
         code = self.versions.get(release.name, {}).get(release.version)
         if code is None or code.fingerprint != release.fingerprint:
             raise MissingCode(_mismatch(release, "this node", self.releases))
         return code
 
-    def _upgrade(self, state: ObjectsState, old: Instance, command: ObjectUpgrade) -> Instance:
-        name, version, current = command.name, command.version, old.release.version
+    def upgraded(
+        self, old: Instance, replicas: Map[str, tuple[Release, ...]], version: int, members: Any
+    ) -> Instance:
+        """Return the object at `version`, if all `members` or `replicas` have its code."""
+        name, current = old.release.name, old.release.version
         if version == current:
             return old
         if version != current + 1:
             raise CodeMismatch(f"object {name!r} is at version {current}, expected {current + 1}")
         offers = {
-            replica: _find(state.replicas.get(replica, ()), name, version)
-            for replica in command.members or state.replicas
+            replica: _find(replicas.get(replica, ()), name, version)
+            for replica in members or replicas
         }
         release, *others = set(offers.values())
         if release is None or others:
@@ -195,7 +235,7 @@ class Executor:
                 f"object {name!r}: not all nodes have the same code for version {version} "
                 f"({listed}); restart them with it, then upgrade"
             )
-        return Instance(release, _migrate(self._code(old.release), self._code(release), old))
+        return Instance(release, _migrate(self.code(old.release), self.code(release), old))
 
 
 def _check(state: ObjectsState, command: ObjectAnnounce | ObjectCheck) -> Result:
@@ -263,26 +303,29 @@ def _no_object(state: ObjectsState, name: str) -> Exception:
     return LookupError(f"no object {name!r}; the cluster's objects are: {known}")
 
 
-def _open(code: Code, fields: Map[str, Any]) -> Any:
+def _open(code: Code, fields: Map[str, Any], schema: Schema | None = None) -> Any:
     """Return an instance of the user's class that is a draft of the stored `fields`."""
     target: Any = object.__new__(code.cls)
+    schema = schema or code.schema
     for name, shape in code.fields.items():
-        vars(target)[name] = code.schema.open(fields.get(name, code.defaults[name]), shape, 1)
+        vars(target)[name] = schema.open(fields.get(name, code.defaults[name]), shape, 1)
     return target
 
 
-def _call(code: Code, old: Instance, call: ObjectCall) -> tuple[Instance, bytes]:
-    where, schema = f"{call.name}.{call.method}()", code.schema
-    method = code.methods.get(call.method)
+def run_method(
+    code: Code, schema: Schema, old: Instance, called: str, arguments: bytes, is_query: bool
+) -> tuple[Instance, bytes]:
+    """Call a method on a draft of `old`. Return the object after it, and the encoded result."""
+    where, method = f"{old.release.name}.{called}()", code.methods.get(called)
     if method is None:
         raise AttributeError(
             f"{where}: no such command or query in version {code.version}, expected one of "
             f"{', '.join(code.methods)}"
         )
-    if type(call) is ObjectQuery and not method.read_only:
+    if is_query and not method.read_only:
         raise TypeError(f"{where} is a command, expected a query")
     try:
-        args, kwargs = schema.thaw(stored.decode(call.arguments))
+        args, kwargs = schema.thaw(stored.decode(arguments))
         for name, value in method.signature.bind(*args, **kwargs).arguments.items():
             try:
                 schema.freeze(value, method.shapes[name])
@@ -291,8 +334,8 @@ def _call(code: Code, old: Instance, call: ObjectCall) -> tuple[Instance, bytes]
     except TypeError as error:
         raise TypeError(f"{where}: {error}") from None
 
-    target = _open(code, old.fields)
-    returned = getattr(code.cls, call.method)(target, *args, **kwargs)
+    target = _open(code, old.fields, schema)
+    returned = getattr(code.cls, called)(target, *args, **kwargs)
 
     try:
         result = stored.encode(schema.freeze(returned))
@@ -301,17 +344,17 @@ def _call(code: Code, old: Instance, call: ObjectCall) -> tuple[Instance, bytes]
     if len(result) > VALUE_BYTES_MAX:
         raise ValueError(f"{where}: result of {len(result)} bytes, expected at most 4 MiB")
     fields = old.fields
-    for name, value in _freeze(code, target, call.name).items():
+    for name, value in _freeze(code, schema, target, old.release.name).items():
         if not stored.unchanged(value, fields.get(name, code.defaults[name])):
             if method.read_only:
                 raise TypeError(f"{where} is a query but changed {name}, expected @concur.command")
             fields = fields.put(name, value)
-    return old if fields is old.fields else Instance(old.release, fields), result
+    return old if fields is old.fields else replace(old, fields=fields), result
 
 
-def _freeze(code: Code, target: Any, name: str) -> dict[str, Any]:
+def _freeze(code: Code, schema: Schema, target: Any, name: str) -> dict[str, Any]:
     try:
-        return code.schema.freeze_fields(vars(target), code.fields, 0)
+        return schema.freeze_fields(vars(target), code.fields, 0)
     except Unfit as error:
         raise error.inside(name) from None
 
@@ -334,10 +377,10 @@ def _migrate(before: Code, after: Code, old: Instance) -> Map[str, Any]:
             f"{old.release.name}: version {after.version} lacks the fields {removed}; define "
             "__upgrade__(self, old) to move or drop their data"
         )
-    return Map(_freeze(after, target, old.release.name))
+    return Map(_freeze(after, after.schema, target, old.release.name))
 
 
-def _encode_error(error: BaseException, code: Code | None) -> bytes:
+def encode_error(error: BaseException, code: Code | None) -> bytes:
     """Encode the names of the error's classes, its message, and its storable attributes."""
     try:
         message = re.sub(r" at 0x[0-9a-fA-F]+", "", str(error))[:MESSAGE_LENGTH_MAX]

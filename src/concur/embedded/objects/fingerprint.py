@@ -12,12 +12,8 @@ import datetime
 import dis
 import inspect
 import linecache
-import os
-import random
 import re
 import sys
-import time
-import uuid
 from contextlib import suppress
 from enum import Enum
 from fractions import Fraction
@@ -35,16 +31,11 @@ _IGNORED = frozenset({"annotation", "ctx", "kind", "returns", "type_comment", "t
 _LOAD_ATTRIBUTE = ("LOAD_ATTR", "LOAD_METHOD")
 _PRINTABLE = (int, float, complex, range, Fraction, datetime.timedelta, datetime.time)
 """Types of constants that cannot always be stored, but whose `str` identifies them."""
-_UNREPEATABLE = (
-    time.time, time.time_ns, time.monotonic, time.perf_counter, os.urandom, os.getpid,
-    uuid.uuid1, uuid.uuid4, datetime.datetime.now, datetime.date.today,
-)  # fmt: skip
 
 
 class Description:
     """Collects `lines` that describe code, and the dataclasses, enums and exceptions it uses.
 
-    `unrepeatable` names the clocks and random generators that the code uses outside of queries.
     `covered` has the top-level packages whose code is described.
 
     With `packages`, the description covers exactly those, and omits the syntax of functions that
@@ -55,10 +46,8 @@ class Description:
         self.lines: list[str] = []
         self.named: list[type] = []
         self.errors: dict[str, type[Exception]] = {}
-        self.unrepeatable: set[str] = set()
         self.covered: set[str] = set()
         self._given_packages = packages
-        self._in_query = False
         self._packages = {_package(base.__module__) for base in owner.__mro__}
         self._packages -= sys.stdlib_module_names - {_package(owner.__module__)}
         self._folders = {_folder(package) for package in self._packages} - {None}
@@ -67,7 +56,6 @@ class Description:
 
     def add(self, name: str, value: Any) -> None:
         """Describe `value`, which the code knows as `name`."""
-        self._note_unrepeatable(value)
         if isinstance(value, property):
             value = value.fget, value.fset, value.fdel
         if not isinstance(value, type) and inspect.getattr_static(value, "__wrapped__", None):
@@ -107,12 +95,6 @@ class Description:
             self.covered.add(package)
         return package in self.covered
 
-    def _note_unrepeatable(self, value: Any) -> None:
-        if inspect.isroutine(value) and not self._in_query:
-            drawn = isinstance(getattr(value, "__self__", None), random.Random)
-            if drawn or value in _UNREPEATABLE or getattr(value, "__module__", "") == "secrets":
-                self.unrepeatable.add(f"{value.__name__}()")
-
     def _add_class(self, kind: type) -> None:
         if is_named(kind):
             self.named.append(kind)
@@ -137,10 +119,7 @@ class Description:
             if name in getattr(kind, "__members__", ()):
                 continue
             if not special or (code and code.co_qualname.endswith(f"{kind.__name__}.{name}")):
-                outer = self._in_query
-                self._in_query = getattr(member, "__concur_read_only__", False) is True
                 self.add(name, member)
-                self._in_query = outer
 
     def _add_function(self, function: FunctionType) -> None:
         if not self._covers(module := function.__globals__.get("__name__", "builtins")):
@@ -169,7 +148,6 @@ class Description:
             own = isinstance(value, ModuleType) and self._covers(value.__name__)
             for attribute in sorted(right for left, right in dotted if left == name):
                 member = getattr(value, attribute, None)
-                self._note_unrepeatable(member)
                 if own or isinstance(member, type):
                     self._add_variable(attribute, member, dotted - {(name, attribute)})
 

@@ -9,6 +9,7 @@ from functools import lru_cache
 from types import SimpleNamespace
 from typing import Any
 
+from concur.embedded.objects.changes import Origins
 from concur.embedded.objects.drafts import Draft, DraftDict, DraftList, DraftSet, sorted_keys
 from concur.embedded.objects.shapes import ANY, STORABLE, Shape, Unfit, is_named
 from concur.embedded.objects.stored import (
@@ -51,11 +52,16 @@ class Schema:
     """The dataclasses and enums that one class uses, and the shapes of their fields, by name.
 
     A replica rejects all other classes. A caller's schema is `lenient` and accepts them.
+    `has_own_equality` says that instances of one of them may be equal although their stored forms
+    differ, or the reverse. `origins` collects how drafts have changed. It is None for the calls
+    that replicas execute themselves, which must also find exactly the keys that they always did.
     """
 
     classes: dict[str, Any] = dataclasses.field(default_factory=dict)
     fields: dict[str, dict[str, Shape]] = dataclasses.field(default_factory=dict)
     lenient: bool = False
+    has_own_equality: bool = False
+    origins: Origins | None = None
 
     def layout(self, name: str) -> list[Any] | None:
         """Return the fields or the members of the class `name`, or None if it is unknown."""
@@ -94,6 +100,8 @@ class Schema:
             frozen = [self.freeze_item(i, x, items[0], depth) for i, x in enumerate(value)]
             return StoredList(Map(enumerate(frozen)))
         keys = [self.freeze_key(key, items[0], depth) for key in value]
+        if self.origins is not None and self.has_own_equality and len(set(keys)) < len(keys):
+            raise Unfit("two keys that differ but have equal fields, expected them to be equal")
         if kind is set:
             keys = sorted_keys(keys) if type(value) is set else keys
             return StoredDict.of(True, [(key, None) for key in keys])

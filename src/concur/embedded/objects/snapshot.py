@@ -10,7 +10,7 @@ from itertools import islice, repeat
 from typing import Any
 
 from concur.embedded.objects import stored
-from concur.embedded.objects.execution import ObjectsState
+from concur.embedded.objects.state import ObjectsState
 from concur.embedded.objects.stored import StoredDict, StoredList
 from concur.machines.frames import FRAME_ITEMS, FrameReader, build_map, section
 

@@ -9,10 +9,11 @@ from typing import Any
 
 from concur._internal.rng import Stream
 from concur.effects import Definite, Indefinite, Ok, Outcome
+from concur.embedded.objects.requests import ObjectRequest
 from concur.embedded.simulated.loop import VirtualLoop
 from concur.embedded.simulated.reads import Reads
 from concur.embedded.simulated.recording import Recording, Sent
-from concur.errors import BadInput, CommandRefused, DefiniteError, IndefiniteError
+from concur.errors import BadInput, CommandRefused, ConcurError, DefiniteError, IndefiniteError
 from concur.machines import MachineError
 from concur.serve.direct import ReadClient
 from concur.simulate.world import World
@@ -37,6 +38,8 @@ class _Call:
 
 class SimulatedConnection:
     """Batches a process's commands for the client node `client`, and records them."""
+
+    timeout_s = TIMEOUT_S
 
     def __init__(
         self, world: World, client: str, loop: VirtualLoop, recording: Recording, reads: Reads
@@ -74,11 +77,22 @@ class SimulatedConnection:
         data = await self._reader.read(self._encode_read(command), self._replicas, timeout_s)
         return _checked(self._machine.decode_result(data))
 
-    async def poll(self, command: Any, *, timeout_s: float) -> Any:
+    async def poll(self, command: Any, *, timeout_s: float, near: bool = False) -> Any:
         # Each poll asks another replica, so that programs meet replicas that lag.
         replicas = self._draws.shuffled(self._replicas)
+        if type(command) is ObjectRequest and not near:
+            replicas = sorted(self._replicas, key=lambda id: (id != self._reader.leader, id))
         data = await self._reader.poll(self._encode_read(command), replicas, timeout_s)
         return None if data is None else _checked(self._machine.decode_result(data))
+
+    async def supports(self, command: Any, timeout_s: float | None = None) -> bool:
+        return True
+
+    def explained(self, error: ConcurError) -> ConcurError:
+        is_definite = isinstance(error, DefiniteError)
+        return type(error)(
+            f"{error}; {'nothing was changed' if is_definite else 'it may have happened'}"
+        )
 
     def leader(self) -> str | None:
         return self._world.leader or None

@@ -1,7 +1,8 @@
 """`Program`: run asyncio programs as the clients of a simulated cluster, and check their history.
 
 Each instance is a process with its own event loop and client host: `c1`, `c2` and so on. One more
-client host runs `expire_leases`, as the leader's process does in a real cluster.
+client host runs `expire_leases` and the objects' evaluators, as the replicas' processes do in a
+real cluster.
 """
 
 import asyncio
@@ -231,6 +232,7 @@ class _Run:
         self._loops.append(loop)
         self._processes[client] = loop, connection
         if client == self.clients[-1]:
+            self._reads.evaluate_on(connection)
             loop.create_task(expire_leases(connection, lambda: True))
         else:
             loop.create_task(self._main(client, loop, connection))

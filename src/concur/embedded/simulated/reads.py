@@ -7,6 +7,10 @@ from typing import Any
 
 from concur._internal.rng import Stream
 from concur.effects import Decide, Observe
+from concur.embedded.machine import Embedded
+from concur.embedded.objects.evaluator import Evaluator
+from concur.embedded.objects.requests import ObjectRequest
+from concur.embedded.objects.worker import Worker
 from concur.embedded.simulated.loop import VirtualLoop
 from concur.machines import Batch
 from concur.serve.direct import ReadServer
@@ -23,6 +27,8 @@ class Reads:
         self._world, self._machine = world, machine
         self._loop = VirtualLoop(world)
         self._servers: dict[str, ReadServer] = {}
+        self._connection: Any = None
+        self._evaluators: dict[int, Evaluator] = {}  # by the identity of the replica
         self._replies: dict[int, tuple[str, Any]] = {}
         self._numbers = itertools.count()
         self._draws = Stream(world.seed, "local reads")
@@ -49,8 +55,29 @@ class Reads:
             return
         if slot.id not in self._servers:
             reply = partial(self._reply, slot)
-            self._servers[slot.id] = ReadServer(lambda: node, self._machine, True, reply)
+            server = self._servers[slot.id] = ReadServer(lambda: node, self._machine, True, reply)
+            server.delegate = partial(self._delegate, node)
         self._servers[slot.id].handle(client, request)
+
+    def evaluate_on(self, connection: Any) -> None:
+        """Run the replicas' evaluators in the process of `connection`, which has just started."""
+        self._connection, self._evaluators = connection, {}
+
+    def _delegate(self, node: Any, command: Any, reply: Callable[[Any], None]) -> bool:
+        if type(command) is ObjectRequest:
+            later = partial(self._loop.call_soon, reply)
+            self._connection.loop.call_soon(self._evaluate, node, command, later)
+        return type(command) is ObjectRequest
+
+    def _evaluate(self, node: Any, request: ObjectRequest, reply: Callable[[Any], Any]) -> None:
+        connection, machine = self._connection, self._machine.inner
+        assert isinstance(machine, Embedded)
+        if id(node) not in self._evaluators:
+            self._evaluators[id(node)] = Evaluator(
+                machine.executor, lambda: node.machine_state[1].objects, connection, Worker,
+                connection.loop.create_task,
+            )  # fmt: skip
+        self._evaluators[id(node)].take(request, reply)
 
     def _reply(self, slot: NodeSlot, client: str, message: Any) -> None:
         # As an effect of the replica, the reply waits for its CPU and for its unsynced records.

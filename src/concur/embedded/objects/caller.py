@@ -1,0 +1,176 @@
+"""Send a program's calls of one object to the node that evaluates them, a batch at a time."""
+
+import asyncio
+from collections import deque
+from dataclasses import dataclass
+from typing import Any
+
+from concur.embedded.connection import Connection
+from concur.embedded.objects import stored
+from concur.embedded.objects.execution import OK, PENDING, ObjectCall, ObjectQuery, ObjectUpgrade
+from concur.embedded.objects.requests import (
+    CALLS_MAX,
+    UPGRADE,
+    Call,
+    Mode,
+    ObjectHead,
+    ObjectRequest,
+)
+from concur.embedded.objects.state import Result
+from concur.errors import DefiniteError, IndefiniteError
+
+LIMIT_SHARE = 0.75
+"""A method may run for this share of its call's timeout, so that the calls behind it have time."""
+BATCH_BYTES = 1 << 20
+"""The size at which a request takes no further call."""
+SERIAL_AGE_S_MAX = 10.0
+"""A caller that has been idle for longer asks for the object's serial again."""
+POLL_S, ANNOUNCE_S = 5.0, 0.5
+
+
+class Route:
+    """The way of a program's calls to the object `name`."""
+
+    def __init__(self, connection: Connection, name: str) -> None:
+        self._connection, self._name = connection, name
+        self._callers: dict[Mode, Caller] = {}
+
+    async def call(
+        self, mode: Mode, method: str, arguments: bytes, timeout_s: float | None
+    ) -> Result:
+        """Return the outcome of a call. Raises DefiniteError or IndefiniteError without one."""
+        connection = self._connection
+        if not await self._evaluates(timeout_s):
+            result = await self._call_replicas(mode, method, arguments, timeout_s)
+            if result[0] != PENDING:
+                return result
+            await asyncio.sleep(ANNOUNCE_S)  # the last node has just been upgraded
+        if mode not in self._callers:
+            self._callers[mode] = Caller(connection, self._name, mode)
+        timeout_s = min(timeout_s or connection.timeout_s, connection.timeout_s)
+        return await self._callers[mode].call(method, arguments, timeout_s)
+
+    async def _evaluates(self, timeout_s: float | None) -> bool:
+        """Return whether every node can apply commits. A user's own connection may not say."""
+        supports = getattr(self._connection, "supports", None)
+        return bool(
+            self._callers or (supports and await supports(ObjectHead(self._name), timeout_s))
+        )
+
+    async def _call_replicas(
+        self, mode: Mode, method: str, arguments: bytes, timeout_s: float | None
+    ) -> Result:
+        """Have the replicas run the method themselves, as those of an earlier release must."""
+        connection, name = self._connection, self._name
+        command: Any = (ObjectCall if mode == "command" else ObjectQuery)(name, method, arguments)
+        if method == UPGRADE:
+            command = ObjectUpgrade(name, *stored.decode(arguments))
+        send = {"command": connection.propose, "query": connection.read}.get(mode)
+        result: Result = await (send or connection.read_local)(command, timeout_s=timeout_s)
+        return result
+
+
+@dataclass
+class _Pending:
+    call: Call
+    future: "asyncio.Future[Result]"
+    timeout_s: float
+    sent: bool = False
+
+
+class Caller:
+    """The calls of one `mode`. A command takes effect at most once, however often it is sent."""
+
+    def __init__(self, connection: Connection, name: str, mode: Mode) -> None:
+        self._connection, self._name, self._mode = connection, name, mode
+        self._id, self._number = connection.unique(), 0
+        self._serial, self._serial_s = 0, float("-inf")
+        self._queue: deque[_Pending] = deque()
+        self._sender: asyncio.Task[None] | None = None
+        self._calls = 0  # that have not returned
+
+    async def call(self, method: str, arguments: bytes, timeout_s: float) -> Result:
+        """Return the outcome of a call. Raises DefiniteError or IndefiniteError without one."""
+        loop = asyncio.get_running_loop()
+        call = Call(method, arguments, LIMIT_SHARE * timeout_s)
+        self._queue.append(pending := _Pending(call, loop.create_future(), timeout_s))
+        if self._sender is None or self._sender.done():
+            self._sender = loop.create_task(self._send_all())
+        timer = loop.call_later(timeout_s, self._fail, pending, None)
+        self._calls += 1
+        try:
+            return await pending.future
+        finally:
+            timer.cancel()
+            self._calls -= 1
+            if not self._calls and self._sender is not None:
+                self._sender.cancel()
+                self._sender = None
+                self._queue.clear()
+
+    def _fail(self, pending: _Pending, error: Exception | None) -> None:
+        if pending.future.done():
+            return
+        is_open = pending.sent and self._mode == "command"
+        if is_open or error is None:
+            kind = IndefiniteError if is_open else DefiniteError
+            why = str(error or f"no answer within {pending.timeout_s:g} s").partition(";")[0]
+            error = self._connection.explained(kind(why))
+        pending.future.set_exception(error)
+
+    async def _send_all(self) -> None:
+        while batch := self._take():
+            try:
+                await (self._send if self._is_current() else self._open)(batch)
+            except Exception as error:
+                for pending in batch:
+                    self._fail(pending, error)
+
+    def _is_current(self) -> bool:
+        """Return whether the object is known to exist, and its serial is recent enough."""
+        age_s = asyncio.get_running_loop().time() - self._serial_s
+        return age_s < (SERIAL_AGE_S_MAX if self._mode == "command" else float("inf"))
+
+    def _take(self) -> list[_Pending]:
+        batch: list[_Pending] = []
+        size = 0
+        while self._queue and size < BATCH_BYTES and len(batch) < CALLS_MAX:
+            if not (pending := self._queue.popleft()).future.done():
+                batch.append(pending)
+                size += len(pending.call.arguments)
+        return batch
+
+    async def _send(self, batch: list[_Pending]) -> None:
+        connection, clock = self._connection, asyncio.get_running_loop().time
+        self._number += 1
+        calls = tuple(pending.call for pending in batch)
+        request = ObjectRequest(self._name, self._mode, self._id, self._number, self._serial, calls)
+        for pending in batch:
+            pending.sent = True
+        answer = None
+        while answer is None:
+            if all(pending.future.done() for pending in batch):
+                return
+            answer = await connection.poll(request, timeout_s=POLL_S, near=self._mode == "local")
+        self._serial, self._serial_s, outcomes = answer[0], clock(), answer[1]
+        if outcomes is None:
+            for pending in batch:
+                self._fail(pending, IndefiniteError("the object has forgotten this caller"))
+            return
+        for pending, outcome in zip(batch, outcomes, strict=False):
+            if not pending.future.done():
+                pending.future.set_result(outcome)
+        for pending in reversed(batch[len(outcomes) :]):
+            pending.sent = False
+            self._queue.appendleft(pending)
+
+    async def _open(self, batch: list[_Pending]) -> None:
+        """Learn the object's serial, or give the calls the reason why there is no such object."""
+        read = self._connection.read_local if self._mode == "local" else self._connection.read
+        status, data = await read(ObjectHead(self._name), timeout_s=batch[-1].timeout_s)
+        if status == OK:
+            self._serial, self._serial_s = stored.decode(data)[0], asyncio.get_running_loop().time()
+            self._queue.extendleft(reversed(batch))
+        for pending in batch if status != OK else ():
+            if not pending.future.done():
+                pending.future.set_result((status, data))

@@ -1,0 +1,179 @@
+"""The replicated state of objects, and the commits that change it. No user's code runs here.
+
+A commit holds the effects of some calls, which one node has evaluated (`evaluator`). It applies
+only to the state that those calls saw, which the `token` of the commit before it names. It also
+stores each caller's `Receipt`, so that a caller who asks again gets the same outcomes.
+"""
+
+from collections.abc import Callable
+from typing import Annotated, Any
+
+import msgspec
+from msgspec.structs import replace
+
+from concur.embedded.objects.changes import ABSENT, patched
+from concur.embedded.objects.classes import NAME_LENGTH_MAX
+from concur.features import ANNOUNCED
+from concur.machines.base import MachineCommand
+from concur.messages import decode
+from concur.values import Map
+
+PART_BYTES_MAX = 4 << 20
+"""A larger commit takes several commands."""
+RECEIPTS_MAX, RECEIPT_BYTES_MAX = 4096, 32 << 20
+"""Beyond either limit, an object forgets the older half of its receipts."""
+
+Name = Annotated[str, msgspec.Meta(max_length=NAME_LENGTH_MAX)]
+Result = tuple[str, bytes]
+
+
+class Release(msgspec.Struct, frozen=True, array_like=True, order=True):
+    """Identifies one version of the code of the object `name`."""
+
+    name: Name
+    version: int
+    fingerprint: Name
+
+
+class Receipt(msgspec.Struct, frozen=True, array_like=True):
+    """The outcomes of a caller's request `number`, which took effect in the commit `serial`."""
+
+    number: int
+    serial: int
+    outcomes: tuple[Result, ...]
+
+    @property
+    def size(self) -> int:
+        return sum(len(data) for _, data in self.outcomes)
+
+
+class Ledger(msgspec.Struct, frozen=True, array_like=True):
+    """What an object knows of its commits.
+
+    The first commit is empty, and ends the calls that replicas execute themselves. The second
+    writes every field, so that from then on the state depends on no code.
+
+    Attributes
+    ----------
+    serial, token
+        The number of commits, and the name of the last.
+    receipts, receipt_bytes
+        The latest receipt of each caller, and their size.
+    forgotten
+        The highest serial among the receipts that were dropped.
+    staged
+        The token and the first parts of a commit that is incomplete.
+    """
+
+    serial: int = 0
+    token: Name = ""
+    receipts: Map[str, Receipt] = Map()
+    receipt_bytes: int = 0
+    forgotten: int = 0
+    staged: tuple[Name, tuple[bytes, ...]] = ("", ())
+
+
+NO_COMMITS = Ledger()
+
+
+class Instance(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+    """An object: the code that runs it, and the stored values of the fields that were written."""
+
+    release: Release
+    fields: Map[str, Any] = Map()
+    commits: Ledger | None = None
+
+    @property
+    def ledger(self) -> Ledger:
+        return self.commits or NO_COMMITS
+
+
+class ObjectsState(msgspec.Struct, frozen=True, array_like=True):
+    """The objects, and the code that each replica last announced, by name."""
+
+    instances: Map[str, Instance] = Map()
+    replicas: Map[str, tuple[Release, ...]] = Map()
+
+    def with_values(self, convert: Callable[[Any], Any]) -> "ObjectsState":
+        """Return a copy with `convert` applied to the value of every field."""
+        instances = {
+            name: replace(each, fields=Map((k, convert(v)) for k, v in each.fields.items()))
+            for name, each in self.instances.items()
+        }
+        return replace(self, instances=Map(instances))
+
+
+class Step(msgspec.Struct, frozen=True, array_like=True):
+    """The patches of one call, by field. With a `release`, the object has only these fields."""
+
+    patches: dict[str, Any]
+    release: Release | None = None
+
+
+class Effects(msgspec.Struct, frozen=True, array_like=True):
+    """The contents of a commit: encoded steps, and (caller, request number, outcomes)."""
+
+    steps: bytes = b"\x90"
+    receipts: tuple[tuple[Name, int, tuple[Result, ...]], ...] = ()
+
+
+class ObjectCommit(MachineCommand, frozen=True):
+    """Apply encoded `Effects` if the object's last commit is `base`. Returns whether it is.
+
+    `data` is the part `index` of `count`, and the last one applies them all.
+    """
+
+    feature_level = ANNOUNCED
+    name: Name
+    base: Name
+    token: Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_LENGTH_MAX)]
+    data: Annotated[bytes, msgspec.Meta(max_length=PART_BYTES_MAX)]
+    index: int = 0
+    count: int = 1
+
+
+def committed(old: Instance, commit: ObjectCommit) -> tuple[Instance, Effects | None] | None:
+    """Return the object after `commit`, and its effects if it is complete; None on a conflict."""
+    ledger = old.ledger
+    parts = ledger.staged[1] if commit.index and ledger.staged[0] == commit.token else ()
+    if commit.base != ledger.token or len(parts) != commit.index:
+        return None
+    parts += (commit.data,)
+    if len(parts) < commit.count:
+        return replace(old, commits=replace(ledger, staged=(commit.token, parts))), None
+    effects: Effects = decode(b"".join(parts), Effects)
+    serial, receipts, size = ledger.serial + 1, ledger.receipts, ledger.receipt_bytes
+    for caller, number, outcomes in effects.receipts:
+        before, receipt = receipts.get(caller), Receipt(number, serial, outcomes)
+        size += receipt.size - (before.size if before else 0)
+        receipts = receipts.put(caller, receipt)
+    ledger = _trimmed(Ledger(serial, commit.token, receipts, size, ledger.forgotten))
+    return replace(stepped(old, effects.steps), commits=ledger), effects
+
+
+def _trimmed(ledger: Ledger) -> Ledger:
+    if len(ledger.receipts) <= RECEIPTS_MAX and ledger.receipt_bytes <= RECEIPT_BYTES_MAX:
+        return ledger
+    by_age = sorted(ledger.receipts.items(), key=lambda item: item[1].serial)
+    kept, size = len(by_age), ledger.receipt_bytes
+    while kept > RECEIPTS_MAX // 2 or size > RECEIPT_BYTES_MAX // 2:
+        size, kept = size - by_age[-kept][1].size, kept - 1
+    dropped = len(by_age) - kept
+    return Ledger(
+        ledger.serial, ledger.token, Map(by_age[dropped:]), size, by_age[dropped - 1][1].serial
+    )
+
+
+_decode_steps = msgspec.msgpack.Decoder(list[Step]).decode
+
+
+def stepped(old: Instance, steps: bytes) -> Instance:
+    """Return `old` after the encoded `steps`. Raises an Exception if they do not fit."""
+    release, fields = old.release, old.fields
+    for step in _decode_steps(steps):
+        before, release = fields, step.release or release
+        fields = Map() if step.release else fields
+        for name, patch in step.patches.items():
+            value = before[name] if patch is None else patched(before.get(name, ABSENT), patch)
+            fields = fields.put(name, value)
+    return Instance(release, fields, old.commits)
