@@ -14,7 +14,8 @@ from concur.embedded.store import Item
 from concur.errors import BadInput, CommandRefused, DefiniteError, IndefiniteError
 from concur.faults.catalogue import Crash
 from concur.faults.schedule import Schedule
-from concur.machines.coordination import Add, Compare, Delete, Put, Range, Txn, operations
+from concur.machines import MachineError
+from concur.machines.coordination import Add, Compare, Delete, Put, Range, Txn, history, operations
 from concur.machines.coordination.commands import within
 from tests.scale import scaled
 
@@ -121,6 +122,38 @@ def test_watches_have_no_gaps_or_duplicates_under_faults(simulate, seed):
     count, watches = simulate(writer, watcher, faults=faults, seconds=6, seed=seed).results_
     assert count > 10
     assert watches == [[(n, key) for n in range(1, count + 1) for key in (b"n/a", b"n/b")]] * 3
+
+
+@pytest.mark.parametrize("paged", [True, False], ids=["in pages", "below the feature level"])
+def test_watches_see_every_event_of_a_large_deletion(simulate, monkeypatch, paged):
+    monkeypatch.setattr(history, "LARGE", 5)
+    monkeypatch.setattr(history, "PAGE_EVENTS", 3)
+    keys = [b"k%02d" % number for number in range(30)]
+
+    async def follow(store, prefix, since, delay_s):
+        changes, seen = store.watch(prefix=prefix, since=since), []
+        while (event := await anext(changes)).item is None:
+            seen.append((event.key, event.revision))
+            assert changes.revision == since or event.key in (b"k19", b"k29")
+            await asyncio.sleep(delay_s)
+        return seen
+
+    async def program(node):
+        async def poll(command, poll=node.connection.poll, **options):
+            if not paged and command.feature_level > 2:
+                raise CommandRefused(MachineError("Refused", "this needs feature level 3"))
+            return await poll(command, **options)
+
+        monkeypatch.setattr(node.connection, "poll", poll)
+        since = max(await asyncio.gather(*(node.store.put(key, "") for key in keys)))
+        styles = ("k", 0), ("k", 0.03), ("k1", 0.01), ("k29", 0)
+        watches = asyncio.gather(*(follow(node.store, p, since, s) for p, s in styles))
+        assert await node.store.delete(prefix="k") == len(keys)
+        await node.store.txn(then=[Put(b"k10", b""), Put(b"k29", b"")])
+        events = [(key, since + 1) for key in keys]
+        assert await watches == [events, events, events[10:20], events[29:]]
+
+    simulate(program)
 
 
 def test_many_watches_share_one_poll_and_an_idle_one_outlives_compaction(simulate):

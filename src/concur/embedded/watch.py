@@ -5,12 +5,15 @@ so any of them can continue a watch without a gap or a duplicate, and one that l
 
 A watch joins the shared poll only while its consumer waits. An abandoned watch therefore costs
 nothing, and a slow consumer is buffered by the store's history instead of by this process.
+
+A large revision arrives in pages, in key order, so a position is a revision and a key within it.
 """
 
 import asyncio
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Generic, Self, TypeAlias, TypeVar
 
@@ -19,12 +22,12 @@ from concur.embedded.connection import Connection
 from concur.embedded.errors import Compacted
 from concur.errors import DefiniteError, whole
 from concur.machines.base import INT_MAX
-from concur.machines.coordination import Changes, Status
-from concur.machines.coordination.history import Event
+from concur.machines.coordination import Changes, PagedChanges, Status
+from concur.machines.coordination.history import Event, Span
 
 T = TypeVar("T")
-Span: TypeAlias = tuple[bytes, bytes | None]
-"""The keys from the first to before the second, which is None for no bound."""
+Delivery: TypeAlias = tuple[list[Event], int, bytes]
+"""Events, and the revision and key at which their cursor continues."""
 
 POLL_S = 30.0
 REPLACED_S = 1.0
@@ -36,11 +39,12 @@ BOUNDS_MAX = 512
 
 @dataclass(eq=False)
 class Cursor:
-    """The keys that a watch covers, and the first revision that it has not received."""
+    """The keys that a watch covers, and the first revision and key that it has not received."""
 
     span: Span
     start: int
     previous: bool
+    key: bytes = b""
 
 
 class Poller:
@@ -48,13 +52,13 @@ class Poller:
 
     def __init__(self, connection: Connection, background: Background) -> None:
         self.connection, self._background = connection, background
-        self._waiting: dict[Cursor, asyncio.Future[list[Event]]] = {}
+        self._waiting: dict[Cursor, asyncio.Future[Delivery]] = {}
         self._task: asyncio.Task[None] | None = None
         self._request: Changes | None = None  # the poll in flight
         self._replaced: asyncio.Task[None] | None = None
 
-    async def next_events(self, cursor: Cursor) -> list[Event]:
-        """Wait for the next events of `cursor`. The caller must then move `start` past them."""
+    async def next_events(self, cursor: Cursor) -> Delivery:
+        """Wait for the next events of `cursor`. The caller must then move it past them."""
         if cursor in self._waiting:
             raise RuntimeError("two tasks wait for one watch; give each task its own")
         if self._task is not None and self._request and not _covers(self._request, cursor):
@@ -82,11 +86,11 @@ class Poller:
 
     async def _run(self) -> None:
         while cursors := self._open_cursors():
-            start = min(cursor.start for cursor in cursors)
+            start, key = min((cursor.start, cursor.key) for cursor in cursors)
             previous = any(cursor.previous for cursor in cursors)
             bounds = _merge(cursor.span for cursor in cursors)
-            request = self._request = Changes(start, bounds, previous)
-            result = await self.connection.poll(request, timeout_s=POLL_S)
+            request = self._request = PagedChanges(start, bounds, previous, key=key)
+            result = await self._poll(request)
             if result is not None:
                 self._dispatch(request, *result)
             if self._task is not asyncio.current_task():
@@ -94,6 +98,15 @@ class Poller:
             self._request = None
             await asyncio.sleep(0)  # prompt consumers come back before the next poll leaves
         self._task = None
+
+    async def _poll(self, request: PagedChanges) -> Any:
+        """Ask for pages, or for whole revisions while a node is below their feature level."""
+        # A node whose level is not known yet refuses the request. Any other error recurs below.
+        with suppress(DefiniteError):
+            if await self.connection.supports(request):
+                return await self.connection.poll(request, timeout_s=POLL_S)
+        whole_revisions = Changes(request.start, request.bounds, request.previous)
+        return await self.connection.poll(whole_revisions, timeout_s=POLL_S)
 
     def _on_done(self, task: "asyncio.Task[None]") -> None:
         error = DefiniteError(CLOSED) if task.cancelled() else task.exception()
@@ -103,7 +116,12 @@ class Poller:
                 self._waiting[cursor].set_exception(error)
 
     def _dispatch(
-        self, request: Changes, next_start: int, events: tuple[Event, ...], compacted: int
+        self,
+        request: Changes,
+        next_start: int,
+        events: tuple[Event, ...],
+        compacted: int,
+        next_key: bytes = b"",
     ) -> None:
         by_key = sorted(range(len(events)), key=lambda at: events[at][0][0])
         keys = [events[at][0][0] for at in by_key]
@@ -114,10 +132,14 @@ class Poller:
             inside = by_key[
                 bisect_left(keys, low) : None if high is None else bisect_left(keys, high)
             ]
-            found = [events[at] for at in sorted(inside) if events[at][0][3] >= cursor.start]
-            if found and found[0][0][3] >= compacted:
-                self._waiting[cursor].set_result(found)
-            elif found or (compacted and cursor.start == request.start == next_start):
+            position, found = (cursor.start, cursor.key), map(events.__getitem__, sorted(inside))
+            new = [event for event in found if (event[0][3], event[0][0]) >= position]
+            if new and new[0][0][3] >= compacted:
+                after = min((new[-1][0][3] + 1, b""), (next_start, next_key))
+                self._waiting[cursor].set_result((new, *after))
+            elif new or (
+                compacted and not next_key and cursor.start == request.start == next_start
+            ):
                 self._waiting[cursor].set_exception(
                     Compacted(
                         f"the watch needs revision {cursor.start}, but history starts at "
@@ -125,7 +147,7 @@ class Poller:
                     )
                 )
             else:
-                cursor.start = max(cursor.start, next_start)
+                cursor.start, cursor.key = max(position, (next_start, next_key))
 
 
 def _merge(spans: Iterable[Span]) -> tuple[bytes, ...]:
@@ -147,7 +169,8 @@ def _covers(request: Changes, cursor: Cursor) -> bool:
     (low, high), bounds = cursor.span, request.bounds
     at = bisect_right(bounds, low)
     inside = at % 2 == 1 and (at == len(bounds) or (high is not None and high <= bounds[at]))
-    return inside and request.start <= cursor.start and request.previous >= cursor.previous
+    position = request.start, request.key if isinstance(request, PagedChanges) else b""
+    return inside and position <= (cursor.start, cursor.key) and request.previous >= cursor.previous
 
 
 class AsyncWatch(Generic[T]):
@@ -202,6 +225,7 @@ class AsyncWatch(Generic[T]):
     async def __anext__(self) -> T:
         if not self._events:
             await self.__aenter__()
-            self._events += await self._poller.next_events(self._cursor)
-            self._cursor.start = self._events[-1][0][3] + 1
+            cursor = self._cursor
+            events, cursor.start, cursor.key = await self._poller.next_events(cursor)
+            self._events += events
         return self._convert(self._events.popleft())

@@ -9,11 +9,12 @@ Semantics, limits and error texts follow etcd's v3 API. `Add` and `Append` are e
 """
 
 from bisect import bisect_left
-from typing import Annotated, Literal, TypeAlias, TypeVar
+from typing import Annotated, ClassVar, Literal, TypeAlias, TypeVar
 
 import msgspec
 
 from concur.errors import BadInput
+from concur.features import ANNOUNCED
 from concur.machines.base import INT_MAX, INT_MIN, MachineCommand
 
 REQUEST_BYTES_MAX = 3 << 19
@@ -167,6 +168,21 @@ class Changes(_Command, frozen=True):
     progress: bool = False
 
 
+class PagedChanges(Changes, frozen=True):
+    """Like `Changes`, but a revision of more than `history.LARGE` events comes in pages, by key.
+
+    Returns `(next_start, events, compacted, next_key)`. The next request passes `next_key` as
+    `key`, which leaves out the smaller keys of the revision `start` if that is a large one.
+
+    It is meant for local reads: so that a reader can finish a large revision, a replica serves it
+    for a while after it was compacted, unless the replica has since loaded a snapshot.
+    """
+
+    feature_level: ClassVar[int] = ANNOUNCED
+
+    key: bytes = b""
+
+
 class Compact(_Command, frozen=True):
     """Discard the history before `revision`. Returns the current revision."""
 
@@ -238,7 +254,7 @@ class Tick(_Command, frozen=True):
 
 
 Command: TypeAlias = (
-    Operation | Changes | Compact | Configure | Status
+    Operation | Changes | PagedChanges | Compact | Configure | Status
     | Grant | Renew | Revoke | TimeToLive | ListLeases | LeaseClock | Tick
 )  # fmt: skip
 
@@ -371,4 +387,4 @@ def read_only(command: Command) -> bool:
     return type(command) in _READS
 
 
-_READS = frozenset({Range, Changes, Status, TimeToLive, ListLeases, LeaseClock})
+_READS = frozenset({Range, Changes, PagedChanges, Status, TimeToLive, ListLeases, LeaseClock})

@@ -5,13 +5,14 @@ Revisions are kept in chunks, so that recording one copies little and compaction
 """
 
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
+from itertools import zip_longest
 from operator import attrgetter
 from typing import Any, TypeAlias
 
 import msgspec
 
-from concur.machines.coordination.commands import Changes, Item
+from concur.machines.coordination.commands import Changes, Item, PagedChanges
 
 CHUNK_REVISIONS = 64
 CHUNK_BYTES = 256 << 10
@@ -19,6 +20,9 @@ CHUNK_BYTES = 256 << 10
 
 ITEM_BYTES = 48
 """The size that an item counts for, besides its key and value."""
+
+WEIGHT_LIMIT = 1 << 48
+"""More than the weight of any store."""
 
 CHANGES_BYTES_MAX = 1 << 20
 """The size at which `Changes` stops. The revision that reaches it is still complete."""
@@ -35,10 +39,26 @@ compaction.
 SCANNED_MAX = 4096
 """Maximum number of revisions that one `Changes` examines."""
 
+LARGE = 4096
+"""The most keys that a deletion visits, and the most events of a revision that is not `Large`."""
+
+PAGE_EVENTS = 1024
+"""The number of events at which `PagedChanges` stops within a large revision."""
+
+Span: TypeAlias = tuple[bytes, bytes | None]
+"""The keys from the first to before the second, which is None for no bound."""
+
 Event: TypeAlias = tuple[Item, Item | None]
 """A key's new item, whose version is 0 if the key was deleted, and its previous item."""
 
-Revision: TypeAlias = tuple[Event, ...]
+
+class Large(msgspec.Struct, frozen=True, gc=False):
+    """A revision of more than `LARGE` events. A number stands for the events of that tombstone."""
+
+    parts: tuple[Event | int, ...]
+
+
+Revision: TypeAlias = tuple[Event, ...] | Large
 
 
 class Limits(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -62,6 +82,10 @@ class History(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     Revisions before `compacted` cannot be read. While a chunk still holds them, `Changes` uses them
     to tell a watch that it has missed nothing.
+
+    One large revision can exceed `history_bytes`, and is then dropped a few writes later, while
+    watches are still reading it. `spare` keeps that chunk, with the earlier value of `compacted`,
+    until the next one is dropped. Only `PagedChanges` reads it, and snapshots omit it.
     """
 
     compacted: int = 0
@@ -70,6 +94,12 @@ class History(msgspec.Struct, frozen=True, array_like=True, gc=False):
     offset: int = 0
     tail: tuple[Revision, ...] = ()
     tail_bytes: int = 0
+    spare: tuple[int, Chunk] | None = None
+
+    @property
+    def oldest(self) -> int:
+        """The first revision that is still held."""
+        return (self.spare[1] if self.spare else self.chunks[0] if self.chunks else self).first
 
 
 def weight(item: Item | None) -> int:
@@ -77,12 +107,17 @@ def weight(item: Item | None) -> int:
     return 0 if item is None else ITEM_BYTES + len(item[0]) + len(item[1])
 
 
+def tree_weight(item: Item) -> int:
+    """Return the weight of `item` and that of its deletion, as one number that trees can add up."""
+    return weight(item) + (ITEM_BYTES + len(item[0])) * WEIGHT_LIMIT
+
+
 def record(history: History, revisions: list[tuple[Revision, int]], limits: Limits) -> History:
     """Append revisions, given with their sizes, and compact what exceeds `limits`.
 
     The newest chunk does not count towards the size, or one large revision would end every watch.
     """
-    compacted, chunks, first, offset, kept, size = msgspec.structs.astuple(history)
+    compacted, chunks, first, offset, kept, size, spare = msgspec.structs.astuple(history)
     tail = list(kept)
     for events, event_bytes in revisions:
         tail.append(events)
@@ -95,15 +130,16 @@ def record(history: History, revisions: list[tuple[Revision, int]], limits: Limi
             chunks[-1].offset - chunks[0].offset > limits.history_bytes
             or first - chunks[0].first - len(chunks[0].revisions) >= limits.history_revisions
         ):
+            spare = (compacted, chunks[0]) if Large in map(type, chunks[0].revisions) else None
             compacted = max(compacted, chunks[0].first + len(chunks[0].revisions))
             chunks = chunks[1:]
-    return History(compacted, chunks, first, offset, tuple(tail), size)
+    return History(compacted, chunks, first, offset, tuple(tail), size, spare)
 
 
 def compact(history: History, revision: int) -> History:
     """Return `history` compacted at `revision`, with the chunks that an idle watch may be in."""
     chunks = history.chunks[_chunk_of(history, revision - 2 * SKIPPED_MAX) :]
-    return msgspec.structs.replace(history, compacted=revision, chunks=chunks)
+    return msgspec.structs.replace(history, compacted=revision, chunks=chunks, spare=None)
 
 
 def _chunk_of(history: History, revision: int) -> int:
@@ -120,17 +156,32 @@ def since(history: History, start: int) -> Iterator[Revision]:
 
 
 def changes(
-    history: History, request: Changes, limits: Limits
-) -> tuple[int, tuple[Any, ...], int] | None:
-    """Return the result of `request`."""
+    history: History,
+    request: Changes,
+    limits: Limits,
+    expand: Callable[[Revision, Sequence[Span], bool], Iterator[Event]],
+) -> tuple[Any, ...] | None:
+    """Return the result of `request`. `expand` is `State.events`."""
+    paged = isinstance(request, PagedChanges)
+    next_key = (b"",) if paged else ()
+    if paged and history.spare and request.start < history.compacted:
+        chunks = history.spare[1], *history.chunks
+        history = msgspec.structs.replace(history, compacted=history.spare[0], chunks=chunks)
     start = max(request.start, 2)  # revision 1 is the empty store, and has no events
     compacted = history.compacted if request.start < history.compacted else 0
     if start < (history.chunks[0] if history.chunks else history).first:
-        return request.start, (), compacted
-    bounds, found = request.bounds, []
+        return request.start, (), compacted, *next_key
+    bounds = request.bounds
+    found: list[Event] = []
     scanned = size = 0
     for events in since(history, start):
-        for item, previous in events:
+        in_pages = paged and isinstance(events, Large)
+        low = request.key if isinstance(request, PagedChanges) and not scanned else b""
+        for item, previous in (
+            expand(events, _spans(bounds, low), paged) if isinstance(events, Large) else events
+        ):
+            if in_pages and (len(found) >= PAGE_EVENTS or size >= CHANGES_BYTES_MAX):
+                return start + scanned, tuple(found), compacted, item[0]
             if bisect_right(bounds, item[0]) & 1:
                 event = item, previous if request.previous else None
                 found.append(event)
@@ -139,12 +190,18 @@ def changes(
         if size >= CHANGES_BYTES_MAX or scanned == SCANNED_MAX:
             break
     if size > REVISION_BYTES_MAX:
-        return request.start, (), start + scanned
+        return request.start, (), start + scanned, *next_key
     skipped_max = min(SKIPPED_MAX, limits.history_revisions // 2 + 1)
     lags = scanned >= skipped_max or _closed_bytes(history, start) >= CHUNK_BYTES
     if found or compacted or lags or request.progress:
-        return start + scanned, tuple(found), compacted
+        return start + scanned, tuple(found), compacted, *next_key
     return None
+
+
+def _spans(bounds: tuple[bytes, ...], key: bytes) -> list[Span]:
+    """Return the ranges that `bounds` select, from `key` on."""
+    pairs = zip_longest(bounds[::2], bounds[1::2])
+    return [(max(low, key), high) for low, high in pairs if high is None or high > key]
 
 
 def _closed_bytes(history: History, start: int) -> int:

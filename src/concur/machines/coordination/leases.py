@@ -9,14 +9,19 @@ most `TICK_MS_MAX` that its sender has measured since it saw the clock's current
 
 The first tick after a renewal also covers time before the renewal. Each deadline therefore includes
 one extra tick.
+
+A lease that has had more than `LARGE` keys is *large*. Its keys are then indexed in its own tree
+alone, with their weights, so that its end need not pick them out of the store's tree.
 """
+
+from collections.abc import Iterable
 
 import msgspec
 from msgspec.structs import replace
 
 from concur.machines.base import Refused
 from concur.machines.coordination import tree
-from concur.machines.coordination.commands import LEASE_EXISTS, LEASE_NOT_FOUND, TICK_MS_MAX
+from concur.machines.coordination.commands import LEASE_EXISTS, LEASE_NOT_FOUND, TICK_MS_MAX, Item
 from concur.machines.coordination.tree import Tree
 from concur.values import Map
 
@@ -36,6 +41,7 @@ class Leases(msgspec.Struct, frozen=True, array_like=True):
     last_id: int = 0
     table: Map[int, Lease] = Map()
     by_deadline: Tree = Tree()
+    large: tuple[int, ...] = ()
 
 
 def find(leases: Leases, lease_id: int) -> Lease:
@@ -60,8 +66,8 @@ def grant(leases: Leases, lease_id: int, ttl_ms: int) -> tuple[Leases, int]:
 
 def renew(leases: Leases, lease_id: int) -> Leases:
     """Restart the time to live of an existing lease."""
-    lease = leases.table[lease_id]
-    return _start(remove(leases, lease_id), lease_id, lease.ttl_ms, lease.keys)
+    lease, without = leases.table[lease_id], replace(remove(leases, lease_id), large=leases.large)
+    return _start(without, lease_id, lease.ttl_ms, lease.keys)
 
 
 def _start(leases: Leases, lease_id: int, ttl_ms: int, keys: Tree) -> Leases:
@@ -73,22 +79,40 @@ def _start(leases: Leases, lease_id: int, ttl_ms: int, keys: Tree) -> Leases:
 def remove(leases: Leases, lease_id: int) -> Leases:
     """Remove an existing lease."""
     by_deadline = tree.remove(leases.by_deadline, [_index_key(lease_id, leases.table[lease_id])])
-    return replace(leases, table=leases.table.remove(lease_id), by_deadline=by_deadline)
+    large = tuple([each for each in leases.large if each != lease_id])
+    return replace(
+        leases, table=leases.table.remove(lease_id), by_deadline=by_deadline, large=large
+    )
 
 
-def attach(leases: Leases, lease_id: int, key: bytes) -> Leases:
+def attach(leases: Leases, lease_id: int, key: bytes, weight: int = 0) -> Leases:
     """Add `key` to a lease. Raises Refused if the lease does not exist."""
-    return _with_keys(leases, lease_id, tree.insert(find(leases, lease_id).keys, key))
+    return with_keys(leases, lease_id, tree.insert(find(leases, lease_id).keys, key, weight))
 
 
 def detach(leases: Leases, lease_id: int, keys: list[bytes]) -> Leases:
     """Remove the sorted `keys` from their lease."""
-    return _with_keys(leases, lease_id, tree.remove(leases.table[lease_id].keys, keys))
+    return with_keys(leases, lease_id, tree.remove(leases.table[lease_id].keys, keys))
 
 
-def _with_keys(leases: Leases, lease_id: int, keys: Tree) -> Leases:
+def with_keys(leases: Leases, lease_id: int, keys: Tree) -> Leases:
+    """Replace the keys of a lease."""
     lease = replace(leases.table[lease_id], keys=keys)
     return replace(leases, table=leases.table.put(lease_id, lease))
+
+
+def indexes(leases: Leases, keys: Tree) -> list[Tree]:
+    """Return the disjoint trees that hold all keys of a store whose own tree is `keys`."""
+    return [keys, *[leases.table[each].keys for each in leases.large]]
+
+
+def keys_by_lease(items: Iterable[Item]) -> dict[int, list[bytes]]:
+    """Return the keys of the leased `items`, by lease."""
+    leased: dict[int, list[bytes]] = {}
+    for item in items:
+        if item[5]:
+            leased.setdefault(item[5], []).append(item[0])
+    return leased
 
 
 def earliest(leases: Leases) -> tuple[int, int] | None:

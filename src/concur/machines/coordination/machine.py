@@ -10,11 +10,10 @@ from msgspec.structs import astuple, replace
 from concur._internal.steps import finish
 from concur.machines.base import Machine, Refused
 from concur.machines.coordination import commands as c
-from concur.machines.coordination import history, leases, tree
-from concur.machines.coordination.operations import Transaction, put_all
+from concur.machines.coordination import history, leases
+from concur.machines.coordination.operations import Transaction, execute, put_all
 from concur.machines.coordination.snapshot import from_frames, to_frames
 from concur.machines.coordination.state import State
-from concur.machines.digest import entries
 from concur.machines.frames import FrameReader, join_frames
 
 EXPIRED_MAX = 1000
@@ -55,12 +54,10 @@ class Coordination(Machine[State, c.Command]):
     def apply(self, state: State, command: c.Command) -> tuple[State, Any]:
         if type(command) is c.Put and (after := put_all(state, (command,))) is not None:
             return after, after.revision
-        if type(command) is c.Changes:
-            return state, history.changes(state.history, command, state.limits)
+        if isinstance(command, c.Changes):
+            return state, history.changes(state.history, command, state.limits, state.events)
         if isinstance(command, c.Operation):
-            transaction = Transaction(state)
-            result = transaction.run(command)
-            return transaction.commit(), result
+            return execute(state, command)
         return _HANDLERS[type(command)](state, command)
 
     def run_all(
@@ -81,17 +78,9 @@ class Coordination(Machine[State, c.Command]):
 
     def digest_items(self, state: State) -> Iterator[Any]:
         past, table = state.history, state.leases
-        yield DIGEST_VERSION, state.revision, len(state.items), state.size, state.limits
+        yield DIGEST_VERSION, state.revision, state.count(), state.size, state.limits
         yield "marks", past.compacted, table.clock_ms, table.last_id
-        for key in tree.walk(state.keys):
-            yield key, state.items.get(key)
-        for id, lease in entries(table.table):
-            yield "lease", id, lease.ttl_ms, lease.deadline_ms
-            for key in tree.walk(lease.keys):
-                yield "leased", id, key
-        for events in history.since(past, past.compacted):
-            for event in events:  # each names its revision
-                yield "event", event
+        yield from state.contents()
 
     def event(self, command: c.Command) -> tuple[str, Any, Any]:
         f, *fields = self.decode_result(_encode(command))  # nested commands become tuples
@@ -139,7 +128,7 @@ def _configure(state: State, command: c.Configure) -> tuple[State, Any]:
 
 
 def _status(state: State, command: c.Status) -> tuple[State, Any]:
-    sizes = state.keys.size, state.size, len(state.leases.table)
+    sizes = state.count(), state.size, len(state.leases.table)
     return state, (state.revision, state.history.compacted, *sizes)
 
 
@@ -158,7 +147,7 @@ def _renew(state: State, command: c.Renew) -> tuple[State, Any]:
 
 def _revoke(state: State, command: c.Revoke) -> tuple[State, int]:
     transaction = Transaction(state)
-    transaction.erase(*tree.walk(leases.find(state.leases, command.lease).keys))
+    transaction.erase_lease(command.lease)
     state = transaction.commit()
     return replace(state, leases=leases.remove(state.leases, command.lease)), state.revision
 
@@ -168,7 +157,7 @@ def _time_to_live(state: State, command: c.TimeToLive) -> tuple[State, Any]:
     if lease is None:
         return state, (state.revision, -1, 0, ())
     remaining_ms = max(0, min(lease.ttl_ms, lease.deadline_ms - state.leases.clock_ms))
-    keys = tuple(tree.walk(lease.keys)) if command.keys else ()
+    keys = tuple(state.keys_of(lease)) if command.keys else ()
     return state, (state.revision, remaining_ms, lease.ttl_ms, keys)
 
 

@@ -3,9 +3,12 @@
 import heapq
 import operator
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+from msgspec.structs import replace
+
+from concur._internal.steps import finish
 from concur.machines.base import INT_MAX, INT_MIN, Refused
 from concur.machines.coordination import history, leases, tree
 from concur.machines.coordination.commands import (
@@ -26,8 +29,16 @@ from concur.machines.coordination.commands import (
     upper_bound,
     within,
 )
-from concur.machines.coordination.history import ITEM_BYTES, Revision, weight
+from concur.machines.coordination.history import (
+    ITEM_BYTES,
+    WEIGHT_LIMIT,
+    Large,
+    Revision,
+    tree_weight,
+    weight,
+)
 from concur.machines.coordination.state import State
+from concur.machines.coordination.tombstones import Tombstone, collect, evict, is_live
 from concur.values import MapDelta
 
 RANGE_BYTES_MAX = 4 << 20
@@ -50,10 +61,11 @@ _INTEGER = re.compile(rb"-?[0-9]{1,19}")
 def put_all(state: State, puts: Iterable[Any]) -> State | None:
     """Apply plain puts, one revision each. This is the fast path of `Transaction`.
 
-    Returns None if a command is anything else, involves a lease, or would fill the store.
+    Returns None if a command is anything else, involves a lease or a tombstone, or would fill the
+    store.
     """
     revision, items, keys, size = state.revision, state.items, state.keys, state.size
-    size_max = state.limits.store_bytes
+    size_max, stones = state.limits.store_bytes, state.tombstones
     written: dict[bytes, Item] = {}
     revisions: list[tuple[Revision, int]] = []
     for put in puts:
@@ -64,32 +76,59 @@ def put_all(state: State, puts: Iterable[Any]) -> State | None:
         old = written.get(key) or items.get(key)
         new_bytes = ITEM_BYTES + len(key) + len(value)
         if old is None:
-            keys = tree.insert(keys, key)
+            keys = tree.insert(keys, key, new_bytes + (ITEM_BYTES + len(key)) * WEIGHT_LIMIT)
             item, old_bytes = (key, value, revision, revision, 1, 0), 0
-        elif old[5]:
+        elif old[5] or (stones.unswept and not is_live(stones, old)):
             return None
         else:
             item = old[0], value, old[2], revision, old[4] + 1, 0
             old_bytes = ITEM_BYTES + len(key) + len(old[1])
+            if new_bytes != old_bytes:
+                keys = tree.reweigh(keys, key, new_bytes - old_bytes)
         size += new_bytes - old_bytes
         if size > size_max:
             return None
         written[key] = item
         revisions.append((((item, old),), new_bytes + old_bytes))
     past = history.record(state.history, revisions, state.limits)
-    return State(revision, items.update(written), keys, size, past, state.leases, state.limits)
+    items = items.update(written)
+    after = State(revision, items, keys, size, past, state.leases, state.limits, stones)
+    return _collected(after, len(revisions))
+
+
+def _collected(state: State, writes: int) -> State:
+    if not (state.tombstones.unswept or state.tombstones.swept):
+        return state
+    stones, items, table = collect(
+        state.tombstones, state.items, state.leases, writes, state.history.oldest
+    )
+    return replace(state, items=items, leases=table, tombstones=stones)
+
+
+def execute(state: State, operation: Operation) -> tuple[State, Any]:
+    """Return the state after `operation`, and its result."""
+    try:
+        result = (transaction := Transaction(state)).run(operation)
+    except _Overlap:
+        result = (transaction := Transaction(state, may_cut=False)).run(operation)
+    return transaction.commit(), result
+
+
+class _Overlap(Exception):
+    """An `Add` or an `Append` writes a key that the same transaction has put under a tombstone."""
 
 
 class Transaction:
     """The changes that one command makes to the state `before`, which is never modified."""
 
-    def __init__(self, before: State) -> None:
-        self.before = before
+    def __init__(self, before: State, may_cut: bool = True) -> None:
+        self.before, self._may_cut = before, may_cut
         self.revision = before.revision  # one more after the first change
         self.items, self.keys, self.size = before.items, before.keys, before.size
-        self.leases = before.leases
-        self._changed: dict[bytes, None] = {}
-        self._response_bytes = 0
+        self.leases, self.stones = before.leases, before.tombstones
+        self._changed: dict[bytes | int, Item | None] = {}
+        """Each changed key with its item in `before`, and the number of each new tombstone."""
+        self._response_bytes = self._cut_bytes = self._writes = 0
         self._is_txn = self._writes_leased = False
 
     def commit(self) -> State:
@@ -102,12 +141,21 @@ class Transaction:
             size_max += RESERVE_BYTES
         if growth > 0 and self.size > size_max:
             raise Refused(NO_SPACE)
-        keys = self._changed
-        pairs = zip(keys, self.items.get_all(keys), before.items.get_all(keys), strict=True)
-        events = tuple([(new or (key, b"", 0, revision, 0, 0), old) for key, new, old in pairs])
-        size = sum([weight(new) + weight(old) for new, old in events])
-        past = history.record(before.history, [(events, size)], before.limits)
-        return State(revision, self.items, self.keys, self.size, past, self.leases, before.limits)
+        parts: list[Any] = []
+        size, limits = self._cut_bytes, before.limits
+        for key, old in self._changed.items():
+            if isinstance(key, int):
+                parts.append(key)
+            else:
+                parts.append((new := self.items.get(key) or (key, b"", 0, revision, 0, 0), old))
+                size += weight(new) + weight(old)
+        large = self._cut_bytes or len(parts) > history.LARGE
+        events = Large(tuple(parts)) if large else tuple(parts)
+        past = history.record(before.history, [(events, size)], limits)
+        after = State(
+            revision, self.items, self.keys, self.size, past, self.leases, limits, self.stones
+        )
+        return _collected(after, self._writes)
 
     def run(self, operation: Operation) -> Any:
         """Execute `operation` and return its result."""
@@ -132,7 +180,7 @@ class Transaction:
     # --- writes -----------------------------------------------------------------------------------
 
     def _put(self, put: Put) -> Any:
-        old = self.items.get(put.key)
+        old = self._get(put.key)
         value, lease = put.value, put.lease
         if value is None or lease is None:
             if old is None:
@@ -145,14 +193,23 @@ class Transaction:
         return self.revision, old
 
     def _delete(self, delete: Delete) -> tuple[int, int, tuple[Item, ...]]:
-        keys = tree.walk(self.keys, delete.key, upper_bound(delete.key, delete.end))
-        deleted = self.erase(*keys)
+        low, high, view = delete.key, upper_bound(delete.key, delete.end), self._view()
+        if not delete.end:
+            deleted = self.erase(low) if view.get(low) else ()
+        elif (count := view.count(low, high)) > history.LARGE and self._can_cut(low, high):
+            _, size = self._cut(low, high).weights()
+            if not delete.previous:
+                return self.revision, count, ()
+            self._respond(size)
+            return self.revision, count, tuple(map(view.items.__getitem__, view.walk(low, high)))
+        else:
+            deleted = self.erase(*view.walk(low, high))
         if delete.previous:
             self._respond(sum(map(weight, deleted)))
         return self.revision, len(deleted), deleted if delete.previous else ()
 
     def _add(self, key: bytes, amount: int) -> int:
-        old = self.items.get(key)
+        old = self._get(key)
         if old is not None and not _INTEGER.fullmatch(old[1]):
             raise Refused("value is not a decimal integer")
         total = amount + (int(old[1]) if old else 0)
@@ -163,37 +220,107 @@ class Transaction:
 
     def _write(self, key: bytes, value: bytes, lease: int) -> None:
         old = self.items.get(key)
-        self._changed[key] = None
         revision = self.revision = self.before.revision + 1
-        if old is None:
-            self.keys = tree.insert(self.keys, key)
+        if old and self.stones.unswept and not is_live(self.stones, old):
+            if key not in self._changed and self.before.get(key):
+                raise _Overlap
+            self.stones, self.items, self.leases = evict(
+                self.stones, self.items, self.leases, [old]
+            )
+            old = None
+        self._changed.setdefault(key, old)
         _, _, created, _, version, old_lease = old or (key, b"", revision, 0, 0, 0)
-        if old_lease and lease != old_lease:
-            self.leases = leases.detach(self.leases, old_lease, [key])
-        if lease and lease != old_lease:
-            self.leases = leases.attach(self.leases, lease, key)
-        self._writes_leased |= bool(lease)
         item = key, value, created, revision, version + 1, lease
+        growth, large = weight(item) - weight(old), self.leases.large
         self.items = self.items.put(key, item)
-        self.size += weight(item) - weight(old)
+        self.size += growth
+        self._writes += 1
+        self._writes_leased |= bool(lease)
+        if old is None or lease != old_lease:
+            self._unindex((old,) if old else ())
+            self._index(item)
+        elif growth and lease in large:
+            keys = tree.reweigh(self.leases.table[lease].keys, key, growth)
+            self.leases = leases.with_keys(self.leases, lease, keys)
+        elif growth:
+            self.keys = tree.reweigh(self.keys, key, growth)
+
+    def _index(self, item: Item) -> None:
+        key, lease = item[0], item[5]
+        if lease in self.leases.large:
+            self.leases = leases.attach(self.leases, lease, key, tree_weight(item))
+            return
+        self.keys = tree.insert(self.keys, key, tree_weight(item))
+        if lease:
+            self.leases = leases.attach(self.leases, lease, key)
+            if self.leases.table[lease].keys.size > history.LARGE:
+                keys = list(self._view().keys_of(self.leases.table[lease]))
+                own = finish(tree.build((key, tree_weight(self.items[key])) for key in keys))
+                self.keys = tree.remove(self.keys, keys)
+                table = leases.with_keys(self.leases, lease, own)
+                self.leases = replace(table, large=(*table.large, lease))
+
+    def _unindex(self, items: Sequence[Item]) -> None:
+        """Remove `items`, which are in key order, from the trees."""
+        if keys := [item[0] for item in items if item[5] not in self.leases.large]:
+            self.keys = tree.remove(self.keys, keys)
+        for lease, own_keys in leases.keys_by_lease(items).items():
+            self.leases = leases.detach(self.leases, lease, own_keys)
 
     def erase(self, *keys: bytes) -> tuple[Item, ...]:
         """Delete the existing, sorted `keys`, and return their items."""
         if not keys:
             return ()
         deleted = tuple(filter(None, self.items.get_all(keys)))
-        self._changed.update(dict.fromkeys(keys))
+        for item in deleted:
+            self._changed.setdefault(item[0], item)
         self.revision = self.before.revision + 1
         self.items = self.items.patch(MapDelta((), keys))
-        self.keys = tree.remove(self.keys, keys)
         self.size -= sum(map(weight, deleted))
-        leased: dict[int, list[bytes]] = {}
-        for item in deleted:
-            if item[5]:
-                leased.setdefault(item[5], []).append(item[0])
-        for lease, own_keys in leased.items():
-            self.leases = leases.detach(self.leases, lease, own_keys)
+        self._unindex(deleted)
         return deleted
+
+    def erase_lease(self, lease_id: int) -> None:
+        """Delete the keys of a lease. Raises Refused if it does not exist."""
+        lease = leases.find(self.leases, lease_id)
+        if lease.keys.size <= history.LARGE:
+            self.erase(*self._view().keys_of(lease))
+        else:
+            self.leases = leases.with_keys(self.leases, lease_id, tree.Tree())
+            self._add_tombstone(Tombstone(self.before.revision + 1, (lease.keys,), lease=lease_id))
+
+    def _can_cut(self, low: bytes, high: bytes | None) -> bool:
+        """Return whether no key of the range has an event in this revision yet."""
+        written = (key for key in self._changed if isinstance(key, bytes) and key in self.items)
+        return self._may_cut and not any(within(key, low, high) for key in written)
+
+    def _cut(self, low: bytes, high: bytes | None) -> Tombstone:
+        """Delete a key range without visiting its keys."""
+        self.keys, inside = tree.cut(self.keys, low, high)
+        trees = [inside]
+        for lease in self.leases.large:
+            if tree.count(keys := self.leases.table[lease].keys, low, high):
+                keys, inside = tree.cut(keys, low, high)
+                self.leases = leases.with_keys(self.leases, lease, keys)
+                trees.append(inside)
+        stone = Tombstone(self.before.revision + 1, tuple(trees), (low, high))
+        self._add_tombstone(stone)
+        return stone
+
+    def _add_tombstone(self, stone: Tombstone) -> None:
+        self._changed[self.stones.next_number] = None
+        self.stones = self.stones._replace(unswept=(*self.stones.unswept, stone))
+        self.revision = stone.revision
+        deletion_bytes, item_bytes = stone.weights()
+        self.size -= item_bytes
+        self._cut_bytes += deletion_bytes + item_bytes
+
+    def _get(self, key: bytes) -> Item | None:
+        return self._view().get(key) if self.stones.unswept else self.items.get(key)
+
+    def _view(self) -> State:
+        """Return the keys and leases as they are now, for reading."""
+        return State(items=self.items, keys=self.keys, leases=self.leases, tombstones=self.stones)
 
     # --- reads ------------------------------------------------------------------------------------
 
@@ -204,11 +331,12 @@ class Transaction:
         if request.revision > 0:
             items, count = _past(self.before, request.revision, low, high, reverse)
         elif not request.end:
-            item = self.items.get(low)
+            item = self._get(low)
             items, count = ((item,), 1) if item else ((), 0)
         else:
-            items = map(self.items.__getitem__, tree.walk(self.keys, low, high, reverse))
-            count = tree.count(self.keys, low, high)
+            view = self._view()
+            items = map(self.items.__getitem__, view.walk(low, high, reverse))
+            count = view.count(low, high)
         if request.count_only:
             return self.revision, (), count, False
         found: list[Item] = []
@@ -251,19 +379,24 @@ def _past(
         raise Refused(COMPACTED)
     undone: dict[bytes, Item | None] = {}
     for events in history.since(state.history, revision + 1):
-        for item, previous in events:
+        for item, previous in (
+            state.events(events, [(low, high)]) if isinstance(events, Large) else events
+        ):
             if within(item[0], low, high):
                 undone.setdefault(item[0], previous)
     restored = sorted(filter(None, undone.values()), reverse=reverse)
-    keys = tree.walk(state.keys, low, high, reverse)
+    keys = state.walk(low, high, reverse)
     unchanged = (state.items[key] for key in keys if key not in undone)
-    count = tree.count(state.keys, low, high) - sum([key in state.items for key in undone])
+    count = state.count(low, high) - sum([state.get(key) is not None for key in undone])
     return heapq.merge(unchanged, restored, reverse=reverse), count + len(restored)
 
 
 def _holds(state: State, compare: Compare) -> bool:
     holds, field = _OPERATORS[compare.operator], FIELDS[compare.target]
-    keys = list(tree.walk(state.keys, compare.key, upper_bound(compare.key, compare.end)))
+    if compare.end:
+        keys = list(state.walk(compare.key, upper_bound(compare.key, compare.end)))
+    else:
+        keys = [compare.key] if state.get(compare.key) else []
     if not keys:
         return compare.target != "value" and holds(0, compare.operand)
     return all(holds(state.items[key][field], compare.operand) for key in keys)

@@ -1,42 +1,56 @@
 """The snapshot format of the coordination machine, in frames (`concur.machines.frames`).
 
 `FORMAT` and the state without its collections come first. Each collection is then a section. A tree
-is stored as its nodes, children first, so that it keeps its shape.
+is stored as its nodes, children first. The format knows neither tombstones nor large leases: the
+first tree has all keys, and every event is written out.
 """
 
-from collections.abc import Generator, Iterator
-from itertools import chain, islice
+from collections import deque
+from collections.abc import Generator, Iterable, Iterator
+from itertools import chain, islice, repeat
 from typing import Annotated, Any
 
 import msgspec
-from msgspec.structs import replace
 
-from concur.machines.coordination import tree
-from concur.machines.coordination.history import Chunk, Event, History, Revision
+from concur._internal.steps import finish
+from concur.machines.coordination import history, tree
+from concur.machines.coordination.commands import Item
+from concur.machines.coordination.history import Chunk, Event, History, Large, Limits, Revision
 from concur.machines.coordination.leases import Lease, Leases
 from concur.machines.coordination.state import State
+from concur.machines.coordination.tombstones import Tombstone, Tombstones
 from concur.machines.coordination.tree import Tree
-from concur.machines.frames import FrameReader, build_map, section
-from concur.values import Map
+from concur.machines.frames import FRAME_ITEMS, FrameReader, build_map, section
 
 FORMAT = 1
 
 _Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 32)]
+_Head = tuple[
+    int, Any, Any, int, tuple[int, Any, int, int, Any, int], tuple[int, int, Any, Any], Limits
+]
+"""The fields of `State`, with an empty value in the place of each collection."""
 
 
 def to_frames(state: State) -> Iterator[Any]:
     """Yield the frames that encode `state` canonically."""
     past, leases, table = state.history, state.leases, state.leases.table.items()
+    no_tree = 0, (), ()
     yield FORMAT
-    yield replace(
-        state, items=Map(), keys=Tree(), history=replace(past, chunks=(), tail=()),
-        leases=Leases(leases.clock_ms, leases.last_id),
+    yield (
+        state.revision, (), no_tree, state.size,
+        (past.compacted, (), past.first, past.offset, (), past.tail_bytes),
+        (leases.clock_ms, leases.last_id, (), no_tree), state.limits,
     )  # fmt: skip
-    roots = state.keys, leases.by_deadline, *[lease.keys for _, lease in table]
-    yield from section(chain.from_iterable(map(_nodes, roots)))
-    yield from section(state.items[key][1:] for key in tree.walk(state.keys))
+    leased = (state.keys_of(lease) for _, lease in table)
+    sets = chain((state.walk(), tree.walk(leases.by_deadline)), leased)
+    trees = (finish(tree.build(zip(keys, repeat(0)))) for keys in sets)
+    yield from section(chain.from_iterable(map(_nodes, trees)))
+    yield from section(state.items[key][1:] for key in state.walk())
     yield from section((id, lease.ttl_ms, lease.deadline_ms) for id, lease in table)
-    revisions = [*chain.from_iterable(chunk.revisions for chunk in past.chunks), *past.tail]
+    revisions = [
+        tuple(state.events(each)) if isinstance(each, Large) else each
+        for each in chain(*[chunk.revisions for chunk in past.chunks], past.tail)
+    ]
     yield from section(chain.from_iterable(revisions))
     yield from section(map(len, revisions))
     yield from section((chunk.first, chunk.offset, len(chunk.revisions)) for chunk in past.chunks)
@@ -51,29 +65,58 @@ def _nodes(node: Tree) -> Iterator[tuple[int, tuple[bytes, ...], int]]:
 def from_frames(reader: FrameReader) -> Generator[None, None, State]:
     """The inverse of `to_frames`, in steps. Raises BadInput."""
     reader.expect_format(FORMAT)
-    state: State = reader.frame(State)
+    revision, _, _, size, marks, (clock_ms, last_id, _, _), limits = reader.frame(_Head)
     roots = iter((yield from _read_trees(reader)))
+    ordered: deque[Item] = deque()
+    large: dict[int, deque[Item]] = {}
+
+    def read_items(names: Iterator[bytes]) -> Iterator[dict[bytes, Item]]:
+        for rows in reader.section(tuple[bytes, int, int, int, int]):
+            batch = {
+                key: (key, *row) for key, row in zip(islice(names, len(rows)), rows, strict=True)
+            }
+            ordered.extend(batch.values())
+            yield batch
+
+    def read_leases() -> Iterator[dict[int, Lease]]:
+        for rows in reader.section(tuple[int, int, int]):
+            pairs = zip(rows, roots, strict=False)
+            batch = {id: Lease(ttl_ms, due_ms, keys) for (id, ttl_ms, due_ms), keys in pairs}
+            large.update({id: deque() for id in batch if batch[id].keys.size > history.LARGE})
+            yield batch
+
     try:
         keys, by_deadline = islice(roots, 2)
-        names = tree.walk(keys)
-        items = yield from build_map(
-            {key: (key, *row) for key, row in zip(islice(names, len(rows)), rows, strict=True)}
-            for rows in reader.section(tuple[bytes, int, int, int, int])
-        )
-        table = yield from build_map(
-            {
-                id: Lease(ttl_ms, deadline_ms, own_keys)
-                for (id, ttl_ms, deadline_ms), own_keys in zip(rows, roots, strict=False)
-            }
-            for rows in reader.section(tuple[int, int, int])
-        )
+        items = yield from build_map(read_items(tree.walk(keys)))
+        table = yield from build_map(read_leases())
         if (len(items), len(table)) != (keys.size, by_deadline.size):
             raise ValueError
     except ValueError:
         raise reader.malformed("its keys or leases do not match their indexes") from None
-    past = yield from _read_history(reader, state.history)
-    leases = replace(state.leases, table=table, by_deadline=by_deadline)
-    return replace(state, items=items, keys=keys, history=past, leases=leases)
+    others: deque[Item] = deque()
+    while ordered:
+        for item in _taken(ordered, FRAME_ITEMS):
+            large.get(item[5], others).append(item)
+        yield
+    keys = yield from _index(others)
+    for id, own in large.items():
+        table = table.put(
+            id, Lease(table[id].ttl_ms, table[id].deadline_ms, (yield from _index(own)))
+        )
+    stones: list[Tombstone] = []
+    chunks, tail = yield from _read_history(reader, stones)
+    past = History(marks[0], chunks, marks[2], marks[3], tail, marks[5])
+    leases = Leases(clock_ms, last_id, table, by_deadline, tuple(large))
+    return State(revision, items, keys, size, past, leases, limits, Tombstones(swept=tuple(stones)))
+
+
+def _taken(queue: deque[Any], count: int) -> Iterator[Any]:
+    """Remove up to `count` elements as they are used, so that no one step has to free them all."""
+    return (queue.popleft() for _ in range(min(count, len(queue))))
+
+
+def _index(items: deque[Item]) -> Generator[None, None, Tree]:
+    return tree.build((item[0], history.tree_weight(item)) for item in _taken(items, len(items)))
 
 
 def _read_trees(reader: FrameReader) -> Generator[None, None, list[Tree]]:
@@ -82,23 +125,54 @@ def _read_trees(reader: FrameReader) -> Generator[None, None, list[Tree]]:
         for size, keys, count in rows:
             if (start := len(stack) - count) < 0:
                 raise reader.malformed("a node of a tree lacks its children")
-            stack[start:] = [Tree(size, keys, tuple(stack[start:]))]
+            stack[start:] = [Tree(size, keys, tuple(stack[start:]), (0,) * (count or len(keys)))]
         yield
     return stack
 
 
-def _read_history(reader: FrameReader, head: History) -> Generator[None, None, History]:
-    events: list[Event] = []
+def _read_history(
+    reader: FrameReader, stones: list[Tombstone]
+) -> Generator[None, None, tuple[tuple[Chunk, ...], tuple[Revision, ...]]]:
+    """Return the closed chunks and the tail, and add their tombstones to `stones`."""
+    events: deque[Event] = deque()
     for rows in reader.section(Event):
         events += rows
         yield
     revisions: list[Revision] = []
-    unused_events, unused_revisions = iter(events), iter(revisions)
     for rows in reader.section(_Count):
-        revisions += [tuple(islice(unused_events, count)) for count in rows]
+        for count in rows:
+            own = _taken(events, count)
+            revisions.append(
+                (yield from _large(own, stones)) if count > history.LARGE else tuple(own)
+            )
         yield
     chunks: list[Chunk] = []
+    unused = iter(revisions)
     for rows in reader.section(tuple[int, int, _Count]):
-        chunks += [Chunk(first, at, tuple(islice(unused_revisions, n))) for first, at, n in rows]
+        chunks += [Chunk(first, at, tuple(islice(unused, n))) for first, at, n in rows]
         yield
-    return replace(head, chunks=tuple(chunks), tail=tuple(unused_revisions))
+    return tuple(chunks), tuple(unused)
+
+
+def _large(events: Iterable[Event], stones: list[Tombstone]) -> Generator[None, None, Large]:
+    """Return a large revision, with a tombstone for each long run of deletions in key order."""
+    parts: list[Event | int] = []
+    run: deque[Item] = deque()
+    revision = 0
+    for number, event in enumerate(chain(events, [None])):
+        deleted = event[1] if event and not event[0][4] else None
+        if run and not (deleted and deleted[0] > run[-1][0]):
+            if len(run) > history.LARGE:
+                keys = yield from tree.build((item[0], 0) for item in run)
+                batches = iter(lambda: {item[0]: item for item in _taken(run, FRAME_ITEMS)}, {})
+                parts.append(len(stones))
+                stones.append(Tombstone(revision, (keys,), items=(yield from build_map(batches))))
+            parts += [((item[0], b"", 0, revision, 0, 0), item) for item in _taken(run, len(run))]
+        if event and deleted:
+            revision = event[0][3]
+            run.append(deleted)
+        elif event:
+            parts.append(event)
+        if number % FRAME_ITEMS == 0:
+            yield
+    return Large(tuple(parts))

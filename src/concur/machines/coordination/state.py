@@ -1,18 +1,27 @@
 """The state of the coordination machine."""
 
-import msgspec
+from collections.abc import Iterator, Sequence
+from typing import Any
 
+import msgspec
+from msgspec.structs import astuple
+
+from concur.machines.coordination import history, leases, tombstones, tree
 from concur.machines.coordination.commands import Item
-from concur.machines.coordination.history import History, Limits
-from concur.machines.coordination.leases import Leases
+from concur.machines.coordination.history import Event, History, Limits, Revision, Span
+from concur.machines.coordination.leases import Lease, Leases
+from concur.machines.coordination.tombstones import Tombstones
 from concur.machines.coordination.tree import Tree
+from concur.machines.digest import entries
 from concur.values import Map
 
 
 class State(msgspec.Struct, frozen=True, array_like=True):
     """The current `items`, their `keys` in order, their `size` in bytes, and the rest of a store.
 
-    Overwriting a key leaves `keys` alone.
+    `items` may still hold deleted items (`tombstones`), and `keys` lacks the keys of large leases
+    (`leases`), so read them through the methods. Overwriting a key with a value of the same length
+    leaves `keys` alone. States are equal if their contents are.
     """
 
     revision: int = 1
@@ -22,7 +31,57 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     history: History = History()
     leases: Leases = Leases()
     limits: Limits = Limits()
+    tombstones: Tombstones = Tombstones()
+
+    def get(self, key: bytes) -> Item | None:
+        """Return the item of `key`, or None."""
+        item, stones = self.items.get(key), self.tombstones
+        return None if item and stones.unswept and not tombstones.is_live(stones, item) else item
+
+    def walk(
+        self, low: bytes = b"", high: bytes | None = None, reverse: bool = False
+    ) -> Iterator[bytes]:
+        """Iterate over the keys in `[low, high)`, in order or in reverse."""
+        return tree.walk_all(leases.indexes(self.leases, self.keys), low, high, reverse)
+
+    def count(self, low: bytes = b"", high: bytes | None = None) -> int:
+        """Return the number of keys in `[low, high)`."""
+        return sum([tree.count(each, low, high) for each in leases.indexes(self.leases, self.keys)])
+
+    def keys_of(self, lease: Lease) -> Iterator[bytes]:
+        """Iterate over the keys of `lease`, in order."""
+        keys = tree.walk(lease.keys)
+        return filter(self.get, keys) if self.tombstones.unswept else keys
+
+    def events(
+        self, revision: Revision, spans: Sequence[Span] = ((b"", None),), by_key: bool = False
+    ) -> Iterator[Event]:
+        """Iterate over the events of a revision of the history, as `tombstones.events` does."""
+        return tombstones.events(self.tombstones, self.items, revision, spans, by_key)
+
+    def contents(self) -> Iterator[Any]:
+        """Yield the keys, the leases and the readable events, however they are held."""
+        for key in self.walk():
+            yield key, self.items.get(key)
+        for id, lease in entries(self.leases.table):
+            yield "lease", id, lease.ttl_ms, lease.deadline_ms
+            for key in self.keys_of(lease):
+                yield "leased", id, key
+        for revision in history.since(self.history, self.history.compacted):
+            for event in self.events(revision):  # each names its revision
+                yield "event", event
+
+    def _marks(self) -> tuple[Any, ...]:
+        past, table = self.history, self.leases
+        chunks = past.compacted, len(past.chunks), past.first, past.offset, past.tail_bytes
+        return self.revision, self.size, self.limits, chunks, table.clock_ms, table.last_id
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, State) or self._marks() != other._marks():
+            return False
+        return astuple(self) == astuple(other) or {*self.contents()} == {*other.contents()}
 
     def __hash__(self) -> int:
         # Checkers hash every state that they reach, so this must not visit the keys or the history.
-        return hash((self.revision, self.size, self.history.tail[-1:], self.leases.by_deadline))
+        last = [each for each in self.history.tail[-1:] if type(each) is tuple]
+        return hash((self.revision, self.size, *last, leases.earliest(self.leases)))

@@ -1,12 +1,14 @@
-"""An immutable ordered set of byte strings: a B+ tree whose nodes know their sizes.
+"""An immutable ordered set of byte strings: a B+ tree whose nodes know their sizes and weights.
 
 An update copies one path. A node is removed when it is empty and never merged, so the height is
 logarithmic in the number of insertions (Sen and Tarjan, "Deletion without rebalancing in multiway
 search trees", TODS 2014).
 """
 
+import heapq
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from itertools import islice
 
 import msgspec
 
@@ -18,46 +20,108 @@ class Tree(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A node with `size` members below it.
 
     A leaf has no children, and `keys` are its members. In any other node, `keys[i]` is above the
-    members of `children[i]` and not above those of `children[i + 1]`.
+    members of `children[i]` and not above those of `children[i + 1]`. `weights` has the
+    weight of each member of a leaf, or the total of each child.
     """
 
     size: int = 0
     keys: tuple[bytes, ...] = ()
     children: "tuple[Tree, ...]" = ()
+    weights: tuple[int, ...] = ()
 
 
-def insert(tree: Tree, key: bytes) -> Tree:
+def insert(tree: Tree, key: bytes, weight: int = 0) -> Tree:
     """Return `tree` with `key`, which must be absent."""
-    tree = _insert(tree, key)
+    tree = _insert(tree, key, weight)
     if len(tree.keys) <= WIDTH_MAX:
         return tree
     separator, halves = _split(tree)
-    return Tree(tree.size, (separator,), halves)
+    return _parent((separator,), halves)
 
 
-def _insert(node: Tree, key: bytes) -> Tree:
-    keys = node.keys
+def _insert(node: Tree, key: bytes, weight: int) -> Tree:
+    keys, weights = node.keys, list(node.weights)
     at = bisect_right(keys, key)
     if not node.children:
         members = list(keys)
         members.insert(at, key)
-        return Tree(node.size + 1, tuple(members))
+        weights.insert(at, weight)
+        return Tree(node.size + 1, tuple(members), (), tuple(weights))
     children = list(node.children)
-    child = children[at] = _insert(children[at], key)
+    child = children[at] = _insert(children[at], key, weight)
+    weights[at] += weight
     if len(child.keys) > WIDTH_MAX:
-        separator, children[at : at + 1] = _split(child)
+        separator, halves = _split(child)
+        children[at : at + 1], weights[at : at + 1] = halves, [sum(h.weights) for h in halves]
         keys = (*keys[:at], separator, *keys[at:])
-    return Tree(node.size + 1, keys, tuple(children))
+    return Tree(node.size + 1, keys, tuple(children), tuple(weights))
 
 
 def _split(node: Tree) -> tuple[bytes, tuple[Tree, Tree]]:
-    keys, half = node.keys, len(node.keys) // 2
+    keys, children, weights, half = node.keys, node.children, node.weights, len(node.keys) // 2
+    if not children:
+        left, right = _leaf(keys[:half], weights[:half]), _leaf(keys[half:], weights[half:])
+    else:
+        left = _parent(keys[:half], children[: half + 1])
+        right = _parent(keys[half + 1 :], children[half + 1 :])
+    return keys[half], (left, right)
+
+
+def _leaf(keys: tuple[bytes, ...], weights: tuple[int, ...]) -> Tree:
+    return Tree(len(keys), keys, (), weights)
+
+
+def _parent(separators: Sequence[bytes], children: Sequence[Tree]) -> Tree:
+    """Return the node above those of `children` that are not empty."""
+    kept = [at for at, child in enumerate(children) if child.size]
+    keys, below = [separators[at - 1] for at in kept[1:]], [children[at] for at in kept]
+    weights = [sum(child.weights) for child in below]
+    return Tree(sum([child.size for child in below]), tuple(keys), tuple(below), tuple(weights))
+
+
+def build(members: Iterable[tuple[bytes, int]]) -> Generator[None, None, Tree]:
+    """Return the tree of sorted (key, weight) pairs, and take a step for each `WIDTH_MAX` nodes."""
+    rest, level = iter(members), []
+    while pairs := tuple(islice(rest, WIDTH_MAX)):
+        level.append((pairs[0][0], _leaf(*zip(*pairs, strict=True))))
+        if len(level) % WIDTH_MAX == 0:
+            yield
+    while len(level) > 1:
+        nodes, level = iter(level), []
+        while group := tuple(islice(nodes, WIDTH_MAX)):
+            firsts, children = zip(*group, strict=True)
+            level.append((firsts[0], _parent(firsts[1:], children)))
+            yield
+    return level[0][1] if level else Tree()
+
+
+def reweigh(node: Tree, key: bytes, change: int) -> Tree:
+    """Return the tree with `change` added to the weight of `key`, which must be present."""
+    at, children, weights = bisect_right(node.keys, key), node.children, list(node.weights)
+    weights[at if children else at - 1] += change
+    if children:
+        below = list(children)
+        below[at] = reweigh(below[at], key, change)
+        children = tuple(below)
+    return Tree(node.size, node.keys, children, tuple(weights))
+
+
+def cut(node: Tree, low: bytes, high: bytes | None) -> tuple[Tree, Tree]:
+    """Return the members outside `[low, high)`, and those inside. It visits only the two edges."""
+    keys, weights = node.keys, node.weights
+    stop = len(keys) if high is None else bisect_left(keys, high)
     if not node.children:
-        return keys[half], (Tree(half, keys[:half]), Tree(len(keys) - half, keys[half:]))
-    left, right = node.children[: half + 1], node.children[half + 1 :]
-    size = sum([child.size for child in left])
-    halves = Tree(size, keys[:half], left), Tree(node.size - size, keys[half + 1 :], right)
-    return keys[half], halves
+        start = min(stop, bisect_left(keys, low))
+        outside = _leaf(keys[:start] + keys[stop:], weights[:start] + weights[stop:])
+        return outside, _leaf(keys[start:stop], weights[start:stop])
+    start, empty = bisect_right(keys, low), Tree()
+    parts = [
+        cut(child, low, high) if at in (start, stop)
+        else (empty, child) if start < at < stop
+        else (child, empty)
+        for at, child in enumerate(node.children)
+    ]  # fmt: skip
+    return _parent(keys, [part[0] for part in parts]), _parent(keys, [part[1] for part in parts])
 
 
 def remove(tree: Tree, keys: Sequence[bytes]) -> Tree:
@@ -71,20 +135,21 @@ def remove(tree: Tree, keys: Sequence[bytes]) -> Tree:
 def _remove(node: Tree, keys: Sequence[bytes]) -> Tree:
     if len(keys) == node.size:
         return Tree()
-    kept, children = list(node.keys), list(node.children)
+    kept, children, weights = list(node.keys), list(node.children), list(node.weights)
     stop = len(keys)
     while stop:  # from the right, so that positions in `node` remain valid
         at = bisect_right(node.keys, keys[stop - 1])
         if not children:
-            del kept[at - 1]
+            del kept[at - 1], weights[at - 1]
             stop -= 1
             continue
         start = bisect_left(keys, node.keys[at - 1]) if at else 0
         children[at] = _remove(children[at], keys[start:stop])
+        weights[at] = sum(children[at].weights)
         if not children[at].size:
-            del children[at], kept[max(0, at - 1)]
+            del children[at], weights[at], kept[max(0, at - 1)]
         stop = start
-    return Tree(node.size - len(keys), tuple(kept), tuple(children))
+    return Tree(node.size - len(keys), tuple(kept), tuple(children), tuple(weights))
 
 
 def count(tree: Tree, low: bytes, high: bytes | None) -> int:
@@ -111,3 +176,16 @@ def walk(
         yield from keys[bisect_left(keys, low) : stop][::step]
     for child in tree.children[bisect_right(keys, low) : stop + 1][::step]:
         yield from walk(child, low, high, reverse)
+
+
+def walk_all(
+    trees: Sequence[Tree], low: bytes = b"", high: bytes | None = None, reverse: bool = False
+) -> Iterator[bytes]:
+    """Like `walk`, for the union of disjoint trees."""
+    walks = [walk(tree, low, high, reverse) for tree in trees]
+    return walks[0] if len(walks) == 1 else heapq.merge(*walks, reverse=reverse)
+
+
+def contains(tree: Tree, key: bytes) -> bool:
+    """Return whether `key` is a member."""
+    return key in walk(tree, key, key + b"\0")
