@@ -51,6 +51,7 @@ CHECKS_MACHINES = {"concur.machines.check", "concur.machines.probe"}
 PICKLES = CHECKS_MACHINES | {"concur.testing.checks.static", "concur.testing.checks.hash_seeds"}
 PICKLES.add("concur.backends.shipping")  # tasks, for workers that the user started or trusts
 PICKLES.add("concur.embedded.objects.shipping")  # classes, from a program to its own child
+PICKLES.add("concur.embedded.objects.evaluation")  # only writes pickles, to compare them
 
 # The simplest core modules: they know nothing of nodes and protocols.
 VALUES = (
