@@ -142,6 +142,22 @@ def test_an_interrupt_before_the_first_instruction_of_exit_releases_the_lock(nod
     enter(node.lock("exit", timeout_s=DEADLINE_S))
 
 
+def test_an_interrupted_exit_ends_only_its_own_block(node):
+    semaphore, busy = node.semaphore("nested", 2), threading.Event()
+
+    def interrupt(frame, event, argument):
+        if event == "c_call" and frame.f_code.co_name == "run" and argument.__name__ == "acquire":
+            raise Interrupt
+
+    with semaphore as outer:
+        with suppress(Interrupt), semaphore as inner:
+            node._thread.post(busy.wait)  # the loop learns of the exit and its end together
+            sys.setprofile(interrupt)
+        busy.set()
+        until(lambda: not inner.valid)
+        assert node.store.txn([outer.guard]).succeeded
+
+
 def test_a_block_that_is_entered_without_a_with_statement_lasts_until_its_exit(node):
     lock = node.lock("explicit")
     enter(lock)

@@ -29,7 +29,7 @@ class _Exit:
     def __get__(self, instance: "Blocking | None", owner: type["Blocking"]) -> Callable[..., Any]:
         if instance is None:
             return owner._leave
-        method = partial(instance._leave)  # it has no frame, so no traceback keeps it alive
+        method = partial(instance._leave, block=None)  # no frame, so no traceback keeps it alive
         instance._statements[threading.get_ident()] = weakref.ref(method)
         return method
 
@@ -76,7 +76,9 @@ class Blocking:
 
     def __enter__(self) -> Any:
         self._special("__aenter__", "a context manager")
-        block = Block(self._target, self._thread, self._blocks, self._statement())
+        statement = self._statement()
+        block = Block(self._target, self._thread, self._blocks, statement)
+        getattr(statement(), "keywords", {})["block"] = block
 
         async def enter() -> Any:
             return self._wrap(await block.enter())
@@ -91,16 +93,13 @@ class Blocking:
     def _statement(self) -> Callable[[], object]:
         return self._statements.pop(threading.get_ident(), lambda: None)
 
-    def _leave(self, *exc_info: Any) -> Any:
-        owner = threading.get_ident()
-
-        def leave() -> Any:  # threads may share a lock, and each must release its own hold
-            own = [block for block in self._blocks if block.owner == owner]
-            return (own or self._blocks)[-1].exit(exc_info)
-
+    def _leave(self, *exc_info: Any, block: Block | None = None) -> Any:
         if self._thread.forked:
             return None  # the block is the parent's
-        return self._thread.run(Call(leave, releases=True))
+        if block is None:  # as with an ExitStack; threads may share a lock, each with its own hold
+            blocks = self._blocks.copy()
+            block = ([each for each in blocks if each.owner == threading.get_ident()] or blocks)[-1]
+        return self._thread.run(Call(partial(block.exit, exc_info), releases=True))
 
     def __iter__(self) -> Iterator[Any]:
         return self._iterate(self._thread.run(Call(self._special("__aiter__", "iterable"))))
@@ -230,7 +229,7 @@ class BlockingNode(Blocking):
             self._watch = weakref.ref(statement(), lambda _: self._thread.request_stop())
         return self
 
-    def _leave(self, *exc_info: Any) -> None:
+    def _leave(self, *exc_info: Any, block: Block | None = None) -> None:
         self.close()
 
 
