@@ -235,7 +235,7 @@ __all__ = [
 ]
 
 
-def __getattr__(name: str) -> Any:
+def _load(name: str) -> Any:
     if name == "__version__":
         from importlib.metadata import version
 
@@ -246,6 +246,12 @@ def __getattr__(name: str) -> Any:
     if home is None:
         raise AttributeError(f"module 'concur' has no attribute {name!r}")
     return getattr(importlib.import_module(home), name)
+
+
+if TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept any name
+    __version__: str
+else:
+    __getattr__ = _load
 
 
 def __dir__() -> list[str]:
