@@ -49,8 +49,8 @@ async def rate(call: Callable[[str], Awaitable[object]], outstanding: int, secon
 
 async def program(name: str, nodes: dict[str, str], folder: str, seconds: float) -> None:
     """Print the rate of each load. The programs begin each one together."""
-    options = {"directory": f"{folder}/{name}", "objects": {"bank": Bank}}
-    async with concur.aio.embed(name, nodes, **options) as node:
+    directory = f"{folder}/{name}"
+    async with concur.aio.embed(name, nodes, directory=directory, objects={"bank": Bank}) as node:
         bank, data, arrived = node["bank"], node.dict("data"), node.counter("arrived")
         calls = {"object": lambda key: bank.deposit(key, 1), "dict": lambda key: data.put(key, 1)}
         rates = []

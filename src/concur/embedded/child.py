@@ -6,6 +6,7 @@
 import asyncio
 import logging
 import os
+import signal
 import socket
 import sys
 import threading
@@ -96,6 +97,7 @@ async def main(channel: int, parent: int) -> int:
         level=logging.INFO, format=f"%(asctime)s {launch.config.node} %(levelname)s %(message)s"
     )
     raise_files_max()
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, a worker leaves no exit status
     watch = (asyncio.get_running_loop(), parent, channel)
     error: BaseException | None
     try:

@@ -1,17 +1,21 @@
 """Once a command is acknowledged its effect is fixed, and no method can harm a replica."""
 
 import asyncio
+import decimal
+import gc
 import itertools
 import os
 import random
 import signal
 import time
 import uuid
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from datetime import UTC, datetime
+from enum import Enum
 from pathlib import Path
 
 import msgspec
+import numpy as np
 import pytest
 
 import concur
@@ -26,6 +30,7 @@ from tests.embedded.objects.harness import Replica, replay, wait
 
 LOG = Path(__file__).parent / "data" / "commits-1.bin"
 GENERATOR = random.Random()
+NUMPY_GENERATOR = np.random.default_rng()
 FEE = [1]
 
 
@@ -62,8 +67,8 @@ class Journal:
         return self.lines[-1]
 
     @concur.command
-    def draw(self) -> float:
-        return GENERATOR.random()
+    def draw(self) -> list[float]:
+        return [GENERATOR.random(), NUMPY_GENERATOR.random(), np.random.random()]
 
     @concur.command
     def fill(self, count: int) -> None:
@@ -108,10 +113,14 @@ def test_a_replay_needs_no_code_and_gives_what_was_acknowledged(replica):
 
 
 def test_each_worker_draws_other_numbers(replica, monkeypatch):
-    monkeypatch.setattr(worker, "_generators", [GENERATOR])
+    monkeypatch.setattr(worker, "_generators", [])
+    monkeypatch.setattr(worker, "_program_files", [])
+    gc.unfreeze()  # frozen objects are not listed
+    worker.note_program_state()
+    gc.freeze()
     first = replica["journal"].draw()
     replica.restart(OBJECTS)
-    assert replica["journal"].draw() != first
+    assert not {*replica["journal"].draw()} & {*first}
 
 
 @pytest.mark.parametrize("how", ENDINGS)
@@ -141,6 +150,81 @@ def test_a_command_that_changes_a_class_attribute_is_refused(replica, which):
     with pytest.raises(TypeError, match=f"changed the class attribute Journal.{which}"):
         replica["journal"].keep_in_class(which)
     assert replica["journal"].pay(2) == 1
+
+
+def test_a_decimal_context_may_be_a_class_attribute():
+    @concur.replicated
+    class Till:
+        MONEY = decimal.Context(prec=4)
+        share: decimal.Decimal = decimal.Decimal(0)
+
+        @concur.command
+        def split(self) -> str:
+            self.share = self.MONEY.divide(1, 3)
+            return str(self.share)
+
+    assert Replica({"till": Till})["till"].split() == "0.3333"
+
+
+def hall(seat="row col", states="FREE SOLD", field="owners", **more):
+    """Return a class under one fingerprint, as an edit of its source would make it."""
+    key = make_dataclass("Seat", [(name, int) for name in seat.split()], frozen=True)
+
+    def book(self) -> bool:
+        owners, place = getattr(self, field), key(**dict.fromkeys(seat.split(), 1))
+        return place not in owners and not owners.update({place: None})
+
+    annotations = {field: dict[key, Enum("State", states) | None]} | dict.fromkeys(more, int)
+    members = {"__annotations__": annotations, field: {}, "book": concur.command(book), **more}
+    members["extra_"] = concur.query(lambda self: self.extra)
+    return {"hall": concur.replicated(fingerprint="pinned")(type("Hall", (), members))}
+
+
+@pytest.mark.parametrize(
+    ("edit", "lost"),
+    [
+        ({"seat": "col row"}, r"the dataclass Seat\(row, col\)"),
+        ({"seat": "row col deck"}, r"the dataclass Seat\(row, col\)"),
+        ({"states": "FREE TAKEN"}, "the member State.SOLD"),
+        ({"states": [("FREE", 1), ("SOLD", 1)]}, "the member State.SOLD"),
+        ({"field": "holders"}, "the field owners"),
+    ],
+)
+def test_a_pinned_fingerprint_admits_no_edit_that_hides_stored_state(edit, lost):
+    replica = Replica(hall())
+    assert replica["hall"].book()
+    replica.restart(hall(**edit))
+    with pytest.raises(concur.CodeMismatch, match=f"stored with {lost}"):
+        replica["hall"].book()
+    replica.restart(hall())
+    assert not replica["hall"].book()
+
+
+def test_a_field_that_is_added_under_a_pinned_fingerprint_keeps_its_first_value():
+    replica = Replica(hall())
+    assert replica["hall"].book()
+    replica.restart(hall(states="NEW SOLD FREE", extra=1))
+    assert not replica["hall"].book()
+    replica.restart(hall(states="NEW SOLD FREE", extra=2))
+    assert replica["hall"].extra_() == 1
+
+
+def test_recent_commits_keep_no_results(replica):
+    replica["journal"].stamp()
+    ledger = replica.state.objects.instances["journal"].ledger
+    assert ledger.receipts
+    assert not replica.machine.executor.instance_at(ledger.token).ledger.receipts
+
+
+def test_a_call_that_a_failed_node_never_sent_keeps_its_definite_error(replica, monkeypatch):
+    async def failed(*_, **__):
+        raise concur.CodeMismatch("edited; restart the program")
+
+    replica["journal"].pay(2)
+    monkeypatch.setattr(replica, "poll", failed)
+    monkeypatch.setattr(replica, "supports", failed)
+    with pytest.raises(concur.CodeMismatch, match="restart the program"):
+        replica["journal"].pay(2)
 
 
 def ask(evaluator, request):

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 import concur
 from concur import CommandRefused
+from concur.embedded.objects.schema import Schema
 from tests.embedded.objects.harness import Replica, replay, stop_replicas
 from tests.embedded.objects.test_drafts import DICT, LIST, SET, outcome
 from tests.scale import scaled
@@ -134,3 +135,35 @@ def test_every_key_finds_exactly_the_keys_that_equal_it():
                 assert steps[0][1] == 0 or type(KEYS[stored]) is Ticket
             else:
                 assert result == plain.do(steps)
+
+
+@dataclass(frozen=True)
+class Badge:
+    role: Role
+    number: int
+
+
+@concur.replicated
+class Guests:
+    badges: set[Badge] = concur.field(set)
+    people: set[Person] = concur.field(set)
+
+    @concur.command
+    def admit(self, numbers: list[int]) -> bool:
+        self.badges.update(Badge(Role.GUEST, number) for number in numbers)
+        return Badge(Role.GUEST, 0) in self.badges
+
+    @concur.command
+    def greet(self, numbers: list[int]) -> int:
+        self.people.update(Person(number % 150, str(number)) for number in numbers)
+        return len(self.people)
+
+
+def test_new_keys_do_not_read_all_the_others(monkeypatch):
+    guests, opened, original = Replica({"guests": Guests})["guests"], [], Schema._instance
+    guests.admit(list(range(200)))
+    monkeypatch.setattr(Schema, "_instance", lambda *call: opened.append(1) or original(*call))
+    assert guests.admit([200])
+    assert len(opened) < 10
+    assert guests.greet(list(range(200))) == 150
+    assert len(opened) < 500

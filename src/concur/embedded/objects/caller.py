@@ -114,7 +114,8 @@ class Caller:
         is_open = pending.sent and self._mode == "command"
         if is_open or error is None:
             kind = IndefiniteError if is_open else DefiniteError
-            why = str(error or f"no answer within {pending.timeout_s:g} s").partition(";")[0]
+            why = str(error or f"no answer within {pending.timeout_s:g} s")
+            why = why.partition("; the operation ")[0]
             error = self._connection.explained(kind(why))
         pending.future.set_exception(error)
 
@@ -123,6 +124,7 @@ class Caller:
             try:
                 await (self._send if self._is_current() else self._open)(batch)
             except Exception as error:
+                self._serial_s = float("-inf")  # the next call learns the cause before it is sent
                 for pending in batch:
                     self._fail(pending, error)
 
@@ -142,6 +144,9 @@ class Caller:
 
     async def _send(self, batch: list[_Pending]) -> None:
         connection, clock = self._connection, asyncio.get_running_loop().time
+        await connection.supports(ObjectHead(self._name))  # raises if the node is closed or failed
+        if not (batch := [pending for pending in batch if not pending.future.done()]):
+            return
         self._number += 1
         calls = tuple(pending.call for pending in batch)
         request = ObjectRequest(self._name, self._mode, self._id, self._number, self._serial, calls)
@@ -167,7 +172,8 @@ class Caller:
     async def _open(self, batch: list[_Pending]) -> None:
         """Learn the object's serial, or give the calls the reason why there is no such object."""
         read = self._connection.read_local if self._mode == "local" else self._connection.read
-        status, data = await read(ObjectHead(self._name), timeout_s=batch[-1].timeout_s)
+        timeout_s = max(pending.timeout_s for pending in batch)  # each call has its own timer
+        status, data = await read(ObjectHead(self._name), timeout_s=timeout_s)
         if status == OK:
             self._serial, self._serial_s = stored.decode(data)[0], asyncio.get_running_loop().time()
             self._queue.extendleft(reversed(batch))

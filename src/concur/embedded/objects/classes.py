@@ -4,15 +4,16 @@ import dataclasses
 import hashlib
 import inspect
 import typing
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from copy import deepcopy
+from enum import Enum
 from typing import Any, ClassVar, NamedTuple, TypeVar, overload
 
 from concur.embedded.objects.fingerprint import Description
 from concur.embedded.objects.schema import Schema
 from concur.embedded.objects.shapes import Shape, Unfit, shape_of
-from concur.embedded.objects.stored import encode
+from concur.embedded.objects.stored import Member, encode
 from concur.errors import BadInput, whole
 
 T = TypeVar("T")
@@ -148,7 +149,8 @@ class Method(NamedTuple):
 class Code:
     """One version of a replicated class, with resolved annotations and its fingerprint.
 
-    Raises Unfit for an invalid field or method.
+    `layout` lists the names under which its state is stored. Raises Unfit for an invalid field or
+    method.
     """
 
     def __init__(self, cls: type, version: int, fingerprint: str | None) -> None:
@@ -178,7 +180,7 @@ class Code:
                 self._register(kind, description)
         initial = {name: getattr(cls, name) for name in self.fields if hasattr(cls, name)}
         self.defaults = self.schema.freeze_fields(initial, self.fields, 0)
-        self.errors = description.errors
+        self.errors, self.layout = description.errors, tuple(self._layout())
         shapes = [self.fields, *[method.shapes for method in self.methods.values()]]
         shapes += [self.schema.fields[name] for name in sorted(self.schema.fields)]
         lines = [f"{name}: {shape.text}" for group in shapes for name, shape in group.items()]
@@ -187,6 +189,16 @@ class Code:
         self.fingerprint = fingerprint or hashlib.sha256(text.encode()).hexdigest()[:16]
         self._packages = description.covered
         self._imported = None if fingerprint else self._describe_imported()
+
+    def _layout(self) -> Iterator[str]:
+        schema = self.schema
+        yield from (f"the field {name}" for name in sorted(self.fields))
+        for name in sorted(schema.classes_in(*self.fields.values())):
+            if name in schema.fields:
+                yield f"the dataclass {name}({', '.join(schema.fields[name])})"
+            else:
+                members = {each.name for each in schema.classes[name].__members__.values()}
+                yield from (f"the member {name}.{each}" for each in sorted(members))
 
     def is_current(self) -> bool:
         """Return whether the helpers and constants in this process are those of `fingerprint`.
@@ -211,10 +223,26 @@ class Code:
         if dataclasses.is_dataclass(kind):
             self.schema.fields[name] = _field_shapes(kind, nested)
         self.schema.classes[name] = kind
-        self.schema.has_own_equality |= _has_own_equality(kind)
+        if _equals_its_value(kind):
+            for member in dict.fromkeys(kind.__members__.values()):  # type: ignore[attr-defined]
+                forms = self.schema.forms.setdefault(member.value, [member.value])
+                forms.append(Member(name, member.name))
+                self.schema.forms[forms[-1]] = forms
+        elif _has_own_equality(kind):
+            self.schema.own_equality.add(name)
         description.add(name, kind)
         for each in nested:
             self._register(each, description)
+
+
+def _equals_its_value(kind: Any) -> bool:
+    """Return whether `kind` is an enum such as a `StrEnum`, whose members equal their values."""
+    return issubclass(kind, Enum) and any(
+        kind.__eq__ is base.__eq__
+        and kind.__hash__ is base.__hash__
+        and all(type(each.value) is base and each == each.value for each in kind)
+        for base in (str, int, float, bytes)
+    )
 
 
 def _has_own_equality(kind: Any) -> bool:

@@ -18,6 +18,7 @@ from collections.abc import (
     MutableSet,
     ValuesView,
 )
+from math import prod
 from operator import index as to_index
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
     from concur.embedded.objects.schema import Schema
 
 _ABSENT: Any = object()
+_FORMS_MAX = 256  # a key with more equal forms is searched for
 _AUGMENTED_FROM = 13  # the arguments of the instruction BINARY_OP from here on are `+=`, `&=`, ...
 
 
@@ -221,16 +223,20 @@ class DraftList(Draft, MutableSequence[Any]):
         return self._noted(node)  # type: ignore[no-any-return]
 
 
-def _is_plain(key: Any) -> bool:
-    """Return whether a stored key holds no instance of a user's class."""
-    return all(map(_is_plain, key)) if type(key) is tuple else type(key) not in (Member, Record)
+def _parts(key: Any) -> Iterator[Any]:
+    """Yield a stored key and all that it contains."""
+    yield key
+    if type(key) in (tuple, Record):
+        for each in key if type(key) is tuple else (value for _, value in key.fields):
+            yield from _parts(each)
 
 
 class _Keyed(Draft):
     """What dicts and sets share. `_live` is indexed by stored keys, and has every new key."""
 
-    __slots__ = ()
+    __slots__ = ("_index",)
     _node: StoredDict
+    _index: dict[Any, Any]  # the stored form of each key, once `_search` has needed it
 
     def __len__(self) -> int:
         return len(self._node.entries)
@@ -246,28 +252,41 @@ class _Keyed(Draft):
             entry = self._node.entries.get(stored := self._stored(key))
         except Unfit:
             return None if schema.origins is None else self._search(key)
-        if schema.origins is None or not schema.has_own_equality:
+        if schema.origins is None or not (schema.own_equality or schema.forms):
             return entry
         if entry is None:
-            is_plain = _is_plain(stored) and not self._shapes[0].allows_named()
-            return None if is_plain else self._search(key)
-        if id(key) not in self._keys and schema.open(entry.key, ANY, 0) != key:
+            return self._find_equal(key, stored)
+        if (
+            schema.own_equality
+            and id(key) not in self._keys
+            and schema.open(entry.key, ANY, 0) != key
+        ):
             raise Unfit(
                 f"the key {key!r:.40} differs from its own copy, expected equal fields to suffice"
             )
         return entry
 
+    def _find_equal(self, key: Any, stored: Any) -> Any:
+        """Return the entry of a key that equals `key` but has another stored form, or None."""
+        schema, parts = self._schema, list(_parts(stored))
+        if schema.own_equality:
+            named = {each.kind for each in parts if type(each) in (Member, Record)}
+            if schema.own_equality & (named | schema.classes_in(self._shapes[0])):
+                return self._search(key)
+        if prod(len(schema.forms.get(each, (each,))) for each in parts) > _FORMS_MAX:
+            return self._search(key)
+        return next(filter(None, map(self._node.entries.get, schema.equal_forms(stored))), None)
+
     def _known(self, key: Any) -> Any:
-        if self._schema.has_own_equality:
+        if self._schema.own_equality:
             self._keys[id(key)] = key
         return key
 
     def _search(self, key: Any) -> Any:
         """Find a key whose stored form does not show what it equals, as a built-in dict would."""
-        wanted = {key}
-        return next(
-            (e for e in self._node.walk() if self._schema.open(e.key, ANY, 0) in wanted), None
-        )
+        if not hasattr(self, "_index"):
+            self._index = {self._schema.open(e.key, ANY, 0): e.key for e in self._node.walk()}
+        return self._node.entries.get(self._index[key]) if key in self._index else None
 
     def __contains__(self, key: object) -> bool:
         return self._find(key) is not None
@@ -286,6 +305,8 @@ class _Keyed(Draft):
         if (entry := self._find(key)) is None:
             self._node = self._node.put(stored := self._stored(key), None)
             self._known(key)
+            if hasattr(self, "_index"):
+                self._index[self._schema.open(stored, ANY, 0)] = stored
         self._live[stored if entry is None else entry.key] = value
 
     def _remove(self, key: Any) -> bool:

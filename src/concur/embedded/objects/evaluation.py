@@ -1,5 +1,6 @@
 """Run calls of an object's methods on its state, and describe their effects as patches."""
 
+import decimal
 import logging
 import pickle
 import random
@@ -30,6 +31,9 @@ from concur.values import Map
 BYTES_ENOUGH = 1 << 20
 """An evaluation ends with the call that brings its results and patches to this size."""
 
+LAYOUT = ""
+"""The field that records `Code.layout`. Code with a pinned fingerprint may only add to it."""
+
 
 class Job(msgspec.Struct, array_like=True):
     """The calls to evaluate. `failures` has the outcomes of those that have stopped a worker."""
@@ -58,11 +62,12 @@ def evaluate(
     steps: list[bytes] = []
     outcomes: list[Result] = []
     code, size, spoiled = executor.code(instance.release), 0, False
-    if instance.ledger.serial < 2:
-        fields = {name: instance.fields.get(name, code.defaults[name]) for name in code.fields}
-        whole = Instance(instance.release, Map(fields))
-        steps += [] if job.read_only else [_step(Instance(whole.release), whole, {}, True)]
-        instance = whole
+    if (layout := instance.fields.get(LAYOUT, ())) != code.layout:
+        if lost := sorted(set(layout) - set(code.layout)):
+            return Evaluation([_outgrown(instance.release, lost[0])] * len(job.calls), b"\x90")
+        before, instance = instance, _completed(instance, code)
+        if not job.read_only:
+            steps.append(_step(before if layout else Instance(before.release), instance, {}, True))
     attributes = {} if job.read_only else _class_attributes(code)
     for index, call in enumerate(job.calls):
         if size >= BYTES_ENOUGH or spoiled or not begin(index, call.limit_s):
@@ -84,7 +89,7 @@ def evaluate(
             name = min(name for name in now | attributes if now.get(name) != attributes.get(name))
             problem = TypeError(
                 f"{instance.release.name}.{call.method}() changed the class attribute {name}, "
-                "which is not replicated; expected a field, which has an annotation"
+                "which is not replicated; give it an annotation to make it a field, or use a global"
             )
             new, outcome, spoiled = instance, (RAISED, encode_error(problem, code)), True
         if new is not instance:
@@ -102,10 +107,26 @@ def _run(
 ) -> tuple[Instance, bytes]:
     if call.method == UPGRADE and not job.read_only:
         version, members = stored.decode(call.arguments)
-        return executor.upgraded(old, Map(job.replicas), version, members), stored.encode(None)
+        new = executor.upgraded(old, Map(job.replicas), version, members)
+        new = old if new is old else _completed(new, executor.code(new.release))
+        return new, stored.encode(None)
     code = executor.code(old.release)
     schema = replace(code.schema, origins=origins)
     return run_method(code, schema, old, call.method, call.arguments, job.read_only)
+
+
+def _completed(instance: Instance, code: Code) -> Instance:
+    """Return `instance` with a value for every field of `code`, and with its layout."""
+    fields = {name: instance.fields.get(name, code.defaults[name]) for name in code.fields}
+    return Instance(instance.release, Map(fields | {LAYOUT: code.layout}))
+
+
+def _outgrown(release: Release, lost: str) -> Result:
+    return MISMATCH, stored.encode(
+        f"object {release.name!r} is stored with {lost}, which its class no longer has; restore "
+        f"it, and make the change with @concur.replicated(version={release.version + 1}, "
+        "previous=...)"
+    )
 
 
 def _step(old: Instance, new: Instance, origins: Origins, whole: bool) -> bytes:
@@ -129,16 +150,20 @@ def _class_attributes(code: Code) -> dict[str, Any]:
 
 
 _PLAIN = stored.SCALARS - {float}  # NaN differs from itself
+_STATELESS = (
+    type, FunctionType, ModuleType, property, logging.Logger, random.Random, decimal.Context,
+)  # fmt: skip
 
 
 class _Pickler(pickle.Pickler):
     """Writes what an object holds. Nothing reads these bytes, except to compare them."""
 
-    def persistent_id(self, value: Any) -> Any:
+    def reducer_override(self, value: Any) -> Any:
         if type(value) is GeneratorType and (frame := value.gi_frame):
-            return f"{frame.f_lasti} {frame.f_locals}"
-        shared = type | FunctionType | ModuleType | property | logging.Logger | random.Random
-        return id(value) if isinstance(value, shared) else None
+            return str, (f"{frame.f_lasti} {frame.f_locals}",)
+        if isinstance(value, _STATELESS) and value is not str:
+            return str, (id(value),)
+        return NotImplemented
 
 
 def _contents(value: Any) -> Any:

@@ -26,7 +26,7 @@ from concur.embedded.objects.state import (
     Result,
 )
 from concur.embedded.objects.worker import Stopped, Worker
-from concur.errors import DefiniteError, IndefiniteError
+from concur.errors import CommandRefused, DefiniteError, IndefiniteError
 from concur.messages import encode
 
 log = logging.getLogger("concur.serve")
@@ -133,13 +133,18 @@ class _Lane:
                 batch = list(islice(self._waiting.values(), REQUESTS_MAX))
                 try:
                     await (self._commands if self._mode == "command" else self._queries)(batch)
+                except (CommandRefused, MissingCode) as error:
+                    await self._report(error)
                 except (DefiniteError, IndefiniteError):  # a commit is conditional, so repeat it
                     await asyncio.sleep(RETRY_S)
-                except (MissingCode, OSError) as error:
-                    log.error("cannot run the methods of object %r: %s", self._name, error)
-                    await asyncio.sleep(1)
+                except OSError as error:
+                    await self._report(error)
         finally:
             self._worker.stop()
+
+    async def _report(self, error: BaseException) -> None:
+        log.error("cannot run the methods of object %r: %s", self._name, error)
+        await asyncio.sleep(1)
 
     async def _queries(self, batch: list[_Waiting]) -> None:
         instance = await self._latest() if batch and self._mode == "query" else self._instance

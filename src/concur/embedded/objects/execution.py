@@ -27,6 +27,7 @@ from concur.embedded.objects.schema import Schema
 from concur.embedded.objects.shapes import Unfit
 from concur.embedded.objects.state import (
     Instance,
+    Ledger,
     Name,
     ObjectCommit,
     ObjectsState,
@@ -162,7 +163,7 @@ class Executor:
         except CodeMismatch as error:
             return state, (MISMATCH, stored.encode(str(error)))
         except BaseException as error:  # even `sys.exit()` must not stop every replica
-            return state, (RAISED, encode_error(error, old and self.code(old.release)))
+            return state, (RAISED, encode_error(error, self.code(old.release) if old else None))
         return replace(state, instances=state.instances.put(name, new)), (OK, result)
 
     def _commit(self, state: ObjectsState, commit: ObjectCommit) -> tuple[ObjectsState, bool]:
@@ -171,7 +172,8 @@ class Executor:
             return state, False
         new, effects = done
         if effects is not None and commit.token not in self._recent:
-            self._recent[commit.token] = new, commit.base, effects.steps
+            bare = replace(new, commits=Ledger(new.ledger.serial, commit.token))  # no receipts
+            self._recent[commit.token] = bare, commit.base, effects.steps
             self._recent_bytes += len(effects.steps)
             while len(self._recent) > RECENT_MAX or self._recent_bytes > RECENT_BYTES_MAX:
                 self._recent_bytes -= len(self._recent.pop(next(iter(self._recent)))[2])
@@ -280,7 +282,8 @@ def _mismatch(needed: Release, node: str, releases: tuple[Release, ...]) -> str:
     if other := _find(releases, name, version):
         problem = (
             f"other code for that version ({other.fingerprint}); restore the class, and make the "
-            f"change in a new one with @concur.replicated(version={version + 1}, previous=...)"
+            f"change in a new one with @concur.replicated(version={version + 1}, previous=...), "
+            f"or admit an edit that keeps its fields with fingerprint={needed.fingerprint!r}"
         )
     elif any(each.name == name for each in releases):
         problem = "no class for that version; deploy it, or name it as `previous` of the next one"

@@ -1,11 +1,12 @@
 """`Schema`: convert between Python values and stored values, and check them on the way in."""
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime, timezone
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
+from itertools import product
 from types import SimpleNamespace
 from typing import Any
 
@@ -52,15 +53,17 @@ class Schema:
     """The dataclasses and enums that one class uses, and the shapes of their fields, by name.
 
     A replica rejects all other classes. A caller's schema is `lenient` and accepts them.
-    `has_own_equality` says that instances of one of them may be equal although their stored forms
-    differ, or the reverse. `origins` collects how drafts have changed. It is None for the calls
-    that replicas execute themselves, which must also find exactly the keys that they always did.
+    `forms` maps the members of enums such as `StrEnum`, and their values, to all stored values that
+    equal them. `own_equality` names the other classes whose instances may be equal although their
+    stored forms differ, or the reverse. `origins` collects how drafts have changed. It is None for
+    the calls that replicas execute themselves, which must find exactly the keys they always did.
     """
 
     classes: dict[str, Any] = dataclasses.field(default_factory=dict)
     fields: dict[str, dict[str, Shape]] = dataclasses.field(default_factory=dict)
     lenient: bool = False
-    has_own_equality: bool = False
+    forms: dict[Any, list[Any]] = dataclasses.field(default_factory=dict)
+    own_equality: set[str] = dataclasses.field(default_factory=set)
     origins: Origins | None = None
 
     def layout(self, name: str) -> list[Any] | None:
@@ -68,6 +71,30 @@ class Schema:
         if name in self.fields:
             return list(self.fields[name].items())
         return list(self.classes[name].__members__) if name in self.classes else None
+
+    def classes_in(self, *shapes: Shape) -> set[str]:
+        """Return the names of the classes that a value of one of `shapes` may be or contain."""
+        found: set[str] = set()
+        for shape in (todo := list(shapes)):
+            if shape.options is None:
+                return set(self.classes)
+            for kind, items in shape.options.items():
+                todo += items
+                for name, each in self.classes.items() if kind in self.classes else ():
+                    if name not in found and issubclass(each, self.classes[kind]):
+                        found.add(name)
+                        todo += self.fields.get(name, {}).values()
+        return found
+
+    def equal_forms(self, key: Any) -> Iterable[Any]:
+        """Return the stored values that equal the stored `key`, as far as `forms` tells."""
+        if type(key) is tuple:
+            return product(*map(self.equal_forms, key))
+        if type(key) is Record:
+            names, values = [name for name, _ in key.fields], tuple(x for _, x in key.fields)
+            forms = self.equal_forms(values)
+            return (Record(key.kind, tuple(zip(names, each, strict=True))) for each in forms)
+        return self.forms.get(key, (key,))
 
     # --- from Python values to stored values ------------------------------------------------------
 
@@ -100,7 +127,7 @@ class Schema:
             frozen = [self.freeze_item(i, x, items[0], depth) for i, x in enumerate(value)]
             return StoredList(Map(enumerate(frozen)))
         keys = [self.freeze_key(key, items[0], depth) for key in value]
-        if self.origins is not None and self.has_own_equality and len(set(keys)) < len(keys):
+        if self.origins is not None and self.own_equality and len(set(keys)) < len(keys):
             raise Unfit("two keys that differ but have equal fields, expected them to be equal")
         if kind is set:
             keys = sorted_keys(keys) if type(value) is set else keys

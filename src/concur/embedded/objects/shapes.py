@@ -60,13 +60,6 @@ class Shape(NamedTuple):
             return repeated[:1] * length
         return self.items((tuple, length))
 
-    def allows_named(self) -> bool:
-        """Return whether a value may be, or contain, an enum's member or a dataclass."""
-        return self.options is None or any(
-            type(kind) is str or any(item.allows_named() for item in items)
-            for kind, items in self.options.items()
-        )
-
 
 ANY = Shape("Any")
 

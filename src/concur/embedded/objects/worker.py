@@ -26,6 +26,7 @@ from msgspec.structs import replace
 
 from concur.embedded.objects.evaluation import Evaluation, Job, evaluate
 from concur.embedded.objects.execution import RAISED, Executor, encode_error
+from concur.embedded.objects.requests import Call
 from concur.embedded.objects.state import Instance, Ledger, Result, stepped
 from concur.serve.system.fd_limits import files_max
 
@@ -37,7 +38,7 @@ _Order = tuple[list[bytes], int, Job]
 """The steps of the commits to follow, the serial that they lead to, and the job."""
 
 _program_files: list[int] = []
-_generators: list[random.Random] = []
+_generators: list[Any] = []
 
 
 def note_program_state() -> None:
@@ -46,7 +47,8 @@ def note_program_state() -> None:
     A worker keeps their files open. It also seeds their generators afresh, or each worker would
     draw the same numbers as the one before.
     """
-    _generators[:] = [each for each in gc.get_objects() if issubclass(type(each), random.Random)]
+    kinds = random.Random, getattr(sys.modules.get("numpy.random"), "BitGenerator", random.Random)
+    _generators[:] = [each for each in gc.get_objects() if issubclass(type(each), kinds)]
     for descriptor in map(int, os.listdir("/dev/fd")):
         with suppress(OSError):
             if descriptor > 2 and stat.S_ISREG(os.fstat(descriptor).st_mode):
@@ -61,8 +63,10 @@ class Stopped(Exception):
         self.index, self.outcome = index, outcome
 
 
-def _too_slow(limit_s: float) -> TimeoutError:
-    return TimeoutError(f"the method did not return within {limit_s:g} s; raise timeout_s for more")
+def _too_slow(call: Call) -> TimeoutError:
+    return TimeoutError(
+        f"{call.method}() did not return within {call.limit_s:g} s; raise timeout_s for more"
+    )
 
 
 class Worker:
@@ -75,13 +79,13 @@ class Worker:
         """Evaluate `job` on `instance`. Raises Stopped, or OSError if no process can be started."""
         if threading.current_thread() is not threading.main_thread():
             return evaluate(self._executor, instance, job, lambda *_: True)
-        limits_s = [0.0]
+        running = [0]
 
         def interrupt(*_: Any) -> None:
-            raise _too_slow(limits_s[0])
+            raise _too_slow(job.calls[running[0]])
 
-        def begin(_: int, limit_s: float) -> bool:
-            limits_s[0] = limit_s
+        def begin(index: int, limit_s: float) -> bool:
+            running[0] = index
             signal.setitimer(signal.ITIMER_VIRTUAL, limit_s)
             return True
 
@@ -133,7 +137,7 @@ class ForkedWorker(Worker):
             return ChildProcessError(f"the process that runs methods {how}")
         error: Exception = RuntimeError(f"the process that ran the method {how}")
         if timed_out or status == -signal.SIGALRM:
-            error = _too_slow(job.calls[index].limit_s)
+            error = _too_slow(job.calls[index])
         return Stopped(index, (RAISED, encode_error(error, None)))
 
     def stop(self) -> None:
@@ -208,5 +212,8 @@ def _leave_server(channel: int) -> None:
         os.closerange(at, kept)
         at = kept + 1
     for generator in _generators:
-        generator.seed()
+        if isinstance(generator, random.Random):
+            generator.seed()
+        else:
+            generator.state = type(generator)().state
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
