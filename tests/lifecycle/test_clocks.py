@@ -17,9 +17,11 @@ DAY_S = 86_400
 
 
 @contextmanager
-def cluster():
+def cluster(size=3):
     with scratch() as root, Simulation(1) as system:
-        site = Site(Schedule.parse("raft r 3 bootstrap 1"), system, Path(root), lambda line: None)
+        site = Site(
+            Schedule.parse(f"raft r {size} bootstrap 1"), system, Path(root), lambda line: None
+        )
         found(site, Random(1))
         yield site, *site.hosts
 
@@ -98,3 +100,17 @@ def test_no_expiry_is_set_while_two_clocks_disagree():
         site.start(b, "--bootstrap")
         site.wait(3)
         assert site.redis(a, "SET lock me EX 600") == b"+OK\r\n"
+
+
+def test_a_learner_does_not_adopt_the_clock_of_the_only_voter_that_it_reaches():
+    with cluster(4) as (site, a, _, c, learner):
+        site.admin(a, "members", "r1,r2,r3", "--learners", "r4")
+        site.wait(2)
+        assert site.redis(a, "SET session x EX 3600") == b"+OK\r\n"
+        c.clock_error_s = DAY_S
+        site.backend.partition([c, learner])
+        site.wait(6)
+        site.backend.clock.at(site.backend.clock.now + 2 * 10**8, lambda _: site.heal())
+        site.redis(learner, "SET other 1 EX 60")
+        site.wait(5)
+        assert site.redis(a, "EXISTS session") == b":1\r\n"

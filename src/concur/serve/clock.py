@@ -165,10 +165,10 @@ class Clock(Service):
         if not known and len(voters) > 1:
             return  # nothing commits either, and the last comparison is better than none
         is_alone = not known
-        if self.server.config.node in voters:
+        majority = len(voters) // 2 + 1
+        if self.server.config.node in voters or len(known) < majority:
             known.append(env.wall_ns() // 1_000_000 - now_ms)
         known.sort()
-        majority = len(voters) // 2 + 1
         agreed_ms = min(known[-majority:], default=0)
         self._agreed_ms = None if is_alone else agreed_ms
         # One wrong clock decides the time only if it is the earliest, and no other is near it.
