@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
 import pytest
@@ -168,6 +169,22 @@ def test_a_block_that_is_entered_without_a_with_statement_lasts_until_its_exit(n
     assert node.store.txn([held.guard]).succeeded
     lock.__exit__(None, None, None)
     assert not held.valid
+    leave = lock.__exit__
+    for _ in range(2):
+        held = lock.__enter__()
+        leave(None, None, None)
+        assert not held.valid
+
+
+def test_an_exit_stack_ends_a_block_that_is_held_and_not_one_that_waits(node):
+    lock, stack = node.lock("stacked", timeout_s=DEADLINE_S), ExitStack()
+    with ThreadPoolExecutor(1) as pool:
+        held = pool.submit(stack.enter_context, lock).result()
+        waiter = pool.submit(enter, lock)
+        until(lambda: len(lock._blocks) == 2)
+        stack.close()
+        assert not held.valid
+        waiter.result()
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")

@@ -212,6 +212,7 @@ class Block:
         self._blocks, self._statement = blocks, statement
         self._watch: weakref.ref[object] | None = None
         self.owner = threading.get_ident()
+        self.is_held = False  # between its `__enter__` and its `__exit__`, in the callers' view
 
     async def enter(self) -> Any:
         loop = asyncio.get_running_loop()

@@ -86,7 +86,9 @@ class Blocking:
         async def undo(_: Any) -> None:
             block.abandon()
 
-        return self._thread.run(Call(enter, undo))
+        value = self._thread.run(Call(enter, undo))
+        block.is_held = True
+        return value
 
     __exit__ = _Exit()
 
@@ -96,9 +98,13 @@ class Blocking:
     def _leave(self, *exc_info: Any, block: Block | None = None) -> Any:
         if self._thread.forked:
             return None  # the block is the parent's
-        if block is None:  # as with an ExitStack; threads may share a lock, each with its own hold
-            blocks = self._blocks.copy()
-            block = ([each for each in blocks if each.owner == threading.get_ident()] or blocks)[-1]
+        if block is None or not block.is_held:  # as with an ExitStack; threads may share a lock
+            held = [each for each in self._blocks.copy() if each.is_held]
+            own = [each for each in held if each.owner == threading.get_ident()]
+            if block is not None and not own:
+                return None
+            block = (own or held)[-1]
+        block.is_held = False
         return self._thread.run(Call(partial(block.exit, exc_info), releases=True))
 
     def __iter__(self) -> Iterator[Any]:
