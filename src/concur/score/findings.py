@@ -99,14 +99,13 @@ def _violations(found: Results) -> list[str]:
                 what = f"VIOLATED its declared {row.guarantee} consistency"
             lines.append(f"{row.protocol} {what} ({row.reason}). Its metrics are left out.")
     # `_nothing_answered` reports the others, for which no budget would help.
-    undecided = [
-        r for r in found.rows if r.valid == "unknown" and NOTHING_COMPLETED not in r.reason
-    ]
+    undecided = [r for r in found.rows if r.valid == "unknown" and r.figures["commands"]]
     for model in dict.fromkeys(row.guarantee for row in undecided):
         rows = [row for row in undecided if row.guarantee == model]
+        advice = "" if NOTHING_COMPLETED in rows[0].reason else f" {undecided_advice(model)}"
         lines.append(
             f"It is unknown whether the history of {names(rows)} {satisfies(model)} "
-            f"({rows[0].reason}). {undecided_advice(model)}"
+            f"({rows[0].reason}).{advice}"
         )
     return lines
 
