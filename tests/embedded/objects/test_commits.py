@@ -11,7 +11,7 @@ import time
 import uuid
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, datetime
-from enum import Enum
+from enum import Enum, StrEnum
 from pathlib import Path
 
 import msgspec
@@ -169,12 +169,13 @@ def test_a_decimal_context_may_be_a_class_attribute():
 def hall(seat="row col", states="FREE SOLD", field="owners", **more):
     """Return a class under one fingerprint, as an edit of its source would make it."""
     key = make_dataclass("Seat", [(name, int) for name in seat.split()], frozen=True)
+    state = Enum("State", states)
 
     def book(self) -> bool:
         owners, place = getattr(self, field), key(**dict.fromkeys(seat.split(), 1))
-        return place not in owners and not owners.update({place: None})
+        return place not in owners and not owners.update({place: state["SOLD"]})
 
-    annotations = {field: dict[key, Enum("State", states) | None]} | dict.fromkeys(more, int)
+    annotations = {field: dict[key, state]} | dict.fromkeys(more, int)
     members = {"__annotations__": annotations, field: {}, "book": concur.command(book), **more}
     members["extra_"] = concur.query(lambda self: self.extra)
     return {"hall": concur.replicated(fingerprint="pinned")(type("Hall", (), members))}
@@ -190,9 +191,11 @@ def hall(seat="row col", states="FREE SOLD", field="owners", **more):
         ({"field": "holders"}, "the field owners"),
     ],
 )
-def test_a_pinned_fingerprint_admits_no_edit_that_hides_stored_state(edit, lost):
-    replica = Replica(hall())
+@pytest.mark.parametrize("is_converted", [True, False])
+def test_a_pinned_fingerprint_admits_no_edit_that_hides_stored_state(edit, lost, is_converted):
+    replica = Replica(hall(), commits=is_converted)
     assert replica["hall"].book()
+    replica.commits = True
     replica.restart(hall(**edit))
     with pytest.raises(concur.CodeMismatch, match=f"stored with {lost}"):
         replica["hall"].book()
@@ -205,8 +208,30 @@ def test_a_field_that_is_added_under_a_pinned_fingerprint_keeps_its_first_value(
     assert replica["hall"].book()
     replica.restart(hall(states="NEW SOLD FREE", extra=1))
     assert not replica["hall"].book()
-    replica.restart(hall(states="NEW SOLD FREE", extra=2))
+    replica.restart(hall(states="SOLD", extra=2))  # no stored value has the other members
     assert replica["hall"].extra_() == 1
+
+
+def test_an_upgrade_finds_equal_keys():
+    role = StrEnum("Role", "admin")
+
+    @concur.replicated(fingerprint="one")
+    class One:
+        counts: dict[role | str, int] = concur.field(lambda: {role.admin: 5})
+
+    @concur.replicated(version=2, previous=One, fingerprint="two")
+    class Two(One):
+        def __upgrade__(self, old):
+            self.counts["admin"] = old.counts["admin"] + 1
+
+        @concur.query
+        def all(self) -> list[int]:
+            return [*self.counts.values()]
+
+    replica = Replica({"roles": One})
+    replica.restart({"roles": Two})
+    wait(replica.objects.upgrade("roles", 2, ()))
+    assert replica["roles"].all() == [6]
 
 
 def test_recent_commits_keep_no_results(replica):

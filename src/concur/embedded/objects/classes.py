@@ -4,7 +4,7 @@ import dataclasses
 import hashlib
 import inspect
 import typing
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from copy import deepcopy
 from enum import Enum
@@ -149,8 +149,7 @@ class Method(NamedTuple):
 class Code:
     """One version of a replicated class, with resolved annotations and its fingerprint.
 
-    `layout` lists the names under which its state is stored. Raises Unfit for an invalid field or
-    method.
+    Raises Unfit for an invalid field or method.
     """
 
     def __init__(self, cls: type, version: int, fingerprint: str | None) -> None:
@@ -180,7 +179,7 @@ class Code:
                 self._register(kind, description)
         initial = {name: getattr(cls, name) for name in self.fields if hasattr(cls, name)}
         self.defaults = self.schema.freeze_fields(initial, self.fields, 0)
-        self.errors, self.layout = description.errors, tuple(self._layout())
+        self.errors = description.errors
         shapes = [self.fields, *[method.shapes for method in self.methods.values()]]
         shapes += [self.schema.fields[name] for name in sorted(self.schema.fields)]
         lines = [f"{name}: {shape.text}" for group in shapes for name, shape in group.items()]
@@ -189,16 +188,6 @@ class Code:
         self.fingerprint = fingerprint or hashlib.sha256(text.encode()).hexdigest()[:16]
         self._packages = description.covered
         self._imported = None if fingerprint else self._describe_imported()
-
-    def _layout(self) -> Iterator[str]:
-        schema = self.schema
-        yield from (f"the field {name}" for name in sorted(self.fields))
-        for name in sorted(schema.classes_in(*self.fields.values())):
-            if name in schema.fields:
-                yield f"the dataclass {name}({', '.join(schema.fields[name])})"
-            else:
-                members = {each.name for each in schema.classes[name].__members__.values()}
-                yield from (f"the member {name}.{each}" for each in sorted(members))
 
     def is_current(self) -> bool:
         """Return whether the helpers and constants in this process are those of `fingerprint`.

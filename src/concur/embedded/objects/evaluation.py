@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from concur.embedded.objects import stored
+from concur.embedded.objects import layout, stored
 from concur.embedded.objects.changes import ABSENT, Origins, diff
 from concur.embedded.objects.classes import Code
 from concur.embedded.objects.execution import (
@@ -30,9 +30,6 @@ from concur.values import Map
 
 BYTES_ENOUGH = 1 << 20
 """An evaluation ends with the call that brings its results and patches to this size."""
-
-LAYOUT = ""
-"""The field that records `Code.layout`. Code with a pinned fingerprint may only add to it."""
 
 
 class Job(msgspec.Struct, array_like=True):
@@ -62,12 +59,13 @@ def evaluate(
     steps: list[bytes] = []
     outcomes: list[Result] = []
     code, size, spoiled = executor.code(instance.release), 0, False
-    if (layout := instance.fields.get(LAYOUT, ())) != code.layout:
-        if lost := sorted(set(layout) - set(code.layout)):
-            return Evaluation([_outgrown(instance.release, lost[0])] * len(job.calls), b"\x90")
-        before, instance = instance, _completed(instance, code)
-        if not job.read_only:
-            steps.append(_step(before if layout else Instance(before.release), instance, {}, True))
+    if (recorded := instance.fields.get(layout.FIELD)) != layout.layout_of(code):
+        before, (instance, lost) = instance, layout.adapted(instance, code)
+        if not job.read_only and instance.fields[layout.FIELD] != recorded:
+            base = Instance(before.release) if recorded is None else before
+            steps.append(_step(base, instance, {}, True))
+        if lost:
+            return Evaluation([_outgrown(instance.release, lost)] * len(job.calls), _joined(steps))
     attributes = {} if job.read_only else _class_attributes(code)
     for index, call in enumerate(job.calls):
         if size >= BYTES_ENOUGH or spoiled or not begin(index, call.limit_s):
@@ -99,7 +97,11 @@ def evaluate(
                 attributes = _class_attributes(code := executor.code(new.release))
         instance, size = new, size + len(outcome[1])
         outcomes.append(outcome)
-    return Evaluation(outcomes, msgspec.msgpack.encode(list(map(msgspec.Raw, steps))), spoiled)
+    return Evaluation(outcomes, _joined(steps), spoiled)
+
+
+def _joined(steps: list[bytes]) -> bytes:
+    return msgspec.msgpack.encode(list(map(msgspec.Raw, steps)))
 
 
 def _run(
@@ -107,25 +109,20 @@ def _run(
 ) -> tuple[Instance, bytes]:
     if call.method == UPGRADE and not job.read_only:
         version, members = stored.decode(call.arguments)
-        new = executor.upgraded(old, Map(job.replicas), version, members)
-        new = old if new is old else _completed(new, executor.code(new.release))
+        new = executor.upgraded(old, Map(job.replicas), version, members, origins={})
+        if new is not old:
+            names = layout.layout_of(executor.code(new.release))
+            new = Instance(new.release, new.fields.put(layout.FIELD, names))
         return new, stored.encode(None)
     code = executor.code(old.release)
     schema = replace(code.schema, origins=origins)
     return run_method(code, schema, old, call.method, call.arguments, job.read_only)
 
 
-def _completed(instance: Instance, code: Code) -> Instance:
-    """Return `instance` with a value for every field of `code`, and with its layout."""
-    fields = {name: instance.fields.get(name, code.defaults[name]) for name in code.fields}
-    return Instance(instance.release, Map(fields | {LAYOUT: code.layout}))
-
-
 def _outgrown(release: Release, lost: str) -> Result:
     return MISMATCH, stored.encode(
-        f"object {release.name!r} is stored with {lost}, which its class no longer has; restore "
-        f"it, and make the change with @concur.replicated(version={release.version + 1}, "
-        "previous=...)"
+        f"object {release.name!r} is stored with {lost}, which this node's class lacks; give the "
+        "node a class that has it, and remove or change it only in a new version"
     )
 
 
@@ -163,7 +160,7 @@ class _Pickler(pickle.Pickler):
             return str, (f"{frame.f_lasti} {frame.f_locals}",)
         if isinstance(value, _STATELESS) and value is not str:
             return str, (id(value),)
-        return NotImplemented
+        return (str, ()) if type(value).__module__.startswith("numpy.random.") else NotImplemented
 
 
 def _contents(value: Any) -> Any:

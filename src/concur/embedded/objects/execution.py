@@ -10,10 +10,12 @@ when all known replicas have a class for it and most members have the same one, 
 start cannot lock the others out. It is upgraded when all members have announced the same code.
 """
 
+import dataclasses
 import re
 import sys
 import traceback
 from collections.abc import Iterator, Mapping
+from copy import copy
 from pathlib import PurePath
 from typing import Annotated, Any
 
@@ -21,6 +23,7 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.embedded.objects import stored
+from concur.embedded.objects.changes import Origins
 from concur.embedded.objects.classes import Code, versions_of
 from concur.embedded.objects.requests import VALUE_BYTES_MAX, ObjectHead, ObjectRequest
 from concur.embedded.objects.schema import Schema
@@ -218,9 +221,17 @@ class Executor:
         return code
 
     def upgraded(
-        self, old: Instance, replicas: Map[str, tuple[Release, ...]], version: int, members: Any
+        self,
+        old: Instance,
+        replicas: Map[str, tuple[Release, ...]],
+        version: int,
+        members: Any,
+        origins: Origins | None = None,
     ) -> Instance:
-        """Return the object at `version`, if all `members` or `replicas` have its code."""
+        """Return the object at `version`, if all `members` or `replicas` have its code.
+
+        `origins` is as in `Schema`.
+        """
         name, current = old.release.name, old.release.version
         if version == current:
             return old
@@ -237,7 +248,10 @@ class Executor:
                 f"object {name!r}: not all nodes have the same code for version {version} "
                 f"({listed}); restart them with it, then upgrade"
             )
-        return Instance(release, _migrate(self.code(old.release), self.code(release), old))
+        before, after = copy(self.code(old.release)), copy(self.code(release))
+        for code in (before, after):
+            code.schema = dataclasses.replace(code.schema, origins=origins)
+        return Instance(release, _migrate(before, after, old))
 
 
 def _check(state: ObjectsState, command: ObjectAnnounce | ObjectCheck) -> Result:

@@ -215,5 +215,6 @@ def _leave_server(channel: int) -> None:
         if isinstance(generator, random.Random):
             generator.seed()
         else:
-            generator.state = type(generator)().state
+            with suppress(TypeError):  # one from another library may need arguments
+                generator.state = type(generator)().state
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
