@@ -13,6 +13,7 @@ from tests.lifecycle.oracle import Violation
 from tests.lifecycle.site import keys_in
 
 PATIENCE_S = 3.0
+COMPARISON_S = 20.0
 """How long the operator watches a node that runs before it acts on the node's message."""
 SILENT_ROUNDS_MAX = 10
 ROUNDS_MAX = 30
@@ -266,7 +267,7 @@ def _messages(site, report):
 def repair(site):
     """Start every node, and follow the advice until `concur status` is content."""
     site.heal()
-    silent = 0
+    silent, has_waited = 0, False
     for _ in range(ROUNDS_MAX):
         for host in site.hosts:
             if host.process is None or host.process.status != 2:  # as the systemd unit does
@@ -280,6 +281,9 @@ def repair(site):
             skips = ((Remedy.RECOVER,), ())[: 1 + (silent > 0)]
             if any(follow(site, *message, skip) for skip in skips for message in messages):
                 silent = 0
+            elif "states differ" in messages[-1][1] and not has_waited:
+                has_waited = True
+                site.wait(COMPARISON_S)  # which ends the alarm if the odd replica has recovered
             elif (silent := silent + 1) == SILENT_ROUNDS_MAX:
                 raise Violation("no advice", "; ".join(f"{h}: {why}" for h, why in messages))
         for host in list(site.hosts):

@@ -2,6 +2,7 @@
 
 import copy
 import dataclasses
+import gc
 import os
 import subprocess
 import sys
@@ -270,11 +271,13 @@ def lines_run(function):
         return trace
 
     before = sys.gettrace()
+    gc.disable()  # or the finalizers of other tests' objects would count
     sys.settrace(trace)
     try:
         function()
     finally:
         sys.settrace(before)
+        gc.enable()
     return count
 
 

@@ -131,8 +131,10 @@ def test_an_embedded_cluster_keeps_its_objects_and_never_reuses_a_token(tmp_path
     concur_json("restore", "backup", "--dir", "new")
     second = deposit("new")
     assert concur_json("inspect", "new")["intact"]
-    assert "--object NAME=MODULE:CLASS" in refused("recover", "new", "--yes")
-    concur_json("recover", "new", "--yes", "--object", f"bank={Bank.__module__}:Bank")
+    shutil.copytree("new", "twin")
+    given = f"bank={Bank.__module__}:Bank"
+    concur_json("recover", "twin", "--yes", "--output", "twin.backup", "--object", given)
+    concur_json("recover", "new", "--yes")  # the log holds effects, so it needs no class
     third = deposit("new")
     assert (first[0], second[0], third[0]) == (11, 11, 12)
     assert first[1] < second[1] < third[1]
