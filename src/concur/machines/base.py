@@ -199,10 +199,7 @@ class Machine(Generic[S, C]):
         The default is the highest `feature_level` of their types. Override it if a later level has
         given a command a new field or value.
         """
-        level = FIRST
-        for kind in set(map(type, commands)):
-            level = max(level, getattr(kind, "feature_level", FIRST))
-        return level
+        return _level_of(frozenset(map(type, commands)))
 
     # --- encoding and execution -------------------------------------------------------------------
 
@@ -548,3 +545,8 @@ def _tag(kind: type[msgspec.Struct]) -> str:
 def _short(value: Any) -> str:
     text = repr(value)
     return text if len(text) <= 80 else text[:77] + "..."
+
+
+@lru_cache(256)
+def _level_of(kinds: frozenset[type]) -> int:
+    return max([getattr(kind, "feature_level", FIRST) for kind in kinds], default=FIRST)

@@ -243,9 +243,11 @@ class Upgrades(Service, Gate):
         return [*filter(None, refused), *self._skipped.values()]
 
 
-def _commands_in(value: Any) -> Iterator[Command]:
-    if type(value) is Command:
-        yield value
-    elif isinstance(value, tuple | msgspec.Struct):
-        for each in value if isinstance(value, tuple) else astuple(value):
-            yield from _commands_in(each)
+def _commands_in(message: Message) -> Iterator[Command]:
+    for value in (values := [*astuple(message)]):
+        if type(value) is Command:
+            yield value
+        elif isinstance(value, tuple):
+            values += value
+        elif isinstance(value, msgspec.Struct):
+            values += astuple(value)
