@@ -23,7 +23,8 @@ from concur.honu.engines.sqlite import SQLite
 from concur.messages import Codec, encode
 from concur.node import Config
 from concur.protocols.honu import Honu
-from concur.protocols.honu.anti_entropy import PAUSE_NS, AntiEntropy
+from concur.protocols.honu.anti_entropy import AntiEntropy
+from concur.protocols.honu.pulls import PAUSE_NS
 from concur.protocols.honu.records import Records, Settings, configure, qualify
 
 PROTOCOL = Honu(strategy="uniform", reclaim_address=False)

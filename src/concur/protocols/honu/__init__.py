@@ -22,8 +22,9 @@ of keys. Otherwise each direction adds a round trip for each level of the tree t
 bytes in proportion to the differences.
 
 **Files.** `records.py` is the record layer, on `versions.py`, `settings.py`, `history.py`,
-`summaries.py`, `stability.py` and `tickets.py`. `anti_entropy.py` and `reconcile.py` replicate it;
-`concur.honu` embeds both. `replica.py` and `client.py` serve a machine, for the other drivers.
+`summaries.py`, `stability.py` and `tickets.py`. `anti_entropy.py`, `pulls.py` and `reconcile.py`
+replicate it; `concur.honu` embeds both. `replica.py` and `client.py` serve a machine, for the other
+drivers.
 
 **Papers**, with the names that the code uses:
 
