@@ -9,7 +9,8 @@ from concur.histories.weaker import check_consistency
 from concur.machines.kv import Delete, Get, Put
 from concur.messages import COUNT_MAX
 from concur.protocols.honu import Honu
-from concur.protocols.honu.messages import Hello, HelloReply, Pull, PullReply
+from concur.protocols.honu.messages import Hello, HelloReply
+from concur.protocols.honu.pull_messages import Pull, PullReply
 from concur.protocols.honu.records import VALUE_BYTES_MAX, Conflicts, qualify
 from concur.protocols.honu.replica import Replica
 from concur.verify import verify

@@ -37,7 +37,8 @@ from concur.messages import Message
 from concur.node import SECOND, Config, on
 from concur.parts.engine import Table, transaction
 from concur.protocols.honu.anti_entropy import AntiEntropy
-from concur.protocols.honu.messages import Hello, HelloReply, PullReply
+from concur.protocols.honu.messages import Hello, HelloReply
+from concur.protocols.honu.pull_messages import PullReply
 from concur.protocols.honu.records import Ticket
 from concur.protocols.honu.versions import Vector
 from concur.values import Map

@@ -6,7 +6,7 @@ from concur.messages import Count, Message
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.stability import State
 from concur.protocols.honu.tickets import Ticket
-from concur.protocols.honu.versions import Dot, Key, ReplicaId, Revision, Vector
+from concur.protocols.honu.versions import Key, ReplicaId, Revision
 
 RequestId = tuple[Count, Count]
 """The sender's incarnation, and a number that it has not used before in that incarnation."""
@@ -44,32 +44,6 @@ class Refusal(Message, frozen=True):
 
     replica: ReplicaId
     reason: str
-
-
-class Probe(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A node of a tree that differs. `held` has the puller's keys under it, if they are few."""
-
-    prefix: Key
-    path: bytes
-    held: tuple[tuple[Key, tuple[Dot, ...]], ...] | None
-
-
-class Pull(Message, frozen=True):
-    """`puller`, which has seen `known`, asks `source` about some nodes."""
-
-    request: RequestId
-    puller: ReplicaId
-    source: ReplicaId
-    known: Vector
-    probes: tuple[Probe, ...]
-
-
-class PullReply(Message, frozen=True):
-    """For each of the first probes its children's digests, or None if `offers` settles it."""
-
-    request: RequestId
-    children: tuple[Digests | None, ...]
-    offers: tuple[Offer, ...]
 
 
 class Pulled(Message, frozen=True):

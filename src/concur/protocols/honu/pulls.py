@@ -16,12 +16,11 @@ from concur.protocols.honu.messages import (
     Hello,
     HelloReply,
     Offer,
-    Pull,
     Pulled,
-    PullReply,
     RequestId,
     Summary,
 )
+from concur.protocols.honu.pull_messages import Pull, PullReply
 from concur.protocols.honu.reconcile import PROBES_MAX, TreeNode
 from concur.protocols.honu.records import Records
 from concur.protocols.honu.settings import (

@@ -8,7 +8,8 @@ from collections.abc import Container, Iterable
 
 from concur.messages import digest
 from concur.parts.engine import Table
-from concur.protocols.honu.messages import Offer, Probe, Pull, PullReply, Summary
+from concur.protocols.honu.messages import Offer, Summary
+from concur.protocols.honu.pull_messages import Probe, Pull, PullReply
 from concur.protocols.honu.records import Records
 from concur.protocols.honu.summaries import DIGITS, POSITION_DIGITS, Tree, differing
 from concur.protocols.honu.versions import (
