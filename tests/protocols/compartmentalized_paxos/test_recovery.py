@@ -200,3 +200,13 @@ def test_seeds_with_every_kind_of_fault_break_nothing() -> None:
     assert (found.violations, found.too_short, found.unknown) == ((), (), ())
     assert found.runs == seeds
     assert found.coverage["slot_recovered"] >= seeds
+
+
+@pytest.mark.parametrize(
+    "links", [{("r1", "c1")}, {("p1", "a1"), ("p1", "a2")}], ids=["replier", "proxy"]
+)
+def test_a_write_avoids_a_server_that_answers_heartbeats_but_fails_at_its_job(links) -> None:
+    table = cluster(proxy_leaders=1)
+    op = table.ask(Put("x", 1))
+    table.run(5, cut=lambda source, to: (source, to) in links)
+    assert table.result(op) is None

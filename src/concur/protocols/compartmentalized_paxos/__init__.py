@@ -53,8 +53,8 @@ The terms of CP map to the code as follows:
 
 **Divergences.** The leader picks the proxy leader, the column, the replying replica and the
 unbatcher of each slot, so that it alone needs to detect failures. It does a proxy leader's work
-itself if none responds. Reads are not batched, and are always linearizable. Compaction and the
-recovery of lost disks are additions. Membership is fixed.
+itself if none responds, and beside one for an overdue slot. Reads are not batched, and are always
+linearizable. Compaction and the recovery of lost disks are additions. Membership is fixed.
 
 **Limits.**
 

@@ -90,6 +90,7 @@ class Leader(
     chosen_before: int = 0  # `chosen` when the current period began
     lagging: Set[str] = Set()  # replicas whose last report was behind that; they do not reply
     turn: int = 0  # counts proposals, to rotate among the servers of each role
+    has_retries: bool = False  # among the queued commands
 
     @cached_property
     def watched(self) -> tuple[str, ...]:
@@ -210,6 +211,10 @@ class Leader(
         if self.params.batch_delay_s:  # they have already waited at the batcher
             self.flush()
 
+    def admit(self, source: str, m: Request) -> None:
+        self.has_retries = m.again or (self.has_retries and bool(self.queue))
+        super().admit(source, m)
+
     def is_under_way(self, command: Command) -> bool:
         entries = self.log.get_all(range(self.chosen + 1, self.last + 1))
         return any(entry and entry.clients and command in entry.value for entry in entries)
@@ -228,17 +233,20 @@ class Leader(
         self.log = self.log.put(self.last, entry)
         self.log_bytes += weight(batch)
         columns = [i for i, column in enumerate(self.columns) if self.live(column) == column]
-        self.delegate(
-            self.last, entry, columns[self.last % len(columns)] if columns else ALL_COLUMNS
-        )
+        column = columns[self.last % len(columns)] if columns else ALL_COLUMNS
+        self.delegate(self.last, entry, column, self.has_retries)
 
-    def delegate(self, slot: int, entry: Entry, column: int) -> None:
-        """Hand phase 2 of `slot` to a proxy leader, and name the servers that reply."""
+    def delegate(self, slot: int, entry: Entry, column: int, is_retry: bool = False) -> None:
+        """Hand phase 2 of `slot` to a proxy leader, and name the servers that reply.
+
+        A server may answer heartbeats and still fail at its job, in a crash loop or behind one cut
+        link. A second attempt therefore takes another route than the first.
+        """
         self.turn += 1
         clients, replicas = entry.clients, self.config.members
         replica = home(clients[0], replicas) if clients else replicas[0]
-        if replica in self.suspected or replica in self.lagging:
-            prompt = [other for other in self.live(replicas) if other not in self.lagging]
+        if is_retry or replica in self.suspected or replica in self.lagging:
+            prompt = [r for r in self.live(replicas) if r != replica and r not in self.lagging]
             replica = prompt[self.turn % len(prompt)] if prompt else replica
         unbatcher = self.next_live("unbatcher") if len(clients) > 1 else ""
         # Reports open the pipeline. Without them it would move only once per heartbeat.
@@ -246,7 +254,9 @@ class Leader(
         report |= 2 * self.in_flight_bytes >= PIPELINE_BYTES_MAX
         accept = Accept(self.ballot, slot, entry.value, self.compacted)
         proposal = Propose(accept, column, Replier(replica, clients, unbatcher, report))
-        self.send(self.next_live("proxy") or self.id, proposal)
+        self.send(proxy := self.next_live("proxy") or self.id, proposal)
+        if column == ALL_COLUMNS and slot > self.chosen and proxy != self.id:
+            self.send(self.id, proposal)
 
     def live(self, servers: tuple[str, ...]) -> tuple[str, ...]:
         if not len(self.suspected):
