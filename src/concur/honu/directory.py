@@ -35,7 +35,7 @@ class Directory:
         for folder in reversed((path, *path.parents)):
             if not folder.exists():
                 folder.mkdir(exist_ok=True)
-                _sync(folder.parent)
+                sync(folder.parent)
         self.descriptor = os.open(path, os.O_RDONLY)
         try:
             self._lock()
@@ -47,15 +47,15 @@ class Directory:
     def start_creation(self, engine: str) -> None:
         """Claim the directory, and give the engine an empty one."""
         (self.path / DRAFT).write_bytes(msgspec.json.encode({"format": FORMAT, "engine": engine}))
-        _sync(self.path / DRAFT, self.path)
+        sync(self.path / DRAFT, self.path)
         if self.engine_path.exists():
             shutil.rmtree(self.engine_path)
         self.engine_path.mkdir()
 
     def finish_creation(self) -> None:
-        _sync(self.engine_path, self.path)
+        sync(self.engine_path, self.path)
         (self.path / DRAFT).rename(self.path / MANIFEST)
-        _sync(self.path)
+        sync(self.path)
 
     def damaged(self, problem: str) -> BadInput:
         return BadInput(f"{self.path}: {problem}; restore it, or start again in an empty directory")
@@ -98,7 +98,8 @@ class Directory:
         raise self.damaged(f"{MANIFEST} is damaged")
 
 
-def _sync(*paths: Path) -> None:
+def sync(*paths: Path) -> None:
+    """Flush files or directories to the disk."""
     for path in paths:
         descriptor = os.open(path, os.O_RDONLY)
         try:

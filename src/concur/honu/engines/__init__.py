@@ -3,9 +3,9 @@
 import importlib
 
 from concur.errors import BadInput
-from concur.honu.engines.base import Engine
+from concur.honu.engines.base import Engine, Snapshot
 
-__all__ = ["BUILT_IN", "Engine", "engine_class"]
+__all__ = ["BUILT_IN", "Engine", "Snapshot", "engine_class"]
 
 BUILT_IN = {
     "sqlite": ("concur.honu.engines.sqlite", "SQLite"),

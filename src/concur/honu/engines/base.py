@@ -3,13 +3,25 @@
 import functools
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Any, ClassVar, TypeVar, cast
+from typing import Any, ClassVar, Protocol, TypeVar, cast
 
+from concur.errors import ConcurError
 from concur.honu.errors import StorageError
 from concur.parts.engine import Table
 
 Method = TypeVar("Method", bound=Callable[..., Any])
+
+
+class Snapshot(Protocol):
+    """A read-only view of one committed state, from `Engine.snapshot`."""
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the value of `key`, or None."""
+
+    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[tuple[bytes, bytes]]:
+        """Return the first `limit` pairs with `start <= key < stop`, in order."""
 
 
 class Engine(ABC):
@@ -19,7 +31,7 @@ class Engine(ABC):
 
     The database runs one transaction at a time, and one `get` or `scan` at a time, from any thread.
     A `get` or `scan` may run during a transaction, and must see only whole, committed ones. Raise
-    `StorageError` when the storage fails. `check_engine` tests a subclass.
+    `StorageError` when the storage fails. `snapshot` is optional. `check_engine` tests a subclass.
 
     Parameters
     ----------
@@ -67,6 +79,20 @@ class Engine(ABC):
     def close(self) -> None:
         """Release all files and threads. No transaction is open."""
 
+    def snapshot(self) -> AbstractContextManager[Snapshot]:
+        """Return a context manager for a view of the state that is committed when it is entered.
+
+        Any thread may open, read or leave a snapshot, during transactions and beside other
+        snapshots. It must not block commits, and should be cheap to open. After `close`, its reads
+        may raise an error. Without this method, the database reads under its writer lock instead.
+        """
+        raise NotImplementedError(f"engine {self.name}: has no snapshots")
+
+    @property
+    def has_snapshots(self) -> bool:
+        """Whether the engine implements `snapshot`."""
+        return type(self).snapshot is not Engine.snapshot
+
 
 def failure(directory: Path, error: BaseException) -> StorageError:
     """Return the StorageError that reports the underlying library's `error`."""
@@ -84,6 +110,8 @@ def reporting(*errors: type[Exception]) -> Callable[[Method], Method]:
         def reported(self: Any, *args: Any, **options: Any) -> Any:
             try:
                 return method(self, *args, **options)
+            except ConcurError:
+                raise
             except errors as error:
                 raise failure(self.directory, error) from error
 

@@ -1,37 +1,78 @@
-"""The LMDB engine: a memory-mapped B-tree. It needs the `lmdb` extra."""
+"""The LMDB engine: a memory-mapped B-tree. It needs the `lmdb` extra.
 
+The map reserves address space, not memory or disk. When a transaction fills it, the engine aborts
+the transaction, enlarges the map, and repeats the writes. LMDB can move its map only while nothing
+reads it, so that ends the open snapshots. The first map is large, to make this rare.
+"""
+
+import fcntl
+import mmap
+import resource
 import sys
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack, suppress
 from itertools import islice, takewhile
 from pathlib import Path
 
 import lmdb
 
-from concur.honu.engines.base import Engine, failure, reporting
+from concur.honu.engines.base import Engine, Snapshot, failure, reporting
+from concur.honu.engines.locks import lasting_lock
+from concur.honu.engines.snapshots import SnapshotLost, Snapshots
+from concur.honu.errors import StorageError
 from concur.parts.engine import Table
 
-MAP_BYTES = 1 << 40 if sys.maxsize > 2**32 else 1 << 30
-"""The largest size of a database. It reserves address space, not memory or disk."""
+MAP_BYTES = 1 << 36 if sys.maxsize > 2**32 else 1 << 28
+"""The size of the first map, unless the address space is limited or the database is larger."""
+MIB = 1 << 20
+LOCK_FILE_BYTES = 16 << 10
 
-_reported = reporting(lmdb.Error)
+_reported = reporting(lmdb.Error, OSError)
 
 
 def connect(directory: Path, durable: bool) -> lmdb.Environment:
     """Return an environment with the engine's settings."""
-    # Without `durable`, only the second of a commit's two syncs is skipped. Skipping both would let
-    # a power loss corrupt the file.
-    return lmdb.Environment(str(directory), map_size=MAP_BYTES, metasync=durable)
+    # LMDB would map a sparse lock file, and a full disk would answer its first write with SIGBUS.
+    (directory / "lock.mdb").touch(0o600)
+    with (directory / "lock.mdb").open("r+b") as file, suppress(BlockingIOError, PermissionError):
+        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)  # or another process has it mapped
+        file.write(bytes(LOCK_FILE_BYTES))
+    limit = resource.getrlimit(resource.RLIMIT_AS)[0]
+    size = MAP_BYTES if limit == resource.RLIM_INFINITY else min(MAP_BYTES, limit // 16 & -MIB)
+    try:
+        # Without `durable`, only the second of a commit's two syncs is skipped. Skipping both would
+        # let a power loss corrupt the file.
+        return lmdb.Environment(str(directory), map_size=size, metasync=durable, mode=0o700)
+    except lmdb.MemoryError:
+        raise _no_address_space(directory) from None
 
 
-class _Transaction:
-    """A `Table` on one LMDB transaction."""
+def _no_address_space(directory: Path) -> StorageError:
+    return StorageError(
+        f"{directory}: LMDB has no address space left to map the database; raise `ulimit -v`"
+    )
+
+
+def _can_map(size: int) -> bool:
+    try:
+        mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE, prot=0).close()
+    except (OSError, OverflowError):
+        return False
+    return True
+
+
+class _Reader:
+    """The reading half of a `Table`, on one LMDB transaction."""
 
     def __init__(self, directory: Path, transaction: "lmdb.Transaction[bytes]") -> None:
         self.directory = directory
         self.transaction = transaction
 
-    @_reported
     def get(self, key: bytes) -> bytes | None:
-        return self.transaction.get(key)
+        try:  # not the decorator, which would add a call to every read
+            return self.transaction.get(key)
+        except lmdb.Error as error:
+            raise failure(self.directory, error) from error
 
     @_reported
     def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[tuple[bytes, bytes]]:
@@ -41,13 +82,43 @@ class _Transaction:
             pairs = islice(cursor, limit)
             return list(pairs if stop is None else takewhile((stop,).__gt__, pairs))
 
-    @_reported
-    def put(self, key: bytes, value: bytes) -> None:
-        self.transaction.put(key, value)
+
+class _Writer(_Reader):
+    """A `Table` that keeps its writes, to repeat them in the transaction that `grow` returns."""
+
+    def __init__(
+        self,
+        directory: Path,
+        transaction: "lmdb.Transaction[bytes]",
+        grow: "Callable[[], lmdb.Transaction[bytes]]",
+    ) -> None:
+        self.directory, self.transaction, self.grow = directory, transaction, grow
+        self.writes: dict[bytes, bytes | None] = {}
+
+    def put(self, key: bytes, value: bytes | None) -> None:
+        self.writes[key] = value
+        try:
+            self._apply(key, value)
+        except lmdb.MapFullError:
+            self.repeat()
+        except lmdb.Error as error:
+            raise failure(self.directory, error) from error
+
+    def delete(self, key: bytes) -> None:
+        self.put(key, None)
+
+    def _apply(self, key: bytes, value: bytes | None) -> bool:
+        return self.transaction.delete(key) if value is None else self.transaction.put(key, value)
 
     @_reported
-    def delete(self, key: bytes) -> None:
-        self.transaction.delete(key)
+    def repeat(self) -> None:
+        while True:
+            self.transaction.abort()
+            self.transaction = self.grow()
+            with suppress(lmdb.MapFullError):
+                for key, value in self.writes.items():
+                    self._apply(key, value)
+                return
 
 
 class LMDB(Engine):
@@ -58,41 +129,70 @@ class LMDB(Engine):
     @_reported
     def __init__(self, directory: Path, durable: bool) -> None:
         super().__init__(directory, durable)
-        self._environment = connect(directory, durable)
-        self._writing: lmdb.Transaction[bytes] | None = None
+        self._writer: _Writer | None = None
+        self._snapshots = Snapshots()
+        self._map_lock = self._snapshots.lock
+        with ExitStack() as opened:
+            self._environment = opened.enter_context(connect(directory, durable))
+            self._environment.begin().abort()  # the first read takes LMDB's last POSIX lock
+            opened.enter_context(lasting_lock(directory / "lock.mdb", fcntl.F_RDLCK))
+            self._resources = opened.pop_all()
 
     def get(self, key: bytes) -> bytes | None:
         try:
-            with self._environment.begin() as transaction:
+            with self._map_lock, self._environment.begin() as transaction:
                 return transaction.get(key)
         except lmdb.Error as error:
             raise failure(self.directory, error) from error
 
     @_reported
     def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[tuple[bytes, bytes]]:
-        with self._environment.begin() as transaction:
-            return _Transaction(self.directory, transaction).scan(start, stop, limit)
+        with self._map_lock, self._environment.begin() as transaction:
+            return _Reader(self.directory, transaction).scan(start, stop, limit)
+
+    def snapshot(self) -> AbstractContextManager[Snapshot]:
+        return self._snapshots.open(self._start_reading)
+
+    @_reported
+    def _start_reading(self) -> tuple[Snapshot, Callable[[], None]]:
+        transaction = self._environment.begin()
+        return _Reader(self.directory, transaction), transaction.abort
 
     @_reported
     def begin(self) -> Table:
-        self._writing = self._environment.begin(write=True)
-        return _Transaction(self.directory, self._writing)
+        self._writer = _Writer(self.directory, self._environment.begin(write=True), self._grow)
+        return self._writer
+
+    def _grow(self) -> "lmdb.Transaction[bytes]":
+        """Double the map, or add what the address space allows, and begin a transaction."""
+        size = step = self._environment.info()["map_size"]
+        while not _can_map(2 * step):  # a failed `set_mapsize` would leave no map at all
+            step = step // 2 & -MIB
+            if not step:
+                raise _no_address_space(self.directory)
+        with self._map_lock:
+            self._snapshots.end_all(SnapshotLost(f"{self.directory}: LMDB's map grew; read again"))
+            self._environment.set_mapsize(size + step)
+        return self._environment.begin(write=True)
 
     @_reported
     def commit(self) -> None:
-        assert self._writing is not None
-        self._writing.commit()
-        self._writing = None
+        while self._writer is not None:
+            try:
+                self._writer.transaction.commit()
+                self._writer = None
+            except lmdb.MapFullError:
+                assert self._writer is not None
+                self._writer.repeat()
 
     @_reported
     def rollback(self) -> None:
-        transaction, self._writing = self._writing, None
-        if transaction is not None:
-            transaction.abort()
+        writer, self._writer = self._writer, None
+        if writer is not None:
+            writer.transaction.abort()
 
     @_reported
     def close(self) -> None:
-        try:
+        with self._resources:
+            self._snapshots.close()
             self._environment.sync(True)
-        finally:
-            self._environment.close()

@@ -3,29 +3,74 @@
 A transaction keeps its writes in memory, and commits them as one write batch.
 """
 
+import fcntl
 from bisect import bisect_left
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 
-from rocksdict import BlockBasedOptions, Options, Rdict, WriteBatch, WriteOptions
+from rocksdict import AccessType, BlockBasedOptions, Options, Rdict, WriteBatch, WriteOptions
 
-from concur.honu.engines.base import Engine, failure, reporting
+from concur.honu.engines.base import Engine, Snapshot, failure, reporting
+from concur.honu.engines.locks import lasting_lock
+from concur.honu.engines.logs import mark_log, report_damage, rocksdb_damage
+from concur.honu.engines.snapshots import Snapshots
 from concur.parts.engine import Table
 
 _reported = reporting(Exception)  # rocksdict has no exception class of its own for I/O errors
 
 
-def connect(directory: Path, durable: bool) -> Rdict:
-    """Return a database with the engine's settings."""
+def _options() -> Options:
     options = Options(raw_mode=True)  # bytes only: nothing is pickled
     options.set_keep_log_file_num(2)
+    options.set_max_open_files(128)  # by default all tables stay open, whatever `ulimit -n` is
     blocks = BlockBasedOptions()
     blocks.set_bloom_filter(10, False)
     options.set_block_based_table_factory(blocks)
-    database = Rdict(str(directory), options)
+    return options
+
+
+def connect(directory: Path, durable: bool) -> Rdict:
+    """Return a database with the engine's settings."""
+    database = Rdict(str(directory), _options())
     writing = WriteOptions()
     writing.sync = durable
     database.set_write_options(writing)
     return database
+
+
+def _replay(directory: Path) -> int:
+    """Return the last sequence number that recovery reaches, and leave the logs as they are."""
+    database = Rdict(str(directory), _options(), access_type=AccessType.read_only())
+    return database.latest_sequence_number()
+
+
+class _Cursor:
+    """A `Snapshot` on one iterator, which sees the state in which it was created."""
+
+    def __init__(self, directory: Path, database: Rdict) -> None:
+        self.directory = directory
+        self.iterator = database.iter()
+
+    def get(self, key: bytes) -> bytes | None:
+        pairs = self.scan(key, key + b"\0", 1)
+        return pairs[0][1] if pairs else None
+
+    @_reported
+    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[tuple[bytes, bytes]]:
+        self.iterator.seek(start)
+        pairs: list[tuple[bytes, bytes]] = []
+        while len(pairs) < limit and self.iterator.valid():
+            key = self.iterator.key()
+            if stop is not None and key >= stop:
+                break
+            pairs.append((key, self.iterator.value()))
+            self.iterator.next()
+        self.iterator.status()  # an I/O error otherwise looks like the end of the data
+        return pairs
+
+    def close(self) -> None:
+        del self.iterator  # a traceback that held it would keep the database open
 
 
 class _Overlay:
@@ -61,7 +106,15 @@ class RocksDB(Engine):
     @_reported
     def __init__(self, directory: Path, durable: bool) -> None:
         super().__init__(directory, durable)
+        if log := rocksdb_damage(directory, lambda: _replay(directory)):
+            report_damage(log)
         self._database = connect(directory, durable)
+        with ExitStack() as opened:
+            opened.callback(self._close_database)
+            opened.enter_context(lasting_lock(directory / "LOCK", fcntl.F_WRLCK))
+            mark_log(directory, durable)  # recovery has moved the old logs into synced tables
+            self._resources = opened.pop_all()
+        self._snapshots = Snapshots()
         self._options = WriteOptions()
         self._options.sync = durable
         self._overlay = _Overlay(self)
@@ -74,20 +127,19 @@ class RocksDB(Engine):
 
     @_reported
     def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[tuple[bytes, bytes]]:
-        cursor = self._database.iter()
+        cursor = _Cursor(self.directory, self._database)
         try:
-            cursor.seek(start)
-            pairs: list[tuple[bytes, bytes]] = []
-            while len(pairs) < limit and cursor.valid():
-                key = cursor.key()
-                if stop is not None and key >= stop:
-                    break
-                pairs.append((key, cursor.value()))
-                cursor.next()
-            cursor.status()  # an I/O error otherwise looks like the end of the data
-            return pairs
+            return cursor.scan(start, stop, limit)
         finally:
-            del cursor  # a traceback that held it would keep the database open
+            cursor.close()
+
+    def snapshot(self) -> AbstractContextManager[Snapshot]:
+        return self._snapshots.open(self._start_reading)
+
+    @_reported
+    def _start_reading(self) -> tuple[Snapshot, Callable[[], None]]:
+        cursor = _Cursor(self.directory, self._database)
+        return cursor, cursor.close
 
     def begin(self) -> Table:
         return self._overlay
@@ -110,6 +162,10 @@ class RocksDB(Engine):
 
     @_reported
     def close(self) -> None:
+        with self._resources:
+            self._snapshots.close()
+
+    def _close_database(self) -> None:
         try:
             self._database.close()
         finally:

@@ -4,16 +4,30 @@ Reads have a connection of their own, so that they never wait for a writer's syn
 
 Pairs live in one B-tree. SQLite loads a whole row to compare its key, so a large value would slow
 every search that passes it. Such values go into a second table, and leave NULL in the first.
+
+One process owns the file. The `unix-excl` VFS then keeps the log's index in memory, and makes no
+system call to lock a transaction. Other programs find the file locked.
 """
 
+import fcntl
+import os
 import sqlite3
-from contextlib import ExitStack
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack, closing
+from functools import partial
 from pathlib import Path
 
-from concur.honu.engines.base import Engine, failure, reporting
+from concur.honu.engines.base import Engine, Snapshot, failure, reporting
+from concur.honu.engines.locks import lasting_lock
+from concur.honu.engines.logs import mark_log, report_damage, sqlite_damage
+from concur.honu.engines.snapshots import Snapshots
 from concur.parts.engine import Table
 
 INLINE_BYTES_MAX = 4096
+IDLE_LOG_BYTES_MAX = 16 << 20
+"""The size to which the log shrinks after a large transaction or a long snapshot."""
+_PENDING_BYTE = 1 << 30
+"""Other connections lock this byte before they read. Those of `unix-excl` never do."""
 
 _SCHEMA = """
 BEGIN;
@@ -23,6 +37,7 @@ COMMIT;
 """
 _VALUE = "coalesce(value, (SELECT value FROM large WHERE large.key = pairs.key))"
 _GET = f"SELECT {_VALUE} FROM pairs WHERE key = ?"
+_GET_INLINE = "SELECT value FROM pairs WHERE key = ?"
 _SCAN = f"SELECT key, {_VALUE} FROM pairs WHERE key >= ? AND key < ? ORDER BY key LIMIT ?"
 _PUT_INLINE = (
     "INSERT INTO pairs VALUES (?, ?) "
@@ -30,16 +45,18 @@ _PUT_INLINE = (
 )
 _AFTER_ALL_KEYS = b"\xff" * 512
 
-_reported = reporting(sqlite3.Error)
+_reported = reporting(sqlite3.Error, OSError)
 
 
 def connect(file: Path, durable: bool) -> sqlite3.Connection:
     """Return a connection in autocommit mode, with the engine's settings."""
-    connection = sqlite3.connect(file, isolation_level=None, check_same_thread=False)
+    uri = f"{file.absolute().as_uri()}?vfs=unix-excl"
+    connection = sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False)
     try:
         connection.execute("PRAGMA fullfsync = ON")  # on macOS, fsync stops at the drive's cache
         connection.execute("PRAGMA journal_mode = WAL")
         connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
+        connection.execute(f"PRAGMA journal_size_limit = {IDLE_LOG_BYTES_MAX}")
     except BaseException:
         connection.close()
         raise
@@ -47,7 +64,11 @@ def connect(file: Path, durable: bool) -> sqlite3.Connection:
 
 
 class _Reader:
-    """The reading half of a `Table`, on one connection."""
+    """The reading half of a `Table`, on one connection.
+
+    Frequent calls catch errors themselves, since the decorator would add a call. They bind a
+    bytearray, for which `sqlite3` skips the search for an adapter that it makes for bytes.
+    """
 
     def __init__(self, directory: Path, connection: sqlite3.Connection) -> None:
         self.directory = directory
@@ -55,11 +76,13 @@ class _Reader:
         self.execute = connection.cursor().execute
 
     def get(self, key: bytes) -> bytes | None:
-        try:  # not the decorator, which would add a call to every read
-            rows = self.execute(_GET, (key,)).fetchall()
+        try:
+            row = self.execute(_GET_INLINE, (bytearray(key),)).fetchone()
+            if row and row[0] is None:  # read both tables at once: a commit may have intervened
+                row = self.execute(_GET, (key,)).fetchone()
         except sqlite3.Error as error:
             raise failure(self.directory, error) from error
-        return rows[0][0] if rows else None
+        return row[0] if row else None
 
     @_reported
     def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[tuple[bytes, bytes]]:
@@ -70,14 +93,16 @@ class _Reader:
 class _Writer(_Reader):
     """A `Table` on one connection."""
 
-    @_reported
     def put(self, key: bytes, value: bytes) -> None:
-        if len(value) > INLINE_BYTES_MAX:
-            self.execute("REPLACE INTO pairs VALUES (?, NULL)", (key,))
-            self.execute("REPLACE INTO large VALUES (?, ?)", (key, value))
-        elif not self.execute(_PUT_INLINE, (key, value)).rowcount:  # the old value was large
-            self.execute("REPLACE INTO pairs VALUES (?, ?)", (key, value))
-            self.execute("DELETE FROM large WHERE key = ?", (key,))
+        try:
+            if len(value) > INLINE_BYTES_MAX:
+                self.execute("REPLACE INTO pairs VALUES (?, NULL)", (key,))
+                self.execute("REPLACE INTO large VALUES (?, ?)", (key, value))
+            elif not self.execute(_PUT_INLINE, (bytearray(key), bytearray(value))).rowcount:
+                self.execute("REPLACE INTO pairs VALUES (?, ?)", (key, value))  # it was large
+                self.execute("DELETE FROM large WHERE key = ?", (key,))
+        except sqlite3.Error as error:
+            raise failure(self.directory, error) from error
 
     @_reported
     def delete(self, key: bytes) -> None:
@@ -93,27 +118,59 @@ class SQLite(_Reader, Engine):
     @_reported
     def __init__(self, directory: Path, durable: bool) -> None:
         Engine.__init__(self, directory, durable)
-        with ExitStack() as opened:
-            self._writer = _Writer(directory, connect(directory / "data.sqlite", durable))
-            opened.callback(self._writer.connection.close)
+        self._file, self._log = directory / "data.sqlite", directory / "data.sqlite-wal"
+        self._snapshots = Snapshots()
+        self._spare_readers: list[_Reader] = []
+        with ExitStack() as self._resources:
+            self._resources.enter_context(lasting_lock(self._file, fcntl.F_WRLCK, _PENDING_BYTE, 1))
+            if (offset := sqlite_damage(self._log)) is not None:
+                report_damage(self._log)
+                os.truncate(self._log, offset)
+            self._writer = _Writer(directory, self._connect())
             self._writer.connection.executescript(_SCHEMA)
-            _Reader.__init__(self, directory, connect(directory / "data.sqlite", durable))
-            opened.pop_all()
+            _Reader.__init__(self, directory, self._connect())
+            mark_log(directory, durable, self._log)
+            self._resources = self._resources.pop_all()
 
-    @_reported
+    def _connect(self) -> sqlite3.Connection:
+        return self._resources.enter_context(closing(connect(self._file, self.durable)))
+
     def begin(self) -> Table:
-        self._writer.execute("BEGIN IMMEDIATE")
+        try:
+            self._writer.execute("BEGIN")  # there is no other writer to exclude
+        except sqlite3.Error as error:
+            raise failure(self.directory, error) from error
         return self._writer
 
-    @_reported
     def commit(self) -> None:
-        self._writer.execute("COMMIT")
+        try:
+            self._writer.execute("COMMIT")
+        except sqlite3.Error as error:
+            raise failure(self.directory, error) from error
 
     @_reported
     def rollback(self) -> None:
         self._writer.connection.rollback()
 
+    def snapshot(self) -> AbstractContextManager[Snapshot]:
+        return self._snapshots.open(self._start_reading)
+
+    @_reported
+    def _start_reading(self) -> tuple[Snapshot, Callable[[], None]]:
+        spare = self._spare_readers
+        reader = spare.pop() if spare else _Reader(self.directory, self._connect())
+        reader.execute("BEGIN")
+        reader.execute("SELECT 1 FROM pairs LIMIT 0")  # the first read fixes the state
+        return reader, partial(self._stop_reading, reader)
+
+    @_reported
+    def _stop_reading(self, reader: _Reader) -> None:
+        reader.connection.rollback()
+        self._spare_readers.append(reader)
+
     @_reported
     def close(self) -> None:
-        self.connection.close()
-        self._writer.connection.close()
+        with self._resources:
+            self._snapshots.close()
+        if not self._log.exists():
+            mark_log(self.directory, True)
