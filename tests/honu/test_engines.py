@@ -1,10 +1,12 @@
 """The engines keep their contract, and the conformance suite catches those that do not."""
 
 import sys
+from contextlib import closing, nullcontext
 
 import pytest
 
 from concur import BadInput, honu
+from concur.honu.engines import engine_class
 from concur.honu.engines.sqlite import INLINE_BYTES_MAX, SQLite
 from concur.parts.engine import MemoryTable
 from concur.values import Map
@@ -63,6 +65,11 @@ class DirtyReads(SQLite):
         return self._writer.scan(start, stop, limit)
 
 
+class LiveSnapshots(Memory):
+    def snapshot(self):
+        return nullcontext(self)
+
+
 @pytest.mark.parametrize("engine", [*ENGINES, Memory])
 def test_an_engine_conforms(engine):
     honu.check_engine(engine)
@@ -76,11 +83,25 @@ def test_an_engine_conforms(engine):
         (RollbackCommits, "after a transaction"),
         (Forgetful, "commits survive reopening"),
         (DirtyReads, "beside a transaction"),
+        (LiveSnapshots, "snapshot"),
     ],
 )
 def test_a_wrong_engine_is_caught(engine, complaint):
     with pytest.raises(AssertionError, match=complaint):
         honu.check_engine(engine)
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_closing_an_engine_ends_its_snapshots(tmp_path, engine):
+    first = engine_class(engine)(tmp_path, False)
+    with first.snapshot() as snapshot:
+        first.close()
+        with pytest.raises(honu.Closed):
+            snapshot.get(b"a")
+        with closing(engine_class(engine)(tmp_path, False)) as second:
+            assert second.get(b"a") is None
+    with pytest.raises(honu.Closed), first.snapshot():
+        pass
 
 
 def test_a_database_runs_on_the_users_engine_and_needs_it_again(open_db):

@@ -2,7 +2,11 @@
 
 A new directory gets a draft of the manifest first, and the manifest's final name only after the
 engine holds the store. A crash in between leaves a directory that the next `open` recognises and
-starts again; a store whose engine files were lost is never mistaken for a new one.
+starts again; a store whose engine files were lost is never mistaken for a new one. A backup's draft
+has another name, so that an interrupted backup is refused and not taken for an empty database.
+
+What is created here is private to its owner. The mode of an existing directory is left alone, since
+its owner may have opened it to others on purpose.
 """
 
 import fcntl
@@ -20,42 +24,59 @@ FORMAT = 1
 
 MANIFEST = "honu.json"
 DRAFT = "honu.json.new"
+PARTIAL = "honu.json.partial"
 ENGINE = "engine"
 IGNORED = {"lost+found", ".DS_Store"}
 
 
 class Directory:
-    """An exclusively locked directory. `engine` is the recorded name, or None if it is new."""
+    """An exclusively locked directory. `engine` is the recorded name, or None if it is new.
 
-    def __init__(self, path: Path) -> None:
+    With `empty`, a directory that holds anything is bad input.
+    """
+
+    def __init__(self, path: Path, empty: bool = False) -> None:
         self.path = path
         self.engine_path = path / ENGINE
         if path.exists() and not path.is_dir():
             raise BadInput(f"{path}: is a file, expected a directory")
+        self._existed = path.exists()
         for folder in reversed((path, *path.parents)):
             if not folder.exists():
-                folder.mkdir(exist_ok=True)
+                folder.mkdir(0o700 if folder == path else 0o777, exist_ok=True)
                 sync(folder.parent)
         self.descriptor = os.open(path, os.O_RDONLY)
         try:
             self._lock()
+            if empty and set(os.listdir(path)) - IGNORED:
+                raise BadInput(f"{path}: is not empty, expected a new or empty directory")
             self.engine = self._recorded_engine()
         except BaseException:
             os.close(self.descriptor)
             raise
 
-    def start_creation(self, engine: str) -> None:
+    def start_creation(self, engine: str, draft: str = DRAFT) -> None:
         """Claim the directory, and give the engine an empty one."""
-        (self.path / DRAFT).write_bytes(msgspec.json.encode({"format": FORMAT, "engine": engine}))
-        sync(self.path / DRAFT, self.path)
+        (self.path / draft).touch(0o600)
+        (self.path / draft).write_bytes(msgspec.json.encode({"format": FORMAT, "engine": engine}))
+        sync(self.path / draft, self.path)
         if self.engine_path.exists():
             shutil.rmtree(self.engine_path)
-        self.engine_path.mkdir()
+        self.engine_path.mkdir(0o700)
 
-    def finish_creation(self) -> None:
+    def finish_creation(self, draft: str = DRAFT) -> None:
         sync(self.engine_path, self.path)
-        (self.path / DRAFT).rename(self.path / MANIFEST)
+        (self.path / draft).rename(self.path / MANIFEST)
         sync(self.path)
+
+    def abandon_backup(self) -> None:
+        """Remove what a failed backup has created."""
+        if self.engine_path.exists():
+            shutil.rmtree(self.engine_path)
+        for name in (MANIFEST, PARTIAL):
+            (self.path / name).unlink(missing_ok=True)
+        if not self._existed:
+            self.path.rmdir()
 
     def damaged(self, problem: str) -> BadInput:
         return BadInput(f"{self.path}: {problem}; restore it, or start again in an empty directory")
@@ -74,6 +95,8 @@ class Directory:
 
     def _recorded_engine(self) -> str | None:
         names = set(os.listdir(self.path)) - IGNORED
+        if PARTIAL in names:
+            raise BadInput(f"{self.path}: is a backup that did not finish; delete it")
         if MANIFEST not in names:
             if foreign := names - ({DRAFT, ENGINE} if DRAFT in names else set()):
                 raise BadInput(

@@ -55,6 +55,14 @@ REMOVE_EXAMPLES = """Example:
 
 concur honu remove data 5f0c9a31d2e47b86"""
 
+BACKUP_EXAMPLES = """Examples:
+
+concur honu backup data backups/monday
+
+concur honu get backups/monday users/ann
+
+Exit status: 0 once the backup is on disk, 2 if it failed, 3 if the server stopped meanwhile."""
+
 UNDECIDED = 3
 SHOWN_BYTES_MAX = 60
 
@@ -187,6 +195,22 @@ def remove(
     """Remove another replica for good, so that tombstones no longer wait for it."""
     _run(directory, "remove", key=replica)
     print(f"removed replica {replica}")
+
+
+def backup(
+    directory: Directory,
+    destination: Annotated[Path, typer.Argument(help="A new or empty directory for the backup.")],
+    json: Json = False,
+) -> None:
+    """Copy a consistent state of a database, even while it is served. The copy opens as a site."""
+    from concur.cli.terminal import print_json
+
+    path = os.fsencode(destination.absolute())  # the server has another working directory
+    _run(directory, "backup", value=path)
+    if json:
+        print_json({"backup": path.decode(errors="backslashreplace")})
+    else:
+        print(f"backed up to {_text(path)}")
 
 
 def _run(directory: Path, operation: Any, **arguments: Any) -> Any:

@@ -18,6 +18,7 @@ import msgspec
 
 from concur import honu
 from concur.errors import BadInput, ConcurError
+from concur.honu.backup import backup
 from concur.honu.directory import MANIFEST
 from concur.messages import decode, encode
 from concur.protocols.honu.records import VALUE_BYTES_MAX
@@ -37,9 +38,12 @@ class Undecided(ConcurError):
 
 
 class Request(msgspec.Struct, frozen=True):
-    """An operation with its arguments. For "remove", `key` is a replica's id."""
+    """An operation with its arguments. For "remove", `key` is a replica's id.
 
-    operation: Literal["get", "put", "delete", "history", "status", "remove"]
+    For "backup", `value` is the absolute path of the destination.
+    """
+
+    operation: Literal["get", "put", "delete", "history", "status", "remove", "backup"]
     key: str = ""
     namespace: str = ""
     value: bytes = b""
@@ -63,7 +67,8 @@ def execute(db: honu.Database, request: Request) -> Reply:
     except honu.Unmerged:
         return Reply(error=f"key {request.key!r}: has concurrent values; see concur honu history")
     except ConcurError as error:
-        return Reply(error=str(error), undecided=isinstance(error, honu.TicketTimeout))
+        text = str(error).encode(errors="backslashreplace").decode()  # a path may not be UTF-8
+        return Reply(error=text, undecided=isinstance(error, honu.TicketTimeout))
 
 
 def _result(db: honu.Database, request: Request) -> Any:
@@ -82,6 +87,8 @@ def _result(db: honu.Database, request: Request) -> Any:
             return msgspec.to_builtins(db.status())
         case "remove":
             return db.remove_member(key)
+        case "backup":
+            return backup(db._store, os.fsdecode(request.value))
 
 
 def run(path: Path, request: Request) -> Any:
@@ -104,6 +111,7 @@ def run(path: Path, request: Request) -> Any:
 
 def _reply(path: Path, request: Request, data: bytes) -> Reply:
     deadline = time.monotonic() + LOCKED_S
+    timeout_s = None if request.operation == "backup" else request.timeout_s + SILENCE_S
     while True:
         with suppress(honu.Locked), honu.open(path, maintenance_interval_s=None) as db:
             # No write can arrive here, so a ticket is not worth waiting for.
@@ -111,7 +119,7 @@ def _reply(path: Path, request: Request, data: bytes) -> Reply:
             why = f"{path}: lacks the ticket's writes, and gets none until concur honu serve runs"
             return Reply(error=why, undecided=True) if reply.undecided else reply
         with suppress(FileNotFoundError, ConnectionRefusedError):
-            return _ask(path, data, request.timeout_s + SILENCE_S)
+            return _ask(path, data, timeout_s)
         if time.monotonic() > deadline:
             raise BadInput(
                 f"{path}: is open in a program other than concur honu serve; close it there first"
@@ -119,7 +127,7 @@ def _reply(path: Path, request: Request, data: bytes) -> Reply:
         time.sleep(0.05)
 
 
-def _ask(path: Path, data: bytes, timeout_s: float) -> Reply:
+def _ask(path: Path, data: bytes, timeout_s: float | None) -> Reply:
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(timeout_s)
         with _socket_path(path) as address:

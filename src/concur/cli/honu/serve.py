@@ -16,6 +16,8 @@ concur honu serve paris --name paris --listen 127.0.0.1:7201
 
 concur honu serve tokyo --name tokyo --listen 127.0.0.1:7202 --peer 127.0.0.1:7201
 
+concur honu serve laptop --peer 127.0.0.1:7201
+
 concur honu serve data --listen 0.0.0.0:7201 --advertise lima.example.com:7201 --peer \
 paris.example.com:7201 --tls lima.pem lima.key ca.pem"""
 
@@ -31,7 +33,10 @@ def serve(
     directory: Annotated[
         Path, typer.Argument(help="The database's directory. A missing one is created.")
     ],
-    listen: Annotated[str, _option("Where to accept peers. Port 0 picks one.", "HOST:PORT")],
+    listen: Annotated[
+        str | None,
+        _option("Where to accept peers. Port 0 picks one. Without it, only dial.", "HOST:PORT"),
+    ] = None,
     peer: Annotated[
         list[str] | None,
         _option("Another site; repeatable. One is enough to learn all.", "HOST:PORT"),
@@ -93,6 +98,8 @@ def serve(
     from concur import honu
     from concur.cli.honu.control import listening
 
+    if listen is None and not peer:
+        raise BadInput("expected --listen, --peer or both")
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
     logging.getLogger("concur.honu").setLevel(logging.INFO if verbose else logging.WARNING)
     try:
@@ -106,5 +113,6 @@ def serve(
     except (BadInput, honu.StorageError) as error:
         raise BadInput(str(error).replace("reconfigure=True", "--reconfigure")) from None
     with db, listening(db) as server, suppress(KeyboardInterrupt, SystemExit):
-        print(f"replica {db.replica} is listening at {db.address}", flush=True)
+        doing = f"listening at {db.address}" if listen else f"dialling {', '.join(peer or ())}"
+        print(f"replica {db.replica} is {doing}", flush=True)
         server.serve_forever()
