@@ -1,5 +1,6 @@
 """Damaged logs, lost locks, small address spaces and file modes: no write vanishes silently."""
 
+import os
 import shutil
 import stat
 import subprocess
@@ -26,13 +27,17 @@ def write(engine, key, value):
 class Crashed:
     """The files of an engine that did not close. `ends` has the log's size after each commit."""
 
-    def __init__(self, tmp_path, name, durable=True):
+    def __init__(self, tmp_path, name, durable=True, value_bytes=None):
         self.kind, self.image, self.path = engine_class(name), tmp_path / "image", tmp_path / "data"
         self.path.mkdir()
         with closing(self.kind(self.path, durable)) as engine:
             (self.log,), self.ends = self.path.glob(LOGS[name]), []
             for number in range(COMMITS):
-                write(engine, b"%02d" % number, b"v" * (40_000 if number == 3 else 300))
+                write(
+                    engine,
+                    b"%02d" % number,
+                    b"v" * (value_bytes or (40_000 if number == 3 else 300)),
+                )
                 self.ends.append(self.log.stat().st_size)
             shutil.copytree(self.path, self.image)
         self.data = (self.image / self.log.name).read_bytes()
@@ -65,6 +70,14 @@ def test_damage_in_a_log_is_reported_and_left_alone(tmp_path, engine):
     (crashed.path / UNSYNCED).touch()  # as the message says
     assert crashed.reopen() == 6
     assert not (crashed.path / UNSYNCED).exists()
+
+
+def test_a_zeroed_block_of_whole_rocksdb_records_is_reported(tmp_path):
+    crashed = Crashed(tmp_path, "rocksdb", value_bytes=(32 << 10) - 26)
+    data, ends = crashed.data, crashed.ends
+    assert ends[0] == 32 << 10
+    with pytest.raises(honu.StorageError, match="would lose acknowledged writes"):
+        crashed.recover(data[: ends[0]] + bytes(ends[0]) + data[ends[1] :])
 
 
 @pytest.mark.parametrize("engine", LOGS)
@@ -137,6 +150,24 @@ def test_lmdb_fills_a_limited_address_space_and_says_so(tmp_path):
     count, size, error = run(script, tmp_path)
     assert int(count) * int(size) > 64 << 20
     assert "address space" in error
+
+
+def test_lmdb_refuses_a_truncated_file_unless_only_free_pages_are_missing(tmp_path):
+    file = tmp_path / "data.mdb"
+    with closing(lmdb.LMDB(tmp_path, False)) as engine:
+        for number in range(5):
+            write(engine, b"%d" % number, bytes(1500))
+        table = engine.begin()
+        table.put(b"4", b"")
+        table.put(b"large", bytes(100_000))
+        table.delete(b"large")
+        engine.commit()
+    assert file.stat().st_size < 100_000
+    with closing(lmdb.LMDB(tmp_path, False)) as engine:
+        write(engine, b"large", bytes(300_000))
+    os.truncate(file, 200_000)
+    with pytest.raises(honu.StorageError, match="cut short"):
+        lmdb.LMDB(tmp_path, False)
 
 
 def test_lmdb_maps_no_sparse_lock_file(open_db, tmp_path):

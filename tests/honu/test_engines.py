@@ -104,6 +104,12 @@ def test_closing_an_engine_ends_its_snapshots(tmp_path, engine):
         pass
 
 
+def test_a_subclass_that_changes_reads_does_not_inherit_snapshots(tmp_path):
+    for kind, expected in ((SQLite, True), (DirtyReads, False), (Memory, False)):
+        with closing(kind(tmp_path, False)) as engine:
+            assert engine.has_snapshots == expected
+
+
 def test_a_database_runs_on_the_users_engine_and_needs_it_again(open_db):
     with open_db(engine=Memory) as db:
         db.put("a", b"1")

@@ -90,8 +90,13 @@ class Engine(ABC):
 
     @property
     def has_snapshots(self) -> bool:
-        """Whether the engine implements `snapshot`."""
-        return type(self).snapshot is not Engine.snapshot
+        """Whether the engine implements `snapshot`.
+
+        A subclass that overrides `get` or `scan` may change what they return, so it does not
+        inherit snapshots.
+        """
+        kind = next(k for k in type(self).__mro__ if vars(k).keys() & {"get", "scan", "snapshot"})
+        return "snapshot" in vars(kind)
 
 
 def failure(directory: Path, error: BaseException) -> StorageError:

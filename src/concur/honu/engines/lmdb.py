@@ -8,6 +8,7 @@ reads it, so that ends the open snapshots. The first map is large, to make this 
 import fcntl
 import mmap
 import resource
+import struct
 import sys
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, suppress
@@ -15,6 +16,7 @@ from itertools import islice, takewhile
 from pathlib import Path
 
 import lmdb
+from lmdb.verify import VerifyError, verify
 
 from concur.honu.engines.base import Engine, Snapshot, failure, reporting
 from concur.honu.engines.locks import lasting_lock
@@ -26,6 +28,9 @@ MAP_BYTES = 1 << 36 if sys.maxsize > 2**32 else 1 << 28
 """The size of the first map, unless the address space is limited or the database is larger."""
 MIB = 1 << 20
 LOCK_FILE_BYTES = 16 << 10
+_PAGE_HEADER = struct.Struct("NxxHI")
+"""A page's number, its flags, and the pages that a large value takes from there on."""
+_OVERFLOW = 4
 
 _reported = reporting(lmdb.Error, OSError)
 
@@ -59,6 +64,18 @@ def _can_map(size: int) -> bool:
     except (OSError, OverflowError):
         return False
     return True
+
+
+def _ends_within_a_value(file: Path, page_bytes: int) -> bool:
+    """Return whether the end of a large value is missing, which `verify` does not notice."""
+    pages = file.stat().st_size // page_bytes
+    with file.open("rb") as stream:
+        for page in reversed(range(pages)):
+            stream.seek(page * page_bytes)
+            number, flags, length = _PAGE_HEADER.unpack(stream.read(_PAGE_HEADER.size))
+            if number == page:
+                return bool(flags & _OVERFLOW and page + length > pages)
+    return False
 
 
 class _Reader:
@@ -134,9 +151,23 @@ class LMDB(Engine):
         self._map_lock = self._snapshots.lock
         with ExitStack() as opened:
             self._environment = opened.enter_context(connect(directory, durable))
+            self._require_all_pages()
             self._environment.begin().abort()  # the first read takes LMDB's last POSIX lock
             opened.enter_context(lasting_lock(directory / "lock.mdb", fcntl.F_RDLCK))
             self._resources = opened.pop_all()
+
+    def _require_all_pages(self) -> None:
+        """Refuse a truncated file, since reading beyond its end would raise SIGBUS."""
+        file, page_bytes = self.directory / "data.mdb", self._environment.stat()["psize"]
+        if file.stat().st_size // page_bytes > self._environment.info()["last_pgno"]:
+            return
+        with suppress(VerifyError):  # LMDB need not write its last pages if they are free
+            problems = verify(str(file))  # type: ignore[no-untyped-call]
+            if not problems and not _ends_within_a_value(file, page_bytes):
+                return
+        raise StorageError(
+            f"{file}: is cut short; restore a backup, or start again in an empty directory"
+        )
 
     def get(self, key: bytes) -> bytes | None:
         try:

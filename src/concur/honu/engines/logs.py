@@ -22,6 +22,7 @@ UNSYNCED = "unsynced"
 
 _WORD = 0xFFFFFFFF
 _SQLITE_HEADER_BYTES, _FRAME_HEADER_BYTES = 32, 24
+_BLOCK_BYTES, _RECORD_HEADER_BYTES = 32 << 10, 7
 _ROCKSDB_BATCH = re.compile(rb"[\x01\x02](?=(.{6}\0\0))", re.DOTALL)
 """The type of a record that begins a write batch, then the batch's sequence number."""
 
@@ -92,14 +93,27 @@ def rocksdb_damage(directory: Path, replay: Callable[[], int]) -> Path | None:
     first_lost = replay() + 1 if logs else 0
     for log in logs:
         with _mapped(log) as data:
-            at = 6
+            at, zeros = _RECORD_HEADER_BYTES - 1, _first_zero_record(data)
             while found := _ROCKSDB_BATCH.search(data, at):
                 at = found.end()
-                if 0 < int.from_bytes(found[1], "little") - first_lost < len(data):
-                    stored, length = struct.unpack_from("<IH", data, at - 7)
-                    if length >= 12 and stored == _masked_crc32c(data[at - 1 : at + length]):
+                if at > zeros or 0 < int.from_bytes(found[1], "little") - first_lost < len(data):
+                    stored, length = struct.unpack_from("<IH", data, at - _RECORD_HEADER_BYTES)
+                    fits = 12 <= length <= -at % _BLOCK_BYTES
+                    if fits and stored == _masked_crc32c(data[at - 1 : at + length]):
                         return log
     return None
+
+
+def _first_zero_record(data: mmap.mmap) -> int:
+    """Return where RocksDB first takes zeros for unused space, and skips to the next block."""
+    for block in range(0, len(data), _BLOCK_BYTES):
+        at, end = block, min(block + _BLOCK_BYTES, len(data))
+        while at + _RECORD_HEADER_BYTES <= end:
+            length, kind = struct.unpack_from("<HB", data, at + 4)
+            if not length and not kind:
+                return at
+            at += _RECORD_HEADER_BYTES + length
+    return len(data)
 
 
 def _masked_crc32c(content: bytes) -> int:
