@@ -191,15 +191,6 @@ def test_a_new_site_that_waits_for_its_peers_overwrites_what_they_hold(site):
     assert paris.get("k") == b"new"
 
 
-def test_a_copy_of_a_site_does_not_listen_unless_it_is_declared_a_move(site, tmp_path):
-    site("paris").close()
-    shutil.copytree(tmp_path / "paris", tmp_path / "copy")
-    with pytest.raises(BadInput, match="is a copy of a site"):
-        site("paris", directory="copy")
-    site("paris", directory="copy", reconfigure=True).close()
-    assert site("paris", directory="copy").address
-
-
 def test_clusters_with_different_names_stay_apart(site):
     ours = site("ours", cluster="shop")
     ours.put("k", b"v")

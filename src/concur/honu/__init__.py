@@ -23,6 +23,7 @@ from concur.protocols.honu.records import (
     Version,
     VersionUnavailable,
 )
+from concur.protocols.honu.removals import Removed
 
 if TYPE_CHECKING:
     from concur.honu.aio import AsyncDatabase, AsyncNamespace, AsyncWatch, open_async
@@ -50,6 +51,7 @@ __all__ = [
     "Namespace",
     "Peer",
     "PeerTimeout",
+    "Removed",
     "Retention",
     "Revision",
     "Status",

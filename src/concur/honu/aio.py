@@ -201,6 +201,10 @@ class AsyncDatabase(AsyncNamespace):
         """See `Database.remove_member`."""
         await asyncio.to_thread(self.sync.remove_member, replica)
 
+    async def rejoin(self) -> None:
+        """See `Database.rejoin`."""
+        await asyncio.to_thread(self.sync.rejoin)
+
     async def maintain(self) -> None:
         """See `Database.maintain`."""
         await asyncio.to_thread(self.sync.maintain)

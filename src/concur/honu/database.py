@@ -9,13 +9,13 @@ import msgspec
 
 from concur.errors import BadInput, between
 from concur.honu.engines import Engine
+from concur.honu.identity import new_replica
 from concur.honu.maintenance import Maintenance, sweep_slice
 from concur.honu.namespace import Namespace
 from concur.honu.peers import (
     CatchUp,
     Peer,
     choose_cluster,
-    claim_directory,
     list_peers,
     remove_member,
     replication_error,
@@ -65,6 +65,8 @@ class Status(msgspec.Struct, frozen=True, kw_only=True):
         The traffic with all peers since `open`, without the overhead of TCP and TLS.
     replication_error : str or None
         Why replication has failed, until it has recovered.
+    cluster_id : str or None
+        The cluster's random identity, once the site has exchanged with another.
     """
 
     path: str
@@ -82,6 +84,7 @@ class Status(msgspec.Struct, frozen=True, kw_only=True):
     bytes_sent: int
     bytes_received: int
     replication_error: str | None
+    cluster_id: str | None = None
 
 
 class Database(Namespace):
@@ -101,16 +104,21 @@ class Database(Namespace):
     @property
     def address(self) -> str:
         """The address at which peers reach this site. Raises BadInput if it does not listen."""
-        return self._require_driver().network.address
+        driver = self._require_driver()
+        if driver.options.listen is None:
+            raise BadInput(f"{self._store.path}: only dials, so it has no address; pass `listen`")
+        return driver.network.address
 
     def _require_driver(self) -> "Driver":
         if self._driver is None:
-            raise BadInput(f"{self._store.path}: does not replicate; open it with `listen`")
+            raise BadInput(
+                f"{self._store.path}: does not replicate; open it with `listen` or `peers`"
+            )
         return self._driver
 
     @property
     def replica(self) -> str:
-        """This replica's id, which was drawn at random when the directory was created."""
+        """This replica's id, which is random. It changes only in a copy, and by `rejoin`."""
         return self._store.settings.replica
 
     def namespace(self, name: str) -> Namespace:
@@ -134,11 +142,12 @@ class Database(Namespace):
             tombstones_collected=state.collected,
             maintenance_error=self._maintenance.error if self._maintenance else None,
             cluster=stored_cluster(records.table),
-            address=self.address if driver else None,
+            address=self.address if driver and driver.options.listen else None,
             peers=list_peers(records, driver),
             bytes_sent=driver.network.counters["bytes sent"] if driver else 0,
             bytes_received=driver.network.counters["bytes received"] if driver else 0,
             replication_error=replication_error(records, driver),
+            cluster_id=state.cluster or None,
         )
 
     def wait_for_peers(self, *addresses: str, timeout_s: float = PEER_TIMEOUT_S) -> None:
@@ -149,7 +158,8 @@ class Database(Namespace):
         Parameters
         ----------
         *addresses : str
-            The peers to wait for. By default all in `status().peers` that were not removed.
+            The peers to wait for. By default all in `status().peers` that were not removed, except
+            that two dial-only sites do not wait for each other.
         timeout_s : float
             How long to wait.
 
@@ -158,7 +168,7 @@ class Database(Namespace):
         PeerTimeout
             If a peer has not confirmed in time. The message gives the reason, if it is known.
         BadInput
-            If the database does not listen.
+            If the database does not replicate.
         """
         waiting = self._catch_up(addresses, timeout_s)
         if not self._store.wait(waiting.done, timeout_s):
@@ -171,7 +181,8 @@ class Database(Namespace):
     def remove_member(self, replica: str) -> None:
         """Remove another replica from the cluster for good. The removal spreads to all sites.
 
-        Tombstones no longer wait for it, and its writes that no other site has are lost.
+        Tombstones no longer wait for it, and its writes that no other site has stay with it
+        unless it calls `rejoin`. The removal is void if this replica turns out to be removed.
 
         Parameters
         ----------
@@ -183,7 +194,29 @@ class Database(Namespace):
         BadInput
             If `replica` is not another member.
         """
-        self._store.write(lambda records: remove_member(records, replica))
+        self._store.write(lambda records: remove_member(records, self._driver, replica))
+        if self._driver is not None:
+            self._driver.hurry(*[p.address for p in self.status().peers if p.state == "alive"])
+
+    def rejoin(self) -> None:
+        """Join the cluster again after a removal, as a new member that keeps all its data.
+
+        The other sites receive the writes that they lack. Keys that they have deleted stay deleted.
+
+        Raises
+        ------
+        BadInput
+            If this replica was not removed, or has not heard of it.
+        """
+
+        def work(records: Records) -> None:
+            if not records.is_removed():
+                raise BadInput(f"replica {self.replica}: is a member, expected a removed one")
+            records.begin_member(new_replica())
+
+        self._store.change_identity(work)
+        if self._driver is not None:
+            self._driver.restart()
 
     def maintain(self) -> None:
         """Apply retention and collect tombstones now. Other writers proceed in between."""
@@ -239,7 +272,8 @@ def open(
     namespace, a `(namespace, prefix)` pair, or None for every key. The name and the policies are
     stored, and apply whenever their options are left out.
 
-    With `listen`, a background thread replicates the database. The options after it require it.
+    With `listen` or `peers`, a background thread replicates the database. The options after them
+    require one of the two.
 
     Parameters
     ----------
@@ -262,7 +296,7 @@ def open(
         deterministic, and must not use the database. Its prefix keeps siblings.
     reconfigure : bool
         Allow the name, the policies and the cluster to replace the stored ones, and a site to
-        listen in a directory that it was moved to.
+        keep its id in a directory that it was moved to.
     maintenance_interval_s : float or None
         The pause between background sweeps, which apply retention and collect tombstones. With
         None there are no sweeps; call `Database.maintain` instead.
@@ -272,7 +306,8 @@ def open(
     listen : str, optional
         The `host:port` at which to accept peers. Port 0 picks a free one; see `Database.address`.
     peers : list of str, optional
-        Addresses of other sites, as they advertise them. One is enough to learn all.
+        Addresses of other sites, as they advertise them. One is enough to learn all. Without
+        `listen` the site only dials, as a machine behind NAT must.
     advertise : str, optional
         The address at which peers reach this site, if that is not `listen`.
     cluster : str, optional
@@ -330,22 +365,24 @@ def open(
         "interval_s": interval_s, "strategy": strategy, "reward": reward,
     }  # fmt: skip
     replication = {option: value for option, value in replication.items() if value is not None}
-    if listen is None and replication:
-        raise BadInput(f"{min(replication)}: has no effect without `listen`")
-    if listen is not None:
+    replicates = listen is not None or bool(peers)
+    if not replicates and replication:
+        raise BadInput(
+            f"{min(replication)}: has no effect without `listen` or an address in `peers`"
+        )
+    if replicates:
         if not durable:
-            # After a power loss the replica would number new writes like those that peers hold.
-            raise BadInput("durable: False, but a database that listens must sync its writes")
+            # A power loss would undo what the site has confirmed to its peers.
+            raise BadInput("durable: False, but a database that replicates must sync its writes")
         from concur.honu.replication.driver import Driver
         from concur.honu.replication.options import Options
 
         options = Options(listen, **replication)
     store = Store(Path(path).absolute(), engine, durable, policies.settings_for)
     try:
-        if listen is not None:
+        if replicates:
             chosen = store.read(lambda records: choose_cluster(records.table, cluster, reconfigure))
-            store.step(lambda table: claim_directory(table, store.path, reconfigure))
-            driver = Driver(store, options, chosen, maintenance_interval_s)
+            driver = Driver(store, options, chosen, maintenance_interval_s, reconfigure)
             return Database(store, policies, None, driver)
         maintenance = Maintenance(store, maintenance_interval_s) if maintenance_interval_s else None
         return Database(store, policies, maintenance)

@@ -194,8 +194,8 @@ class Namespace:
         empty : concur.crdts.Crdt
             The state to start from if the key is absent, such as `Counter()`.
         function : callable
-            Takes the state and this replica's id, and returns the new state, as `Counter.add` does.
-            The rules of `update` apply to it.
+            Takes the state and the id of this replica's writer, and returns the new state, as
+            `Counter.add` does. The rules of `update` apply to it.
         """
         name, settings = qualify(key, self._name), self._store.settings
         if settings.conflicts_of(name).resolve != "siblings":
@@ -205,7 +205,7 @@ class Namespace:
             )
 
         def apply(data: bytes | None) -> bytes:
-            state = function(_decode(key, data, empty), settings.replica)
+            state = function(_decode(key, data, empty), self._store.settings.writer)
             if type(state) is not type(empty):
                 raise BadInput(f"function: returned {state!r:.40}, expected {type(empty).__name__}")
             return state.encode()

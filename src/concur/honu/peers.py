@@ -1,43 +1,49 @@
 """What a database knows about its cluster: the stored membership, and the state of each peer.
 
 Three rows of the table belong to this module: `c` has the cluster's name, `w` SWIM's records, and
-`o` the inode of the directory in which the store last listened.
+`j` the addresses in `peers` that have answered.
 """
 
-import time
 from collections.abc import Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
 from concur.errors import BadInput
 from concur.honu.errors import PeerTimeout
+from concur.honu.identity import Place, claim_place
 from concur.honu.store import Store
 from concur.messages import decode, encode
 from concur.parts.engine import Table
-from concur.parts.swim import Member
+from concur.parts.swim import MEMBERS_MAX, Member
 from concur.protocols.honu.records import Records
+from concur.protocols.honu.versions import Vector, covers
+from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
-    from concur.honu.replication.driver import Driver
+    from concur.honu.replication.driver import Core
 
 DEFAULT_CLUSTER = "default"
+IN_TOUCH_S = 10.0
+"""A connected member that has exchanged this recently supports a removal."""
 
 Members = tuple[Member | None, tuple[Member, ...]]
 """This replica's record, and those of all others."""
 
 
 class Contact(NamedTuple):
-    """A peer's last summary, at monotonic `at_s`.
+    """A member's last summary, which came from `address` at monotonic `at_s`.
 
-    It had this replica's feed up to `confirmed`, and its own feed ended at `head`.
+    Its `writer` had seen `known`, and its feed ended at `head`. `answered` is the number of this
+    site's latest greeting that the writer has answered.
     """
 
-    replica: str
+    address: str
+    writer: str
     name: str
-    confirmed: int
+    known: Vector
     head: int
+    answered: int
     at_s: float
 
 
@@ -47,7 +53,7 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
     Attributes
     ----------
     address : str
-        The address that it advertises.
+        The address that it advertises, or a name that starts with `dial-only-` if it has none.
     replica : str or None
         Its id; None for an address in `peers` that has not answered yet.
     name : str or None
@@ -107,118 +113,173 @@ def choose_cluster(table: Table, wanted: str | None, reconfigure: bool) -> str:
     return wanted or stored or DEFAULT_CLUSTER
 
 
-def save_cluster(table: Table, name: str) -> None:
-    """Store the name of the cluster."""
-    if name != stored_cluster(table):
-        table.put(b"c", name.encode())
+def answered_seeds(table: Table) -> tuple[str, ...]:
+    """Return the addresses that have answered while they were in `peers`."""
+    addresses: tuple[str, ...] = decode(table.get(b"j") or encode(()), tuple[str, ...])
+    return addresses
 
 
-def claim_directory(table: Table, path: Path, reconfigure: bool) -> None:
-    """Record the directory of a site. Raises BadInput for a copy, unless `reconfigure` is set.
-
-    A copy has its original's id. Were it to listen, peers would have to refuse both.
-    """
-    inode, stored = str(path.stat().st_ino).encode(), table.get(b"o")
-    if stored not in (None, inode) and not reconfigure:
-        raise BadInput(
-            f"{path}: is a copy of a site, and must not replicate; start a new site in an empty "
-            "directory, or pass reconfigure=True if the site has only moved here"
-        )
-    if stored != inode:
-        table.put(b"o", inode)
+def save_answered_seeds(table: Table, addresses: Sequence[str]) -> None:
+    """Store the latest of `addresses` as those that have answered."""
+    if (row := encode(addresses[-MEMBERS_MAX:])) != table.get(b"j"):
+        table.put(b"j", row)
 
 
-def list_peers(records: Records, driver: "Driver | None") -> tuple[Peer, ...]:
-    """Return the other members, and the configured addresses at which no member is known."""
-    node = driver.node if driver else None
+def prepare_to_replicate(records: Records, driver: "Core", place: Place, reconfigure: bool) -> None:
+    """Store the cluster's name and the store's place, and give a copy an id of its own."""
+    table, own = records.table, load_members(records.table)[0]
+    # Two sites cannot share an address, so a store at its old one has taken its original's place.
+    has_moved = reconfigure or (own is not None and own.address == driver.network.address)
+    claim_place(records, place, has_moved)
+    answered = answered_seeds(table)
+    if table.get(b"j") is None:  # a store of format 1 has met the members that it knows
+        answered = tuple([address for _, address in records.state.members])
+    if reconfigure:
+        answered = tuple([address for address in answered if address in driver.options.peers])
+    if driver.cluster != stored_cluster(table):
+        table.put(b"c", driver.cluster.encode())
+        answered = ()
+    save_answered_seeds(table, answered)
+
+
+def list_peers(records: Records, driver: "Core | None") -> tuple[Peer, ...]:
+    """Return the other members, and the configured addresses that have never answered."""
+    node, state = driver.node if driver else None, records.state
     roster = node.member_list()[1:] if node else load_members(records.table)[1]
-    addresses = dict(records.state.members) | {member.id: member.address for member in roster}
+    addresses = {each.replica: each.address for each in state.removals} | dict(state.members)
+    addresses |= {member.id: member.address for member in roster}
+    addresses |= {name: each.address for name, each in driver.contacts.items()} if driver else {}
     addresses.pop(records.settings.replica, None)
     states = {member.id: member.state for member in roster if node}
-    states |= dict.fromkeys(records.state.removed, "removed")
+    states |= dict.fromkeys(state.removed, "removed")
     peers = [
         Peer(address=address, replica=replica, state=states.get(replica, "unknown"))
         for replica, address in addresses.items()
     ]
     if driver is not None:
-        seeds = set(driver.options.peers) - {driver.network.address, *addresses.values()}
-        peers += [Peer(address=address) for address in seeds]
-        peers = [_with_activity(peer, records.head, driver) for peer in peers]
+        present = [peer.address for peer in peers if peer.state != "removed"]
+        met = {driver.network.address, *present, *answered_seeds(records.table)}
+        peers += [Peer(address=address) for address in set(driver.options.peers) - met]
+        peers = [_with_activity(peer, records, driver) for peer in peers]
     return tuple(sorted(peers, key=lambda peer: (peer.address, peer.replica or "")))
 
 
-def _with_activity(peer: Peer, head: int, driver: "Driver") -> Peer:
+def _with_activity(peer: Peer, records: Records, driver: "Core") -> Peer:
     if peer.state == "removed":
         return peer
     replace, node = msgspec.structs.replace, driver.node
-    contact = driver.contacts.get(peer.address)
-    if contact is not None and contact.replica == peer.replica:
-        silent_s = time.monotonic() - contact.at_s
-        peer = replace(peer, name=contact.name, lag=head - contact.confirmed, silent_s=silent_s)
+    if (contact := driver.contacts.get(peer.replica or "")) is not None:
+        lag = records.head - dict(contact.known).get(records.settings.writer, 0)
+        peer = replace(peer, name=contact.name, lag=lag, silent_s=env.monotonic() - contact.at_s)
+    if peer.replica and (other := _occupant(records, driver, peer.address)) not in (
+        "",
+        peer.replica,
+    ):
+        return replace(
+            peer, problem=f"replica {other} has its address now; remove it if it is gone"
+        )
     for arm in node.bandit.arms if node and peer.state != "dead" else ():
         if arm.peer == peer.address and arm.pulls:
             peer = replace(peer, exchanges=arm.pulls, reward=arm.mean)
     return replace(peer, problem=_problem(driver, peer.address))
 
 
-def _problem(driver: "Driver", address: str) -> str | None:
+def _occupant(records: Records, driver: "Core", address: str) -> str:
+    """Return the id of the member that was last heard from at `address`, or ""."""
+    if address == driver.network.address:
+        return records.settings.replica
+    heard = [(each.at_s, name) for name, each in driver.contacts.items() if each.address == address]
+    return max(heard, default=(0.0, ""))[1]
+
+
+def _problem(driver: "Core", address: str) -> str | None:
     refusal = node.refusals.get(address) if (node := driver.node) else None
     return driver.network.problems.get(address) or refusal
 
 
-def replication_error(records: Records, driver: "Driver | None") -> str | None:
+def replication_error(records: Records, driver: "Core | None") -> str | None:
     """Return why this replica does not replicate although it should, or None."""
-    own = load_members(records.table)[0]
-    if records.settings.replica in records.state.removed or (own and own.state == "removed"):
-        return (
-            "this replica was removed from its cluster, by a member or because it had lost writes; "
-            "it can join again only as an empty store"
-        )
+    try:
+        records.require_member()
+    except BadInput as error:
+        return str(error)
     return driver.error if driver else None
 
 
-def remove_member(records: Records, replica: str) -> None:
-    """Remove `replica`, which SWIM may know before it has taken part in any exchange."""
-    if any(member.id == replica for member in load_members(records.table)[1]):
-        records.save(records.state.with_members((), (replica,)))
-    else:
-        records.remove_member(replica)
+def remove_member(records: Records, driver: "Core | None", replica: str) -> None:
+    """Remove `replica`, which SWIM may know before the store has heard of it in an exchange."""
+    for member in load_members(records.table)[1]:
+        if member.id == replica:
+            records.save(records.state.with_members(((replica, member.address),)))
+    others = dict(records.state.members).keys() - {replica}
+    in_touch = [
+        name
+        for name, each in (driver.contacts.items() if driver else ())
+        if name in others
+        and env.monotonic() - each.at_s < IN_TOUCH_S
+        and driver is not None
+        and driver.network.reaches(each.address)
+    ]
+    records.remove_member(replica, len(in_touch), env.wall_ns())
 
 
 class CatchUp:
-    """A wait until the sites at `addresses` and `store` have what the other holds now."""
+    """A wait until some peers and `store` have what the other holds now.
 
-    def __init__(self, store: Store, driver: "Driver", addresses: Sequence[str]) -> None:
-        from concur.honu.replication.options import canonical
+    A peer is a member, or for an address that the caller names, the member that answers there.
+    Only the answer to a greeting that was sent after the start tells what the peer holds.
+    """
+
+    def __init__(self, store: Store, driver: "Core", addresses: Sequence[str]) -> None:
+        from concur.honu.replication.options import DIAL_ONLY, canonical
 
         self._store, self._driver = store, driver
-        self._wanted: dict[tuple[str, str], int] = {}  # each peer's feed position after the start
-        self._began_s = time.monotonic()
-        self._head, peers = store.read(lambda r: (r.head, list_peers(r, driver)))
-        self._behind = {canonical(each, "peer", driver.options.secured) for each in addresses}
-        if driver.network.address in self._behind:
+        self._wanted: dict[str, int] = {}  # where each writer's feed ended after the start
+        self._own, self._greetings, peers = store.read(
+            lambda r: ((r.settings.writer, r.head), driver.greetings, list_peers(r, driver))
+        )
+        named = {
+            each
+            if DIAL_ONLY.fullmatch(str(each))
+            else canonical(each, "peer", driver.options.secured)
+            for each in addresses
+        }
+        if driver.network.address in named:
             raise BadInput(f"peer: {driver.network.address} is this site, expected another")
-        if not addresses:
-            self._behind = {peer.address for peer in peers if peer.state != "removed"}
+        driver.invite(*sorted(named))
+        self._behind = [Peer(address=address) for address in sorted(named)] or [
+            peer
+            for peer in peers
+            if driver.options.listen or not DIAL_ONLY.fullmatch(peer.address)  # or they never meet
+        ]
 
     def done(self) -> bool:
         """Return whether all are caught up, and exchange with those that are not. Raises Closed."""
-        contacts, known = self._store.read(
-            lambda records: (self._driver.contacts.copy(), dict(records.state.known))
-        )
-        for address, contact in contacts.items():
-            if contact.at_s >= self._began_s:
-                wanted = self._wanted.setdefault((address, contact.replica), contact.head)
-                if contact.confirmed >= self._head and known.get(contact.replica, 0) >= wanted:
-                    self._behind.discard(address)
-        self._driver.hurry(*self._behind)
-        return not self._behind
+        finished = self._store.read(self._check)
+        self._driver.hurry(*[peer.address for peer in self._behind])
+        return finished
+
+    def _check(self, records: Records) -> bool:
+        known, confirmed = dict(records.state.known), set()
+        for name, contact in self._driver.contacts.items():
+            if contact.answered > self._greetings and name not in records.state.removed:
+                wanted = contact.writer, self._wanted.setdefault(contact.writer, contact.head)
+                if covers(dict(contact.known), self._own) and covers(known, wanted):
+                    confirmed |= {name, contact.address}
+        listed = {peer.replica: peer for peer in list_peers(records, self._driver) if peer.replica}
+        self._behind = [
+            listed.get(peer.replica or "", peer)  # it may have moved
+            for peer in self._behind
+            if (peer.replica or peer.address) not in confirmed
+            and peer.replica not in records.state.removed
+        ]
+        return not self._behind and not records.is_removed()
 
     def timeout(self, timeout_s: float) -> PeerTimeout:
         """Return the error that names the sites that are behind, with the known reasons."""
         error = self._store.read(lambda records: replication_error(records, self._driver))
-        reasons = [
-            f"{address} ({error or _problem(self._driver, address) or 'no confirmation yet'})"
-            for address in sorted(self._behind)
-        ]
-        return PeerTimeout(f"not caught up within {timeout_s:g} s: {', '.join(reasons)}")
+        reasons = []
+        for peer in self._behind:
+            why = error or peer.problem or _problem(self._driver, peer.address)
+            reasons.append(f"{peer.address} ({why or 'no confirmation yet'})")
+        return PeerTimeout(f"not caught up within {timeout_s:g} s: {', '.join(reasons) or error}")

@@ -1,10 +1,12 @@
 """Turns the policy options of `open` into the record layer's settings."""
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any, TypeAlias, TypeVar
 
 from msgspec.structs import replace
 
+from concur import crdts
 from concur.errors import BadInput
 from concur.protocols.honu.records import (
     Conflicts,
@@ -115,9 +117,11 @@ class Policies:
         )
 
     def merge(self, key: bytes, values: list[bytes]) -> bytes:
-        """Merge the siblings of `key` with the user's function for it."""
+        """Merge the siblings of `key` with the user's function for it, or as CRDTs."""
         function = _longest_match(self._merges, key)
         if function is None:
+            with suppress(BadInput):  # CRDTs bring their own merge
+                return crdts.merge(values)
             raise Unmerged(
                 f"key {unqualify(key)[1]!r}: has {len(values)} concurrent values; open the "
                 "database with a `merge` function for it, or read them with `siblings`"

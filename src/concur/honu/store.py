@@ -6,11 +6,10 @@ lock, so they do not wait for a commit. A thread that needs both takes the write
 
 import atexit
 import os
-import secrets
 import threading
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
@@ -19,6 +18,7 @@ from concur.honu.directory import Directory
 from concur.honu.engines import BUILT_IN, Engine, engine_class
 from concur.honu.engines.base import failure
 from concur.honu.errors import Closed, Locked
+from concur.honu.identity import Place, new_replica, resume_writer, suspend_writer
 from concur.parts.engine import Table
 from concur.protocols.honu.records import Records, Settings, Ticket, configure, holds_store
 
@@ -85,7 +85,10 @@ class Store:
             try:
                 self._directory = Directory(path)
                 opened.callback(self._directory.close)
+                is_new = self._directory.engine is None
                 self._open_engine(kind, choose, opened)
+                self.place = Place.of(path)
+                self.change_identity(lambda records: resume_writer(records, self.place, is_new))
             except OSError as error:
                 raise failure(path, error) from error
             self._resources = opened.pop_all()
@@ -102,7 +105,7 @@ class Store:
             raise BadInput(f"{self.path}: uses the engine {recorded!r}; pass its class as `engine`")
         kind = kind or engine_class(recorded or "sqlite")
         if recorded is None:
-            settings = choose(Settings(replica=secrets.token_hex(8)), True)
+            settings = choose(Settings(replica=new_replica()), True)
             directory.start_creation(kind.name)
         elif recorded != kind.name:
             raise BadInput(f"{self.path}: uses the engine {recorded!r}, not {kind.name!r}")
@@ -117,6 +120,12 @@ class Store:
         else:
             settings = choose(self.read(lambda records: records.settings), False)
             self.settings = self.step(lambda table: configure(table, settings))
+
+    def change_identity(self, work: Callable[[Records], object]) -> None:
+        """Like `write`, for work that may change the store's writer or its id."""
+        with self._write_lock:
+            self._transact(work, True)
+            self.settings = self.read(lambda records: records.settings)
 
     def read(self, work: Callable[[Records], T]) -> T:
         """Return `work(records)`, which sees one consistent state and changes nothing."""
@@ -204,6 +213,8 @@ class Store:
                 self.services.close()
             finally:
                 with self._write_lock, self.read_lock:
+                    with suppress(Exception):  # a failed engine must still close
+                        self.read(lambda records: suspend_writer(records, self.place))
                     self._disable(f"{self.path}: the database is closed")
                 self.notify()
                 self._resources.close()

@@ -29,7 +29,8 @@ class Change(msgspec.Struct, frozen=True):
     key : str
         The key that was written.
     version : Version
-        The version that was written. `version.tombstone` is true for a delete.
+        The version that was written. `version.tombstone` is true for a delete. If a delete
+        arrives and a concurrent value stays, this is the version of that value.
     """
 
     position: int

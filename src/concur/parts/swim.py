@@ -289,6 +289,14 @@ class Swim(Node[S]):
             self.merge_member(replace(self.roster[id], state="removed"))
         return id in self.roster
 
+    def forget_member(self, id: str) -> None:
+        """Drop all state about the member `id`. The protocol must ignore its later records."""
+        self.roster, self.rumours = self.roster.discard(id), self.rumours.discard(id)
+        self.probed = self.probed.discard(id)
+        if id in self.suspicions:
+            self.suspicions = self.suspicions.remove(id)
+            self.cancel_timer(("suspicion", id))
+
     def on_member_change(self, member: Member) -> None:
         """React to the new record of another `member`, or to this node's removal. Optional."""
 

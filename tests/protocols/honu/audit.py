@@ -83,7 +83,8 @@ def problems(nodes, held, everyone):
         latest = max(ever, key=lambda v: Conflicts().rank(key, v), default=None)
         if latest and not latest.tombstone and latest not in final:
             yield f"lost: {key}"
-        vouched = all(covers(dict(each.known()), v.dot) for each in stores for v in final)
+        needed = [dot for v in final for dot in (v.dot, *v.context)]
+        vouched = all(covers(dict(each.known()), dot) for each in stores for dot in needed)
         if everyone and final and vouched and all(v.tombstone for v in final):
             yield f"not collected: {key}"
     whole = [each for each in stores if each.settings.scope == (b"",)]

@@ -27,7 +27,8 @@ def pull(into, source, now_ns=0):
     """Admit each other, and give `into` everything that `source` has."""
     both = tuple((each.settings.replica, "") for each in (into, source))
     for each, other in ((into, source), (source, into)):
-        each.save(each.state.with_members(both + other.state.members, other.state.removed))
+        each.save(each.state.with_members(both + other.state.members, other.state.removals))
+        each.publish()
     shared = [
         key
         for key in sorted({*data(into), *data(source)})

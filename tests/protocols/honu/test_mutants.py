@@ -76,7 +76,7 @@ def test_a_crash_right_after_a_pull_leaves_equal_tables(replica):
 
 class CollectsAtOnce(Records):
     def collectable(self):
-        return self.known()
+        return tuple((name, 1 << 40) for name, _ in self.state.members)
 
 
 @pytest.mark.parametrize("kind", [Records, CollectsAtOnce])

@@ -125,34 +125,23 @@ def test_a_wiped_replica_is_a_new_member(reclaim):
     assert [X in rows for rows in stored(table)] == [not reclaim] * 3
 
 
-def test_a_replica_that_returns_from_an_old_backup_is_refused():
-    table = cluster(replicas=2)
-    backup = dict(table.images["r1"])
-    table.write(1)
-    table.run(2)
-    table.images["r1"] = backup
-    table.restart("r1")
-    table.run(2)
-    assert any("has lost writes" in reason for _, reason in table.saw("refused", "r2"))
-    assert table.read(client="c2") == 1
-
-
 @pytest.mark.parametrize("first", ["r1", "r2"])
-def test_a_restored_replica_that_has_written_since_deletes_nothing(first):
+def test_a_restored_replica_is_only_behind(first):
     table = cluster(replicas=2)
-    table.do(Delete("z"))
-    table.run(4)  # after a collection, replicas look for keys that a peer has seen and lacks
+    table.write(0, "z")
     backup = dict(table.images["r1"])
+    table.do(Delete("z"))
     table.write(1)
-    table.run(2)
+    table.run(4)  # after a collection, replicas look for keys that a peer has seen and lacks
     table.images["r1"] = backup
     table.restart("r1")
-    table.write(2, "y")  # at the position in the feed that x had
-    table.restart("r1")
+    table.nodes["r1"].records.begin_writer("restored")
+    table.nodes["r1"].commit()
+    table.write(2, "y")  # at the position in the feed that the delete had
     table.fire(first, "exchange")
     table.run(2)
-    assert (table.read("y", "c1"), table.read("x", "c2")) == (2, 1)
-    assert any("has lost writes" in reason for _, reason in table.saw("refused", "r2"))
+    for client in ("c1", "c2"):
+        assert [table.read(key, client) for key in "xyz"] == [1, 2, None]
 
 
 def test_a_pull_repeats_its_request_and_a_late_reply_does_no_harm():

@@ -1,8 +1,9 @@
 """The driver that runs the protocol's node on a database's engine, in a thread of its own.
 
-Each step is one engine transaction, and its messages leave after the commit. A step that writes
-nothing does not touch the disk. A step that fails is rolled back and counts as a crash: the driver
-discards the node, and starts a new one from the store after a pause.
+`Core` needs only a running event loop and `env`, and `Driver` gives it the thread. Each step is one
+engine transaction, and its messages leave after the commit. A step that writes nothing does not
+touch the disk. A step that fails is rolled back and counts as a crash: the driver discards
+the node, and starts a new one from the store after a pause.
 """
 
 import asyncio
@@ -10,7 +11,6 @@ import os
 import random
 import selectors
 import threading
-import time
 from concurrent.futures import Future
 from contextlib import suppress
 
@@ -29,37 +29,30 @@ from concur.effects import (
 )
 from concur.errors import ConcurError
 from concur.honu.maintenance import FIRST_SWEEP_S, PAUSE_FACTOR
-from concur.honu.peers import Contact, load_members, save_cluster, save_members
+from concur.honu.peers import Contact, load_members, prepare_to_replicate, save_members
 from concur.honu.replication.network import Network, log
 from concur.honu.replication.options import Options
+from concur.honu.replication.site import Site
 from concur.honu.store import Store
 from concur.messages import Message
-from concur.node import SECOND, Config, on
-from concur.parts.engine import Table, transaction
-from concur.protocols.honu.anti_entropy import AntiEntropy
-from concur.protocols.honu.messages import Hello, HelloReply
+from concur.node import SECOND, Config
+from concur.parts.engine import Table
+from concur.parts.swim import MemberList, Ping, PingAck, PingReq
+from concur.protocols.honu.messages import Hello, HelloReply, RequestId
 from concur.protocols.honu.pull_messages import PullReply
 from concur.protocols.honu.records import Ticket
-from concur.protocols.honu.versions import Vector
+from concur.protocols.honu.versions import Vector, member_of
+from concur.serve.system.environment import env
 from concur.values import Map
 
 RESTART_S = (0.25, 8.0)
 """The first and the longest pause before a failed node starts again."""
 HURRY_S = 0.1
 """The least time between two rounds of exchanges on behalf of callers that wait."""
+GREETINGS_MAX = 4096
+"""How many of its latest greetings a site can match with their replies."""
 
 _running: set["Driver"] = set()
-
-
-class Site(AntiEntropy):
-    """The protocol's node, with a timer through which a caller that waits begins an exchange."""
-
-    @on(Timer("hurry"))
-    @transaction
-    def hurry(self, address: str) -> None:
-        if not self.is_removed():
-            self.summarise()
-            self.greet(address)
 
 
 class Inputs:
@@ -68,14 +61,14 @@ class Inputs:
     current: Table
 
     def __init__(self) -> None:
-        self.rng = random.Random()
-        self._started_ns = time.monotonic_ns()
+        self.rng = random.Random(env.random_bytes(16))
+        self._started_s = env.monotonic()
 
     def now(self) -> int:
-        return time.time_ns()
+        return env.wall_ns()
 
     def uptime(self) -> int:
-        return time.monotonic_ns() - self._started_ns
+        return int((env.monotonic() - self._started_s) * SECOND)
 
     def jitter(self, low_ns: int, high_ns: int) -> int:
         return self.rng.randint(low_ns, high_ns)
@@ -87,15 +80,24 @@ class Inputs:
         return self.current
 
 
-class Driver:
-    """Replicates `store` until it closes. Raises BadInput if it cannot listen.
+class Core:
+    """Replicates `store` between `start` and `stop`: the node's steps, timers and messages.
 
     Other threads may call the public methods, and read `node` under the store's writer lock.
     """
 
     network: Network
+    _loop: asyncio.AbstractEventLoop
 
-    def __init__(self, store: Store, options: Options, cluster: str, sweep_s: float | None) -> None:
+    def __init__(
+        self,
+        store: Store,
+        options: Options,
+        cluster: str,
+        sweep_s: float | None,
+        reconfigure: bool = False,
+    ) -> None:
+        self._reconfigure = reconfigure
         self.options = options
         self.cluster = cluster
         self.node: Site | None = None
@@ -103,7 +105,10 @@ class Driver:
         self.error: str | None = None
         """Why a step failed, until an exchange has succeeded since."""
         self.contacts: dict[str, Contact] = {}
-        """What each address last said about its store."""
+        """What each member last said about its store."""
+        self.greetings = 0
+        """How many exchanges this site has begun. Read it under the store's writer lock."""
+        self._numbers: dict[RequestId, int] = {}  # of the latest among those
         self._store = store
         self._sweep_s = sweep_s
         self._inputs = Inputs()
@@ -111,71 +116,49 @@ class Driver:
         self._restart_s = RESTART_S[0]
         self._hurried: set[str] = set()
         self._hurried_s = 0.0
-        self._stopping = asyncio.Event()
-        # A forked child would share an epoll object, and damage it when its copy of the loop dies.
-        self._selector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
-        self._loop = asyncio.SelectorEventLoop(self._selector)
-        started: Future[None] = Future()
-        self._thread = threading.Thread(
-            target=self._run, args=(started,), name="honu-replication", daemon=True
-        )
-        self._thread.start()
-        store.services.callback(self._stop)
-        started.result()
-        store.fetch = self.fetch
 
     def hurry(self, *addresses: str) -> None:
         """Exchange with `addresses` soon, without waiting for the bandit to pick them."""
         with suppress(RuntimeError):  # the loop has closed
             self._loop.call_soon_threadsafe(self._schedule_hurry, addresses)
 
+    def invite(self, *addresses: str) -> None:
+        """Let the first site that answers at each of `addresses` join, as for those in `peers`."""
+        with suppress(RuntimeError):  # the loop has closed
+            for address in addresses:
+                self._loop.call_soon_threadsafe(self._handle, Timer(("invite", address)))
+
     def fetch(self, ticket: Ticket) -> None:
         """Exchange soon with the replicas that made the writes of `ticket`."""
         writers = {dot[0] for _, dot in ticket.writes} | dict(ticket.bounds).keys()
         members = () if (node := self.node) is None else node.live_members()
-        self.hurry(*[member.address for member in members if member.id in writers])
+        self.hurry(*[member.address for member in members if member.id in map(member_of, writers)])
 
     def bounds(self) -> list[Vector]:
         """Return the limits that the pulls in flight put on the collection of tombstones."""
         node = self.node
         return [] if node is None else [pull.collectable for pull in node.transfers.values()]
 
-    # --- the thread -------------------------------------------------------------------------------
-
-    def _run(self, started: "Future[None]") -> None:
-        loop = self._loop
-        _running.add(self)
-        try:
-            loop.run_until_complete(self._serve(started))
-        except BaseException as error:
-            if started.done():
-                self.node, self.error = None, f"replication has stopped: {error!r}"
-                log.exception("%s: replication has stopped", self._store.path)
-            else:
-                started.set_exception(error)
-        finally:
-            for task in (tasks := asyncio.all_tasks(loop)):
-                task.cancel()
-            loop.run_until_complete(asyncio.wait(tasks) if tasks else asyncio.sleep(0))
-            _running.discard(self)
-            loop.close()
-
-    async def _serve(self, started: "Future[None]") -> None:
+    async def start(self) -> None:
+        """Listen and start the node, or raise BadInput. Either way, call `stop` later."""
+        store, self._loop = self._store, asyncio.get_running_loop()
         self.network = Network(self.options, self.cluster, self._deliver)
-        try:
-            await self.network.start()
-            self._store.step(lambda table: save_cluster(table, self.cluster))
-            self._start_node()
-            started.set_result(None)
-            await self._stopping.wait()
-        finally:
-            self._discard_node()
-            await self.network.close()
+        await self.network.start()
+        store.change_identity(
+            lambda r: prepare_to_replicate(r, self, store.place, self._reconfigure)
+        )
+        self._start_node()
+        store.fetch = self.fetch
 
-    def _stop(self) -> None:
+    async def stop(self) -> None:
+        """Stop the node, and close its connections."""
+        self._discard_node()
+        await self.network.close()
+
+    def restart(self) -> None:
+        """Start a new node soon, because the store has become another member."""
         with suppress(RuntimeError):  # the loop has closed
-            self._loop.call_soon_threadsafe(self._stopping.set)
-        self._thread.join()
+            self._loop.call_soon_threadsafe(self._restart)
 
     # --- the node's lifetime ----------------------------------------------------------------------
 
@@ -189,6 +172,7 @@ class Driver:
         self._set_timer("sweep", min(FIRST_SWEEP_S, protocol.sweep_s))
 
     def _restart(self) -> None:
+        self._discard_node()
         try:
             self._start_node()
         except Exception as error:
@@ -212,7 +196,15 @@ class Driver:
     # --- steps ------------------------------------------------------------------------------------
 
     def _deliver(self, source: str, message: Message) -> None:
-        self._handle(Deliver(source, message))
+        node = self.node
+        if (
+            node
+            and isinstance(message, Ping | PingAck | PingReq | MemberList)
+            and not node.knows(message.sender)
+        ):
+            self._schedule_hurry((source,))  # an exchange admits the sender, or tells it why not
+        else:
+            self._handle(Deliver(source, message))
 
     def _fire(self, name: TimerName) -> None:
         del self._timers[name]
@@ -238,13 +230,14 @@ class Driver:
             effects = node.step(event, self._inputs)  # type: ignore[arg-type]  # it needs no others
             if any(isinstance(effect, Persist) for effect in effects):
                 save_members(table, node.own, tuple(node.roster.values()))
-            if isinstance(event, Deliver) and isinstance(event.message, Hello | HelloReply):
-                self._note_contact(node, event.source, event.message)
+            for effect in effects:
+                if isinstance(effect, Send) and isinstance(effect.message, Hello):
+                    self._number(effect.message.exchange)
             return effects
 
-        started_s = time.monotonic()
+        started_s = env.monotonic()
         effects = self._store.step(work)
-        took_s = time.monotonic() - started_s
+        took_s = env.monotonic() - started_s
         for effect in effects:
             match effect:
                 case Send(to=address, message=message):
@@ -257,18 +250,35 @@ class Driver:
                     self._cancel_timer(name)
                 case Observe(name="refused", values=(address, reason)):
                     log.warning("no replication with %s: %r", address, reason)
+                case Observe(name="new_member", values=(replica,)):
+                    log.warning("another site has this site's id, so it is now replica %s", replica)
+                    self._store.change_identity(lambda records: None)
+                case Observe(name="admitted", values=(address,)):
+                    assert isinstance(event, Deliver)
+                    assert isinstance(event.message, Hello | HelloReply)
+                    self._note_contact(node, address, event.message)
                 case Observe(name="member", values=(replica, state, _)):
                     log.info("replica %r is %s", replica, state)
         self.network.flush()
 
+    def _number(self, exchange: RequestId) -> None:
+        self._numbers[exchange] = self.greetings = self.greetings + 1
+        if len(self._numbers) > GREETINGS_MAX:
+            del self._numbers[next(iter(self._numbers))]
+
     def _note_contact(self, node: Site, address: str, message: Hello | HelloReply) -> None:
-        if address not in node.refusals:
-            peer = message.summary
-            known, replica = dict(peer.state.known), peer.settings.replica
-            confirmed, head = known.get(self._store.settings.replica, 0), known.get(replica, 0)
-            self.contacts[address] = Contact(
-                replica, peer.settings.region, confirmed, head, time.monotonic()
-            )
+        peer, members = message.summary, dict(node.members)
+        name, writer = peer.settings.replica, peer.settings.writer
+        answered = self._numbers.get(message.exchange, 0) if isinstance(message, HelloReply) else 0
+        last = self.contacts.get(name)
+        if last is not None and last.writer == writer:
+            answered = max(answered, last.answered)
+        head = max(peer.head, last.head) if last and last.writer == writer else peer.head
+        contact = Contact(
+            address, writer, peer.settings.region, peer.state.known, head, answered, env.monotonic()
+        )
+        self.contacts = {k: v for k, v in self.contacts.items() if k in members} | {name: contact}
+        self._store.notify()
 
     def _set_timer(self, name: TimerName, after_s: float) -> None:
         self._cancel_timer(name)
@@ -286,8 +296,59 @@ class Driver:
 
     def _hurry(self) -> None:
         addresses, self._hurried, self._hurried_s = self._hurried, set(), self._loop.time()
-        for address in addresses:
+        for address in sorted(addresses):
             self._handle(Timer(("hurry", address)))
+
+
+class Driver(Core):
+    """Runs `Core` in a thread until `store` closes. Raises BadInput if it cannot listen."""
+
+    def __init__(
+        self, store: Store, options: Options, cluster: str, sweep_s: float | None, reconfigure: bool
+    ) -> None:
+        super().__init__(store, options, cluster, sweep_s, reconfigure)
+        self._stopping = asyncio.Event()
+        # A forked child would share an epoll object, and damage it when its copy of the loop dies.
+        self._selector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
+        self._loop = asyncio.SelectorEventLoop(self._selector)
+        started: Future[None] = Future()
+        self._thread = threading.Thread(
+            target=self._run, args=(started,), name="honu-replication", daemon=True
+        )
+        self._thread.start()
+        store.services.callback(self._stop)
+        started.result()
+
+    def _run(self, started: "Future[None]") -> None:
+        loop = self._loop
+        _running.add(self)
+        try:
+            loop.run_until_complete(self._serve(started))
+        except BaseException as error:
+            if started.done():
+                self.node, self.error = None, f"replication has stopped: {error!r}"
+                log.exception("%s: replication has stopped", self._store.path)
+            else:
+                started.set_exception(error)
+        finally:
+            for task in (tasks := asyncio.all_tasks(loop)):
+                task.cancel()
+            loop.run_until_complete(asyncio.wait(tasks) if tasks else asyncio.sleep(0))
+            _running.discard(self)
+            loop.close()
+
+    async def _serve(self, started: "Future[None]") -> None:
+        try:
+            await self.start()
+            started.set_result(None)
+            await self._stopping.wait()
+        finally:
+            await self.stop()
+
+    def _stop(self) -> None:
+        with suppress(RuntimeError):  # the loop has closed
+            self._loop.call_soon_threadsafe(self._stopping.set)
+        self._thread.join()
 
 
 def _release_sockets() -> None:

@@ -11,17 +11,23 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from concur.errors import BadInput
-from concur.honu.replication.options import Options, canonical
+from concur.honu.replication.abridge import Abridger
+from concur.honu.replication.options import DIAL_ONLY, Options, canonical
 from concur.messages import Codec, Message
 from concur.parts.swim import MEMBERS_MAX
+from concur.protocols.honu import messages
+from concur.protocols.honu.versions import FORMAT
 from concur.serve.net.addresses import join_address, split_address
 from concur.serve.net.dialler import Dialler
+from concur.serve.net.frames import Hello
 from concur.serve.net.transport import Transport
+from concur.serve.system.environment import env
 
 HELD_MAX = 8
 """Messages that wait for an address while it is dialled. Older ones are dropped."""
 UNUSED_S = 60.0
 """A site stops redialling an address for which it has had no message for this long."""
+RELEASE = f"Honu format {FORMAT}"
 
 log = logging.getLogger("concur.honu")
 
@@ -33,11 +39,12 @@ class Network(Transport):
         self, options: Options, cluster: str, deliver: Callable[[str, Message], None]
     ) -> None:
         self.options = options
-        self.address = options.advertise or options.listen
+        self.address = options.advertise or options.listen or f"dial-only-{env.token(8)}"
         self.problems: dict[str, str] = {}
         """Why each address cannot be reached. Any thread may look one up."""
         self._deliver = deliver
         self._codec = Codec(options.protocol.messages())
+        self._abridger = Abridger()
         self._held: dict[str, deque[bytes]] = {}
         self._used_s: dict[str, float] = {}  # by dialled address
         super().__init__(
@@ -50,10 +57,25 @@ class Network(Transport):
             verify_names=False,  # every member may write every key, so the authority is the test
             insecure=options.secured,
             log=log,
+            release=RELEASE,
+            greet=self._check_release,
         )
+
+    def _check_release(self, hello: Hello) -> str:
+        if hello.release == RELEASE:
+            return ""
+        problem = (
+            f"{self.address} uses {RELEASE}, and its peer {hello.release or 'Honu format 1':.40}; "
+            "upgrade Concur at the older site, which keeps its writes until then"
+        )
+        for address in hello.hosted[:1]:
+            self._note(address, problem)
+        return problem
 
     async def start(self) -> None:
         """Listen, and settle `address` if the port was 0. Raises BadInput."""
+        if self.options.listen is None:
+            return
         try:
             self.bound = await self.listen(self.options.listen)
         except BadInput as error:
@@ -64,6 +86,8 @@ class Network(Transport):
 
     def post(self, address: str, message: Message) -> None:
         """Queue `message` until the next `flush`, or until `address` has been dialled."""
+        if isinstance(message, messages.Hello | messages.HelloReply):
+            message = replace(message, summary=self._abridger.abridge(address, message.summary))
         data = self._codec.encode(message)
         if self.reaches(address):
             self.send("", self.address, address, "", data)
@@ -74,10 +98,15 @@ class Network(Transport):
 
     def _check(self, address: str) -> None:
         """Hold an address that a peer supplied to the rules for those in the options."""
+        if DIAL_ONLY.fullmatch(address):
+            return
         if canonical(address, "gossiped address", self.options.secured) != address:
             raise BadInput(f"gossiped address: {address!r} is not in its canonical form")
 
     def _dial(self, address: str) -> bool:
+        if DIAL_ONLY.fullmatch(address):
+            self._note(address, "it does not listen, and has no connection to this site")
+            return False
         try:
             self._check(address)
             if len(self._used_s) >= MEMBERS_MAX:
@@ -108,6 +137,7 @@ class Network(Transport):
             self._stop_dialling(dialler.id)
 
     def _on_link(self, address: str, up: bool) -> None:
+        self._abridger.forget(address)
         if up:
             self.problems.pop(address, None)
             for data in self._held.pop(address, ()):
@@ -121,4 +151,8 @@ class Network(Transport):
         message = self._codec.decode(bytes(data))
         if not self.reaches(source):  # the transport ignores the link of a peer that it dials
             self._stop_dialling(source)
+        if isinstance(message, messages.Hello | messages.HelloReply):
+            if (summary := self._abridger.expand(source, message.summary)) is None:
+                return  # the next summary from here tells the peer to send all
+            message = replace(message, summary=summary)
         self._deliver(source, message)

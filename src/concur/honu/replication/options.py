@@ -15,6 +15,8 @@ from concur.serve.net.tls import client_context, server_context
 HOST_NAME = re.compile(r"(?=.{1,250}$)([a-z0-9_-]{1,63}\.)*(?!0x)[a-z_][a-z0-9_-]{0,62}")
 """The last label starts with a letter, since resolvers read `0` or `0x7f.1` as an address."""
 CLUSTER_LENGTH_MAX = 60
+DIAL_ONLY = re.compile(r"dial-only-[0-9a-f]{16}")
+"""What a site that does not listen has in place of an address. It names the links that it opens."""
 
 
 def canonical(address: object, option: str, secured: bool, *, binding: bool = False) -> str:
@@ -50,7 +52,7 @@ class Options:
 
     def __init__(
         self,
-        listen: str,
+        listen: str | None,
         *,
         peers: Sequence[str] = (),
         advertise: str | None = None,
@@ -71,9 +73,11 @@ class Options:
             files = [Path(file) for file in tls]
             self.server_tls, self.client_tls = server_context(*files), client_context(*files)
         self.secured = secured = insecure or tls is not None
-        self.listen = canonical(listen, "listen", secured, binding=True)
+        if listen is None and advertise is not None:
+            raise BadInput("advertise: has no effect without `listen`")
+        self.listen = None if listen is None else canonical(listen, "listen", secured, binding=True)
         self.advertise = None if advertise is None else canonical(advertise, "advertise", secured)
-        if advertise is None and split_address(self.listen)[0] in ("0.0.0.0", "::"):
+        if self.listen and not advertise and split_address(self.listen)[0] in ("0.0.0.0", "::"):
             raise BadInput(f"listen: {listen!r} names no host, so `advertise` must give one")
         if not isinstance(peers, list | tuple | set | frozenset):
             raise BadInput(f"peers: {peers!r:.60}, expected a list of host:port addresses")

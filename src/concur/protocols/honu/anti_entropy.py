@@ -12,6 +12,7 @@ from concur.messages import digest, encode
 from concur.node import SECOND, on, seconds
 from concur.parts.bandits import Bandit, paper_reward, priced_reward
 from concur.parts.engine import transaction
+from concur.parts.swim import Member
 from concur.protocols.honu.messages import (
     Hello,
     HelloReply,
@@ -28,7 +29,6 @@ from concur.protocols.honu.settings import (
     describe_dispute,
     disputed,
 )
-from concur.protocols.honu.summaries import Tree
 from concur.protocols.honu.versions import PEER_COUNT_MAX
 from concur.status import RECOVERED
 from concur.values import Map
@@ -54,7 +54,7 @@ class AntiEntropy(Pulling):
 
     bandit: Bandit = Bandit()
     ticks: int = 0
-    has_met_peer: bool = False  # since this start
+    departed: tuple[str, ...] = ()  # `State.removed`, for SWIM's handlers, which have no table
     exchanges: Map[int, Exchange] = Map()
     refusals: Map[str, str] = Map()  # by address: why the two replicas do not replicate
 
@@ -78,15 +78,36 @@ class AntiEntropy(Pulling):
         if not self.has_engine and not self.rows:
             configure(self.table, self.new_settings())
         records, params = self.records, self.params
-        records.save(records.state.with_members(((records.settings.replica, self.id),), ()))
         records.trees_ready(records.settings.scope)
         self.summarise()
-        self.start_swim(records.settings.replica, seeds=self.seeds())
+        self.join()
         self.bandit = Bandit(params.strategy, params.epsilon, params.memory)
         self.set_timer("exchange", self.jitter(params.period_s / 2, params.period_s * 3 / 2))
         self.set_timer("sweep", seconds(params.sweep_s))
         if event.kind == "wiped":
             self.observe(RECOVERED)  # it has promised nothing under its new id
+
+    def join(self) -> None:
+        """Enter the store's id among the members, and start SWIM under it."""
+        records, own = self.records, self.records.settings.replica
+        records.save(records.state.with_members(((own, self.id),), upgraded=(own,)))
+        self.forget_departed()
+        self.start_swim(own, seeds=self.seeds())
+
+    def forget_departed(self) -> None:
+        """Drop the SWIM records and the hash trees that only removed members needed."""
+        if self.departed != self.records.state.removed:
+            self.departed = self.records.state.removed
+            self.records.track_scopes()
+            for replica in self.departed:
+                self.forget_member(replica)
+
+    def merge_member(self, member: Member, accuser: str = "") -> None:
+        # Only `State` spreads removals, because SWIM cannot tell whether their author was a member.
+        if member.state != "removed" and (
+            member.id not in self.departed or member.id == self._me.id
+        ):
+            super().merge_member(member, accuser)
 
     # --- beginning an exchange --------------------------------------------------------------------
 
@@ -95,47 +116,48 @@ class AntiEntropy(Pulling):
     def begin_exchange(self) -> None:
         self.ticks += 1
         self.summarise()
-        for replica in self.records.state.removed:
-            self.remove_member(replica)
-        live = {member.address for member in self.live_members()} - {self.id}
+        self.forget_departed()
+        live = self.partners()
         self.bandit = self.bandit.over(live)
-        address = None if self.is_removed() else self.bandit.select(self)
+        address = None if self.records.is_removed() else self.bandit.select(self)
         if address is not None:
             self.greet(address)
             self.exchanges = self.exchanges.put(self.last_request, Exchange(address, self.clock()))
             self.set_timer(("give_up", self.last_request), seconds(self.params.exchange_timeout_s))
         if address is None or self.params.timing == "fixed-rate":
             self.set_timer("exchange", seconds(self.params.period_s))
-        if not self.is_removed() and (address is None or self.ticks % ABSENT_EVERY == 0):
+        if self.records.is_removed():
+            # It keeps asking, since the author of its removal may turn out to be removed.
+            if self.ticks % ABSENT_EVERY == 0 and (others := self.roster.values()):
+                self.greet(self.choose(tuple(others)).address)
+        elif address is None or self.ticks % ABSENT_EVERY == 0:
             # After a long partition each side holds the other dead, and no arm leads across.
             dead = {member.address for member in self.roster.values() if member.state == "dead"}
             absent = sorted({*dead, *self.config.members} - live - {self.id})
             if absent:
                 self.greet(self.choose(tuple(absent)))
 
+    def partners(self) -> set[str]:
+        """Return the addresses among which the bandit picks."""
+        return {member.address for member in self.live_members()} - {self.id}
+
     def greet(self, address: str) -> None:
         self.last_request += 1
-        self.send(address, Hello((self.incarnation, self.last_request), self.summary()))
+        self.send(address, Hello((self.incarnation, self.last_request), self.summary(address)))
 
     def clock(self) -> int:
         """Return the uptime, if peer selection depends on latency."""
         return 0 if self.params.strategy == "uniform" else self.uptime
 
-    def is_removed(self) -> bool:
-        return self.records.settings.replica in self.records.state.removed
-
-    def summary(self) -> Summary:
+    def summary(self, address: str = "") -> Summary:
+        """Return the summary of the store, for the peer at `address`."""
         records = self.records
         # A peer that finds no difference from these trees takes over `known`, so it must not cover
         # local writes that the trees lack.
-        # Nor does it grow before a peer has shown that this store is not an old copy of itself:
-        # the peer would delete the writes that the copy lacks.
-        if self.has_met_peer:
-            records.publish()
-        state = replace(records.state, known=records.known(own=records.cursors.published))
-        built = [prefix for prefix, building in records.cursors.trees if building is None]
-        roots = tuple([(prefix, Tree(self.table, prefix).children(b"")) for prefix in built])
-        return Summary(replace(records.settings, retention=()), state, roots)
+        state = replace(records.state, known=records.known(own=records.cursors.summarised))
+        return Summary(
+            replace(records.settings, retention=()), state, records.roots(), records.head
+        )
 
     @on(Hello, paper="Bandits, bilateral anti-entropy")
     @transaction
@@ -143,7 +165,7 @@ class AntiEntropy(Pulling):
         if self.admit(source, m.summary):
             pending = self.compare_roots(source, m.summary)
             # Ahead of the pull, which the initiator answers only once it has admitted this replica.
-            self.send(source, HelloReply(m.exchange, self.summary(), bool(pending)))
+            self.send(source, HelloReply(m.exchange, self.summary(source), bool(pending)))
             if pending:
                 self.begin_pull(source, m, pending)
 
@@ -173,23 +195,23 @@ class AntiEntropy(Pulling):
 
         This is durable before either copies a record, so collection waits for both.
         """
-        records, name = self.records, peer.settings.replica
-        own = records.settings.replica
-        if own in peer.state.removed and name not in records.state.removed:
-            records.save(records.state.with_members((), (own,)))
+        records, own = self.records, self.records.settings.replica
+        related = not records.state.ids.isdisjoint(peer.state.ids)
+        if related and peer.state.removals != records.state.removals:
+            records.save(records.state.with_members(removals=peer.state.removals))
+            self.forget_departed()
         if reason := self.objection(peer):
-            self.send(address, Refusal(name, reason))
+            removals = records.state.removals if related else ()
+            self.send(address, Refusal(peer.settings.replica, reason, removals))
             self.note_refusal(address, reason)
             return False
         self.refusals = self.refusals.discard(address)
-        self.has_met_peer = True
-        state = records.state.with_members(peer.state.members, peer.state.removed)
-        if self.params.reclaim_address:
-            earlier = tuple([by for by, at in state.members if at == self.id and by != own])
-            if earlier:
+        records.admit(peer.settings, peer.state)
+        for replica, at in records.state.members if self.params.reclaim_address else ():
+            if at == self.id and replica != own:
                 self.observe("predecessor_removed")
-                state = state.with_members((), earlier)
-        records.save(state)
+                records.remove_member(replica)
+        self.forget_departed()
         return True
 
     def objection(self, peer: Summary) -> str:
@@ -197,24 +219,26 @@ class AntiEntropy(Pulling):
         records, name = self.records, peer.settings.replica
         own = records.settings.replica
         if name == own:
-            return f"two stores have the id {own}: one is a copy, and must start empty instead"
+            return f"two stores have the id {own}: the younger one takes a new id"
         if max(peer.state.floor, peer.state.round) > PEER_COUNT_MAX:
             return f"replica {name} has a counter out of range: remove it, and start empty"
-        if dict(peer.state.known).get(own, 0) > records.cursors.published:
-            # Its next writes would reuse dots, which peers take for versions that they replaced.
-            records.save(records.state.with_members((), (own,)))
-            return f"replica {own} has lost writes that {name} has seen: remove it, and start empty"
         for replica in (name, own):
             if replica in records.state.removed:
-                return f"replica {replica} was removed: it can only join again as an empty store"
+                return f"replica {replica} was removed: it can only join again as a new member"
         for prefix in disputed(records.settings, peer.settings):
             why = describe_dispute(prefix, records.settings, peer.settings)
             return f"replica {name} has another {why} as at replica {own}"
         return ""
 
     @on(Refusal)
+    @transaction
     def handle_refusal(self, source: str, m: Refusal) -> None:
+        self.accept_refusal(source, m)
+
+    def accept_refusal(self, source: str, m: Refusal) -> None:
         if self.own is not None and m.replica == self.own.id:
+            self.records.save(self.records.state.with_members(removals=m.removals))
+            self.forget_departed()
             self.note_refusal(source, m.reason)
             for number, exchange in self.exchanges.items():
                 if exchange.address == source:

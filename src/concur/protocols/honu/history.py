@@ -44,9 +44,21 @@ def get_at(table: Table, key: bytes, version: VersionId) -> bytes | None:
 
     Raises VersionUnavailable if the replica does not hold the version.
     """
+    found = _find(table, key, version)
+    return None if found.version.tombstone else found.value
+
+
+def _find(table: Table, key: bytes, version: VersionId) -> Revision:
+    """Return the revision `version`, which may name a replica if only one of its writers fits."""
     for revision in (*current(table, key), archived(table, key, version)):
         if revision is not None and revision.version.id == version:
-            return None if revision.version.tombstone else revision.value
+            return revision
+    if 0 < version[0] <= COUNT_MAX:
+        past = [_revision(row) for _, row in walk(table, b"h%b." % _address(key, version))]
+        held = (*current(table, key), *past)
+        fitting = [each for each in held if (each.version.counter, each.version.replica) == version]
+        if len(fitting) == 1:
+            return fitting[0]
     raise VersionUnavailable(
         f"key {show(key)} has no version {version} here: it was pruned, or never arrived"
     )
@@ -54,8 +66,7 @@ def get_at(table: Table, key: bytes, version: VersionId) -> bytes | None:
 
 def mark(table: Table, key: bytes, version: VersionId) -> None:
     """Make `version` of `key` a landmark, which is never pruned. Raises VersionUnavailable."""
-    get_at(table, key, version)
-    table.put(b"l" + _address(key, version), b"1")
+    table.put(b"l" + _address(key, _find(table, key, version).version.id), b"1")
 
 
 def is_marked(table: Table, key: bytes, version: VersionId) -> bool:

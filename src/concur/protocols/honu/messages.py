@@ -1,8 +1,11 @@
 """The messages of Honu's anti-entropy, and those between its simulated clients and replicas."""
 
+from typing import Literal
+
 import msgspec
 
 from concur.messages import Count, Message
+from concur.protocols.honu.removals import Removal
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.stability import State
 from concur.protocols.honu.tickets import Ticket
@@ -17,11 +20,21 @@ Offer = tuple[Key, tuple[Revision, ...]]
 
 
 class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A store at one moment. The trees, with `roots` by prefix, reflect all of `state.known`."""
+    """A store at one moment. The trees, with `roots` by prefix, reflect all of `state.known`.
+
+    The feed ends at `head`, which the trees may not have reached. `invitation` and `vacant` decide
+    whether strangers join, and `settled` and `cached` let a link abridge `state`; the embedded
+    database uses these four.
+    """
 
     settings: Settings
     state: State
     roots: tuple[tuple[Key, Digests], ...]
+    head: Count = 0
+    invitation: Literal["none", "first", "repeated"] = "none"
+    vacant: bool = False
+    settled: bytes = b""
+    cached: bytes = b""
 
 
 class Hello(Message, frozen=True):
@@ -40,10 +53,11 @@ class HelloReply(Message, frozen=True):
 
 
 class Refusal(Message, frozen=True):
-    """The sender does not replicate with `replica`."""
+    """The sender does not replicate with `replica`. Within a cluster, it adds its `removals`."""
 
     replica: ReplicaId
     reason: str
+    removals: tuple[Removal, ...] = ()
 
 
 class Pulled(Message, frozen=True):

@@ -22,7 +22,7 @@ from concur.protocols.honu.messages import (
     Response,
 )
 from concur.protocols.honu.records import Ticket, current, get, qualify, unqualify
-from concur.protocols.honu.versions import Revision, covers, dots, join
+from concur.protocols.honu.versions import Revision, covers, dots, join, member_of
 from concur.status import VISIBLE
 from concur.values import Map
 
@@ -67,8 +67,9 @@ class Replica(AntiEntropy):
             known = dict(self.records.known())
             demanded = join(m.ticket.bounds, [dot for _, dot in m.ticket.writes])
             for dot in demanded:
-                if not covers(known, dot) and dot[0] in self.roster and self.roster[dot[0]].live:
-                    self.greet(self.roster[dot[0]].address)
+                writer = self.roster.get(member_of(dot[0]))
+                if not covers(known, dot) and writer is not None and writer.live:
+                    self.greet(writer.address)
         self.waiting = self.waiting.put((source, m.request), m)
         self.set_timer(("ticket", source, m.request), seconds(self.params.retry_s / 2))
 
@@ -78,6 +79,8 @@ class Replica(AntiEntropy):
         try:
             key = key_of(machine, self.params, m.body)
             records.check(key, m.body)
+            if not machine.read_only(machine.recall(m.body)):
+                records.require_member()
         except BadInput as error:
             self.send(client, Response(m.request, machine.encode_error(error), ticket))
             return True

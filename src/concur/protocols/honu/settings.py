@@ -7,7 +7,14 @@ import msgspec
 from concur.errors import BadInput, between, whole
 from concur.messages import digest, encode
 from concur.node import seconds
-from concur.protocols.honu.versions import NAME_LENGTH_MAX, Revision, Version, show
+from concur.protocols.honu.versions import (
+    NAME_LENGTH_MAX,
+    Epoch,
+    ReplicaId,
+    Revision,
+    Version,
+    show,
+)
 
 T = TypeVar("T")
 
@@ -96,7 +103,7 @@ class Conflicts(msgspec.Struct, frozen=True, array_like=True):
         """Return the place of `version` among the versions of `key`. The greatest wins."""
         names = self.precedence
         listed = [names.index(name) for name in (version.replica, version.region) if name in names]
-        tie = digest(encode((key, version.counter, version.replica)))
+        tie = digest(encode((key, version.counter, version.writer)))
         return version.counter, -min(listed, default=len(names)), tie
 
 
@@ -115,6 +122,10 @@ class Settings(msgspec.Struct, frozen=True, array_like=True):
         Policies by prefix. The longest matching prefix applies.
     feed_max : int, default 65536
         Entries in the change feed. It cannot change later.
+    epoch : str, optional
+        The epoch of the store's current writer.
+    former : tuple of str, optional
+        The ids that the store had before it became a member of its own, the latest last.
 
     Examples
     --------
@@ -128,6 +139,13 @@ class Settings(msgspec.Struct, frozen=True, array_like=True):
     conflicts: tuple[tuple[bytes, Conflicts], ...] = ()
     retention: tuple[tuple[bytes, Retention], ...] = ()
     feed_max: int = 1 << 16
+    epoch: Epoch = ""
+    former: tuple[ReplicaId, ...] = ()
+
+    @property
+    def writer(self) -> str:
+        """The id under which the store numbers its writes."""
+        return f"{self.replica}.{self.epoch}" if self.epoch else self.replica
 
     def check(self) -> None:
         """Raise BadInput if a setting is out of range."""

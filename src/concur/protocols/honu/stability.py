@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.messages import Count
+from concur.protocols.honu.removals import Removal, removed_by
 from concur.protocols.honu.versions import ReplicaId, Vector, join, meet
 
 
@@ -25,7 +26,7 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     members : tuple of (str, str)
         The id and the address of each replica that has joined and was not removed.
     removed : tuple of str
-        The ids that were removed explicitly. Failure detection never adds one.
+        The ids that `removals` remove. Failure detection never adds one.
     known : Vector
         Covers writes in the store's scope that it holds, or has seen replaced or collected.
     floor : int
@@ -36,6 +37,13 @@ class State(msgspec.Struct, frozen=True, array_like=True):
         The current round, the members that have signed it, and the writes that all of them hold.
     conflicts, collected : int
         How many versions lost a conflict here, and how many tombstones were collected here.
+    removals : tuple of Removal
+        All removals that the store has heard of, void ones included.
+    cluster : str
+        The cluster's random identity; empty before the first exchange. Joined clusters keep the
+        smaller one.
+    upgraded : tuple of str
+        The members that are known to use the current format.
     """
 
     members: tuple[tuple[ReplicaId, str], ...] = ()
@@ -48,16 +56,40 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     low: Vector = ()
     conflicts: Count = 0
     collected: Count = 0
+    removals: tuple[Removal, ...] = ()
+    cluster: ReplicaId = ""
+    upgraded: tuple[ReplicaId, ...] = ()
+
+    @property
+    def ids(self) -> set[str]:
+        """The ids of all members, present and removed."""
+        return {*dict(self.members), *self.removed}
+
+    @property
+    def is_upgraded(self) -> bool:
+        """Whether every member is known to use the current format."""
+        return dict(self.members).keys() <= set(self.upgraded)
 
     def with_members(
-        self, members: tuple[tuple[str, str], ...], removed: tuple[str, ...]
+        self,
+        members: tuple[tuple[str, str], ...] = (),
+        removals: tuple[Removal, ...] = (),
+        upgraded: tuple[str, ...] = (),
     ) -> "State":
         """Return the state with further members and removals. Known members keep their address."""
-        if members == self.members and removed == self.removed:
+        if (members, removals, upgraded) == (self.members, self.removals, self.upgraded):
             return self
-        gone = {*self.removed, *removed}
-        merged = sorted(m for m in dict(members + self.members).items() if m[0] not in gone)
-        return replace(self, members=tuple(merged), removed=tuple(sorted(gone)))
+        removals = tuple(sorted({*self.removals, *removals}))
+        removed = self.removed if removals == self.removals else removed_by(removals)
+        addresses = {each.replica: each.address for each in removals} | dict(members + self.members)
+        present = addresses.keys() - set(removed)
+        return replace(
+            self,
+            members=tuple([(name, addresses[name]) for name in sorted(present)]),
+            removed=removed,
+            removals=removals,
+            upgraded=tuple(sorted(present & {*self.upgraded, *upgraded})),
+        )
 
     def with_round(self, other: "State") -> "State":
         """Return the state with the round of a peer, whose members it has already."""

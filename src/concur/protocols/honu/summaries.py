@@ -75,6 +75,17 @@ class Tree:
             else:
                 table.delete(self.nodes + path)
 
+    def clear(self, limit: int) -> bool:
+        """Delete up to `limit` index rows and as many nodes. Return whether the tree is gone."""
+        rows = [
+            address
+            for start in (self.index, self.nodes)
+            for address, _ in self.table.scan(start, start + b"\xff", limit)
+        ]
+        for address in rows:
+            self.table.delete(address)
+        return len(rows) < limit
+
     def children(self, path: bytes) -> bytes:
         """Return the digests of the 16 children of the node `path`, concatenated."""
         if len(path) < STORED_LEVELS:

@@ -1,15 +1,19 @@
 """Keys, versions and version vectors, and the layout of a store's table.
 
-The first byte of a row's key tells what the row is. This is format 1:
+The first byte of a row's key tells what the row is. This is format 2:
 
-    m NAME                        the format, the settings, the state and the cursors
+    m NAME                        the format, settings, state, cursors and peers' scopes
     d KEY                         the current version and its value, or several siblings
-    h KEY 0 ~COUNTER REPLICA      a past version; the counter is inverted, so the newest is first
-    l KEY 0 ~COUNTER REPLICA      a landmark
+    h KEY 0 ~COUNTER WRITER       a past version; the counter is inverted, so the newest is first
+    l KEY 0 ~COUNTER WRITER       a landmark
     t KEY                         a tombstone that awaits collection
     f SLOT                        an entry of the change feed, which is a ring
     i TREE POSITION KEY           the versions of a key that a hash tree has summarised
     s TREE PATH                   the 16 digests of an inner node of a hash tree
+
+A *replica* is a member of a cluster. A *writer* is one unbroken run of a replica's change feed. A
+store that cannot prove that it is where its writer stopped, such as a restored or copied one, goes
+on as a new writer. Dots, version ids and vectors name writers, so no two writes share one.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -21,7 +25,8 @@ from concur.errors import BadInput
 from concur.messages import COUNT_MAX, Count, encode
 from concur.parts.engine import Table
 
-FORMAT = 1
+FORMAT = 2
+"""Format 1 had one writer for each replica. `records.configure` migrates it."""
 
 KEY_BYTES_MAX = 400
 """Bytes of UTF-8 in a key and its namespace together. LMDB allows 511 for a row's whole key."""
@@ -35,12 +40,13 @@ PEER_COUNT_MAX = COUNT_MAX // 2
 
 Key = Annotated[bytes, msgspec.Meta(max_length=KEY_BYTES_MAX + 1)]
 ReplicaId = Annotated[str, msgspec.Meta(max_length=NAME_LENGTH_MAX)]
+Epoch = Annotated[str, msgspec.Meta(max_length=24)]
 VersionId = tuple[Count, ReplicaId]
-"""A version's counter and replica, which identify it among the versions of its key."""
+"""A version's counter and writer, which identify it among the versions of its key."""
 Dot = tuple[ReplicaId, Count]
-"""A replica and a position in its change feed, which identify a write in the whole store."""
+"""A writer and a position in its change feed, which identify a write in the whole store."""
 Vector = tuple[Dot, ...]
-"""A version vector, sorted by replica. It covers each replica's writes up to the position."""
+"""A version vector, sorted by writer. It covers each writer's writes up to the position."""
 
 
 class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -62,6 +68,8 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
         The write's position in the change feed of its replica.
     context : Vector
         Covers the version's ancestors. With `dot`, it is a dotted version vector.
+    epoch : str
+        Tells the writers of `replica` apart. It is empty for the first.
     """
 
     counter: Count
@@ -72,16 +80,22 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     time_ns: int
     seq: Count
     context: Vector
+    epoch: Epoch = ""
+
+    @property
+    def writer(self) -> str:
+        """The replica's id, followed by the epoch if there is one."""
+        return f"{self.replica}.{self.epoch}" if self.epoch else self.replica
 
     @property
     def id(self) -> VersionId:
-        """The counter and the replica."""
-        return self.counter, self.replica
+        """The counter and the writer."""
+        return self.counter, self.writer
 
     @property
     def dot(self) -> Dot:
-        """The replica and the position in its feed."""
-        return self.replica, self.seq
+        """The writer and the position in its feed."""
+        return self.writer, self.seq
 
     def supersedes(self, dot: Dot) -> bool:
         """Return whether the write `dot`, of the same key, is an ancestor of this version."""
@@ -99,6 +113,11 @@ class Revision(msgspec.Struct, frozen=True, array_like=True, gc=False):
     value: bytes
     superseded_ns: int | None = None
     lost: bool = False
+
+
+def member_of(writer: str) -> str:
+    """Return the id of the replica to which `writer` belongs."""
+    return writer.partition(".")[0]
 
 
 def covers(vector: Mapping[str, int], dot: Dot) -> bool:

@@ -1,0 +1,113 @@
+"""Which writer and which member an opened store is.
+
+Nothing in a directory can prove that the directory is the latest of its kind, because a backup or a
+copy has the same contents. The proof is therefore a *token* in the machine's volatile memory. A
+clean close leaves one, which names the writer, the end of its feed and the directory. `open`
+continues that writer only if it can consume that token, which succeeds once. After a restore, a
+copy, a crash or a reboot there is none, and the store goes on as a new writer. Losing a token is
+always safe, and costs one more entry in the version vectors.
+
+The row `p` records where the store was, so that a copy can become a member of its own.
+"""
+
+import os
+import socket
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from concur.messages import decode, digest, encode
+from concur.protocols.honu.records import Records
+from concur.serve.system.environment import env
+
+TOKENS_MAX = 4096
+"""Tokens of one user. Those of deleted directories are never consumed, so the oldest go."""
+
+
+class Tokens:
+    """Single-use tokens, as empty POSIX shared-memory objects. A simulation replaces `tokens`."""
+
+    def __init__(self) -> None:
+        self._left = 0
+
+    def leave(self, name: str) -> None:
+        """Create the token `name`, if the system has shared memory."""
+        with suppress(ImportError, OSError):
+            import _posixshmem  # type: ignore[import-not-found]
+
+            os.close(_posixshmem.shm_open(f"/honu-{name}", os.O_CREAT | os.O_RDWR, 0o600))
+            self._left += 1
+            if self._left % 256 == 1:
+                self._trim()
+
+    def consume(self, name: str) -> bool:
+        """Remove the token `name` atomically, and return whether it existed."""
+        with suppress(ImportError, OSError):
+            import _posixshmem
+
+            _posixshmem.shm_unlink(f"/honu-{name}")
+            return True
+        return False
+
+    def _trim(self) -> None:
+        found = list(Path("/dev/shm").glob("honu-" + "[0-9a-f]" * 24))  # only Linux lists them
+        if len(found) > TOKENS_MAX:
+            stats = [(path.lstat(), path) for path in found]
+            own = sorted(
+                (stat.st_mtime, path) for stat, path in stats if stat.st_uid == os.getuid()
+            )
+            for _, path in own[: -TOKENS_MAX // 2]:
+                path.unlink(missing_ok=True)
+
+
+tokens = Tokens()
+
+
+class Place(NamedTuple):
+    """Where a store is. Both fields survive some moves, and neither survives most copies."""
+
+    inode: int
+    path: bytes
+
+    @classmethod
+    def of(cls, path: Path) -> "Place":
+        """Return the place of the directory `path` on this host."""
+        return cls(path.stat().st_ino, os.fsencode(f"{socket.gethostname()}:{path.resolve()}"))
+
+
+def new_replica() -> str:
+    """Return the id of a new member."""
+    return env.token(8)
+
+
+def _token(records: Records, place: Place) -> str:
+    return digest(encode((records.settings.writer, records.head, place.inode))).hex()[:24]
+
+
+def resume_writer(records: Records, place: Place, is_new: bool) -> None:
+    """Continue the store's writer if its token is there, and otherwise begin a new one."""
+    if not is_new and not tokens.consume(_token(records, place)):
+        # The time only sorts a member's writers by age. The random part makes the epoch unique.
+        records.begin_writer(f"{int(env.wall_s()) % 2**32:08x}{env.token(6)}")
+    if records.table.get(b"p") is None:
+        inode = records.table.get(b"o")  # where a store of format 1 last listened
+        moved = inode is not None and int(inode) != place.inode
+        records.table.put(b"p", encode(Place(int(inode or 0), b"") if moved else place))
+
+
+def suspend_writer(records: Records, place: Place) -> None:
+    """Leave the token with which the next `open` continues the writer. No write may follow."""
+    tokens.leave(_token(records, place))
+
+
+def claim_place(records: Records, place: Place, has_moved: bool) -> None:
+    """Make a store that is about to replicate a new member if it is evidently a copy.
+
+    A store that is in a new place, and is not known to have moved there, is taken for one.
+    """
+    before = decode(records.table.get(b"p") or b"", Place)
+    is_copy = before.inode != place.inode and before.path != place.path and not has_moved
+    if is_copy and not records.is_removed():
+        records.begin_member(new_replica())
+    if before != place:
+        records.table.put(b"p", encode(place))

@@ -1,0 +1,70 @@
+"""Keeps the settled part of a store's state out of the summaries that a peer has no need of.
+
+The members, the removals and the vector entries of retired writers grow with a cluster's history
+and rarely change. Each summary names that part by a digest, and says which of the receiver's it has
+cached. The sender leaves the part out once the receiver has it.
+"""
+
+from msgspec.structs import replace
+
+from concur.messages import digest, encode
+from concur.parts.swim import MEMBERS_MAX
+from concur.protocols.honu.messages import Summary
+from concur.protocols.honu.stability import State
+from concur.protocols.honu.versions import join, member_of
+
+VECTORS = ("known", "stable", "low")
+LISTS = ("members", "removed", "removals", "upgraded")
+
+
+def split(state: State) -> tuple[State, State]:
+    """Return the changing part of `state`, with each member's youngest writer, and the rest."""
+    members = dict(state.members)
+    youngest = {member_of(writer): writer for writer, _ in state.known}
+    active = {writer for member, writer in youngest.items() if member in members}
+    hot = {name: tuple([d for d in getattr(state, name) if d[0] in active]) for name in VECTORS}
+    cold = {
+        name: tuple([d for d in getattr(state, name) if d[0] not in active]) for name in VECTORS
+    }
+    return (
+        replace(state, **hot, **dict.fromkeys(LISTS, ())),
+        replace(State(), **cold, **{name: getattr(state, name) for name in LISTS}),
+    )
+
+
+class Abridger:
+    """What this site and each address have cached of the other's settled state."""
+
+    def __init__(self) -> None:
+        self._theirs: dict[str, tuple[bytes, State]] = {}
+        self._confirmed: dict[str, bytes] = {}
+
+    def forget(self, address: str) -> None:
+        """Drop what is cached for `address`, whose link has ended."""
+        self._theirs.pop(address, None)
+        self._confirmed.pop(address, None)
+
+    def abridge(self, address: str, summary: Summary) -> Summary:
+        """Return `summary` as it is sent to `address`."""
+        hot, cold = split(summary.state)
+        name, cached = digest(encode(cold)), self._theirs.get(address, (b"",))[0]
+        if self._confirmed.get(address) == name:
+            return replace(summary, state=hot, settled=name, cached=cached)
+        return replace(summary, cached=cached)
+
+    def expand(self, address: str, summary: Summary) -> Summary | None:
+        """Return the whole of a received `summary`, or None if its settled part is not cached."""
+        if len(self._confirmed) >= MEMBERS_MAX:
+            self.forget(next(iter(self._confirmed)))
+        self._confirmed[address] = summary.cached
+        if not summary.settled:
+            cold = split(summary.state)[1]
+            self._theirs[address] = digest(encode(cold)), cold
+            return summary
+        name, cold = self._theirs.get(address, (b"", State()))
+        if name != summary.settled:
+            return None
+        hot = summary.state
+        vectors = {each: join(getattr(cold, each), getattr(hot, each)) for each in VECTORS}
+        lists = {each: getattr(cold, each) for each in LISTS}
+        return replace(summary, state=replace(hot, **vectors, **lists))

@@ -1,0 +1,162 @@
+"""The protocol's node as a database runs it, among addresses that prove nothing about who answers.
+
+Two stores belong to one cluster if they have its identity or know a common member. Strangers join
+only through an address in `peers`, or one that `wait_for_peers` names: the first time that it
+answers, or later if an empty store has replaced the one that was there.
+The row `j` lists the addresses that have answered.
+"""
+
+from typing import Literal
+
+from msgspec.structs import replace
+
+from concur.effects import Timer
+from concur.honu.peers import answered_seeds, save_answered_seeds
+from concur.honu.replication.options import DIAL_ONLY
+from concur.messages import digest, encode
+from concur.node import on
+from concur.parts.engine import transaction
+from concur.parts.swim import Member
+from concur.protocols.honu.anti_entropy import AntiEntropy
+from concur.protocols.honu.messages import Refusal, Summary
+from concur.values import Map, Set
+
+STRANGER = (
+    "the two sites belong to different clusters, and one has an address that the other's cluster "
+    "once used; to join them, give one a `peers` address that it has not contacted before"
+)
+
+
+def twin_reason(writer: str) -> str:
+    """Return the reason of the refusal that tells `writer` to become a member of its own."""
+    return f"another running site has the id of writer {writer}, which therefore takes a new one"
+
+
+class Site(AntiEntropy):
+    """Adds the admission of strangers and copies, and exchanges on behalf of callers that wait."""
+
+    members: tuple[tuple[str, str], ...] = ()  # `State.members`, for use outside a transaction
+    invited: Set[str] = Set()  # addresses that count as if they were in `peers`
+    was_empty: bool = False  # at the start
+    writers: Map[str, tuple[tuple[str, str], ...]] = Map()  # each member's last two, with addresses
+
+    def join(self) -> None:
+        self.was_empty = self.records.head == 0
+        for replica in self.roster:
+            if self.roster[replica].state == "removed":  # in a store of format 1
+                self.forget_member(replica)
+        super().join()
+
+    def forget_departed(self) -> None:
+        super().forget_departed()
+        self.members = self.records.state.members
+        for replica in self.writers:
+            if replica in self.departed:
+                self.writers = self.writers.remove(replica)
+
+    def knows(self, member: Member) -> bool:
+        """Return whether `member` belongs to this cluster, so that its gossip counts."""
+        return member.id in self.roster or member.id in dict(self.members)
+
+    def partners(self) -> set[str]:
+        found = super().partners()
+        if DIAL_ONLY.fullmatch(self.id):
+            return {address for address in found if not DIAL_ONLY.fullmatch(address)}
+        return found
+
+    def greet(self, address: str) -> None:
+        if address != self.id:  # an earlier member may have had this address
+            super().greet(address)
+
+    @on(Timer("hurry"))
+    @transaction
+    def hurry(self, address: str) -> None:
+        self.summarise()
+        self.forget_departed()
+        self.greet(address)
+
+    @on(Timer("invite"))
+    @transaction
+    def invite(self, address: str) -> None:
+        """Admit a stranger at an address that a caller has named, unless a member has had it."""
+        state = self.records.state
+        used = {each.address for each in (*state.removals, *self.roster.values())}
+        if address not in {*used, *dict(state.members).values()}:
+            self.invited = self.invited.add(address)
+
+    def rejoin(self) -> None:
+        """Become a new member, with all the data of the old one."""
+        name = digest(encode((self.id, self.incarnation, self.jitter(0, 1e9)))).hex()[:16]
+        self.records.begin_member(name)
+        self.refusals = Map()
+        self.join()
+        self.observe("new_member", name)
+
+    # --- admission --------------------------------------------------------------------------------
+
+    def invitation(self, address: str) -> Literal["none", "first", "repeated"]:
+        """Return whether `address` is in `peers`, and if so whether it has answered before."""
+        if address not in self.config.members and address not in self.invited:
+            return "none"
+        return "repeated" if address in answered_seeds(self.table) else "first"
+
+    def is_vacant(self) -> bool:
+        """Return whether the store began empty and has met no peer, as after a lost disk."""
+        return self.was_empty and len(self.records.state.ids) == 1
+
+    def summary(self, address: str = "") -> Summary:
+        summary = super().summary(address)
+        return replace(summary, invitation=self.invitation(address), vacant=self.is_vacant())
+
+    def is_stranger(self, address: str, peer: Summary) -> bool:
+        state, ours, theirs = self.records.state, self.invitation(address), peer.invitation
+        return not (
+            (state.cluster and state.cluster == peer.state.cluster)
+            or not state.ids.isdisjoint(peer.state.ids)
+            or "first" in (ours, theirs)
+            or (ours == "repeated" and peer.vacant)
+            or (theirs == "repeated" and self.is_vacant())
+        )
+
+    def admit(self, address: str, peer: Summary) -> bool:
+        name = peer.settings.replica
+        if self.is_stranger(address, peer):
+            self.send(address, Refusal(name, STRANGER))
+            self.note_refusal(address, STRANGER)
+            return False
+        if self.separate_twins(address, peer) or not super().admit(address, peer):
+            return False
+        if self.invitation(address) == "first":
+            save_answered_seeds(self.table, (*answered_seeds(self.table), address))
+        if name not in self.roster or self.roster[name].address != address:
+            self._send_list(address)  # its gossip was ignored until now
+        self.observe("admitted", address)
+        return True
+
+    def separate_twins(self, address: str, peer: Summary) -> bool:
+        """If two running stores have the peer's id, give the younger a new one and return True."""
+        own, name = self.records.settings, peer.settings.replica
+        here = peer.settings.writer, address
+        if name == own.replica:
+            twins = [here, (own.writer, self.id)]
+        else:
+            last = self.writers.get(name, ())
+            # A writer that has been succeeded never returns, unless the two are different stores.
+            returned = len(last) == 2 and last[0] == here and last[1][0] != here[0]
+            if not returned or last[1][1] == address:
+                if last[-1:] != (here,) and name not in self.departed:
+                    self.writers = self.writers.put(name, (*last[-1:], here))
+                return False
+            twins, self.writers = list(last), self.writers.remove(name)
+        writer, at = max(twins)
+        if at == self.id:
+            self.rejoin()
+        else:
+            self.send(at, Refusal(name, twin_reason(writer)))
+        return True
+
+    def accept_refusal(self, source: str, m: Refusal) -> None:
+        if m.reason == twin_reason(self.records.settings.writer):
+            self.rejoin()
+        else:
+            super().accept_refusal(source, m)

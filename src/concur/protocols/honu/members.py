@@ -1,0 +1,167 @@
+"""The part of the record layer that tracks identity and members, and collects tombstones."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from concur.errors import BadInput
+from concur.messages import decode, encode
+from concur.protocols.honu.feed import STEP_ROWS_MAX
+from concur.protocols.honu.history import (
+    prune,
+)
+from concur.protocols.honu.merge import Merging
+from concur.protocols.honu.removals import Removal, Removed
+from concur.protocols.honu.settings import (
+    Settings,
+    shared_scope,
+)
+from concur.protocols.honu.stability import State
+from concur.protocols.honu.versions import (
+    Vector,
+    covers,
+    current,
+    dots,
+    join,
+    meet,
+    member_of,
+)
+
+FORMER_MAX = 8
+"""How many earlier ids a store remembers."""
+
+Scopes = tuple[tuple[str, tuple[bytes, ...]], ...]
+"""The members that hold only some of this store's keys, with the prefixes that both hold."""
+
+
+class Members(Merging):
+    """Who this store is, what it has learned from the other members, and what all have seen."""
+
+    def begin_writer(self, epoch: str) -> None:
+        """Number further writes under `epoch`, which no store has used before."""
+        self._become(replace(self.settings, epoch=epoch))
+
+    def begin_member(self, replica: str) -> None:
+        """Go on as the new member `replica`, with all data. The old id stays what it was."""
+        old = self.settings
+        former = (*old.former, old.replica)[-FORMER_MAX:]
+        if self.state.ids <= {old.replica}:  # no site knows the old id through this store
+            self.save(replace(self.state, members=(), upgraded=()))
+        self._become(replace(old, replica=replica, epoch="", former=former))
+
+    def _become(self, settings: Settings) -> None:
+        self.save(replace(self.state, known=self.known()))
+        self._advance(began=self.head)
+        self.settings = settings
+        self.table.put(b"msettings", encode(settings))
+
+    def is_removed(self) -> bool:
+        """Return whether this store knows that it was removed."""
+        return self.settings.replica in self.state.removed
+
+    def require_member(self) -> None:
+        """Raise Removed if this store knows that it was removed."""
+        if self.is_removed():
+            raise Removed(
+                f"replica {self.settings.replica} was removed from its cluster; call `rejoin` to "
+                "hand over its writes as a new member, or start with an empty directory"
+            )
+
+    def admit(self, peer: Settings, state: State) -> None:
+        """Record the members that a peer knows, and the trees that exchanges with it need."""
+        ours = self.state.with_members(state.members, state.removals, state.upgraded)
+        identities = [each for each in (ours.cluster, state.cluster) if each]
+        self.save(replace(ours, cluster=min(identities or (self.settings.replica, peer.replica))))
+        self.publish()
+        self.track_scopes(peer)
+
+    def track_scopes(self, *peers: Settings) -> None:
+        """Record the scopes of `peers`, and drop the trees that no present member needs."""
+        row, own = self.table.get(b"mscopes") or encode(()), self.settings.scope
+        scopes = dict(decode(row, Scopes)) | {p.replica: shared_scope(own, p.scope) for p in peers}
+        members = dict(self.state.members)
+        kept = sorted(each for each in scopes.items() if each[0] in members and each[1] != own)
+        if encode(kept) != row:
+            self.table.put(b"mscopes", encode(kept))
+        self.keep_trees({*own, *[prefix for _, scope in kept for prefix in scope]})
+
+    def learn(self, peer: Settings, state: State) -> None:
+        """Take over what a peer knew, after applying all differences in the shared scope."""
+        known = state.known
+        if not all(prefix.startswith(peer.scope) for prefix in self.settings.scope):
+            # The peer lacks some of our keys, so it vouches only for its own writes.
+            own = (peer.replica, *peer.former)
+            known = tuple(dot for dot in known if member_of(dot[0]) in own)
+        others = [dot for dot in known if dot[0] != self.settings.writer]
+        self.save(replace(self.state.with_round(state), known=join(self.state.known, others)))
+        self.sign()
+
+    def remove_member(self, replica: str, support: int = 0, now_ns: int = 0) -> None:
+        """Stop waiting for `replica` before collecting tombstones, and refuse it from now on.
+
+        The removal spreads to the other replicas. `support` and `now_ns` are as in `Removal`.
+        Raises BadInput unless it is another member.
+        """
+        self.require_member()
+        others = [name for name, _ in self.state.members if name != self.settings.replica]
+        if replica not in (*others, *self.state.removed):
+            expected = f"one of {', '.join(others)}" if others else "another member; there is none"
+            raise BadInput(f"replica {replica!r}: expected {expected}")
+        state, own = self.state, self.settings.replica
+        if replica in others:
+            made = Removal(replica, own, dict(state.members)[replica], support, now_ns)
+            theirs = [r for r in state.removals if r.author == replica and r.replica != own]
+            repeated = [replace(r, author=own) for r in theirs if r.replica in state.removed]
+            self.save(state.with_members(removals=(made, *repeated)))
+
+    def sign(self) -> None:
+        """Sign the current round of stability. Only a store with tombstones begins a round."""
+        if self.state.signed or self.table.scan(b"t", b"u", 1):
+            self.save(self.state.signed_by(self.settings.replica, self.known()))
+
+    def collectable(self) -> Vector:
+        """Return the writes that this store and every other member have seen."""
+        if all(name == self.settings.replica for name, _ in self.state.members):
+            return self.known()
+        return meet(self.state.stable, self.known())
+
+    def maintain(
+        self, now_ns: int, limit: int = STEP_ROWS_MAX, bounds: Iterable[Vector] = ()
+    ) -> bool:
+        """Prune up to `limit` past versions and collect up to `limit` tombstones.
+
+        Return whether a sweep is unfinished. Only tombstones that all of `bounds` cover go.
+        """
+        cursors = self.cursors
+        both = not cursors.history and not cursors.tombstones  # else let the slower one finish
+        if both or cursors.history:
+            self._advance(history=prune(self.table, self.settings, cursors.history, now_ns, limit))
+        if both or cursors.tombstones:
+            self._advance(tombstones=self._collect(cursors.tombstones, now_ns, limit, bounds))
+        return bool(self.cursors.history or self.cursors.tombstones)
+
+    def _collect(self, start: bytes, now_ns: int, limit: int, bounds: Iterable[Vector]) -> bytes:
+        rows = self.table.scan(start or b"t", b"u", limit + 1)
+        if not rows:
+            return b""
+        vector = self.collectable()
+        for bound in bounds:
+            vector = meet(vector, bound)
+        stable, floor, gone = dict(vector), self.state.floor, []
+        for address, _ in rows[:limit]:
+            key = address[1:]
+            held = current(self.table, key)
+            if held and all(each.version.tombstone for each in held):
+                # A backup may hold an ancestor, which only `known` refuses from now on.
+                ancestors = [dot for each in held for dot in each.version.context]
+                if not all(covers(stable, dot) for dot in (*dots(held), *ancestors)):
+                    continue
+                for each in held:
+                    self._retire(key, each, now_ns)
+                self.table.delete(b"d" + key)
+                floor = max(floor, held[0].version.counter)
+                gone.append(key)
+            self.table.delete(address)
+        self._summarise(gone)
+        self.save(replace(self.state, floor=floor, collected=self.state.collected + len(gone)))
+        return rows[limit][0] if len(rows) > limit else b""

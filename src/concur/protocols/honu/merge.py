@@ -1,0 +1,115 @@
+"""The part of the record layer that merges a peer's versions with the current ones."""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from concur.protocols.honu.history import (
+    archive,
+    archived,
+    is_marked,
+)
+from concur.protocols.honu.trees import Trees
+from concur.protocols.honu.versions import (
+    Revision,
+    Vector,
+    covers,
+    current,
+    dots,
+    pack,
+)
+
+
+class Merging(Trees):
+    """Decides which versions of a key stay current, and stores them."""
+
+    def apply(
+        self,
+        offers: Iterable[tuple[bytes, Sequence[Revision]]],
+        peer_known: Vector,
+        now_ns: int,
+    ) -> list[tuple[bytes, Revision]]:
+        """Merge a peer's current versions of some keys, and return those that were new here.
+
+        `peer_known` is what the peer had seen before it read them. A key without versions is one
+        that the peer lacks.
+        """
+        ours, theirs = dict(self.known()), dict(peer_known)
+        caught_up = self.cursors.summarised == self.head
+        arrived, keys = [], []
+        for key, offered in offers:
+            keys.append(key)
+            arrived += [(key, each) for each in self._merge(key, offered, ours, theirs, now_ns)]
+        # At once, because `known` may soon cover these versions, and peers then rely on the trees.
+        self._summarise(keys)
+        if caught_up:
+            self._advance(summarised=self.head)
+        return arrived
+
+    def _merge(
+        self,
+        key: bytes,
+        offered: Sequence[Revision],
+        ours: Mapping[str, int],
+        theirs: Mapping[str, int],
+        now_ns: int,
+    ) -> list[Revision]:
+        held = current(self.table, key)
+        held_dots, offered_dots = dots(held), dots(offered)
+        # A version that one side has seen and no longer holds was replaced there, perhaps by a
+        # tombstone that has been collected since. It must not return.
+        new = [
+            Revision(each.version, each.value)
+            for each in offered
+            if each.version.dot not in held_dots and not covers(ours, each.version.dot)
+        ]
+        valid = [
+            each
+            for each in held
+            if each.version.dot in offered_dots or not covers(theirs, each.version.dot)
+        ]
+        winners = self.winners(key, valid + new)
+        for each in (*held, *new):
+            if each not in winners and archived(self.table, key, each.version.id) is None:
+                collected = each.version.tombstone and each not in valid + new
+                follows = any(winner.version.supersedes(each.version.dot) for winner in winners)
+                lost = bool(winners) and not follows and not collected
+                self._retire(key, each, now_ns, lost)
+                if lost:
+                    self.save(replace(self.state, conflicts=self.state.conflicts + 1))
+        if tuple(winners) == held:
+            return new
+        if held and (not winners or winners[0].version.counter < held[0].version.counter):
+            self.save(replace(self.state, floor=max(self.state.floor, held[0].version.counter)))
+        if winners:
+            self._store(key, winners)
+            # A live sibling wins against a delete, so the feed must not report the key as deleted.
+            shown = [each for each in winners if not each.version.tombstone] or winners
+            self._announce(key, next((each for each in shown if each in new), shown[0]).version)
+        else:
+            self.table.delete(b"d" + key)
+            if all(each.version.tombstone for each in held):
+                self.save(replace(self.state, collected=self.state.collected + 1))
+            else:
+                self._announce(key, replace(held[0].version, tombstone=True))
+        return new
+
+    def winners(self, key: bytes, revisions: list[Revision]) -> list[Revision]:
+        """Return those of `revisions` that stay current, the highest rank first."""
+        if len(revisions) < 2:
+            return revisions
+        policy = self.settings.conflicts_of(key)
+        ranked = sorted(revisions, key=lambda each: policy.rank(key, each.version), reverse=True)
+        if policy.resolve == "latest":
+            return ranked[:1]
+        return [r for r in ranked if not any(o.version.supersedes(r.version.dot) for o in ranked)]
+
+    def _store(self, key: bytes, revisions: Sequence[Revision]) -> None:
+        self.table.put(b"d" + key, pack(revisions))
+        if revisions[0].version.tombstone:
+            self.table.put(b"t" + key, b"1")
+
+    def _retire(self, key: bytes, revision: Revision, now_ns: int, lost: bool = False) -> None:
+        keep = self.settings.retention_of(key).keep
+        if keep != "one" or is_marked(self.table, key, revision.version.id):
+            archive(self.table, key, revision, now_ns, lost)

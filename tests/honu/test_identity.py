@@ -1,0 +1,211 @@
+"""Sites whose files are restored or copied, strangers, removals, and sites that only dial."""
+
+import shutil
+
+import pytest
+
+from concur import honu
+from concur.crdts import Counter
+from concur.errors import BadInput
+from concur.honu import identity
+from concur.honu.replication.abridge import Abridger
+from concur.messages import encode
+from concur.protocols.honu.messages import Summary
+from concur.protocols.honu.records import Settings, State
+from concur.protocols.honu.removals import Removal
+from tests.honu.sites import converge, peer, until
+
+SOON = {"timeout_s": 20}
+COUNTS = {"conflicts": {"n": "siblings"}}
+
+
+def count(db):
+    db.update_crdt("n", Counter(), Counter.add)
+
+
+def restore(backup, path):
+    shutil.rmtree(path / "engine")
+    shutil.copytree(backup, path, dirs_exist_ok=True)
+
+
+def test_ordinary_reopenings_keep_the_writer(open_db):
+    for _ in range(5):
+        with open_db(**COUNTS) as db:
+            count(db)
+    assert open_db().get_crdt("n", Counter()).added == ((db.replica, 5),)
+
+
+def test_a_copy_that_was_taken_while_open_does_not_continue_the_writer(open_db, tmp_path):
+    with open_db() as db:
+        db.put("k", b"1")
+        shutil.copytree(tmp_path / "data", tmp_path / "backup")
+        db.put("k", b"2")
+        lost = db.history("k")[0].version
+    restore(tmp_path / "backup", tmp_path / "data")
+    db = open_db()
+    db.put("k", b"3")
+    new = db.history("k")[0].version
+    assert (new.replica, new.counter, new.seq) == (lost.replica, lost.counter, lost.seq)
+    assert new.id != lost.id
+    assert new.dot != lost.dot
+
+
+def test_a_restored_site_is_the_same_member_and_only_behind(site, tmp_path):
+    hub = site("hub", maintenance_interval_s=0.02, **COUNTS)
+    with site("shop", hub, **COUNTS) as shop:
+        shop.put("deleted", b"1")
+        shop.wait_for_peers(**SOON)
+    shutil.copytree(tmp_path / "shop", tmp_path / "backup")
+    with site("shop", hub) as shop:
+        count(shop)
+        shop.delete("deleted")
+        until(lambda: hub.status().tombstones_collected)
+    restore(tmp_path / "backup", tmp_path / "shop")
+    restored = site("shop", hub)
+    count(restored)
+    restored.wait_for_peers(**SOON)
+    assert restored.replica == shop.replica
+    for db in (hub, restored):
+        assert (db.get("deleted"), db.get_crdt("n", Counter()).value) == (None, 2)
+        assert [key for key, _ in db.iter()] == ["n"]
+
+
+def test_a_copy_is_a_member_of_its_own_unless_it_is_declared_a_move(site, tmp_path):
+    with site("a", **COUNTS) as a:
+        count(a)
+    for name in ("copy", "moved"):
+        shutil.copytree(tmp_path / "a", tmp_path / name)
+    with site("moved", reconfigure=True) as moved:
+        assert moved.replica == a.replica
+    a = site("a")
+    with honu.open(tmp_path / "copy", listen="127.0.0.1:0", peers=[a.address]) as copy:
+        count(a), count(copy)
+        copy.wait_for_peers(**SOON)
+        assert copy.replica != a.replica
+        assert [db.get_crdt("n", Counter()).value for db in (a, copy)] == [3, 3]
+
+
+@pytest.mark.parametrize("listens", [True, False])
+def test_disk_images_that_run_at_once_get_different_ids(
+    site, open_db, tmp_path, monkeypatch, listens
+):
+    monkeypatch.setattr(identity.Place, "of", lambda path: identity.Place(1, b"same"))
+    hub = site("hub")
+    options = {"peers": [hub.address], "durable": True, "interval_s": 0.02}
+    options["listen"] = "127.0.0.1:0" if listens else None
+    with open_db("first", **options) as first:
+        first.wait_for_peers(**SOON)
+    shutil.copytree(tmp_path / "first", tmp_path / "second")
+    twins = [open_db(name, **options) for name in ("first", "second")]
+    for number, db in enumerate(twins):
+        db.put(str(number), b"")
+    until(lambda: twins[1].replica != first.replica)
+    until(lambda: all(len(dict(db.iter())) == 2 for db in (hub, *twins)))
+    assert twins[0].replica == first.replica
+
+
+def test_a_stranger_at_a_used_address_is_refused_and_an_empty_replacement_is_not(site, open_db):
+    with site("hub") as hub:
+        shop = site("shop", hub)
+        shop.put("secret", b"1")
+        shop.wait_for_peers(**SOON)
+        assert hub.status().cluster_id == shop.status().cluster_id is not None
+    with open_db("stranger") as stranger:
+        stranger.put("theirs", b"2")
+    with site("hub", directory="stranger") as stranger:
+        with pytest.raises(honu.PeerTimeout):
+            shop.wait_for_peers(stranger.address, timeout_s=0.1)
+        until(lambda: "different clusters" in (peer(shop, hub.replica).problem or ""))
+        assert (stranger.get("secret"), stranger.status().peers) == (None, ())
+    empty = site("hub", directory="empty")
+    shop.wait_for_peers(empty.address, **SOON)
+    assert dict(empty.iter()) == dict(shop.iter()) == {"secret": b"1"}
+    with pytest.raises(honu.PeerTimeout, match="has its address now"):
+        shop.wait_for_peers(timeout_s=0.3)  # the new store does not confirm for the old one
+    shop.remove_member(hub.replica)
+    shop.wait_for_peers(**SOON)
+
+
+def test_clusters_that_began_apart_can_be_joined(site):
+    a, c = site("a"), site("c")
+    b, d = site("b", a), site("d", c)
+    b.wait_for_peers(**SOON), d.wait_for_peers(**SOON)
+    assert a.status().cluster_id != c.status().cluster_id
+    d.close()
+    d = site("d", c, a)
+    until(lambda: len({db.status().cluster_id for db in (a, b, c, d)}) == 1)
+
+
+def test_a_removed_site_removes_nobody_and_can_hand_over_its_writes(site, open_db):
+    a = site("a")
+    b = site("b", a)
+    with site("old", a) as old:
+        a.put("deleted", b"1")
+        converge(a, b, old)
+    with open_db("old") as old:
+        old.put("stranded", b"2")
+        old.remove_member(a.replica), old.remove_member(b.replica)
+    a.remove_member(old.replica)
+    a.delete("deleted")
+    old = site("old", a)
+    until(lambda: old.status().replication_error)
+    with pytest.raises(honu.Removed, match="rejoin"):
+        old.put("k", b"")
+    with pytest.raises(honu.PeerTimeout, match="was removed"):
+        old.wait_for_peers(timeout_s=0)
+    with pytest.raises(BadInput, match="is a member"):
+        a.rejoin()
+    old.rejoin()
+    old.wait_for_peers(a.address, b.address, **SOON)
+    for db in (a, b, old):
+        assert (dict(db.iter()), db.status().replication_error) == ({"stranded": b"2"}, None)
+
+
+def test_sites_that_only_dial_replicate_through_one_that_listens(site, open_db):
+    hub = site("hub")
+    one, two = (open_db(name, durable=True, peers=[hub.address]) for name in ("one", "two"))
+    one.put("k", b"1")
+    one.wait_for_peers(**SOON), two.wait_for_peers(**SOON)
+    assert two.get("k") == b"1"
+    hub.put("k", b"2")
+    hub.wait_for_peers(**SOON)
+    assert (one.get("k"), two.get("k"), one.status().address) == (b"2", b"2", None)
+    with pytest.raises(BadInput, match="only dials"):
+        assert one.address
+
+
+def test_a_wait_covers_writes_that_the_peers_trees_lack(site):
+    writer = site("writer")
+    reader = site("reader", writer)
+    for turn in range(2):
+        writer.batch({f"{turn}/{number}": b"" for number in range(1000)})
+        reader.wait_for_peers(**SOON)
+        assert len(list(reader.iter(f"{turn}/"))) == 1000
+
+
+def test_the_size_of_an_idle_summary_does_not_depend_on_history():
+    def sent(departed):
+        names = [f"gone{number:03}" for number in range(departed)]
+        known = sorted(
+            (writer, 7) for name in ["", *names] for writer in (f"a.{name}", name or "a")
+        )
+        state = State((("a", "x"),), known=tuple(known), stable=tuple(known))
+        state = state.with_members(removals=tuple(Removal(name, "a") for name in names))
+        summary, ours, theirs = Summary(Settings("a"), state, ()), Abridger(), Abridger()
+        for _ in range(2):
+            message = ours.abridge("b", summary)
+            assert theirs.expand("a", message).state == state
+            ours.expand("b", theirs.abridge("a", summary))
+        theirs.forget("a")
+        assert theirs.expand("a", message) is None
+        return len(encode(message))
+
+    assert sent(1) == sent(500)
+
+
+def test_a_watch_does_not_report_a_key_with_a_live_sibling_as_deleted(open_db):
+    db = open_db(conflicts="siblings")
+    db.put("k", b"kept")
+    watch = db.watch()
+    db.delete("k", seen=[])
+    assert (watch.poll().version.tombstone, db.get("k")) == (False, b"kept")
