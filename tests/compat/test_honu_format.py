@@ -1,4 +1,4 @@
-"""Honu databases of format 1 keep opening, on every engine. Never regenerate the archive."""
+"""Honu databases of every format keep opening. Never regenerate the archives."""
 
 import tarfile
 from pathlib import Path
@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from concur import crdts, honu
-from tests.honu.helpers import ENGINES
+from concur.honu.replication.network import Network
+from tests.honu.helpers import DEADLINE_S, ENGINES
 
 
 @pytest.mark.parametrize("engine", ENGINES)
@@ -25,3 +26,35 @@ def test_a_stored_database_is_still_read_and_written(tmp_path, engine):
         assert [each.value for each in db.history("users/ann")] == [b"owner", b"admin", b"guest"]
         changed = [change.key for change in iter(db.watch("users/", after=0).poll, None)]
         assert changed == ["users/ann", "users/ann", "users/bob", "users/bob", "users/ann"]
+
+
+@pytest.mark.parametrize("archive", ["honu-1-sites", "honu-2"])
+def test_stored_sites_replicate_again_under_one_identity(tmp_path, monkeypatch, archive):
+    with tarfile.open(Path(__file__).with_name("data") / f"{archive}.tar.gz") as stored:
+        stored.extractall(tmp_path, filter="data")
+    dial = Network.connect
+
+    def connect(self, id, address):  # the stored addresses may belong to other programs now
+        if address in self.options.peers:
+            dial(self, id, address)
+
+    def listening(path, *peers):
+        return honu.open(path, listen="127.0.0.1:0", peers=peers, reconfigure=True)
+
+    monkeypatch.setattr(Network, "connect", connect)
+    with honu.open(tmp_path / "a") as a, honu.open(tmp_path / "b") as b:
+        ids = a.replica, b.replica
+        for db in (a, b):
+            db.update_crdt("hits", crdts.Counter(), crdts.Counter.add)
+    with (
+        listening(tmp_path / "a") as a,
+        listening(tmp_path / "b", a.address) as b,
+    ):
+        b.wait_for_peers(timeout_s=DEADLINE_S)
+        assert (a.replica, b.replica) == ids
+        assert a.status().cluster_id == b.status().cluster_id is not None
+        for db in (a, b):
+            assert [key for key, _ in db.iter("from/")] == ["from/a", "from/b", "from/gone"]
+            assert (db.get("deleted"), db.get_crdt("hits", crdts.Counter()).value) == (None, 4)
+            assert [peer.state for peer in db.status().peers].count("removed") == 1
+            assert db._store.read(lambda records: records.state.is_upgraded)

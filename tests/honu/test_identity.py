@@ -14,6 +14,7 @@ from concur.protocols.honu.messages import Summary
 from concur.protocols.honu.records import Settings, State
 from concur.protocols.honu.removals import Removal
 from tests.honu.sites import converge, peer, until
+from tests.honu.test_replication import Metered
 
 SOON = {"timeout_s": 20}
 COUNTS = {"conflicts": {"n": "siblings"}}
@@ -48,6 +49,18 @@ def test_a_copy_that_was_taken_while_open_does_not_continue_the_writer(open_db, 
     assert (new.replica, new.counter, new.seq) == (lost.replica, lost.counter, lost.seq)
     assert new.id != lost.id
     assert new.dot != lost.dot
+
+
+def test_a_crashed_store_on_a_full_disk_is_read_and_gets_its_writer_later(open_db, monkeypatch):
+    with open_db(engine=Metered) as db:
+        db.put("k", b"1")
+    monkeypatch.setattr(identity.host, "consume", lambda name: False)
+    monkeypatch.setattr(Metered, "full", True)
+    db = open_db(engine=Metered)
+    assert db.get("k") == b"1"
+    Metered.full = False
+    db.put("k", b"2")
+    assert [bool(each.version.epoch) for each in db.history("k")] == [True, False]
 
 
 def test_a_restored_site_is_the_same_member_and_only_behind(site, tmp_path):
@@ -89,7 +102,7 @@ def test_a_copy_is_a_member_of_its_own_unless_it_is_declared_a_move(site, tmp_pa
 def test_disk_images_that_run_at_once_get_different_ids(
     site, open_db, tmp_path, monkeypatch, listens
 ):
-    monkeypatch.setattr(identity.Place, "of", lambda path: identity.Place(1, b"same"))
+    monkeypatch.setattr(identity.host, "place", lambda path: identity.Place(1, b"same"))
     hub = site("hub")
     options = {"peers": [hub.address], "durable": True, "interval_s": 0.02}
     options["listen"] = "127.0.0.1:0" if listens else None

@@ -12,23 +12,46 @@ The row `p` records where the store was, so that a copy can become a member of i
 
 import os
 import socket
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from concur.messages import decode, digest, encode
 from concur.protocols.honu.records import Records
-from concur.serve.system.environment import env
 
 TOKENS_MAX = 4096
 """Tokens of one user. Those of deleted directories are never consumed, so the oldest go."""
 
 
-class Tokens:
-    """Single-use tokens, as empty POSIX shared-memory objects. A simulation replaces `tokens`."""
+class Place(NamedTuple):
+    """Where a store is. Both fields survive some moves, and neither survives most copies."""
+
+    inode: int
+    path: bytes
+
+
+class Host:
+    """What identity takes from the machine. A simulation replaces `host`.
+
+    Tokens are empty POSIX shared-memory objects. This does not use the server's `env`, because a
+    database that does not replicate must not import asyncio.
+    """
 
     def __init__(self) -> None:
         self._left = 0
+
+    def random_hex(self, size: int) -> str:
+        """Return `size` random bytes in hexadecimal."""
+        return os.urandom(size).hex()
+
+    def wall_ns(self) -> int:
+        """Return the Unix time."""
+        return time.time_ns()
+
+    def place(self, path: Path) -> Place:
+        """Return the place of the directory `path`."""
+        return Place(path.stat().st_ino, os.fsencode(f"{socket.gethostname()}:{path.resolve()}"))
 
     def leave(self, name: str) -> None:
         """Create the token `name`, if the system has shared memory."""
@@ -60,24 +83,12 @@ class Tokens:
                 path.unlink(missing_ok=True)
 
 
-tokens = Tokens()
-
-
-class Place(NamedTuple):
-    """Where a store is. Both fields survive some moves, and neither survives most copies."""
-
-    inode: int
-    path: bytes
-
-    @classmethod
-    def of(cls, path: Path) -> "Place":
-        """Return the place of the directory `path` on this host."""
-        return cls(path.stat().st_ino, os.fsencode(f"{socket.gethostname()}:{path.resolve()}"))
+host = Host()
 
 
 def new_replica() -> str:
     """Return the id of a new member."""
-    return env.token(8)
+    return host.random_hex(8)
 
 
 def _token(records: Records, place: Place) -> str:
@@ -86,9 +97,9 @@ def _token(records: Records, place: Place) -> str:
 
 def resume_writer(records: Records, place: Place, is_new: bool) -> None:
     """Continue the store's writer if its token is there, and otherwise begin a new one."""
-    if not is_new and not tokens.consume(_token(records, place)):
+    if not is_new and not host.consume(_token(records, place)):
         # The time only sorts a member's writers by age. The random part makes the epoch unique.
-        records.begin_writer(f"{int(env.wall_s()) % 2**32:08x}{env.token(6)}")
+        records.begin_writer(f"{host.wall_ns() // 10**9 % 2**32:08x}{host.random_hex(6)}")
     if records.table.get(b"p") is None:
         inode = records.table.get(b"o")  # where a store of format 1 last listened
         moved = inode is not None and int(inode) != place.inode
@@ -97,7 +108,7 @@ def resume_writer(records: Records, place: Place, is_new: bool) -> None:
 
 def suspend_writer(records: Records, place: Place) -> None:
     """Leave the token with which the next `open` continues the writer. No write may follow."""
-    tokens.leave(_token(records, place))
+    host.leave(_token(records, place))
 
 
 def claim_place(records: Records, place: Place, has_moved: bool) -> None:

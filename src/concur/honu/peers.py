@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from concur.errors import BadInput
+from concur.honu import identity
 from concur.honu.errors import PeerTimeout
 from concur.honu.identity import Place, claim_place
 from concur.honu.store import Store
@@ -18,14 +19,11 @@ from concur.parts.engine import Table
 from concur.parts.swim import MEMBERS_MAX, Member
 from concur.protocols.honu.records import Records
 from concur.protocols.honu.versions import Vector, covers
-from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
     from concur.honu.replication.driver import Core
 
 DEFAULT_CLUSTER = "default"
-IN_TOUCH_S = 10.0
-"""A connected member that has exchanged this recently supports a removal."""
 
 Members = tuple[Member | None, tuple[Member, ...]]
 """This replica's record, and those of all others."""
@@ -170,7 +168,7 @@ def _with_activity(peer: Peer, records: Records, driver: "Core") -> Peer:
     replace, node = msgspec.structs.replace, driver.node
     if (contact := driver.contacts.get(peer.replica or "")) is not None:
         lag = records.head - dict(contact.known).get(records.settings.writer, 0)
-        peer = replace(peer, name=contact.name, lag=lag, silent_s=env.monotonic() - contact.at_s)
+        peer = replace(peer, name=contact.name, lag=lag, silent_s=driver.silent_s(contact))
     if peer.replica and (other := _occupant(records, driver, peer.address)) not in (
         "",
         peer.replica,
@@ -212,15 +210,8 @@ def remove_member(records: Records, driver: "Core | None", replica: str) -> None
         if member.id == replica:
             records.save(records.state.with_members(((replica, member.address),)))
     others = dict(records.state.members).keys() - {replica}
-    in_touch = [
-        name
-        for name, each in (driver.contacts.items() if driver else ())
-        if name in others
-        and env.monotonic() - each.at_s < IN_TOUCH_S
-        and driver is not None
-        and driver.network.reaches(each.address)
-    ]
-    records.remove_member(replica, len(in_touch), env.wall_ns())
+    in_touch = others & driver.in_touch() if driver else ()
+    records.remove_member(replica, len(in_touch), identity.host.wall_ns())
 
 
 class CatchUp:

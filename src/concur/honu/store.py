@@ -14,11 +14,12 @@ from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
 from concur.errors import BadInput, ConcurError
+from concur.honu import identity
 from concur.honu.directory import Directory
 from concur.honu.engines import BUILT_IN, Engine, engine_class
 from concur.honu.engines.base import failure
-from concur.honu.errors import Closed, Locked
-from concur.honu.identity import Place, new_replica, resume_writer, suspend_writer
+from concur.honu.errors import Closed, Locked, StorageError
+from concur.honu.identity import new_replica, resume_writer, suspend_writer
 from concur.parts.engine import Table
 from concur.protocols.honu.records import Records, Settings, Ticket, configure, holds_store
 
@@ -73,6 +74,7 @@ class Store:
         self._write_lock = threading.RLock()
         self._close_lock = threading.RLock()
         self._in_transaction = False
+        self._has_writer = False
         self._records: Records | None = None
         self._real_path = os.path.realpath(path)
         if self._real_path in _inherited:
@@ -87,8 +89,9 @@ class Store:
                 opened.callback(self._directory.close)
                 is_new = self._directory.engine is None
                 self._open_engine(kind, choose, opened)
-                self.place = Place.of(path)
-                self.change_identity(lambda records: resume_writer(records, self.place, is_new))
+                self.place = identity.host.place(path)
+                with suppress(StorageError):  # a store on a full disk can still be read
+                    self._resume(is_new)
             except OSError as error:
                 raise failure(path, error) from error
             self._resources = opened.pop_all()
@@ -121,9 +124,18 @@ class Store:
             settings = choose(self.read(lambda records: records.settings), False)
             self.settings = self.step(lambda table: configure(table, settings))
 
+    def _resume(self, is_new: bool = False) -> None:
+        """Settle which writer the store is. Call it before anything adds to the feed."""
+        with self._write_lock:
+            if not self._has_writer:
+                self._transact(lambda records: resume_writer(records, self.place, is_new), True)
+                self.settings = self.read(lambda records: records.settings)
+                self._has_writer = True
+
     def change_identity(self, work: Callable[[Records], object]) -> None:
         """Like `write`, for work that may change the store's writer or its id."""
         with self._write_lock:
+            self._resume()
             self._transact(work, True)
             self.settings = self.read(lambda records: records.settings)
 
@@ -133,6 +145,8 @@ class Store:
 
     def write(self, work: Callable[[Records], T]) -> T:
         """Run `work(records)` in one transaction, commit it, and call the listeners."""
+        if not self._has_writer:
+            self._resume()
         if self._turnstile.locked() and self._turnstile.acquire(timeout=TURNSTILE_S):
             self._turnstile.release()
         result = self._transact(work, True)
@@ -214,7 +228,8 @@ class Store:
             finally:
                 with self._write_lock, self.read_lock:
                     with suppress(Exception):  # a failed engine must still close
-                        self.read(lambda records: suspend_writer(records, self.place))
+                        if self._has_writer:
+                            self.read(lambda records: suspend_writer(records, self.place))
                     self._disable(f"{self.path}: the database is closed")
                 self.notify()
                 self._resources.close()

@@ -49,6 +49,8 @@ RESTART_S = (0.25, 8.0)
 """The first and the longest pause before a failed node starts again."""
 HURRY_S = 0.1
 """The least time between two rounds of exchanges on behalf of callers that wait."""
+IN_TOUCH_S = 10.0
+"""A connected member that has exchanged this recently supports a removal."""
 GREETINGS_MAX = 4096
 """How many of its latest greetings a site can match with their replies."""
 
@@ -133,6 +135,18 @@ class Core:
         writers = {dot[0] for _, dot in ticket.writes} | dict(ticket.bounds).keys()
         members = () if (node := self.node) is None else node.live_members()
         self.hurry(*[member.address for member in members if member.id in map(member_of, writers)])
+
+    def silent_s(self, contact: Contact) -> float:
+        """Return the seconds since `contact`."""
+        return env.monotonic() - contact.at_s
+
+    def in_touch(self) -> set[str]:
+        """Return the members that are connected and have exchanged recently."""
+        return {
+            name
+            for name, contact in self.contacts.items()
+            if self.silent_s(contact) < IN_TOUCH_S and self.network.reaches(contact.address)
+        }
 
     def bounds(self) -> list[Vector]:
         """Return the limits that the pulls in flight put on the collection of tombstones."""

@@ -12,7 +12,7 @@ from concur.messages import digest, encode
 from concur.node import SECOND, on, seconds
 from concur.parts.bandits import Bandit, paper_reward, priced_reward
 from concur.parts.engine import transaction
-from concur.parts.swim import Member
+from concur.parts.swim import MEMBERS_MAX, Member
 from concur.protocols.honu.messages import (
     Hello,
     HelloReply,
@@ -246,7 +246,8 @@ class AntiEntropy(Pulling):
 
     def note_refusal(self, address: str, reason: str) -> None:
         if self.refusals.get(address) != reason:
-            self.refusals = self.refusals.put(address, reason)
+            kept = self.refusals if len(self.refusals) < MEMBERS_MAX else Map[str, str]()
+            self.refusals = kept.put(address, reason)
             self.observe("refused", address, reason)
 
     # --- ending an exchange -----------------------------------------------------------------------
