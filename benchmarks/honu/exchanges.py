@@ -79,6 +79,8 @@ class Site:
     def now(self) -> int:
         return 0
 
+    uptime = now
+
     def jitter(self, low_ns: int, high_ns: int) -> int:
         return low_ns
 

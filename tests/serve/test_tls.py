@@ -188,10 +188,10 @@ def test_a_certificate_error_is_logged(
         there = await Site("r2", **tls((certificate, key, authority.file))).listen()
         here = Site("r1", **tls(authority.certify("r1")))
         here.dial(there)
-        await until(lambda: warnings(caplog))
+        await until(lambda: len(warnings(caplog)) >= 2)
         await here.close()
         await there.close()
-        assert f"r2 at {there.address}: TLS: unable to get local issuer" in warnings(caplog)[0]
+        assert f"r2 at {there.address}: TLS: unable to get local issuer" in str(warnings(caplog))
 
     play_one(scenario)
 

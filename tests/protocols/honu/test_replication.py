@@ -159,32 +159,6 @@ def test_a_pull_repeats_its_request_and_a_late_reply_does_no_harm():
     assert stored(table) == [{}, {}]
 
 
-def test_a_value_arrives_over_a_link_on_which_it_takes_longer_than_a_pull_waits():
-    table = cluster(replicas=2)
-    table.write("v" * 1_000_000)
-    link, free_s = [], 0.0  # replies with values take 8 s each, one after the other
-    for tenth in range(1200):
-        for node, timers in table.timers.items():
-            for name in [name for name, at in timers.items() if at <= table.time_ns]:
-                if name in timers:
-                    table.fire(node, name)
-        while table.wires:
-            wire = table.wires.pop(0)
-            if isinstance(wire[2], PullReply) and wire[2].offers:
-                free_s = max(free_s, tenth / 10) + 8
-                link.append((free_s, wire))
-            else:
-                table.hand(wire)
-        while link and link[0][0] <= tenth / 10:
-            table.hand(link.pop(0)[1])
-        if X in stored(table)[1]:
-            break
-        table.time_ns += 100_000_000
-    assert table.saw("pull_abandoned", "r2")
-    assert X in stored(table)[1]
-    assert not table.nodes["r2"].timeout_factors
-
-
 @pytest.mark.parametrize(
     ("key", "value", "counter"),
     [

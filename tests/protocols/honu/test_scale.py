@@ -18,7 +18,7 @@ def pair(tmp_path):
 
 def test_traffic_follows_the_differences_and_a_copy_comes_in_bounded_messages(pair):
     costs = measure(pair, keys=4000, differing=4)
-    assert costs["full copy"].total_bytes > 4000 * 100
+    assert costs["full copy"].total_bytes > 4000 * 10  # compressed
     assert costs["full copy"].largest_bytes < PROTOCOL.chunk_bytes_max
     assert costs["4 keys differ"].total_bytes < 12_000
     assert costs["idle"].messages == 2

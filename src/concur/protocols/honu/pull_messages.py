@@ -1,10 +1,14 @@
 """The messages of a pull."""
 
+from typing import Annotated
+
 import msgspec
 
-from concur.messages import Message
+from concur.messages import COUNT_MAX, Count, Message
 from concur.protocols.honu.messages import Digests, Offer, RequestId
 from concur.protocols.honu.versions import Dot, Key, ReplicaId, Vector
+
+Checksum = Annotated[str, msgspec.Meta(max_length=32)]
 
 
 class Probe(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -15,19 +19,61 @@ class Probe(msgspec.Struct, frozen=True, array_like=True, gc=False):
     held: tuple[tuple[Key, tuple[Dot, ...]], ...] | None
 
 
+class Parcel(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Names encoded offers that are too large for a reply, and that the puller fetches."""
+
+    checksum: Checksum
+    size_bytes: Annotated[int, msgspec.Meta(ge=1, le=COUNT_MAX)]
+    compressed: bool
+
+
+class Path(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """What a puller has measured: the least round trip, and bytes per second if they queue."""
+
+    rtt_ns_min: Count = 0
+    congested_rate: Count = 0
+
+
 class Pull(Message, frozen=True):
-    """`puller`, which has seen `known`, asks `source` about some nodes."""
+    """`puller`, which has seen `known`, asks `source` about some nodes, or about none.
+
+    Long `probes` travel compressed in `packed` instead. Offers of more than `inline_bytes_max`
+    become a parcel.
+    """
 
     request: RequestId
     puller: ReplicaId
     source: ReplicaId
     known: Vector
     probes: tuple[Probe, ...]
+    packed: bytes = b""
+    inline_bytes_max: Count = 0
+    path: Path = Path()
 
 
 class PullReply(Message, frozen=True):
-    """For each of the first probes its children's digests, or None if `offers` settles it."""
+    """For each of the first probes its children's digests, or None if the offers settle it."""
 
     request: RequestId
     children: tuple[Digests | None, ...]
     offers: tuple[Offer, ...]
+    parcel: Parcel | None = None
+
+
+class Fetch(Message, frozen=True):
+    """Puller -> source: send `blocks` blocks of a parcel, from `first`."""
+
+    request: RequestId
+    checksum: Checksum
+    first: Count
+    blocks: Count
+    path: Path
+
+
+class Piece(Message, frozen=True):
+    """The blocks that a `Fetch` asked for, or none if the source no longer has the parcel."""
+
+    request: RequestId
+    checksum: Checksum
+    first: Count
+    data: bytes

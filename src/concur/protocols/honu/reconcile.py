@@ -1,12 +1,12 @@
 """Both sides of a pull: descending two hash trees to the keys in which they differ.
 
-The puller keeps a stack of the nodes that differ. The source keeps nothing between requests. The
-constants bound each message, the work of each step, and the stack.
+The puller keeps a stack of the nodes that differ. The constants bound each message, the work of
+each step, and the stack.
 """
 
 from collections.abc import Container, Iterable
 
-from concur.messages import digest
+from concur.messages import digest, encode
 from concur.parts.engine import Table
 from concur.protocols.honu.messages import Offer, Summary
 from concur.protocols.honu.pull_messages import Probe, Pull, PullReply
@@ -28,6 +28,8 @@ OFFERS_MAX = 256
 """Keys in one reply, and keys that the source looks at under one node."""
 ROWS_MAX = 2048
 """Keys that the source looks at for one request, after which it leaves the other probes."""
+ALONE_BYTES = 32 << 10
+"""Larger offers under one node get a reply to themselves, so every pull names the same parcel."""
 VERSION_BYTES = 96
 """About the encoded size of a version, which counts toward the size of a reply."""
 
@@ -53,6 +55,17 @@ def probe(table: Table, node: TreeNode) -> Probe:
     held = Tree(table, prefix).keys(path, HELD_MAX + 1)
     listed = len(held) <= HELD_MAX or len(path) == POSITION_DIGITS
     return Probe(prefix, path, tuple(held.items()) if listed else None)
+
+
+def probes(table: Table, nodes: Iterable[TreeNode], bytes_max: int) -> tuple[Probe, ...]:
+    """Return the questions about the first of `nodes`, until they exceed `bytes_max`."""
+    found = []
+    for node in nodes:
+        found.append(probe(table, node))
+        bytes_max -= len(encode(found[-1]))
+        if bytes_max < 0:
+            break
+    return tuple(found)
 
 
 def is_valid(probes: Iterable[Probe], prefixes: Container[bytes]) -> bool:
@@ -89,12 +102,13 @@ def answer(records: Records, pull: Pull, bytes_max: int) -> PullReply:
                 ]  # in the others only the puller is ahead
                 found, cost = _read(records.table, wanted, bytes_max if divisible else None)
         if found is not None:
-            if offers and (size + cost > bytes_max or len(offers) + len(found) > OFFERS_MAX):
+            full = size + cost > bytes_max or len(offers) + len(found) > OFFERS_MAX
+            if offers and (full or cost > ALONE_BYTES):
                 break
             offers += found
             size += cost
         children.append(None if found is not None else tree.children(each.path))
-        if rows >= ROWS_MAX or cost > bytes_max:
+        if rows >= ROWS_MAX or cost > bytes_max or (found and cost > ALONE_BYTES):
             break
     return PullReply(pull.request, tuple(children), tuple(offers))
 
@@ -111,18 +125,18 @@ def _read(table: Table, keys: list[bytes], bytes_max: int | None) -> tuple[list[
     return offers, size
 
 
-def fits(reply: PullReply, pending: tuple[TreeNode, ...], prefixes: tuple[bytes, ...]) -> bool:
-    """Return whether `reply` can be the answer about `pending`, with keys under `prefixes`."""
-    return (
-        0 < len(reply.children) <= len(pending)
-        and all(key.startswith(prefixes) and is_qualified(key) for key, _ in reply.offers)
-        and all(
-            len(each.value) <= VALUE_BYTES_MAX and each.version.counter <= PEER_COUNT_MAX
-            for _, revisions in reply.offers
-            for each in revisions
-        )
-        and all(
-            digests is None or len(path) < POSITION_DIGITS
-            for (_, path), digests in zip(pending, reply.children, strict=False)
-        )
+def fits(reply: PullReply, nodes: tuple[TreeNode, ...]) -> bool:
+    """Return whether `reply` can be the answer about `nodes`."""
+    return 0 < len(reply.children) <= len(nodes) and all(
+        digests is None or len(path) < POSITION_DIGITS
+        for (_, path), digests in zip(nodes, reply.children, strict=False)
+    )
+
+
+def are_valid(offers: tuple[Offer, ...], prefixes: tuple[bytes, ...]) -> bool:
+    """Return whether a replica can have written `offers`, with keys under `prefixes`."""
+    return all(key.startswith(prefixes) and is_qualified(key) for key, _ in offers) and all(
+        len(each.value) <= VALUE_BYTES_MAX and each.version.counter <= PEER_COUNT_MAX
+        for _, revisions in offers
+        for each in revisions
     )

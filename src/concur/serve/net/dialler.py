@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from concur.serve.net.addresses import split_address
 from concur.serve.net.links import Link
 from concur.serve.net.resolve import dial
+from concur.serve.net.tls import describe_failure, on_bad_certificate
 
 if TYPE_CHECKING:
     from concur.serve.net.transport import Transport
@@ -60,16 +61,20 @@ class Dialler:
         """Dial the peer, wait until the link ends, and return the reason."""
         owner = self.owner
         link = Link(owner, self.id)
+        rejections: list[str] = []
+        on_bad_certificate.set(rejections.append)
         try:
             async with asyncio.timeout(owner.limits.handshake_s):
                 connect = partial(owner.loop.create_connection, lambda: link)
                 await dial(connect, self.host, self.port, **owner.tls_arguments(owner.client_tls))
-        except TimeoutError:
-            return f"no connection within {owner.limits.handshake_s:g} s"
-        except ssl.SSLError as error:
-            return f"TLS: {getattr(error, 'verify_message', '') or error.reason or error}"
         except OSError as error:
-            return error.strerror or str(error)
+            if rejections:
+                return rejections[0]
+            if isinstance(error, TimeoutError):
+                return f"no connection within {owner.limits.handshake_s:g} s"
+            if isinstance(error, ssl.SSLError):
+                return describe_failure(error)
+            return error.strerror or str(error) or "closed by the peer during the TLS handshake"
         except ValueError as error:  # a malformed host name
             return str(error)
         self.link = link

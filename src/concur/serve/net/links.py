@@ -15,6 +15,7 @@ an unsolicited Pong after a round in which it received data but no Ping.
 
 import asyncio
 import socket
+import ssl
 from collections import deque
 from typing import TYPE_CHECKING, Any, cast
 
@@ -43,7 +44,7 @@ from concur.serve.net.frames import (
 )
 from concur.serve.net.handshake import format_ids, other_restore, rejection_reason
 from concur.serve.net.sockets import SECONDS_MAX, Option, keep_alive, set_options
-from concur.serve.net.tls import certificate_names
+from concur.serve.net.tls import certificate_names, describe_failure
 from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
@@ -337,6 +338,8 @@ class Link(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._deadline.cancel()
+        if isinstance(error, ssl.SSLError):  # in TLS 1.3, a rejection follows the handshake
+            self.why = self.why or describe_failure(error)
         self.why = self.why or (str(error) if error else "closed by the peer")
         self._down()
         self.owner.forget(self)

@@ -11,12 +11,57 @@ Python 3.13 on it rejects an authority created by plain `openssl req -x509`.
 """
 
 import ssl
+from collections.abc import Callable
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
 
 from concur.errors import BadInput
 from concur.serve.net.addresses import is_loopback, split_address
 from concur.serve.system.paths import expand
+
+on_bad_certificate: ContextVar[Callable[[str], None]] = ContextVar("on_bad_certificate")
+"""Receives the reason when a certificate fails the handshake of a peer connection. Connections
+inherit it from the task that dials or listens."""
+
+
+def describe_failure(error: ssl.SSLError) -> str:
+    """Return the reason for a TLS error, which says whose certificate is at fault, if any."""
+    reason = getattr(error, "reason", None) or ""
+    words = reason.lower().replace("_", " ")
+    if problem := getattr(error, "verify_message", ""):
+        return f"TLS: {problem}, in the peer's certificate; check it and the local authority"
+    if "ALERT" in reason and any(w in reason for w in ("CERTIFICATE", "UNKNOWN_CA", "DECRYPT_ERR")):
+        alert = words.partition("alert ")[2]
+        return f"TLS: the peer rejected the local certificate ({alert}); check it and its authority"
+    return f"TLS: {words or error}"
+
+
+class _Reporting(ssl.SSLObject):
+    """Lets both sides learn that a certificate failed the handshake.
+
+    asyncio reports no failed handshake to a server, and closes the socket without sending the
+    alert. It does send pending output when the handshake asks for more input.
+    """
+
+    _failure: ssl.SSLError | None = None
+
+    def do_handshake(self) -> None:
+        if self._failure is not None:
+            raise self._failure
+        try:
+            super().do_handshake()
+        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            raise
+        except ssl.SSLError as error:
+            report, why = on_bad_certificate.get(None), describe_failure(error)
+            if report is None or "certificate" not in why:
+                raise
+            report(why)
+            if "ALERT" in (error.reason or ""):  # the peer knows
+                raise
+            self._failure = error
+            raise ssl.SSLWantReadError from error
 
 
 def server_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
@@ -107,6 +152,7 @@ def _context(
 ) -> ssl.SSLContext:
     context = _new_context(protocol)
     context.verify_mode = ssl.CERT_REQUIRED
+    context.sslobject_class = _Reporting
     _load_certificate(context, certificate, key)
     _load_authority(context, authority)
     return context

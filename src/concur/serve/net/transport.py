@@ -33,7 +33,7 @@ from concur.serve.net.dialler import Dialler
 from concur.serve.net.frames import Hello
 from concur.serve.net.handshake import Identity, format_ids
 from concur.serve.net.links import GOODBYE, Limits, Link
-from concur.serve.net.tls import check_exposure, is_mutual
+from concur.serve.net.tls import check_exposure, is_mutual, on_bad_certificate
 from concur.serve.system.environment import env
 
 __all__ = ["Limits", "LinkStatus", "Peer", "Transport"]
@@ -181,6 +181,7 @@ class Transport:
         """
         check_exposure(address, is_mutual(self.server_tls), insecure=self.insecure)
         host, port = split_address(address, "peers")
+        reporting = on_bad_certificate.set(self._log_bad_certificate)
         try:
             # Bind only the first address of a name, or port 0 would yield several ports.
             found = await self.loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
@@ -193,6 +194,8 @@ class Transport:
             )
         except OSError as error:
             raise cannot_listen("peers", address, error) from None
+        finally:
+            on_bad_certificate.reset(reporting)
         self._servers.append(server)
         return join_address(*server.sockets[0].getsockname()[:2])
 
@@ -442,6 +445,10 @@ class Transport:
         for link in tuple(self._connections):
             if link.up:
                 link.on_ping_round()
+
+    def _log_bad_certificate(self, why: str) -> None:
+        self.counters["bad certificates"] += 1
+        self._log_once(why, logging.WARNING, f"an incoming connection failed: {why}")
 
     def _log_once(self, subject: str, level: int, line: str) -> None:
         """Log a message, unless it repeats the last one about the same subject."""

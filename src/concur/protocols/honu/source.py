@@ -1,0 +1,140 @@
+"""The source's side of a pull, and what both sides do to spare a link that a pull has filled."""
+
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, ClassVar
+
+from msgspec.structs import replace
+
+from concur.effects import Timer
+from concur.errors import BadInput
+from concur.messages import Message, encode, size
+from concur.node import SECOND, invariant, on, seconds
+from concur.parts.engine import EngineNode, transaction
+from concur.parts.swim import Member, Swim
+from concur.protocols.honu import parcels, reconcile
+from concur.protocols.honu.messages import Hello, RequestId
+from concur.protocols.honu.parcels import BLOCK_BYTES, PIECE_BYTES_MAX
+from concur.protocols.honu.pull_messages import Fetch, Path, Piece, Probe, Pull
+from concur.protocols.honu.records import Records
+from concur.values import Map
+
+if TYPE_CHECKING:
+    from concur.protocols.honu import Honu  # noqa: F401
+
+SERVED_S = 30.0
+"""A source keeps a parcel for this long after a request, or for `resend_s` after its last block."""
+CONGESTED_S = 2.0
+"""A link counts as congested for this long after a pull has found it so."""
+HELLO_SHARE = 1 / 32
+"""The share of a congested link for one replica's `Hello`s."""
+
+
+class Source(Swim["Honu"], EngineNode["Honu"]):
+    """Answers pulls from the store in `table`."""
+
+    served: Map[str, bytes] = Map()  # parcels by checksum
+    congested: Map[str, tuple[int, int]] = Map()  # by address: the rate, and the last Hello's time
+
+    records_class: ClassVar[type[Records]] = Records
+
+    @cached_property
+    def records(self) -> Records:
+        """The record layer on `table`. It is kept for as long as only this node writes."""
+        return self.records_class(self.table)
+
+    def restore(self, snapshot: tuple[Any, ...]) -> None:
+        super().restore(snapshot)
+        vars(self).pop("records", None)
+
+    def commit(self) -> None:
+        super().commit()
+        if self.has_engine:  # the application writes between steps
+            vars(self).pop("records", None)
+
+    def end_half(self, address: str, name: RequestId, size_bytes: int, **half: int) -> None:
+        """Hook: one direction of the exchange `name` has ended."""
+
+    @on(Pull)
+    @transaction
+    def handle_pull(self, source: str, m: Pull) -> None:
+        records = self.records
+        # After a wipe this address has another store, of which the puller has no summary.
+        known = m.source == records.settings.replica and m.puller in dict(records.state.members)
+        try:
+            if known and m.packed:
+                m = replace(m, probes=parcels.expand(m.packed, tuple[Probe, ...]))
+        except BadInput:
+            known = False
+        if not known or not reconcile.is_valid(m.probes, dict(records.cursors.trees)):
+            self.observe("pull_ignored")
+            return
+        self.note_progress(source, m.path)
+        reply = reconcile.answer(records, m, self.params.chunk_bytes_max)
+        data = encode(reply.offers)
+        if reply.offers and len(data) > min(m.inline_bytes_max, PIECE_BYTES_MAX):
+            parcel, data = parcels.wrap(data, len(reply.offers))
+            self.keep_parcel(parcel.checksum, data)
+            reply = replace(reply, offers=(), parcel=parcel)
+        self.send(source, reply)
+
+    def keep_parcel(self, checksum: str, data: bytes) -> None:
+        """Keep a parcel if there is room. Otherwise its pull fails, and a later one asks again."""
+        served = self.served.put(checksum, data)
+        if parcels.has_room([len(each) for each in served.values()]):
+            self.served = served
+            self.set_timer(("served", checksum), seconds(SERVED_S))
+
+    @on(Timer("served"))
+    def drop_parcel(self, checksum: str) -> None:
+        self.served = self.served.remove(checksum)
+
+    @on(Fetch)
+    def handle_fetch(self, source: str, m: Fetch) -> None:
+        data, start = self.served.get(m.checksum, b""), m.first * BLOCK_BYTES
+        end = start + min(m.blocks * BLOCK_BYTES, PIECE_BYTES_MAX)
+        self.send(source, Piece(m.request, m.checksum, m.first, data[start:end]))
+        if data:
+            self.note_progress(source, m.path)
+            keep_s = SERVED_S if end < len(data) else self.params.resend_s
+            self.set_timer(("served", m.checksum), seconds(keep_s))
+
+    # --- congested links --------------------------------------------------------------------------
+
+    def link_clock(self) -> int:
+        """Return the uptime, or 0 where `Honu.tells_time` promises that the node reads none."""
+        return self.uptime if self.has_engine or self.params.strategy != "uniform" else 0
+
+    def note_progress(self, address: str, path: Path) -> None:
+        """Record what a pull from or by `address` has measured."""
+        if path.congested_rate:
+            _, greeted_ns = self.congested.get(address, (0, self.link_clock()))
+            self.congested = self.congested.put(address, (path.congested_rate, greeted_ns))
+            self.set_timer(("congested", address), seconds(CONGESTED_S))
+
+    def merge_member(self, member: Member, accuser: str = "") -> None:
+        """Merge the record, but do not accuse a member whose ack waits behind a moving pull."""
+        if not (member.address in self.congested and self.own and accuser == self.own.id):
+            super().merge_member(member, accuser)
+
+    @on(Timer("congested"))
+    def end_congestion(self, address: str) -> None:
+        self.congested = self.congested.remove(address)
+
+    def send(self, to: str, message: Message) -> None:
+        """Send `message`, unless it is a `Hello` beyond its share of a congested link."""
+        if isinstance(message, Hello) and to in self.congested:
+            rate, greeted_ns = self.congested[to]
+            if (self.link_clock() - greeted_ns) * rate * HELLO_SHARE < size(message) * SECOND:
+                self.set_timer(("skip", to, *message.exchange), 0)
+                return
+            self.congested = self.congested.put(to, (rate, self.link_clock()))
+        super().send(to, message)
+
+    @on(Timer("skip"))
+    def skip_exchange(self, address: str, incarnation: int, number: int) -> None:
+        """End an exchange whose `Hello` was withheld, so that other peers get their turn."""
+        self.end_half(address, (incarnation, number), 0, pulled=0, pushed=0)
+
+    @invariant
+    def served_parcels_stay_under_their_limit(self) -> bool:
+        return parcels.has_room([len(each) for each in self.served.values()])
