@@ -9,8 +9,10 @@ from concur.crdts import Counter
 from concur.errors import BadInput
 from concur.honu import identity
 from concur.honu.replication.abridge import Abridger
+from concur.honu.replication.network import Network
 from concur.messages import encode
 from concur.protocols.honu.messages import Summary
+from concur.protocols.honu.pull_messages import Pull
 from concur.protocols.honu.records import Settings, State
 from concur.protocols.honu.removals import Removal
 from tests.honu.sites import converge, peer, until
@@ -81,6 +83,26 @@ def test_a_restored_site_is_the_same_member_and_only_behind(site, tmp_path):
     for db in (hub, restored):
         assert (db.get("deleted"), db.get_crdt("n", Counter()).value) == (None, 2)
         assert [key for key, _ in db.iter()] == ["n"]
+
+
+def test_a_pull_does_not_go_on_at_a_store_that_was_restored_meanwhile(site, tmp_path, monkeypatch):
+    hub = site("hub")
+    with site("shop", hub) as shop:
+        shop.wait_for_peers(**SOON)
+    shutil.copytree(tmp_path / "shop", tmp_path / "backup")
+    post = Network.post
+    monkeypatch.setattr(
+        Network, "post", lambda self, to, m: isinstance(m, Pull) or post(self, to, m)
+    )
+    with site("shop", hub) as shop:
+        ticket = shop.put("lost", b"1")
+        until(lambda: hub._driver.node.transfers)
+    restore(tmp_path / "backup", tmp_path / "shop")
+    monkeypatch.undo()
+    site("shop", hub)
+    until(lambda: not hub._driver.node.transfers)
+    with pytest.raises(honu.TicketTimeout):
+        hub.get("lost", ticket=ticket, timeout_s=0)
 
 
 def test_a_copy_is_a_member_of_its_own_unless_it_is_declared_a_move(site, tmp_path):

@@ -21,8 +21,10 @@ exchange between equal stores is two messages, whose size grows with the number 
 of keys. Otherwise each direction adds a round trip for each level of the tree that it descends, and
 bytes in proportion to the differences.
 
-**Files.** `records.py` is the record layer, on `versions.py`, `settings.py`, `history.py`,
-`summaries.py`, `stability.py` and `tickets.py`. `anti_entropy.py`, `pulls.py` and `reconcile.py`
+**Files.** `records.py` is the record layer, with its parts `feed.py`, `trees.py`, `merge.py` and
+`members.py`. It builds on `versions.py`, `settings.py`, `history.py`, `summaries.py`,
+`stability.py`, `removals.py` and `tickets.py`.
+`anti_entropy.py`, `pulls.py` and `reconcile.py`
 replicate it; `concur.honu` embeds both. `replica.py` and `client.py` serve a machine, for the other
 drivers.
 
@@ -51,7 +53,8 @@ are compacted by size rather than by age.
 **What the model rules out.** There is no log, session or leader. A write that a client repeats, or
 that the network duplicates, may make two versions, so execution is not at most once. A wiped
 replica is a new member. Until its first pull, its writes have low counters and may lose to older
-ones. A ticket whose write was lost with a disk is never satisfied.
+ones. A ticket whose write was lost with a disk is never satisfied. A driver that restores or copies
+a store must call `Records.begin_writer`, as `concur.honu` does.
 
 **Limits.**
 
@@ -63,7 +66,7 @@ ones. A ticket whose write was lost with a disk is never satisfied.
 | `Settings.feed_max` | writes that the trees lack | the trees are rebuilt from the keys |
 | `WAITING_MAX` | requests that wait for a ticket | the client tries another replica |
 
-Vectors keep an entry for every replica that has ever been a member. A tombstone is never collected
+Vectors keep an entry for every writer that the cluster has had. A tombstone is never collected
 if its writer was removed before any peer had completed a pull that covers it. The siblings of a
 key travel together, and must fit in one message of the transport.
 """
