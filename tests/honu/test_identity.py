@@ -120,7 +120,7 @@ def test_a_copy_is_a_member_of_its_own_unless_it_is_declared_a_move(site, tmp_pa
         assert [db.get_crdt("n", Counter()).value for db in (a, copy)] == [3, 3]
 
 
-@pytest.mark.parametrize("listens", [True, False])
+@pytest.mark.parametrize("listens", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_disk_images_that_run_at_once_get_different_ids(
     site, open_db, tmp_path, monkeypatch, listens
 ):

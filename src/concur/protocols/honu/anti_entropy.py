@@ -207,6 +207,9 @@ class AntiEntropy(Pulling):
             return False
         self.refusals = self.refusals.discard(address)
         records.admit(peer.settings, peer.state)
+        transfer = self.transfers.get(address)
+        if transfer is not None and transfer.peer.settings.writer != peer.settings.writer:
+            self.abandon_pull(address)
         for replica, at in records.state.members if self.params.reclaim_address else ():
             if at == self.id and replica != own:
                 self.observe("predecessor_removed")
