@@ -288,3 +288,14 @@ def test_votes_marked_chosen_are_shown_to_proposers() -> None:
 def test_the_protocol_says_how_many_disks_may_be_lost() -> None:
     assert MultiPaxos().crash_tolerance(5) == 2
     assert MultiPaxos(phase1_quorum=4, phase2_quorum=2).crash_tolerance(5) == 1
+
+
+def test_a_replica_that_keeps_losing_its_disk_does_not_keep_the_leader_campaigning() -> None:
+    table = cluster()
+    first = state(table, "r1").ballot
+    for _ in range(10):
+        table.wipe("r2")
+        table.settle()
+    assert state(table, "r1").ballot[0] == first[0] + 1
+    table.run(10)
+    assert recovered(table, "r2")

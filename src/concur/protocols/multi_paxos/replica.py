@@ -63,6 +63,9 @@ INHERITED_MAX = 256
 the last snapshot, and a short pipeline would take long to choose them again.
 """
 
+REJOIN_PAUSE_PERIODS = 4
+"""A replica that keeps losing its disk causes one ballot in this many CheckQuorum periods."""
+
 RESEND_MAX = 64
 """Maximum slots that one "resend" timeout sends again."""
 
@@ -142,6 +145,7 @@ class Replica(
     # Leader: the peers that responded in the current and in the previous CheckQuorum period.
     responded: Set[str] = Set()
     responded_before: Set[str] = Set()
+    rejoin_pauses: Map[str, int] = Map()  # periods until a peer's next wipe may cause a ballot
 
     # Recovering replica.
     welcome: Ballot = NO_BALLOT  # from Welcome: the ballot in which to vote again,
@@ -659,6 +663,7 @@ class Replica(
 
     def reset_responsive_peers(self) -> None:
         self.responded_before, self.responded = self.responded, Set()
+        self.rejoin_pauses = Map((peer, n - 1) for peer, n in self.rejoin_pauses.items() if n > 1)
 
     def on_quorum_lost(self) -> None:
         self.become_follower()
@@ -865,7 +870,8 @@ class Replica(
             # A new ballot stalls commits for a round trip, so start one only if it can win. With a
             # small Q2, a leader can keep working without a live phase-1 quorum.
             alive = {self.id, *self.responded, *self.responded_before} - {source}
-            if len(alive) >= needed:
+            if len(alive) >= needed and source not in self.rejoin_pauses:
+                self.rejoin_pauses = self.rejoin_pauses.put(source, REJOIN_PAUSE_PERIODS)
                 self.become_candidate()
         elif self.committed >= self.last_inherited:
             promisers = [p for p in self.promisers() if p != source]
