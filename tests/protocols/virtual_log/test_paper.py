@@ -182,6 +182,15 @@ def test_a_failed_sequencer_means_a_new_segment_and_no_election() -> None:
     assert scene.count["campaign"] == 0
 
 
+def test_a_restarted_sequencer_does_not_claim_the_next_segment_at_once() -> None:
+    scene = Scene(VirtualLog(loglet=NATIVE))
+    scene.crash("r1")
+    scene.restart("r1")
+    scene.wait(0.1)
+    assert scene["r2"].current.number == 1  # in a crash loop, it would take every one
+    scene.write(1)
+
+
 @needs(mutants.MinoritySeal)
 def test_nothing_commits_after_the_seal(kind: Kind) -> None:
     scene = Scene(kind(loglet=NATIVE))

@@ -147,10 +147,12 @@ class LogServer(Loglet, SlicedExecution[NativeLoglet], LeaderLiveness[NativeLogl
             self.grace_until = self.uptime + seconds(usual_s)
         if self.sealed:
             self.set_timer("seal", 0)
-        elif self.id != self.leader:
+        elif self.id != self.leader or (event.kind != "new" and self.majority > 1):
+            # A restarted sequencer never resumes. It waits as the others do, or in a crash loop it
+            # would take every new segment for itself.
             self.expect_sequencer()
         elif event.kind != "new":
-            self.set_timer("silence", 0)  # a restarted sequencer never resumes
+            self.set_timer("silence", 0)
         else:
             self.sequencing = True
             self.observe(LEADER, 0)
