@@ -58,6 +58,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     ballot: Ballot
     value: Value
     clients: tuple[str, ...] = ()
+    has_retries: bool = False
 
 
 NO_OP = Entry(NO_BALLOT, ())
@@ -229,14 +230,14 @@ class Leader(
 
     def propose(self, clients: tuple[str, ...], batch: Value) -> None:
         self.last += 1
-        entry = Entry(self.ballot, batch, clients)
+        entry = Entry(self.ballot, batch, clients, self.has_retries)
         self.log = self.log.put(self.last, entry)
         self.log_bytes += weight(batch)
         columns = [i for i, column in enumerate(self.columns) if self.live(column) == column]
         column = columns[self.last % len(columns)] if columns else ALL_COLUMNS
-        self.delegate(self.last, entry, column, self.has_retries)
+        self.delegate(self.last, entry, column)
 
-    def delegate(self, slot: int, entry: Entry, column: int, is_retry: bool = False) -> None:
+    def delegate(self, slot: int, entry: Entry, column: int) -> None:
         """Hand phase 2 of `slot` to a proxy leader, and name the servers that reply.
 
         A server may answer heartbeats and still fail at its job, in a crash loop or behind one cut
@@ -245,9 +246,10 @@ class Leader(
         self.turn += 1
         clients, replicas = entry.clients, self.config.members
         replica = home(clients[0], replicas) if clients else replicas[0]
-        if is_retry or replica in self.suspected or replica in self.lagging:
+        if entry.has_retries or replica in self.suspected or replica in self.lagging:
             prompt = [r for r in self.live(replicas) if r != replica and r not in self.lagging]
-            replica = prompt[self.turn % len(prompt)] if prompt else replica
+            # By slot, since a replica ignores all but the first `Chosen`, which may take any route.
+            replica = prompt[slot % len(prompt)] if prompt else replica
         unbatcher = self.next_live("unbatcher") if len(clients) > 1 else ""
         # Reports open the pipeline. Without them it would move only once per heartbeat.
         report = slot % max(1, self.params.pipeline_max // REPORTS_PER_PIPELINE) == 0
