@@ -238,7 +238,9 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
     think = f"think_s={_ms(pace_s * pick('think', PAUSES))}"
     loads = [start + think for start in _workloads(case)]
     if faults == "reactive" and any(load.startswith(PLAIN_WORKLOADS) for load in loads):
-        rate = f"rate_total={pick('rate', RATES) / pace_s:.3g}"
+        # One command at a time cannot keep up with more while a server is sick for good.
+        is_serial = getattr(protocol, "batch_max", 0) == getattr(protocol, "pipeline_max", 0) == 1
+        rate = f"rate_total={(min(RATES) if is_serial else pick('rate', RATES)) / pace_s:.3g}"
         loads += [WRITES + think, WRITES + think, WRITES + rate, PLAIN_WORKLOADS[0] + rate]
     return msgspec.structs.replace(
         case,
