@@ -240,7 +240,7 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
     if faults == "reactive" and any(load.startswith(PLAIN_WORKLOADS) for load in loads):
         # One command at a time cannot keep up with more while a server is sick for good.
         is_serial = getattr(protocol, "batch_max", 0) == getattr(protocol, "pipeline_max", 0) == 1
-        rate = f"rate_total={(min(RATES) if is_serial else pick('rate', RATES)) / pace_s:.3g}"
+        rate = f"rate_total={(1 if is_serial else pick('rate', RATES)) / pace_s:.3g}"
         loads += [WRITES + think, WRITES + think, WRITES + rate, PLAIN_WORKLOADS[0] + rate]
     return msgspec.structs.replace(
         case,
