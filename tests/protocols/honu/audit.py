@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from concur import Simulation
 from concur.effects import Observe
+from concur.faults.kinds import KINDS
 from concur.node import SECOND
 from concur.parts.bandits import STRATEGIES
 from concur.parts.engine import walk
@@ -23,6 +24,8 @@ from concur.protocols.honu.records import Conflicts, Retention, current, qualify
 from concur.protocols.honu.replica import Replica
 from concur.protocols.honu.versions import covers, unpack
 
+HEALING = ",".join(KINDS)
+"""All faults but the lasting ones, under which the tables need not converge."""
 SIBLINGS = qualify("k00000001")
 PART = (qualify("k0000000"), qualify("k0000003"))
 
@@ -121,7 +124,7 @@ def audit(seed, kind=AuditedHonu, seconds=8, settle_s=120):
     )
     shape = f"keys={draw.choice((3, 12, 700))},think_s={draw.choice((0.02, 0.2))}"
     load = f"uniform:reads=0.1,updates=0.55,deletes=0.35,{shape}"
-    world = run.run(load, faults="all", seconds=seconds, check=False).world_
+    world = run.run(load, faults=HEALING, seconds=seconds, check=False).world_
     counts = Counter(run.coverage_)
     up = [name for name in world.config.members if world.is_up(name)]
     nodes = [world.hosts[name].places[0].node for name in up]

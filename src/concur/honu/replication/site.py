@@ -80,7 +80,7 @@ class Site(AntiEntropy):
     def invite(self, address: str) -> None:
         """Admit a stranger at an address that a caller has named, unless a member has had it."""
         state = self.records.state
-        used = {each.address for each in (*state.removals, *self.roster.values())}
+        used = {each.address for each in state.removals} | {m.address for m in self.roster.values()}
         if address not in {*used, *dict(state.members).values()}:
             self.invited = self.invited.add(address)
 
