@@ -121,6 +121,7 @@ class Pulling(Source):
             for node in reconcile.descend(self.table, (prefix, b""), roots[prefix], peer)
         ]
         if not pending:
+            self.deferred_ns = self.deferred_ns.discard(address)
             records.learn(peer.settings, peer.state)
             self.on_applied((), [])
         return () if pending and self.defers(address, peer) else tuple(pending)
@@ -146,7 +147,7 @@ class Pulling(Source):
 
     @on(Timer("deferred"))
     def end_deferral(self, address: str) -> None:
-        self.deferred_ns = self.deferred_ns.remove(address)
+        self.deferred_ns = self.deferred_ns.discard(address)
 
     def begin_pull(
         self, address: str, m: Hello | HelloReply, pending: tuple[TreeNode, ...]
@@ -191,7 +192,7 @@ class Pulling(Source):
     def send_pull(self, address: str, nodes_max: int) -> None:
         records, transfer = self.records, self.transfers[address]
         window, flight = transfer.window, self.new_flight(transfer.window)
-        probes = reconcile.probes(self.table, transfer.pending[:nodes_max], window.size_bytes)
+        probes = reconcile.probes(self.table, transfer.pending[:nodes_max], window.size_bytes // 2)
         self.take_off(address, replace(flight, nodes=transfer.pending[: len(probes)]))
         data, packed = encode(probes), b""
         if parcels.SMALL_OFFER_BYTES < len(data) <= parcels.EXPANDED_BYTES_MAX:

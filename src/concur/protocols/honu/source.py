@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 SERVED_S = 30.0
 """A source keeps a parcel for this long after a request, or for `resend_s` after its last block."""
-CONGESTED_S = 2.0
+CONGESTED_S = 4.0
 """A link counts as congested for this long after a pull has found it so."""
 HELLO_SHARE = 1 / 32
 """The share of a congested link for one replica's `Hello`s."""
@@ -82,11 +82,20 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
         served = self.served.put(checksum, data)
         if parcels.has_room([len(each) for each in served.values()]):
             self.served = served
+            self.cancel_timer(("fetched", checksum))
             self.set_timer(("served", checksum), seconds(SERVED_S))
 
     @on(Timer("served"))
+    def expire_parcel(self, checksum: str) -> None:
+        if self.congested:  # the puller may still be fetching earlier parcels
+            self.set_timer(("served", checksum), seconds(SERVED_S))
+        else:
+            self.drop_parcel(checksum)
+
+    @on(Timer("fetched"))
     def drop_parcel(self, checksum: str) -> None:
-        self.served = self.served.remove(checksum)
+        self.served = self.served.discard(checksum)
+        self.cancel_timer(("served", checksum))
 
     @on(Fetch)
     def handle_fetch(self, source: str, m: Fetch) -> None:
@@ -95,8 +104,11 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
         self.send(source, Piece(m.request, m.checksum, m.first, data[start:end]))
         if data:
             self.note_progress(source, m.path)
-            keep_s = SERVED_S if end < len(data) else self.params.resend_s
-            self.set_timer(("served", m.checksum), seconds(keep_s))
+            self.set_timer(("served", m.checksum), seconds(SERVED_S))
+            if end >= len(data):
+                self.set_timer(("fetched", m.checksum), seconds(self.params.resend_s))
+            else:
+                self.cancel_timer(("fetched", m.checksum))
 
     # --- congested links --------------------------------------------------------------------------
 
