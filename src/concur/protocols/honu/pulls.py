@@ -50,6 +50,7 @@ class Flight(msgspec.Struct, frozen=True, array_like=True, gc=False):
     sent_ns: int
     delivered_bytes: int
     nodes: tuple[TreeNode, ...] = ()
+    probe_bytes: int = 0
     checksum: str = ""
     first: int = 0
     blocks: int = 0
@@ -173,7 +174,9 @@ class Pulling(Source):
         room = LOOKAHEAD * transfer.window.size_bytes - expected
         wanted = min(REQUESTS_MAX, -(-room // transfer.reply_bytes))
         for _ in range(sum([bool(flight.nodes) for flight in transfer.flights]), wanted):
-            if transfer.complete and self.transfers[address].pending:
+            transfer = self.transfers[address]
+            asking = sum([flight.probe_bytes for flight in transfer.flights])
+            if transfer.complete and transfer.pending and asking < transfer.window.size_bytes // 2:
                 self.send_pull(address, transfer.batch)
         self.await_progress(address)
 
@@ -193,10 +196,11 @@ class Pulling(Source):
         records, transfer = self.records, self.transfers[address]
         window, flight = transfer.window, self.new_flight(transfer.window)
         probes = reconcile.probes(self.table, transfer.pending[:nodes_max], window.size_bytes // 2)
-        self.take_off(address, replace(flight, nodes=transfer.pending[: len(probes)]))
+        nodes = transfer.pending[: len(probes)]
         data, packed = encode(probes), b""
         if parcels.SMALL_OFFER_BYTES < len(data) <= parcels.EXPANDED_BYTES_MAX:
             probes, packed = (), parcels.compress(data)
+        self.take_off(address, replace(flight, nodes=nodes, probe_bytes=len(packed or data)))
         names = records.settings.replica, transfer.peer.settings.replica
         limits = window.size_bytes // 2, window.path
         self.send(address, Pull(flight.request, *names, records.known(), probes, packed, *limits))

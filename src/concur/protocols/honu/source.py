@@ -117,7 +117,10 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
         return self.uptime if self.has_engine or self.params.strategy != "uniform" else 0
 
     def note_progress(self, address: str, path: Path) -> None:
-        """Record what a pull from or by `address` has measured."""
+        """Record what a pull from or by `address` has measured, and that the peer is alive."""
+        for id, suspicion in self.suspicions.items():
+            if self.roster[id].address == address:  # its refutation may be waiting in a queue
+                self.set_timer(("suspicion", id), seconds(suspicion.timeout_s))
         if path.congested_rate:
             _, greeted_ns = self.congested.get(address, (0, self.link_clock()))
             self.congested = self.congested.put(address, (path.congested_rate, greeted_ns))
