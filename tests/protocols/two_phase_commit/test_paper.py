@@ -99,3 +99,20 @@ def test_a_server_without_its_disk_gets_a_snapshot_with_few_versions():
     shards.crash("s1")
     assert (shards.count["recovered"], len(state(shards, "s3").versions["y"])) == (1, 2)
     assert shards.do("c2", "y") == (5,)
+
+
+def test_a_cohort_recovers_although_it_cannot_reach_the_coordinators_leader():
+    class Cut(Shards):
+        def deliver(self, packet, **options):
+            if {packet.source, packet.to} == {"r1", "s1"}:
+                return self.drop(packet)
+            return super().deliver(packet, **options)
+
+    shards = Cut(TwoPhaseCommit(), replicas=3)
+    shards.wait(0.01)
+    shards.begin("c1", x=1, y=1)
+    shards.pass_on(Prepare)
+    shards.crash("c1")
+    shards.settle()
+    assert state(shards, "s1").prepared
+    assert shards.do("c2", "xy") == (None, None)

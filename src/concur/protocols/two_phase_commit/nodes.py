@@ -131,8 +131,21 @@ class Server(server.Server["TwoPhaseCommit"], Recovery["TwoPhaseCommit"], Router
 
     @on(Get, Prepare, Commit, Inquire, Resolve, paper="4.2")
     def handle_request(self, source: str, m: ShardRequest) -> None:
-        if source in self.known and not self.serve(source, m) and self.group.leads():
+        if source not in self.known or self.serve(source, m):
+            return
+        if self.group.leads():
             self.submit(m)
+        elif isinstance(m, Inquire | Resolve) and self.group_of(source):
+            self.relay(source, m)
+
+    def relay(self, source: str, m: Inquire | Resolve) -> None:
+        """Serve another shard's recovery as a follower, since its link to the leader may be cut."""
+        status, leader = self.status(m), self.group.leader.partition("/")[0]
+        if status is None:
+            if leader and source not in self.groups[self.shard]:
+                self.send(leader, m)
+        elif self.has_passed(status.time if status.state == COMMITTED else 0):
+            self.send(source, status)
 
     def submit(self, m: Any) -> None:
         """Log a request, unless it only waits for a lock or for the clock."""
