@@ -81,6 +81,20 @@ def test_the_commands_read_and_write(data, tmp_path):
         assert message in refused("honu", *arguments)
 
 
+def test_a_backup_opens_and_is_never_overwritten(data, tmp_path, monkeypatch):
+    concur("honu", "put", data, "users/ann", "admin")
+    monkeypatch.chdir(tmp_path)
+    assert concur_json("honu", "backup", data, "monday") == {"backup": str(tmp_path / "monday")}
+    concur("honu", "delete", data, "users/ann")
+    assert "is not empty" in refused("honu", "backup", data, "monday")
+    assert "inside the database" in refused("honu", "backup", data, f"{data}/copy")
+    assert concur("honu", "get", "monday", "users/ann").stdout == "admin"
+
+
+def test_serve_needs_an_address_or_a_peer(tmp_path):
+    assert "--listen, --peer or both" in refused("honu", "serve", str(tmp_path))
+
+
 def test_two_served_sites_replicate(tmp_path):
     paris, tokyo = str(tmp_path / "paris"), str(tmp_path / "tokyo")
     with (
@@ -138,7 +152,7 @@ def test_a_missing_foreign_or_locked_directory_is_bad_input(tmp_path, monkeypatc
 
 
 @pytest.mark.parametrize(
-    "name", ["", "serve", "get", "put", "delete", "history", "status", "remove"]
+    "name", ["", "serve", "get", "put", "delete", "history", "status", "backup", "remove"]
 )
 def test_help_shows_an_example(name):
     shown = concur("honu", *name.split(), "--help").stdout

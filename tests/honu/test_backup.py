@@ -1,12 +1,12 @@
 """A backup is consistent, whole or refused, and never replaces anything."""
 
+import asyncio
 import shutil
 
 import pytest
 
 from concur import BadInput, honu
 from concur.honu import backup as backups
-from concur.honu.backup import backup
 from concur.honu.engines import lmdb
 from concur.parts.engine import walk
 from tests.honu.helpers import ENGINES
@@ -39,7 +39,7 @@ def test_a_backup_has_one_state_while_writes_go_on(open_db, tmp_path, midway, en
     db = open_db(engine=engine)
     db.batch(DATA)
     midway(lambda: db.batch(dict.fromkeys(DATA, b"later")))
-    backup(db._store, tmp_path / "backups/monday")
+    db.backup(tmp_path / "backups/monday")
     copy = open_db("backups/monday")
     assert (dict(copy.iter()), copy.status().engine) == (DATA, engine)
     assert db.get("k/00") == b"later"
@@ -51,8 +51,18 @@ def test_an_engine_without_snapshots_is_backed_up_into_an_empty_directory(open_d
     db = open_db(engine=Memory)
     db.batch(DATA)
     (tmp_path / "copy").mkdir()
-    backup(db._store, tmp_path / "copy")
+    db.backup(tmp_path / "copy")
     assert dict(open_db("copy", engine=Memory).iter()) == DATA
+
+
+def test_the_asyncio_api_backs_up(open_db, tmp_path):
+    async def main():
+        async with await honu.open_async(tmp_path / "data") as db:
+            await db.put("a", b"1")
+            await db.backup(tmp_path / "copy")
+
+    asyncio.run(main())
+    assert open_db("copy").get("a") == b"1"
 
 
 def test_a_backup_starts_again_when_lmdb_grows(open_db, tmp_path, midway, monkeypatch):
@@ -60,14 +70,14 @@ def test_a_backup_starts_again_when_lmdb_grows(open_db, tmp_path, midway, monkey
     db = open_db(engine="lmdb")
     db.batch(DATA)
     midway(lambda: db.put("large", bytes(2 << 20)))
-    backup(db._store, tmp_path / "copy")
+    db.backup(tmp_path / "copy")
     assert dict(open_db("copy").iter()) == dict(db.iter())
 
 
 def test_a_backup_cut_short_by_a_crash_does_not_open(db, open_db, tmp_path, midway):
     db.batch(DATA)
     midway(lambda: shutil.copytree(tmp_path / "copy", tmp_path / "crashed"))
-    backup(db._store, tmp_path / "copy")
+    db.backup(tmp_path / "copy")
     with pytest.raises(BadInput, match="a backup that did not finish"):
         open_db("crashed")
 
@@ -79,12 +89,12 @@ def test_a_failed_backup_leaves_nothing(open_db, tmp_path, midway, engine):
     midway(db.close)
     for _ in ("closed midway", "closed before"):
         with pytest.raises(honu.Closed):
-            backup(db._store, tmp_path / "copy")
+            db.backup(tmp_path / "copy")
         assert not (tmp_path / "copy").exists()
 
 
 def test_a_destination_in_use_or_inside_the_database_is_refused(db, tmp_path):
-    backup(db._store, tmp_path / "old")
+    db.backup(tmp_path / "old")
     (tmp_path / "link").symlink_to(tmp_path / "data")
     before = set(tmp_path.rglob("*"))
     for path, message in (
@@ -97,5 +107,5 @@ def test_a_destination_in_use_or_inside_the_database_is_refused(db, tmp_path):
         (None, "expected a directory"),
     ):
         with pytest.raises(BadInput, match=message):
-            backup(db._store, path)
+            db.backup(path)
     assert set(tmp_path.rglob("*")) == before

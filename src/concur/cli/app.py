@@ -189,6 +189,7 @@ honus.command("put", cls=Command, epilog=honu.PUT_EXAMPLES)(honu.put)
 honus.command("delete", cls=Command, epilog=honu.DELETE_EXAMPLES)(honu.delete)
 honus.command("history", cls=Command, epilog=honu.HISTORY_EXAMPLES)(honu.history)
 honus.command("status", cls=Command, epilog=honu.STATUS_EXAMPLES)(honu.status)
+honus.command("backup", cls=Command, epilog=honu.BACKUP_EXAMPLES)(honu.backup)
 honus.command("remove", cls=Command, epilog=honu.REMOVE_EXAMPLES)(honu.remove)
 app.add_typer(honus, name="honu")
 

@@ -209,6 +209,10 @@ class AsyncDatabase(AsyncNamespace):
         """See `Database.maintain`."""
         await asyncio.to_thread(self.sync.maintain)
 
+    async def backup(self, path: str | os.PathLike[str]) -> None:
+        """See `Database.backup`. The backup goes on even if this call is cancelled."""
+        await asyncio.to_thread(self.sync.backup, path)
+
     async def close(self) -> None:
         """See `Database.close`. The database closes even if this call is cancelled."""
         await asyncio.shield(asyncio.get_running_loop().run_in_executor(None, self.sync.close))

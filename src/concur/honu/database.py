@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Self
 import msgspec
 
 from concur.errors import BadInput, between
+from concur.honu.backup import backup
 from concur.honu.engines import Engine
 from concur.honu.identity import new_replica
 from concur.honu.maintenance import Maintenance, sweep_slice
@@ -223,6 +224,36 @@ class Database(Namespace):
         for _ in range(2):  # the first pass may only finish a sweep that had already begun
             while sweep_slice(self._store, self._driver.bounds if self._driver else list):
                 pass
+
+    def backup(self, path: str | os.PathLike[str]) -> None:
+        """Copy one consistent state of the database to `path`, and sync it. `open` opens the copy.
+
+        It has every write that was acknowledged before the call. Other writes go on meanwhile,
+        unless the engine has no snapshots. A backup that did not finish never opens.
+
+        Parameters
+        ----------
+        path : str or path
+            A new or empty directory outside the database.
+
+        Raises
+        ------
+        BadInput
+            If `path` holds anything, or is inside the database.
+        StorageError
+            If the copy fails, for example on a full disk. The partial copy is removed.
+
+        Examples
+        --------
+        >>> import tempfile
+        >>> with tempfile.TemporaryDirectory() as path, open(f"{path}/data") as db:
+        ...     ticket = db.put("users/ann", b"admin")
+        ...     db.backup(f"{path}/monday")
+        ...     with open(f"{path}/monday") as restored:
+        ...         restored.get("users/ann")
+        b'admin'
+        """
+        backup(self._store, path)
 
     def close(self) -> None:
         """Stop all background work, end the watches, and release the directory.

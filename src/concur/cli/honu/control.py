@@ -18,7 +18,6 @@ import msgspec
 
 from concur import honu
 from concur.errors import BadInput, ConcurError
-from concur.honu.backup import backup
 from concur.honu.directory import MANIFEST
 from concur.messages import decode, encode
 from concur.protocols.honu.records import VALUE_BYTES_MAX
@@ -88,7 +87,7 @@ def _result(db: honu.Database, request: Request) -> Any:
         case "remove":
             return db.remove_member(key)
         case "backup":
-            return backup(db._store, os.fsdecode(request.value))
+            return db.backup(os.fsdecode(request.value))
 
 
 def run(path: Path, request: Request) -> Any:
