@@ -14,8 +14,6 @@ import threading
 from concurrent.futures import Future
 from contextlib import suppress
 
-from msgspec.structs import replace
-
 from concur.effects import (
     CancelTimer,
     Deliver,
@@ -41,7 +39,7 @@ from concur.node import SECOND, Config
 from concur.parts.engine import Table
 from concur.parts.swim import MemberList, Ping, PingAck, PingReq
 from concur.protocols.honu.messages import Hello, HelloReply, RequestId
-from concur.protocols.honu.pull_messages import Pull, PullReply
+from concur.protocols.honu.pull_messages import PullReply
 from concur.protocols.honu.records import Ticket
 from concur.protocols.honu.versions import Vector, member_of
 from concur.serve.system.environment import env
@@ -212,13 +210,8 @@ class Core:
     # --- steps ------------------------------------------------------------------------------------
 
     def _deliver(self, source: str, message: Message) -> None:
-        node, own = self.node, self._store.settings
-        if isinstance(message, Pull):
-            # The puller trusts a summary of one writer. A store that was restored since then would
-            # pass off the keys that it lacks as deleted.
-            if message.source == own.writer:
-                self._handle(Deliver(source, replace(message, source=own.replica)))
-        elif (
+        node = self.node
+        if (
             node
             and isinstance(message, Ping | PingAck | PingReq | MemberList)
             and not node.knows(message.sender)
@@ -261,10 +254,6 @@ class Core:
         took_s = env.monotonic() - started_s
         for effect in effects:
             match effect:
-                case Send(to=address, message=Pull() as pull):
-                    if (transfer := node.transfers.get(address)) is not None:
-                        writer = transfer.peer.settings.writer
-                        self.network.post(address, replace(pull, source=writer))
                 case Send(to=address, message=message):
                     self.network.post(address, message)
                 case SetTimer(name="sweep", after_ns=after_ns):

@@ -201,7 +201,7 @@ class Pulling(Source):
         if parcels.SMALL_OFFER_BYTES < len(data) <= parcels.EXPANDED_BYTES_MAX:
             probes, packed = (), parcels.compress(data)
         self.take_off(address, replace(flight, nodes=nodes, probe_bytes=len(packed or data)))
-        names = records.settings.replica, transfer.peer.settings.replica
+        names = records.settings.replica, transfer.peer.settings.writer
         limits = window.size_bytes // 2, window.path
         self.send(address, Pull(flight.request, *names, records.known(), probes, packed, *limits))
 

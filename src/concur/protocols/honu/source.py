@@ -58,8 +58,9 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
     @transaction
     def handle_pull(self, source: str, m: Pull) -> None:
         records = self.records
-        # After a wipe this address has another store, of which the puller has no summary.
-        known = m.source == records.settings.replica and m.puller in dict(records.state.members)
+        # The puller trusts a summary of one writer. A store that was wiped or restored since then
+        # would pass off the keys that it lacks as deleted.
+        known = m.source == records.settings.writer and m.puller in dict(records.state.members)
         try:
             if known and m.packed:
                 m = replace(m, probes=parcels.expand(m.packed, tuple[Probe, ...]))
