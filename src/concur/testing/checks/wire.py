@@ -454,6 +454,8 @@ def generate(annotation: Any, rng: Stream, depth: int = 0) -> Any:
     origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
     if origin is typing.Annotated:
         found = generate(arguments[0], rng, depth)
+        for meta in annotation.__metadata__ if isinstance(found, str | bytes | tuple) else ():
+            found = found[: getattr(meta, "max_length", None)]
         least = [
             meta.ge for meta in annotation.__metadata__ if getattr(meta, "ge", None) is not None
         ]
