@@ -23,10 +23,9 @@ bytes in proportion to the differences.
 
 **Files.** `records.py` is the record layer, with its parts `feed.py`, `trees.py`, `merge.py` and
 `members.py`. It builds on `versions.py`, `settings.py`, `history.py`, `summaries.py`,
-`stability.py`, `removals.py` and `tickets.py`.
-`anti_entropy.py`, `pulls.py` and `reconcile.py`
-replicate it; `concur.honu` embeds both. `replica.py` and `client.py` serve a machine, for the other
-drivers.
+`stability.py`, `removals.py` and `tickets.py`. `anti_entropy.py` replicates it, with `pulls.py`,
+`source.py`, `reconcile.py`, `parcels.py` and `window.py`; `concur.honu` embeds both. `replica.py`
+and `client.py` serve a machine, for the other drivers.
 
 **Papers**, with the names that the code uses:
 
@@ -62,13 +61,14 @@ a store must call `Records.begin_writer`, as `concur.honu` does.
 | --- | --- | --- |
 | `KEY_BYTES_MAX`, `VALUE_BYTES_MAX` | a key, a value | the write is bad input |
 | `chunk_bytes_max`, `OFFERS_MAX` | one reply of a pull | the puller asks again |
+| `PARCELS_BYTES_MAX` | answers being sent or received in pieces | a later pull fetches the rest |
 | `PULLS_MAX` | pulls in flight | the replica skips its half of an exchange |
 | `Settings.feed_max` | writes that the trees lack | the trees are rebuilt from the keys |
 | `WAITING_MAX` | requests that wait for a ticket | the client tries another replica |
 
 Vectors keep an entry for every writer that the cluster has had. A tombstone is never collected
 if its writer was removed before any peer had completed a pull that covers it. The siblings of a
-key travel together, and must fit in one message of the transport.
+key travel together, and must fit in `PARCELS_BYTES_MAX`.
 """
 
 from collections.abc import Iterable
@@ -111,9 +111,9 @@ class Honu(SwimProtocol):
     exchange_timeout_s : float, default 2.0
         Seconds after which a replica stops waiting for an exchange. Its pulls go on.
     resend_s : float, default 0.5
-        Seconds after which a pull repeats its request. The wait grows with each repeat.
+        Seconds without progress after which a pull checks for lost requests. The wait then grows.
     chunk_bytes_max : int, default 256 KiB
-        Bytes of versions in one reply. A single key may exceed it.
+        Bytes of versions that a pull applies in one transaction. A single key may exceed it.
     sweep_s : float, default 1.0
         Seconds between two sweeps for stable tombstones and expired versions.
     reclaim_address : bool, default True

@@ -33,7 +33,7 @@ KEY_BYTES_MAX = 400
 VALUE_BYTES_MAX = 4 << 20
 """Bytes in a value."""
 SIBLINGS_BYTES_MAX = 32 << 20
-"""Bytes of siblings that a write may leave. They travel in one message, of at most 64 MiB."""
+"""Bytes of siblings that a write may leave. They travel in one parcel."""
 NAME_LENGTH_MAX = 64
 PEER_COUNT_MAX = COUNT_MAX // 2
 """The highest counter or round to accept from a peer, so that there is room to count on."""
