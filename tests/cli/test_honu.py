@@ -12,6 +12,7 @@ import pytest
 
 from concur import honu
 from concur.cli.honu import control
+from concur.protocols.honu.removals import Removal
 from tests.cli.helpers import concur, concur_json, refused
 from tests.honu.helpers import DEADLINE_S
 from tests.honu.sites import ANY_PORT, until
@@ -157,3 +158,17 @@ def test_a_missing_foreign_or_locked_directory_is_bad_input(tmp_path, monkeypatc
 def test_help_shows_an_example(name):
     shown = concur("honu", *name.split(), "--help").stdout
     assert f"concur honu {name}" in shown.partition("Example")[2]
+
+
+def test_rejoin_makes_only_a_removed_site_a_new_member(tmp_path):
+    with honu.open(tmp_path) as db:
+        old = db.replica
+        db.put("key", b"kept")
+    assert "expected a removed one" in refused("honu", "rejoin", str(tmp_path))
+    with honu.open(tmp_path) as db:
+        removals = (Removal(old, "other"),)
+        db._store.write(lambda records: records.save(records.state.with_members((), removals)))
+    printed = concur("honu", "rejoin", str(tmp_path)).stdout
+    with honu.open(tmp_path) as db:
+        assert old != db.replica == printed.split()[-1]
+        assert db.get("key") == b"kept"

@@ -107,9 +107,9 @@ class AsyncNamespace:
         """See `Namespace.delete`."""
         return await asyncio.to_thread(self._keys.delete, key, seen=seen)
 
-    async def batch(self, writes: Mapping[Any, bytes | None]) -> Ticket:
+    async def batch(self, writes: Mapping[Any, bytes | None], *, atomic: bool = False) -> Ticket:
         """See `Namespace.batch`."""
-        return await asyncio.to_thread(self._keys.batch, writes)
+        return await asyncio.to_thread(self._keys.batch, writes, atomic=atomic)
 
     async def update(self, key: str, function: Callable[[bytes | None], bytes | None]) -> Ticket:
         """See `Namespace.update`."""

@@ -128,21 +128,29 @@ class Namespace:
         """Write a tombstone for `key`, and return a ticket. The parameters are those of `put`."""
         return self._write(key, None, seen)
 
-    def batch(self, writes: Mapping[Any, bytes | None]) -> Ticket:
+    def batch(self, writes: Mapping[Any, bytes | None], *, atomic: bool = False) -> Ticket:
         """Apply all of `writes` or none, and return one ticket for them.
 
-        Other replicas receive the keys one by one; a read with the ticket sees them all.
+        Unless the batch is `atomic`, other replicas receive its keys one by one, and each key
+        resolves its conflicts alone. A read with the ticket waits for all that it needs.
 
         Parameters
         ----------
         writes : mapping
             The new value of each key, or None to delete it. A `(namespace, key)` pair names a key
             of another namespace.
+        atomic : bool
+            Whether other replicas also apply the batch in one transaction, and all its keys win or
+            lose together against another atomic batch. It takes at most 65,536 keys and 4 MiB of
+            values, under one `"latest"` conflict policy, and every member must support it.
         """
         if not isinstance(writes, Mapping):
             raise BadInput(f"writes of type {type(writes).__name__}: expected a mapping")
         pairs = [(qualified(key, self._name), value) for key, value in writes.items()]
-        return self._store.write(lambda records: records.write_batch(pairs, time_ns()))
+        if not isinstance(atomic, bool):
+            raise BadInput(f"atomic: {atomic!r:.40}, expected True or False")
+        write = Records.write_atomic if atomic else Records.write_batch
+        return self._store.write(lambda records: write(records, pairs, time_ns()))
 
     def update(self, key: str, function: Callable[[bytes | None], bytes | None]) -> Ticket:
         """Replace the value of `key` with a function of it, atomically on this replica.

@@ -5,6 +5,7 @@ lock, so they do not wait for a commit. A thread that needs both takes the write
 """
 
 import atexit
+import logging
 import os
 import threading
 import time
@@ -24,6 +25,8 @@ from concur.parts.engine import Table
 from concur.protocols.honu.records import Records, Settings, Ticket, configure, holds_store
 
 T = TypeVar("T")
+
+log = logging.getLogger("concur.honu")
 
 TURNSTILE_S = 0.1
 """The longest that a write gives way to a step, which may itself be waiting for the same thread."""
@@ -177,6 +180,7 @@ class Store:
                 else:
                     records.table = table
                 result = work(records if with_records else table)
+                stepped = Records(table).settings if self._has_writer and not records else None
                 engine.commit()
             except BaseException:
                 rollback()
@@ -184,6 +188,15 @@ class Store:
             finally:
                 self._in_transaction = False
             self._records = records
+            if stepped and stepped.writer != self.settings.writer:
+                if stepped.replica == self.settings.replica:
+                    log.warning(
+                        "%s: was rolled back or cloned with its memory; its unreplicated writes "
+                        "now belong to writer %s",
+                        self.path,
+                        stepped.writer,
+                    )
+                self.settings = stepped
             return result
 
     def _require_no_transaction(self) -> None:

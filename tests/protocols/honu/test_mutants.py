@@ -39,6 +39,10 @@ def test_two_concurrent_writes_end_as_one_of_them_unchanged(records):
     table.write(1, client="c1")
     table.write(2, client="c2")
     written = stored(table)
+    for node in table.nodes.values():  # so that both vouch for their writes in the same exchange
+        if isinstance(node, Replica):
+            node.records.publish()
+            node.commit()
     table.run(2)
     first, second = stored(table)
     assert (first == second and first in written) == (records is Records)

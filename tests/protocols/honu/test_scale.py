@@ -38,6 +38,8 @@ def test_a_peer_learns_no_write_that_the_tree_still_lacks(pair):
     a, b = pair.sites.values()
     pair.exchange()  # a store vouches for new writes only once it has met a peer
     a.write(range(2000), b"")  # more than the steps of one exchange summarise
+    a.node.records_class(a.engine.begin()).publish()
+    a.engine.commit()
     (hello,) = [e.message for e in a.step(Timer("exchange")) if type(e) is Send]
     assert 0 < dict(hello.summary.state.known)["a" * 16] < 2000
     pair.run(("b", Deliver("a", hello)))

@@ -55,6 +55,10 @@ REMOVE_EXAMPLES = """Example:
 
 concur honu remove data 5f0c9a31d2e47b86"""
 
+REJOIN_EXAMPLES = """Example:
+
+concur honu rejoin data"""
+
 BACKUP_EXAMPLES = """Examples:
 
 concur honu backup data backups/monday
@@ -195,6 +199,11 @@ def remove(
     """Remove another replica for good, so that tombstones no longer wait for it."""
     _run(directory, "remove", key=replica)
     print(f"removed replica {replica}")
+
+
+def rejoin(directory: Directory) -> None:
+    """Make a removed site a new member, which hands over its unreplicated writes."""
+    print(f"rejoined as replica {_run(directory, 'rejoin')}")
 
 
 def backup(

@@ -42,7 +42,7 @@ class Request(msgspec.Struct, frozen=True):
     For "backup", `value` is the absolute path of the destination.
     """
 
-    operation: Literal["get", "put", "delete", "history", "status", "remove", "backup"]
+    operation: Literal["get", "put", "delete", "history", "status", "remove", "rejoin", "backup"]
     key: str = ""
     namespace: str = ""
     value: bytes = b""
@@ -86,6 +86,9 @@ def _result(db: honu.Database, request: Request) -> Any:
             return msgspec.to_builtins(db.status())
         case "remove":
             return db.remove_member(key)
+        case "rejoin":
+            db.rejoin()
+            return db.replica
         case "backup":
             return db.backup(os.fsdecode(request.value))
 

@@ -143,7 +143,10 @@ class AntiEntropy(Pulling):
 
     def greet(self, address: str) -> None:
         self.last_request += 1
-        self.send(address, Hello((self.incarnation, self.last_request), self.summary(address)))
+        there = [member.id for member in self.roster.values() if member.address == address]
+        heard = tuple([dot for replica in there for dot in self.records.heard(replica)])
+        summary = replace(self.summary(address), heard=heard)
+        self.send(address, Hello((self.incarnation, self.last_request), summary))
 
     def clock(self) -> int:
         """Return the uptime, if peer selection depends on latency."""
@@ -153,8 +156,9 @@ class AntiEntropy(Pulling):
         """Return the summary of the store, for the peer at `address`."""
         records = self.records
         # A peer that finds no difference from these trees takes over `known`, so it must not cover
-        # local writes that the trees lack.
-        state = replace(records.state, known=records.known(own=records.cursors.summarised))
+        # local writes that the trees lack. Nor may it cover unpublished ones: see `is_rolled_back`.
+        own = min(records.cursors.summarised, records.cursors.published)
+        state = replace(records.state, known=records.known(own))
         return Summary(
             replace(records.settings, retention=()), state, records.roots(), records.head
         )
@@ -162,10 +166,14 @@ class AntiEntropy(Pulling):
     @on(Hello, paper="Bandits, bilateral anti-entropy")
     @transaction
     def handle_hello(self, source: str, m: Hello) -> None:
+        if m.summary.settings.writer == self.records.settings.writer and source != self.id:
+            self.fork_writer()  # the sender is a live clone
         if self.admit(source, m.summary):
             pending = self.compare_roots(source, m.summary)
             # Ahead of the pull, which the initiator answers only once it has admitted this replica.
-            self.send(source, HelloReply(m.exchange, self.summary(source), bool(pending)))
+            heard = self.records.heard(m.summary.settings.replica)
+            summary = replace(self.summary(source), heard=heard)
+            self.send(source, HelloReply(m.exchange, summary, bool(pending)))
             if pending:
                 self.begin_pull(source, m, pending)
 
@@ -206,6 +214,8 @@ class AntiEntropy(Pulling):
             self.note_refusal(address, reason)
             return False
         self.refusals = self.refusals.discard(address)
+        if records.is_rolled_back(peer.state.known, peer.heard):
+            self.fork_writer()
         records.admit(peer.settings, peer.state)
         transfer = self.transfers.get(address)
         if transfer is not None and transfer.peer.settings.writer != peer.settings.writer:
@@ -216,6 +226,13 @@ class AntiEntropy(Pulling):
                 records.remove_member(replica)
         self.forget_departed()
         return True
+
+    def fork_writer(self) -> None:
+        """Leave the writer to the store from which this one was cloned or rolled back."""
+        # A clone has the same random state, but another address or time.
+        unique = digest(encode((self.id, self.wall_ns(), self.jitter(0, 1e9)))).hex()[:12]
+        self.records.fork_writer(f"{self.wall_ns() // SECOND % 2**32:08x}{unique}")
+        self.observe("rolled_back")
 
     def objection(self, peer: Summary) -> str:
         """Return why this replica must not exchange records with `peer`, or ""."""

@@ -10,9 +10,7 @@ from msgspec.structs import replace
 from concur.errors import ConcurError
 from concur.messages import decode, encode
 from concur.parts.engine import Table
-from concur.protocols.honu.settings import (
-    Settings,
-)
+from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.stability import State
 from concur.protocols.honu.versions import (
     Vector,

@@ -6,18 +6,16 @@ from msgspec.structs import replace
 
 from concur.errors import BadInput
 from concur.messages import decode, encode
+from concur.parts.engine import walk
+from concur.protocols.honu.batches import keep, load, name_of, release
 from concur.protocols.honu.feed import STEP_ROWS_MAX
-from concur.protocols.honu.history import (
-    prune,
-)
+from concur.protocols.honu.history import prune
 from concur.protocols.honu.merge import Merging
 from concur.protocols.honu.removals import Removal, Removed
-from concur.protocols.honu.settings import (
-    Settings,
-    shared_scope,
-)
+from concur.protocols.honu.settings import Settings, shared_scope
 from concur.protocols.honu.stability import State
 from concur.protocols.honu.versions import (
+    Revision,
     Vector,
     covers,
     current,
@@ -25,6 +23,7 @@ from concur.protocols.honu.versions import (
     join,
     meet,
     member_of,
+    unpack,
 )
 
 FORMER_MAX = 8
@@ -40,6 +39,56 @@ class Members(Merging):
     def begin_writer(self, epoch: str) -> None:
         """Number further writes under `epoch`, which no store has used before."""
         self._become(replace(self.settings, epoch=epoch))
+
+    def is_rolled_back(self, known: Vector, heard: Vector) -> bool:
+        """Return whether a peer has met another history of this store's writer.
+
+        `known` may exceed what was published, since a copy of the directory vouches for all of it.
+        """
+        writer = self.settings.writer
+        published = self.cursors.published
+        return dict(heard).get(writer, 0) > published or dict(known).get(writer, 0) > self.head
+
+    def heard(self, replica: str) -> Vector:
+        """Return the latest writer of `replica`, with the furthest position that it announced."""
+        row = self.table.get(b"mheard/" + replica.encode())
+        found: Vector = () if row is None else decode(row, Vector)
+        return found
+
+    def fork_writer(self, epoch: str) -> None:
+        """Begin a writer, and move the unpublished writes to it: another store reused their dots.
+
+        They keep their counters and positions. The old writer's later writes count as unseen.
+        """
+        old, published = self.settings.writer, self.cursors.published
+        known = join(self.state.known, [(old, published)])
+        self.begin_writer(epoch)
+        self.save(replace(self.state, known=known))
+
+        def reissue(revision: Revision) -> Revision:
+            version = revision.version
+            if version.writer != old or version.seq <= published:
+                return revision
+            context = dict(version.context)
+            if context.get(old, 0) > published:
+                context |= {self.settings.writer: context[old], old: published}
+            version = replace(version, epoch=epoch, context=join((), context.items()))
+            return replace(revision, version=version)
+
+        rows = ((address[1:], unpack(row)) for address, row in walk(self.table, b"d"))
+        keys = [key for key, held in rows if held != tuple(map(reissue, held))]
+        moved = {}
+        for key in keys:
+            held = current(self.table, key)
+            version = held[0].version
+            if name_of(version) not in moved and (batch := load(self.table, version)):
+                writes = tuple([(name, reissue(each)) for name, each in batch.writes])
+                moved[name_of(version)] = replace(batch, writes=writes)
+            release(self.table, key, held)
+            self._store(key, self.winners(key, [reissue(each) for each in held]))
+        for batch in moved.values():
+            keep(self.table, batch)
+        self._summarise(keys)
 
     def begin_member(self, replica: str) -> None:
         """Go on as the new member `replica`, with all data. The old id stays what it was."""
@@ -74,6 +123,10 @@ class Members(Merging):
         self.save(replace(ours, cluster=min(identities or (self.settings.replica, peer.replica))))
         self.publish()
         self.track_scopes(peer)
+        before = self.heard(peer.replica)
+        heard = join((), [dot for dot in (*before, *state.known) if dot[0] == peer.writer])
+        if heard != before:
+            self.table.put(b"mheard/" + peer.replica.encode(), encode(heard))
 
     def track_scopes(self, *peers: Settings) -> None:
         """Record the scopes of `peers`, and drop the trees that no present member needs."""
@@ -84,6 +137,11 @@ class Members(Merging):
         if encode(kept) != row:
             self.table.put(b"mscopes", encode(kept))
         self.keep_trees({*own, *[prefix for _, scope in kept for prefix in scope]})
+
+    def scope_shared_with(self, replica: str) -> tuple[bytes, ...]:
+        """Return the prefixes that this store and the admitted member `replica` both hold."""
+        scopes: Scopes = decode(self.table.get(b"mscopes") or encode(()), Scopes)
+        return dict(scopes).get(replica, self.settings.scope)
 
     def learn(self, peer: Settings, state: State) -> None:
         """Take over what a peer knew, after applying all differences in the shared scope."""
@@ -158,6 +216,7 @@ class Members(Merging):
                     continue
                 for each in held:
                     self._retire(key, each, now_ns)
+                release(self.table, key, held)
                 self.table.delete(b"d" + key)
                 floor = max(floor, held[0].version.counter)
                 gone.append(key)

@@ -4,20 +4,10 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from concur.protocols.honu.history import (
-    archive,
-    archived,
-    is_marked,
-)
+from concur.protocols.honu.batches import Batch, keep, name_of, release
+from concur.protocols.honu.history import archive, archived, is_marked
 from concur.protocols.honu.trees import Trees
-from concur.protocols.honu.versions import (
-    Revision,
-    Vector,
-    covers,
-    current,
-    dots,
-    pack,
-)
+from concur.protocols.honu.versions import Revision, Vector, covers, current, dots, pack
 
 
 class Merging(Trees):
@@ -28,23 +18,43 @@ class Merging(Trees):
         offers: Iterable[tuple[bytes, Sequence[Revision]]],
         peer_known: Vector,
         now_ns: int,
+        batches: Sequence[Batch] = (),
     ) -> list[tuple[bytes, Revision]]:
         """Merge a peer's current versions of some keys, and return those that were new here.
 
         `peer_known` is what the peer had seen before it read them. A key without versions is one
-        that the peer lacks.
+        that the peer lacks. `batches` are the atomic batches to which the versions belong.
         """
         ours, theirs = dict(self.known()), dict(peer_known)
         caught_up = self.cursors.summarised == self.head
         arrived, keys = [], []
+        for batch in batches:
+            for key, write in batch.writes:
+                keys.append(key)
+                # The write need not be current at the peer, so it says nothing about other ones.
+                arrived += [(key, each) for each in self._merge(key, [write], ours, {}, now_ns)]
         for key, offered in offers:
             keys.append(key)
             arrived += [(key, each) for each in self._merge(key, offered, ours, theirs, now_ns)]
+        for batch in batches:
+            keep(self.table, batch)
         # At once, because `known` may soon cover these versions, and peers then rely on the trees.
-        self._summarise(keys)
+        self._summarise(list(dict.fromkeys(keys)))
         if caught_up:
             self._advance(summarised=self.head)
         return arrived
+
+    def lacking(self, batches: Iterable[Batch]) -> set[bytes]:
+        """Return the names of the batches that omit a key of this store, and so have to wait.
+
+        A batch of a removed member does not wait, since its other writes may be lost.
+        """
+        return {
+            name_of(version)
+            for batch in batches
+            if any(key.startswith(self.settings.scope) for key in batch.withheld)
+            and (version := batch.writes[0][1].version).replica not in self.state.removed
+        }
 
     def _merge(
         self,
@@ -79,6 +89,7 @@ class Merging(Trees):
                     self.save(replace(self.state, conflicts=self.state.conflicts + 1))
         if tuple(winners) == held:
             return new
+        release(self.table, key, [each for each in held if each not in winners])
         if held and (not winners or winners[0].version.counter < held[0].version.counter):
             self.save(replace(self.state, floor=max(self.state.floor, held[0].version.counter)))
         if winners:
@@ -110,6 +121,6 @@ class Merging(Trees):
             self.table.put(b"t" + key, b"1")
 
     def _retire(self, key: bytes, revision: Revision, now_ns: int, lost: bool = False) -> None:
-        keep = self.settings.retention_of(key).keep
-        if keep != "one" or is_marked(self.table, key, revision.version.id):
+        kept = self.settings.retention_of(key).keep
+        if kept != "one" or is_marked(self.table, key, revision.version.id):
             archive(self.table, key, revision, now_ns, lost)

@@ -9,7 +9,7 @@ from concur.protocols.honu.removals import Removal
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.stability import State
 from concur.protocols.honu.tickets import Ticket
-from concur.protocols.honu.versions import Key, ReplicaId, Revision
+from concur.protocols.honu.versions import Key, ReplicaId, Revision, Vector
 
 RequestId = tuple[Count, Count]
 """The sender's incarnation, and a number that it has not used before in that incarnation."""
@@ -24,7 +24,7 @@ class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     The feed ends at `head`, which the trees may not have reached. `invitation` and `vacant` decide
     whether strangers join, and `settled` and `cached` let a link abridge `state`; the embedded
-    database uses these four.
+    database uses these four. `heard` is how far the receiver's writer has told the sender it was.
     """
 
     settings: Settings
@@ -35,6 +35,7 @@ class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     vacant: bool = False
     settled: bytes = b""
     cached: bytes = b""
+    heard: Vector = ()
 
 
 class Hello(Message, frozen=True):

@@ -12,8 +12,7 @@ import msgspec
 
 from concur.errors import BadInput
 from concur.messages import decode, digest
-from concur.protocols.honu.messages import Offer
-from concur.protocols.honu.pull_messages import Parcel
+from concur.protocols.honu.pull_messages import Contents, Parcel
 
 BLOCK_BYTES = 2 << 10
 """A piece consists of whole blocks, except at the end of its parcel."""
@@ -97,11 +96,11 @@ class Partial(msgspec.Struct, frozen=True, array_like=True, gc=False):
             end = first + len(taken[first : first + most].partition(b"\1")[0])
             yield first, end - first
 
-    def unwrap(self) -> tuple[Offer, ...]:
-        """Return the offers, once every block has arrived. Raises BadInput."""
+    def unwrap(self) -> Contents:
+        """Return the contents, once every block has arrived. Raises BadInput."""
         data = b"".join([data for _, data in sorted(self.pieces)])
         if digest(data).hex() != self.parcel.checksum:
             raise BadInput("a parcel does not match its checksum")
         read = expand if self.parcel.compressed else decode
-        offers: tuple[Offer, ...] = read(data, tuple[Offer, ...])
-        return offers
+        contents: Contents = read(data, Contents)
+        return contents

@@ -5,10 +5,13 @@ from typing import Annotated
 import msgspec
 
 from concur.messages import COUNT_MAX, Count, Message
+from concur.protocols.honu.batches import Batch
 from concur.protocols.honu.messages import Digests, Offer, RequestId
 from concur.protocols.honu.versions import Dot, Key, ReplicaId, Vector
 
 Checksum = Annotated[str, msgspec.Meta(max_length=32)]
+Contents = tuple[tuple[Offer, ...], tuple[Batch, ...]]
+"""The offers of one reply, and the atomic batches to which they belong."""
 
 
 class Probe(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -58,6 +61,7 @@ class PullReply(Message, frozen=True):
     children: tuple[Digests | None, ...]
     offers: tuple[Offer, ...]
     parcel: Parcel | None = None
+    batches: tuple[Batch, ...] = ()
 
 
 class Fetch(Message, frozen=True):

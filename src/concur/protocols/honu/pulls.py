@@ -15,6 +15,7 @@ from concur.messages import encode, size
 from concur.node import invariant, on, seconds
 from concur.parts.engine import transaction
 from concur.protocols.honu import parcels, reconcile
+from concur.protocols.honu.batches import Batch, name_of
 from concur.protocols.honu.messages import Hello, HelloReply, Offer, Pulled, RequestId, Summary
 from concur.protocols.honu.parcels import BLOCK_BYTES, Partial
 from concur.protocols.honu.pull_messages import Fetch, Parcel, Path, Piece, Pull, PullReply
@@ -62,7 +63,8 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True, gc=False):
     A node that differs is on the stack `pending`, in one of `flights`, or settled by a parcel that
     is `awaited`. `collectable` is what this replica could collect when the pull began. The next
     `Pull` asks about `batch` nodes, and is expected to cost `reply_bytes`. A pull that is not
-    `complete` has missed a parcel, and ends without vouching for the peer's writes.
+    `complete` has missed a parcel, and ends without vouching for the peer's writes. Neither does
+    one that has `skipped` a part of an atomic batch.
     """
 
     peer: Summary
@@ -79,6 +81,7 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True, gc=False):
     attempts: int = 0
     versions: int = 0
     size_bytes: int = 0
+    skipped: bool = False
 
 
 class Pulling(Source):
@@ -346,7 +349,7 @@ class Pulling(Source):
             reply_bytes=max(size_bytes, BLOCK_BYTES),
             size_bytes=transfer.size_bytes + size_bytes * (self.params.reward == "priced"),
         )
-        self.apply_offers(source, transfer, m.offers)
+        self.apply_offers(source, transfer, m.offers, m.batches)
 
     @on(Piece)
     @transaction
@@ -373,24 +376,36 @@ class Pulling(Source):
         self.drop_partial(checksum)
         for address in self.awaiting(checksum):
             try:
-                offers = partial.unwrap()
+                contents = partial.unwrap()
             except BadInput:
                 self.abandon_pull(address)
             else:
                 transfer = self.transfers[address]
                 others = tuple([each for each in transfer.awaited if each.checksum != checksum])
-                self.apply_offers(address, replace(transfer, awaited=others), offers)
+                self.apply_offers(address, replace(transfer, awaited=others), *contents)
 
-    def apply_offers(self, address: str, transfer: Transfer, offers: tuple[Offer, ...]) -> None:
+    def apply_offers(
+        self,
+        address: str,
+        transfer: Transfer,
+        offers: tuple[Offer, ...],
+        batches: tuple[Batch, ...],
+    ) -> None:
         """Merge the offers of one reply, in one transaction, and go on with `transfer`."""
         records, peer = self.records, transfer.peer
         shared = shared_scope(records.settings.scope, peer.settings.scope)
-        if self.objection(peer) or not reconcile.are_valid(offers, shared):
+        if self.objection(peer) or not reconcile.are_valid(offers, shared, batches):
             self.abandon_pull(address)  # the peer was removed meanwhile, or is faulty
             return
         self.summarise()  # so that a long pull cannot overrun the feed
+        if lacking := records.lacking(batches):
+            batches = tuple([b for b in batches if name_of(b.writes[0][1].version) not in lacking])
+            offers = tuple(
+                [o for o in offers if not o[1] or name_of(o[1][0].version) not in lacking]
+            )
+            transfer = replace(transfer, skipped=True)
         conflicts = records.state.conflicts
-        arrived = records.apply(offers, peer.state.known, self.wall_ns())
+        arrived = records.apply(offers, peer.state.known, self.wall_ns(), batches)
         if records.state.conflicts > conflicts:
             self.observe("conflict")
         self.advance(address, replace(transfer, versions=transfer.versions + len(arrived)))
@@ -398,7 +413,8 @@ class Pulling(Source):
 
     def end_pull(self, address: str, transfer: Transfer) -> None:
         # Every node was either equal or fetched, so this store has seen all that the peer had.
-        self.records.learn(transfer.peer.settings, transfer.peer.state)
+        if not transfer.skipped:
+            self.records.learn(transfer.peer.settings, transfer.peer.state)
         self.transfers = self.transfers.remove(address)
         self.cancel_timer(("pull", address))
         if transfer.initiated:

@@ -8,6 +8,7 @@ from collections.abc import Container, Iterable
 
 from concur.messages import digest, encode
 from concur.parts.engine import Table
+from concur.protocols.honu.batches import Batch, load, name_of
 from concur.protocols.honu.messages import Offer, Summary
 from concur.protocols.honu.pull_messages import Probe, Pull, PullReply
 from concur.protocols.honu.records import Records
@@ -83,10 +84,12 @@ def answer(records: Records, pull: Pull, bytes_max: int) -> PullReply:
     ours, theirs = dict(records.known()), dict(pull.known)
     children: list[bytes | None] = []
     offers: list[Offer] = []
+    batches: dict[bytes, Batch] = {}
     rows = size = 0
     for each in pull.probes[:PROBES_MAX]:
         tree = Tree(records.table, each.prefix)
         found, cost = None, 0
+        needed = dict(batches)
         if each.held is not None:
             keys = tree.keys(each.path, OFFERS_MAX + 1)
             rows += len(keys)
@@ -100,29 +103,68 @@ def answer(records: Records, pull: Pull, bytes_max: int) -> PullReply:
                     if not all(covers(theirs, dot) for dot in keys.get(key, ()))
                     or any(covers(ours, dot) for dot in held.get(key, ()))
                 ]  # in the others only the puller is ahead
-                found, cost = _read(records.table, wanted, bytes_max if divisible else None)
+                found, cost = _read(records, pull, wanted, needed, bytes_max if divisible else None)
         if found is not None:
             full = size + cost > bytes_max or len(offers) + len(found) > OFFERS_MAX
             if offers and (full or cost > ALONE_BYTES):
                 break
             offers += found
+            batches = needed
             size += cost
         children.append(None if found is not None else tree.children(each.path))
         if rows >= ROWS_MAX or cost > bytes_max or (found and cost > ALONE_BYTES):
             break
-    return PullReply(pull.request, tuple(children), tuple(offers))
+    return PullReply(pull.request, tuple(children), tuple(offers), None, tuple(batches.values()))
 
 
-def _read(table: Table, keys: list[bytes], bytes_max: int | None) -> tuple[list[Offer] | None, int]:
-    """Return the offers of `keys` and their size; None if there are several and they are large."""
-    offers, size = [], 0
+def _read(
+    records: Records,
+    pull: Pull,
+    keys: list[bytes],
+    batches: dict[bytes, Batch],
+    bytes_max: int | None,
+) -> tuple[list[Offer] | None, int]:
+    """Return the offers of `keys` and their size; None if there are several and they are large.
+
+    Add the atomic batches that the puller needs to `batches`. The keys of one count as one offer.
+    """
+    table, theirs = records.table, dict(pull.known)
+    offers: list[Offer] = []
+    size, parts = 0, set()
     for key in keys:
         revisions = current(table, key)
         offers.append((key, revisions))
         size += len(key) + sum([len(each.value) + VERSION_BYTES for each in revisions])
-        if bytes_max is not None and size > bytes_max and len(keys) > 1:
+        version = revisions[0].version if revisions else None
+        if version and version.batch and not covers(theirs, version.dot):
+            parts.add(name := name_of(version))
+            if name not in batches and (stored := load(table, version)):
+                batch = batches[name] = _to_send(records, stored, pull.puller)
+                offers += [(gone, ()) for gone in batch.collected if not current(table, gone)]
+                size += len(encode(batch))
+        else:
+            parts.add(key)
+        if bytes_max is not None and size > bytes_max and len(parts) > 1:
             return None, size
     return offers, size
+
+
+def _to_send(records: Records, batch: Batch, puller: str) -> Batch:
+    """Return `batch` without the writes that `puller` does not hold, or that must not return."""
+    scope = records.scope_shared_with(puller)
+    writes, gone = [], list(batch.collected)
+    for key, write in batch.writes:
+        held, rank = current(records.table, key), records.settings.conflicts_of(key).rank
+        if held and rank(key, held[0].version) >= rank(key, write.version):
+            writes.append((key, write))
+        else:  # the tombstone that would beat the write at the puller no longer exists
+            gone.append(key)
+    outside = [key for key in (*dict(writes), *gone) if not key.startswith(scope)]
+    return Batch(
+        tuple([write for write in writes if write[0].startswith(scope)]),
+        tuple([key for key in gone if key.startswith(scope)]),
+        (*batch.withheld, *outside),
+    )
 
 
 def fits(reply: PullReply, nodes: tuple[TreeNode, ...]) -> bool:
@@ -133,8 +175,15 @@ def fits(reply: PullReply, nodes: tuple[TreeNode, ...]) -> bool:
     )
 
 
-def are_valid(offers: tuple[Offer, ...], prefixes: tuple[bytes, ...]) -> bool:
-    """Return whether a replica can have written `offers`, with keys under `prefixes`."""
+def are_valid(
+    offers: tuple[Offer, ...], prefixes: tuple[bytes, ...], batches: tuple[Batch, ...] = ()
+) -> bool:
+    """Return whether a replica can have written `offers` and `batches`, under `prefixes`."""
+    for batch in batches:
+        names = {each.version.batch and name_of(each.version) for _, each in batch.writes}
+        if len(names) != 1 or 0 in names:
+            return False
+    offers += tuple([(key, (each,)) for batch in batches for key, each in batch.writes])
     return all(key.startswith(prefixes) and is_qualified(key) for key, _ in offers) and all(
         len(each.value) <= VALUE_BYTES_MAX and each.version.counter <= PEER_COUNT_MAX
         for _, revisions in offers

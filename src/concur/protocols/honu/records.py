@@ -26,6 +26,7 @@ from msgspec.structs import replace
 from concur.errors import BadInput, ConcurError
 from concur.messages import encode
 from concur.parts.engine import Table, prefix_end, walk
+from concur.protocols.honu.batches import BATCH_BYTES_MAX, BATCH_KEYS_MAX, Batch, keep, release
 from concur.protocols.honu.feed import Change, FeedTruncated
 from concur.protocols.honu.history import (
     VersionUnavailable,
@@ -225,6 +226,17 @@ class Records(Members):
         versions that an earlier read returned; then later ones stay as siblings. Raises BadInput.
         """
         self.check(key, value)
+        return self._write(key, value, now_ns, seen)
+
+    def _write(
+        self,
+        key: bytes,
+        value: bytes | None,
+        now_ns: int,
+        seen: Sequence[Version] | None = None,
+        counter_min: int = 0,
+        batch: int = 0,
+    ) -> Version:
         self.require_member()
         settings = self.settings
         held = current(self.table, key)
@@ -249,7 +261,7 @@ class Records(Members):
         if not held or held[0].version.writer != settings.writer:
             counter = max(counter, self.state.floor)
         version = Version(
-            counter + 1,
+            max(counter + 1, counter_min),
             settings.replica,
             settings.region,
             parent,
@@ -258,6 +270,7 @@ class Records(Members):
             self.head + 1,
             context,
             settings.epoch,
+            batch,
         )
         kept = [Revision(version, value or b"")]
         replaced: list[Revision] = []
@@ -270,6 +283,8 @@ class Records(Members):
             )
         for each in replaced:
             self._retire(key, each, now_ns)
+            if each.version.batch:
+                release(self.table, key, [each])
         self._store(key, kept)
         live = [each.version for each in kept if not each.version.tombstone]
         self._announce(key, live[0] if live else version)
@@ -285,6 +300,33 @@ class Records(Members):
         for key, value in writes:
             self.check(key, value)
         return Ticket.covering([(key, self.write(key, value, now_ns).dot) for key, value in writes])
+
+    def write_atomic(self, writes: Sequence[tuple[bytes, bytes | None]], now_ns: int) -> Ticket:
+        """Like `write_batch`, but the writes also replicate together and share one rank."""
+        batch = dict(writes)
+        for key, value in batch.items():
+            self.check(key, value)
+        size = sum([len(value or b"") for value in batch.values()])
+        if size > BATCH_BYTES_MAX or len(batch) > BATCH_KEYS_MAX:
+            raise BadInput(
+                f"atomic batch: {len(batch)} keys with {size} bytes of values, expected at most "
+                f"{BATCH_KEYS_MAX} keys and {BATCH_BYTES_MAX} bytes"
+            )
+        policies = {self.settings.conflicts_of(key) for key in batch}
+        if len(policies) > 1 or any(policy.resolve != "latest" for policy in policies):
+            raise BadInput("atomic batch: expected all keys under one 'latest' conflict policy")
+        if not self.state.is_upgraded:
+            old = ", ".join(sorted(dict(self.state.members).keys() - set(self.state.upgraded)))
+            raise BadInput(f"atomic batch: not known to be supported by {old}; upgrade or remove")
+        counters = [each.version.counter for key in batch for each in current(self.table, key)]
+        counter, first = max([self.state.floor, *counters]) + 1, self.head + 1
+        made = [
+            (key, Revision(self._write(key, value, now_ns, None, counter, first), value or b""))
+            for key, value in batch.items()
+        ]
+        if made:
+            keep(self.table, Batch(tuple(made)))
+        return Ticket.covering([(key, each.version.dot) for key, each in made])
 
     def satisfies(self, ticket: Ticket, key: bytes | None = None) -> bool:
         """Return whether a read of `key`, or of any key if None, reflects the writes of `ticket`.

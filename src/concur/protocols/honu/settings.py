@@ -103,7 +103,8 @@ class Conflicts(msgspec.Struct, frozen=True, array_like=True):
         """Return the place of `version` among the versions of `key`. The greatest wins."""
         names = self.precedence
         listed = [names.index(name) for name in (version.replica, version.region) if name in names]
-        tie = digest(encode((key, version.counter, version.writer)))
+        # All keys of an atomic batch break a tie alike.
+        tie = digest(encode((b"" if version.batch else key, version.counter, version.writer)))
         return version.counter, -min(listed, default=len(names)), tie
 
 

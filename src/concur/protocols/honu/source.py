@@ -71,11 +71,12 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
             return
         self.note_progress(source, m.path)
         reply = reconcile.answer(records, m, self.params.chunk_bytes_max)
-        data = encode(reply.offers)
+        data = encode((reply.offers, reply.batches))
         if reply.offers and len(data) > min(m.inline_bytes_max, PIECE_BYTES_MAX):
-            parcel, data = parcels.wrap(data, len(reply.offers))
+            writes = sum([len(batch.writes) for batch in reply.batches])
+            parcel, data = parcels.wrap(data, len(reply.offers) + writes)
             self.keep_parcel(parcel.checksum, data)
-            reply = replace(reply, offers=(), parcel=parcel)
+            reply = replace(reply, offers=(), batches=(), parcel=parcel)
         self.send(source, reply)
 
     def keep_parcel(self, checksum: str, data: bytes) -> None:

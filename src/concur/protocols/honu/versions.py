@@ -7,6 +7,8 @@ The first byte of a row's key tells what the row is. This is format 2:
     h KEY 0 ~COUNTER WRITER       a past version; the counter is inverted, so the newest is first
     l KEY 0 ~COUNTER WRITER       a landmark
     t KEY                         a tombstone that awaits collection
+    b BATCH                       an atomic batch, named by its writer and first position
+    c BATCH KEY                   a key whose current version belongs to that batch
     f SLOT                        an entry of the change feed, which is a ring
     i TREE POSITION KEY           the versions of a key that a hash tree has summarised
     s TREE PATH                   the 16 digests of an inner node of a hash tree
@@ -70,6 +72,8 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
         Covers the version's ancestors. With `dot`, it is a dotted version vector.
     epoch : str
         Tells the writers of `replica` apart. It is empty for the first.
+    batch : int
+        The `seq` of the first write of its atomic batch, or 0 if it belongs to none.
     """
 
     counter: Count
@@ -81,6 +85,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     seq: Count
     context: Vector
     epoch: Epoch = ""
+    batch: Count = 0
 
     @property
     def writer(self) -> str:

@@ -1,0 +1,62 @@
+"""Atomic batches, which a store keeps and sends whole while any of their writes is current.
+
+A batch travels with all its own writes, including those that its sender has replaced since. The
+receiver therefore needs no other batch to make it whole, however many overlap with it.
+"""
+
+from collections.abc import Sequence
+
+import msgspec
+
+from concur.messages import encode
+from concur.parts.engine import Table, prefix_end
+from concur.protocols.honu.versions import Key, Revision, Version, current, dots
+
+BATCH_BYTES_MAX = 4 << 20
+"""Bytes of values in an atomic batch."""
+BATCH_KEYS_MAX = 1 << 16
+"""Keys in an atomic batch. It keeps their names and versions far below the size of a parcel."""
+
+
+class Batch(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The writes of an atomic batch, and its other keys.
+
+    A write of a `collected` key was replaced by a delete that all members have seen. A `withheld`
+    key was outside the scope of a store that the batch has passed through.
+    """
+
+    writes: tuple[tuple[Key, Revision], ...]
+    collected: tuple[Key, ...] = ()
+    withheld: tuple[Key, ...] = ()
+
+
+_batch = msgspec.msgpack.Decoder(Batch).decode
+
+
+def name_of(version: Version) -> bytes:
+    """Return the name of the batch to which `version` belongs."""
+    return b"%b\0%b" % (version.writer.encode(), version.batch.to_bytes(8))
+
+
+def load(table: Table, version: Version) -> Batch | None:
+    """Return the batch of a current `version`, or None if it belongs to none."""
+    row = table.get(b"b" + name_of(version)) if version.batch else None
+    return None if row is None else _batch(row)
+
+
+def keep(table: Table, batch: Batch) -> None:
+    """Store `batch` if any of its writes is current."""
+    name, writes = name_of(batch.writes[0][1].version), batch.writes
+    held = [key for key, each in writes if each.version.dot in dots(current(table, key))]
+    for key in held:
+        table.put(b"c" + name + key, b"1")
+    if held:
+        table.put(b"b" + name, encode(batch))
+
+
+def release(table: Table, key: bytes, replaced: Sequence[Revision]) -> None:
+    """Delete the batches that only the `replaced` versions of `key` still needed."""
+    for name in [name_of(each.version) for each in replaced if each.version.batch]:
+        table.delete(b"c" + name + key)
+        if not table.scan(b"c" + name, prefix_end(b"c" + name), 1):
+            table.delete(b"b" + name)
