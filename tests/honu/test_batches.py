@@ -6,6 +6,7 @@ import pytest
 
 from concur import honu
 from concur.errors import BadInput
+from concur.messages import encode
 from concur.parts.engine import walk
 from concur.protocols.honu.records import qualify
 from tests.honu.helpers import DEADLINE_S
@@ -78,3 +79,18 @@ def test_a_rollback_of_an_open_store_is_reported_and_repaired(tmp_path, caplog):
         until(lambda: dict(a.iter()) == dict(b.iter()) == {"after": b"2", "before": b"1"})
         assert b.history("after")[0].version.writer == a._store.settings.writer != old.writer
     assert "rolled back" in caplog.text
+
+
+def test_two_live_clones_keep_their_writes(tmp_path):
+    with honu.open(tmp_path / "a") as a, honu.open(tmp_path / "b") as b:
+        cloned = encode(a._store.settings)
+        b._store.step(lambda table: table.put(b"msettings", cloned))
+        a.put("first", b"1")
+        b.put("second", b"2")
+        assert a.history("first")[0].version.dot == b.history("second")[0].version.dot
+    with (
+        honu.open(tmp_path / "a", listen=ANY_PORT) as a,
+        honu.open(tmp_path / "b", listen=ANY_PORT, peers=[a.address]) as b,
+    ):
+        until(lambda: dict(a.iter()) == dict(b.iter()) == {"first": b"1", "second": b"2"})
+        assert a.replica != b.replica
