@@ -155,8 +155,7 @@ def list_peers(records: Records, driver: "Core | None") -> tuple[Peer, ...]:
         for replica, address in addresses.items()
     ]
     if driver is not None:
-        present = [peer.address for peer in peers if peer.state != "removed"]
-        met = {driver.network.address, *present, *answered_seeds(records.table)}
+        met = {driver.network.address, *addresses.values(), *answered_seeds(records.table)}
         peers += [Peer(address=address) for address in set(driver.options.peers) - met]
         peers = [_with_activity(peer, records, driver) for peer in peers]
     return tuple(sorted(peers, key=lambda peer: (peer.address, peer.replica or "")))
