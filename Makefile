@@ -10,7 +10,7 @@ LOWEST := .venv-lowest
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test test-long test-lowest docs verify lint fix stubs bench campaign campaign-lifecycle clean env-plots env-dev
+.PHONY: help demo test test-long test-lowest docs verify lint fix stubs bench campaign campaign-lifecycle campaign-honu clean env-plots env-dev
 
 help:
 	@echo "make demo         compare six protocols under faults, write concur-report.html"
@@ -25,6 +25,7 @@ help:
 	@echo "make bench        measure: speed, and the simulator against theory"
 	@echo "make campaign     a swarm of short runs with faults, for each protocol"
 	@echo "make campaign-lifecycle  a random operator's mistakes, on whole servers in virtual time"
+	@echo "make campaign-honu       the same for Honu's sites: restores, copies, removals, slow links"
 	@echo "make clean        remove virtualenvs, caches, build output and the demo's report"
 
 demo: env-plots
@@ -94,6 +95,11 @@ LIFECYCLE_JOBS ?= -1
 campaign-lifecycle: env-dev
 	$(BIN)/python -m tests.lifecycle --minutes $(LIFECYCLE_MINUTES) --seeds $(LIFECYCLE_SEEDS) \
 	  --protocols $(LIFECYCLE_PROTOCOLS) --jobs $(LIFECYCLE_JOBS) $(LIFECYCLE_ARGS)
+
+HONU_MINUTES ?= 10
+campaign-honu: env-dev
+	$(BIN)/python -m tests.lifecycle.honu --minutes $(HONU_MINUTES) --seeds $(LIFECYCLE_SEEDS) \
+	  --jobs $(LIFECYCLE_JOBS) $(LIFECYCLE_ARGS)
 
 clean:
 	rm -rf .venv $(LOWEST) build dist site .pytest_cache .mypy_cache .ruff_cache .hypothesis concur-report.html

@@ -6,11 +6,13 @@ import heapq
 import io
 import itertools
 import os
+import socket
 from collections import deque
 from random import Random
 from types import SimpleNamespace
 from zlib import crc32
 
+from concur.embedded.simulated.loop import VirtualLoop
 from concur.node import SECOND
 
 
@@ -53,6 +55,9 @@ class Network:
         self.checksum = 0
         """Of the time and contents of all that nodes have sent each other."""
         self.ports = itertools.count(30_000)
+        self.rates = {}
+        """Bytes per second in each direction, for the hosts that have a slow link."""
+        self._busy_ns = {}
         self._stalled = {}
 
     def reaches(self, a, b):
@@ -68,8 +73,19 @@ class Network:
     def stall(self, stream):
         self._stalled[stream] = None
 
-    def after_delay(self, function, argument=None):
-        delay_ns = 50_000 + int(self.rng.random() * self.delay_ns_max)
+    def transmit(self, source, target, size):
+        """Queue `size` bytes on the slow links of two hosts. Return how long they take, in ns."""
+        end_ns = now_ns = self.clock.now
+        for link in ((source, "out"), (target, "in")):
+            if rate := self.rates.get(link[0]):
+                self._busy_ns[link] = (
+                    max(now_ns, self._busy_ns.get(link, 0)) + size * SECOND // rate
+                )
+                end_ns = max(end_ns, self._busy_ns[link])
+        return end_ns - now_ns
+
+    def after_delay(self, function, argument=None, queued_ns=0):
+        delay_ns = queued_ns + 50_000 + int(self.rng.random() * self.delay_ns_max)
         self.clock.at(self.clock.now + delay_ns, function, argument)
 
     def accept(self, owner, address):
@@ -82,6 +98,33 @@ class Network:
         near.peer, far.peer = far, near
         far.owner.call_soon(lambda: far.attach(listener.factory()))
         return near
+
+
+class NetworkLoop(VirtualLoop):
+    """The event loop of a process at `ip`, whose sockets belong to `network`."""
+
+    def __init__(self, network, ip):
+        super().__init__(network.clock)
+        self.network, self.ip, self.sockets = network, ip, {}
+
+    def call_exception_handler(self, context):
+        """Ignore what the garbage collector reports, since its timing varies."""
+
+    async def getaddrinfo(self, host, port, **options):
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (host, port))]
+
+    async def create_server(self, factory, host, port, **options):
+        if self.stopped:
+            raise error(errno.EBADF)
+        return Listener(self.network, self, factory, (host, port))
+
+    async def create_connection(self, factory, host, port, **options):
+        await asyncio.sleep(self.network.rng.random() * self.network.delay_ns_max / SECOND)
+        while not self.network.reaches(self.ip, host):
+            await asyncio.sleep(1)  # the kernel repeats its SYN
+        stream = self.network.accept(self, (host, port))
+        stream.attach(factory())
+        return stream, stream.protocol
 
 
 class Listener(asyncio.AbstractServer):
@@ -132,7 +175,9 @@ class Stream(asyncio.Transport):
 
     def _send(self, item):
         self.peer.in_flight.append(item)
-        self.network.after_delay(self.peer.arrive, 1)
+        size = len(item) if isinstance(item, bytes) else 0
+        queued_ns = self.network.transmit(self.owner.ip, self.peer.owner.ip, size)
+        self.network.after_delay(self.peer.arrive, 1, queued_ns)
 
     def arrive(self, count):
         if not self.network.reaches(self.owner.ip, self.peer.owner.ip):

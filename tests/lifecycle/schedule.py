@@ -3,6 +3,7 @@
 import signal
 import traceback
 from collections import Counter
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from random import Random
@@ -80,28 +81,36 @@ def run(schedule, backend=Simulation, verbose=False):
     with scratch() as root, backend(schedule.seed, lines.append if verbose else None) as system:
         site = Site(schedule, system, Path(root), lines.append)
         try:
-            signal.signal(signal.SIGVTALRM, _give_up)
-            signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_MAX)
-            found(site, Random(schedule.seed))
-            for name, seed in schedule.steps:
-                rng = Random(f"{name} {seed}")
-                site.note(f"== {name}:{seed}")
-                site.oracle.observe()
-                site.counts[name] += ACTIONS[name](site, rng)
-                site.wait(rng.choice((0, 0.3, 1, 2, 4)))
-            site.note("== the end")
-            _finish(site)
+            with cpu_limit():
+                found(site, Random(schedule.seed))
+                for name, seed in schedule.steps:
+                    rng = Random(f"{name} {seed}")
+                    site.note(f"== {name}:{seed}")
+                    site.oracle.observe()
+                    site.counts[name] += ACTIONS[name](site, rng)
+                    site.wait(rng.choice((0, 0.3, 1, 2, 4)))
+                site.note("== the end")
+                _finish(site)
         except Violation as raised:
             violation = raised
             raised.args = (str(raised).replace(f"{root}/", ""),)
-        except KeyboardInterrupt as interrupt:
-            if not interrupt.args:
-                raise
-            violation = Violation("hang", f"after {CPU_S_MAX} CPU-seconds, in\n{interrupt}")
-        finally:
-            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         lines.append(f"traffic {system.checksum:08x}")
     return Result(schedule, violation, site.counts, lines)
+
+
+@contextmanager
+def cpu_limit():
+    """Raise a Violation if the block takes more than `CPU_S_MAX`."""
+    signal.signal(signal.SIGVTALRM, _give_up)
+    signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_MAX)
+    try:
+        yield
+    except KeyboardInterrupt as interrupt:
+        if not interrupt.args:
+            raise
+        raise Violation("hang", f"after {CPU_S_MAX} CPU-seconds, in\n{interrupt}") from None
+    finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
 
 
 def _give_up(number, frame):
@@ -167,7 +176,7 @@ def _raises_alarm(site, differ):
     return False
 
 
-def shrink(result):
+def shrink(result, run=run):
     """Return the result of a schedule with fewer steps and nodes that fails in the same way."""
     while True:
         schedule = result.schedule

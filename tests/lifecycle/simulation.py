@@ -6,9 +6,7 @@ puts the image back, so that nothing survives which the server had not written b
 """
 
 import asyncio
-import errno
 import logging
-import socket
 import time
 import traceback
 from contextlib import ExitStack, nullcontext
@@ -21,7 +19,6 @@ import typer
 
 from concur import protocols
 from concur.cli import app
-from concur.embedded.simulated.loop import VirtualLoop
 from concur.errors import BadInput
 from concur.node import SECOND
 from concur.serve.ops import profiler
@@ -31,7 +28,7 @@ from concur.serve.system import process as serving
 from concur.serve.system.environment import env
 from tests.lifecycle.earlier_release import lower_levels
 from tests.lifecycle.files import read_image, write_image
-from tests.lifecycle.network import Clock, Listener, Network, Socket, error
+from tests.lifecycle.network import Clock, Network, NetworkLoop, Socket
 
 EPOCH_NS = 1_800_000_000 * SECOND
 INTERNAL_ERROR = 70
@@ -49,15 +46,15 @@ def _concur(*arguments):
     return _command().main(list(map(str, arguments)), "concur", standalone_mode=False) or 0
 
 
-class Process(VirtualLoop):
+class Process(NetworkLoop):
     """One `concur serve`: its event loop, sockets, output and exit status."""
 
     def __init__(self, simulation, host):
-        super().__init__(simulation.clock)
-        self.simulation, self.network = simulation, simulation.network
-        self.ip, self.directory, self.level = host.ip, host.directory, host.level
+        super().__init__(simulation.network, host.ip)
+        self.simulation = simulation
+        self.directory, self.level = host.directory, host.level
         self.host = host
-        self.sockets, self.readers, self.signals = {}, {}, {}
+        self.readers, self.signals = {}, {}
         self.server = None
         self.output = ""
         self.status = None
@@ -161,9 +158,6 @@ class Process(VirtualLoop):
         finally:
             simulation.current = outer
 
-    def call_exception_handler(self, context):
-        """Ignore what the garbage collector reports, since its timing varies."""
-
     # --- the operating system ---------------------------------------------------------------------
 
     def add_signal_handler(self, number, *call):
@@ -178,22 +172,6 @@ class Process(VirtualLoop):
     def wake_readers(self):
         for function, *arguments in list(self.readers.values()):
             function(*arguments)
-
-    async def getaddrinfo(self, host, port, **options):
-        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (host, port))]
-
-    async def create_server(self, factory, host, port, **options):
-        if self.status is not None:
-            raise error(errno.EBADF)
-        return Listener(self.network, self, factory, (host, port))
-
-    async def create_connection(self, factory, host, port, **options):
-        await asyncio.sleep(self.network.rng.random() * self.network.delay_ns_max / SECOND)
-        while not self.network.reaches(self.ip, host):
-            await asyncio.sleep(1)  # the kernel repeats its SYN
-        stream = self.network.accept(self, (host, port))
-        stream.attach(factory())
-        return stream, stream.protocol
 
 
 class _Serial(nullcontext):

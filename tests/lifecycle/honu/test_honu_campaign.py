@@ -1,0 +1,76 @@
+"""A short, fixed run of Honu's lifecycle campaign, the bugs that it found, and tests of itself."""
+
+from collections import Counter
+
+import pytest
+
+from tests.lifecycle.honu.actions import ACTIONS
+from tests.lifecycle.honu.faults import FAULTS
+from tests.lifecycle.honu.schedule import Schedule, run
+from tests.processes import under_hash_seeds
+
+SHORT_RUN = (
+    "sqlite 3 1 put:1 batch:1 back-up:1 delete:1 restore-after-collection:1 increment:1 stranger:1",
+    "sqlite 2 2 copy-files:1 seed-site:1 clone-machine:1 wait-for-peers:1 restore:1 reboot:1",
+    "sqlite 3 3 remove-each-other:1 idle:1 rejoin:1 lose-disk:1 kill:1 remove-departed:1 remove:1",
+    "sqlite 2 4 add-site:1 slow-link:1 put-large:1 partition:1 read-with-ticket:1 heal:1 retire:1 "
+    "move:1 stop:1 reopen:1",
+)
+
+FOUND = {
+    "writer-continues": ("reused version", "sqlite 2 1 put:4 restore:4"),
+    "merge-forgets": ("revival", "sqlite 2 1 put:2 put:1 restore-after-collection:2"),
+    "strangers-join": ("mixed", "sqlite 2 1 stranger:1"),
+    "old-answer-confirms": ("early return", "sqlite 2 1 wait-for-peers:4"),
+}
+"""For each fault, the kind of violation and a schedule that shows it."""
+
+REGRESSIONS = {
+    "a removed member's address in peers is not waited for":
+        "sqlite 4 23 move:64 move:90 retire:767 retire:524",
+}  # fmt: skip
+
+
+def passes(text):
+    result = run(Schedule.parse(text))
+    assert result.violation is None, "\n".join((*result.lines, f"--replay '{text}'"))
+    return result
+
+
+def test_a_short_run_with_every_action_breaks_no_property():
+    counts = sum((passes(text).counts for text in SHORT_RUN), Counter())
+    assert [name for name in ACTIONS if not counts[name]] == []
+    assert counts["waits that were checked"]
+    assert counts["tickets that were checked"]
+    assert counts["tombstones collected"]
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_schedule_fails_with_a_fault_and_passes_without(fault):
+    kind, text = FOUND[fault]
+    with FAULTS[fault]():
+        assert run(Schedule.parse(text)).violation.kind == kind
+    passes(text)
+
+
+@pytest.mark.parametrize("claim", REGRESSIONS)
+def test_a_schedule_that_found_a_bug_passes(claim):
+    passes(REGRESSIONS[claim])
+
+
+@pytest.mark.long
+def test_a_schedule_runs_the_same_under_any_hash_seed():
+    script = (
+        "from tests.lifecycle.honu.schedule import Schedule, run\n"
+        f"for text in {SHORT_RUN}:\n"
+        "    print(*run(Schedule.parse(text)).lines, sep='\\n')"
+    )
+    first, second = under_hash_seeds(script)
+    assert first == second
+    assert "traffic 00000000" not in first
+
+
+@pytest.mark.long
+def test_random_schedules_break_no_property():
+    for seed in range(30):
+        passes(str(Schedule.draw("sqlite", seed)))
