@@ -14,11 +14,11 @@ from concur.effects import Timer
 from concur.honu.peers import answered_seeds, save_answered_seeds
 from concur.honu.replication.options import DIAL_ONLY
 from concur.messages import digest, encode
-from concur.node import on
+from concur.node import on, seconds
 from concur.parts.engine import transaction
 from concur.parts.swim import Member
 from concur.protocols.honu.anti_entropy import AntiEntropy
-from concur.protocols.honu.messages import Refusal, Summary
+from concur.protocols.honu.messages import Refusal, RequestId, Summary
 from concur.values import Map, Set
 
 STRANGER = (
@@ -37,6 +37,7 @@ class Site(AntiEntropy):
 
     members: tuple[tuple[str, str], ...] = ()  # `State.members`, for use outside a transaction
     invited: Set[str] = Set()  # addresses that count as if they were in `peers`
+    hurried: Map[str, tuple[int, bool]] = Map()  # an exchange's number; whether another is due
     was_empty: bool = False  # at the start
     writers: Map[str, tuple[tuple[str, str], ...]] = Map()  # each member's last two, with addresses
 
@@ -71,9 +72,28 @@ class Site(AntiEntropy):
     @on(Timer("hurry"))
     @transaction
     def hurry(self, address: str) -> None:
+        """Greet `address`, once the last hurried exchange has ended; more would fill a link."""
+        if address in self.hurried:
+            self.hurried = self.hurried.put(address, (self.hurried[address][0], True))
+            return
         self.summarise()
         self.forget_departed()
         self.greet(address)
+        self.hurried = self.hurried.put(address, (self.last_request, False))
+        self.set_timer(("hurried", address), seconds(self.params.exchange_timeout_s))
+
+    @on(Timer("hurried"))
+    def end_hurry(self, address: str) -> None:
+        if self.hurried[address][1]:
+            self.set_timer(("hurry", address), 0)
+        self.hurried = self.hurried.remove(address)
+        self.cancel_timer(("hurried", address))
+
+    def end_half(self, address: str, name: RequestId, size_bytes: int, **half: int) -> None:
+        hurried = self.hurried.get(address)
+        if hurried and name[0] == self.incarnation and name[1] >= hurried[0]:
+            self.end_hurry(address)
+        super().end_half(address, name, size_bytes, **half)
 
     @on(Timer("invite"))
     @transaction
