@@ -1,5 +1,7 @@
 """What the operator and the application do. An action returns whether it found something to do."""
 
+from operator import methodcaller
+
 from concur.crdts import Counter
 from concur.node import SECOND
 from tests.lifecycle.honu.cluster import SITES_MAX
@@ -88,6 +90,18 @@ def batch(cluster, rng, site):
     size = rng.choice((0, 0, 3_000))
     values = {key: _value(site, rng, size) if rng.random() < 0.7 else None for key in keys}
     return cluster.write(site, values, lambda db: db.batch(values))
+
+
+@at_a_running_site
+def atomic_batch(cluster, rng, site):
+    """Write overlapping atomic batches, at one site or at two at once."""
+    made = False
+    for each in (site, rng.choice(cluster.running))[: rng.choice((1, 2))]:
+        keys, size = rng.sample(_keys(each, LATEST), 2), rng.choice((0, 0, 20_000))
+        keys += rng.sample(_keys(each, LATEST), 2)
+        values = {key: _value(each, rng, size) if rng.random() < 0.8 else None for key in keys}
+        made |= cluster.write(each, values, methodcaller("batch", values, atomic=True), atomic=True)
+    return made
 
 
 @at_a_running_site

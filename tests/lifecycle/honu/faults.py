@@ -6,6 +6,7 @@ from unittest.mock import patch
 from concur.honu.peers import CatchUp
 from concur.honu.replication.site import Site
 from concur.protocols.honu import merge, reconcile
+from concur.protocols.honu.records import Records
 from tests.lifecycle.honu.simulation import Simulation
 
 FAULTS = {}
@@ -30,6 +31,13 @@ def merge_forgets():
         return False
 
     with patch.object(merge, "covers", never), patch.object(reconcile, "covers", never):
+        yield
+
+
+@fault
+def batch_splits():
+    """An atomic batch replicates key by key."""
+    with patch.object(Records, "write_atomic", Records.write_batch):
         yield
 
 

@@ -30,6 +30,7 @@ class Write:
     past: frozenset = frozenset()
     counter: int = 0
     ticket: object = None
+    author: str = ""
     batch: tuple = ()
     """The writes of its atomic batch."""
 
@@ -64,6 +65,12 @@ class Disk:
         return set().union(*self.shown.values())
 
 
+def _is_orphan(db, write):
+    """Return whether a batch's author was removed, so that a partial site may pass on its part."""
+    peers = db.status().peers if write.batch else ()
+    return any(peer.replica == write.author and peer.state == "removed" for peer in peers)
+
+
 class Oracle:
     """The writes of one cluster. Those of another are foreign to it."""
 
@@ -78,7 +85,7 @@ class Oracle:
         """Note that `db` has acknowledged `values`. `observe` must have run just before that."""
         made = []
         for key, value in values.items():
-            write = Write(len(self.writes), key, value, ticket=ticket)
+            write = Write(len(self.writes), key, value, ticket=ticket, author=db.replica)
             self.writes.append(write)
             self.keys[key] = None
             made.append(write)
@@ -121,7 +128,7 @@ class Oracle:
             disk.shown[key] = now
             disk.seen.update(now, *[write.past for write in now])
         for write in arrived:
-            if all(disk.holds(each.key) for each in write.batch):
+            if all(disk.holds(each.key) for each in write.batch) and not _is_orphan(db, write):
                 self.require(disk, write.batch, "partial batch", f"but shows {write}")
 
     def _read(self, disk, db, key):

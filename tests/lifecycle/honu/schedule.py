@@ -14,7 +14,7 @@ from tests.lifecycle.honu.simulation import Simulation
 from tests.lifecycle.oracle import Violation
 from tests.lifecycle.schedule import Result, cpu_limit
 
-WRITES = ("put", "delete", "increment")
+WRITES = ("put", "delete", "increment", "atomic-batch")
 SETTLE_S = 90
 SLOW_SETTLE_S = 400
 """How long the sites may take to converge in the end, without and with a slow link."""

@@ -14,12 +14,13 @@ SHORT_RUN = (
     "sqlite 2 2 copy-files:1 seed-site:1 clone-machine:1 wait-for-peers:1 restore:1 reboot:1",
     "sqlite 3 3 remove-each-other:1 idle:1 rejoin:1 lose-disk:1 kill:1 remove-departed:1 remove:1",
     "sqlite 2 4 add-site:1 slow-link:1 put-large:1 partition:1 read-with-ticket:1 heal:1 retire:1 "
-    "move:1 stop:1 reopen:1",
+    "atomic-batch:1 move:1 stop:1 reopen:1",
 )
 
 FOUND = {
     "writer-continues": ("reused version", "sqlite 2 1 put:4 restore:4"),
     "merge-forgets": ("revival", "sqlite 2 1 put:2 put:1 restore-after-collection:2"),
+    "batch-splits": ("partial batch", "sqlite 2 1 atomic-batch:1"),
     "strangers-join": ("mixed", "sqlite 2 1 stranger:1"),
     "old-answer-confirms": ("early return", "sqlite 2 1 wait-for-peers:4"),
 }
@@ -28,6 +29,9 @@ FOUND = {
 REGRESSIONS = {
     "a removed member's address in peers is not waited for":
         "sqlite 4 23 move:64 move:90 retire:767 retire:524",
+    "a wait does not fill a slow link with greetings":
+        "sqlite 3 74 add-site:541 remove:789 rejoin:523 remove:772 rejoin:127 slow-link:178 "
+        "add-site:27",
 }  # fmt: skip
 
 
