@@ -114,3 +114,22 @@ def test_a_learner_does_not_adopt_the_clock_of_the_only_voter_that_it_reaches():
         site.redis(learner, "SET other 1 EX 60")
         site.wait(5)
         assert site.redis(a, "EXISTS session") == b":1\r\n"
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_learner_with_a_fast_clock_expires_nothing_beside_a_single_voter(restarts):
+    with cluster(2) as (site, voter, learner):
+        site.admin(voter, "members", "r1", "--learners", "r2")
+        site.wait(2)
+        assert site.redis(voter, "SET session x EX 3600") == b"+OK\r\n"
+        if restarts:
+            site.stop(learner)
+        site.backend.partition([learner])
+        learner.clock_error_s = DAY_S
+        if restarts:
+            site.start(learner, "--bootstrap")
+        site.wait(6)
+        site.backend.clock.at(site.backend.clock.now + 2 * 10**8, lambda _: site.heal())
+        site.redis(learner, "SET other 1 EX 60")
+        site.wait(5)
+        assert site.redis(voter, "EXISTS session") == b":1\r\n"

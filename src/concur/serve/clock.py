@@ -162,7 +162,7 @@ class Clock(Service):
             for peer, (at_ms, offset_ms) in self._replies_ms.items()
             if peer in voters and now_ms - at_ms < AGE_MS_MAX
         ]
-        if not known and len(voters) > 1:
+        if not known and set(voters) != {self.server.config.node}:
             return  # nothing commits either, and the last comparison is better than none
         is_alone = not known
         majority = len(voters) // 2 + 1
