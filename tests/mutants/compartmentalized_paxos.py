@@ -52,7 +52,7 @@ STALE_COLUMN = str(Path(__file__).parent / "schedules" / "compartmentalized_colu
 """One column and one replica get no more writes, but clients still reach them."""
 
 COMPARTMENTALIZED_PAXOS_MUTANTS: tuple[Mutant, ...] = (
-    Mutant(G1(), 3, SAFETY, 0, CORRECT),
+    Mutant(G1(), 3, SAFETY, 2, CORRECT),
     Mutant(G2(), 3, SAFETY, 0, CORRECT, STALE_COLUMN, seconds=2.0, unbroken_seeds=(1, 2, 3)),
     Mutant(G3(), 3, SAFETY, 0, CORRECT),
 )

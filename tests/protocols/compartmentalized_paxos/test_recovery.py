@@ -210,3 +210,12 @@ def test_a_write_avoids_a_server_that_answers_heartbeats_but_fails_at_its_job(li
     op = table.ask(Put("x", 1))
     table.run(5, cut=lambda source, to: (source, to) in links)
     assert table.result(op) is None
+
+
+@pytest.mark.parametrize("replica", ["r1", "r2"])
+def test_retries_reach_every_replier_if_the_first_attempt_is_lost(replica) -> None:
+    table = cluster(replicas=2)
+    op = table.ask(Put("x", 1))
+    table.run(0.01, cut=lambda source, to: source == "c1")
+    table.run(5, cut=lambda source, to: (source, to) == (replica, "c1"))
+    assert table.result(op) is None

@@ -7,6 +7,7 @@ repairs lost messages, completes the slots of an earlier leader, and lets replic
 
 from functools import cached_property
 from typing import TYPE_CHECKING
+from zlib import crc32
 
 import msgspec
 
@@ -241,15 +242,17 @@ class Leader(
         """Hand phase 2 of `slot` to a proxy leader, and name the servers that reply.
 
         A server may answer heartbeats and still fail at its job, in a crash loop or behind one cut
-        link. A second attempt therefore takes another route than the first.
+        link. Repeated attempts therefore vary the route. They may use the client's home replica
+        too, since the first attempt may have been lost before it got there.
         """
         self.turn += 1
         clients, replicas = entry.clients, self.config.members
         replica = home(clients[0], replicas) if clients else replicas[0]
         if entry.has_retries or replica in self.suspected or replica in self.lagging:
-            prompt = [r for r in self.live(replicas) if r != replica and r not in self.lagging]
+            prompt = [r for r in self.live(replicas) if r not in self.lagging]
             # By slot, since a replica ignores all but the first `Chosen`, which may take any route.
-            replica = prompt[slot % len(prompt)] if prompt else replica
+            # Hashed, or clients that retry in turn could each get the same replica every time.
+            replica = prompt[crc32(b"%d" % slot) % len(prompt)] if prompt else replica
         unbatcher = self.next_live("unbatcher") if len(clients) > 1 else ""
         # Reports open the pipeline. Without them it would move only once per heartbeat.
         report = slot % max(1, self.params.pipeline_max // REPORTS_PER_PIPELINE) == 0

@@ -64,7 +64,10 @@ the last snapshot, and a short pipeline would take long to choose them again.
 """
 
 REJOIN_PAUSE_PERIODS = 4
-"""A replica that keeps losing its disk causes one ballot in this many CheckQuorum periods."""
+"""CheckQuorum periods that must begin before the same replica's wipe causes another ballot.
+
+The first begins when the leader wins that ballot, so the pause lasts one period less.
+"""
 
 RESEND_MAX = 64
 """Maximum slots that one "resend" timeout sends again."""
@@ -848,7 +851,8 @@ class Replica(
     # Q1 at least 2. With N = 3 both other replicas must be up, if only briefly. If the leader
     # crashes meanwhile, w repeats its request until there is a leader again. With Q1 = N, Q1 = 1 or
     # Q2 = N, and so with N <= 2, a wiped replica remains a learner forever. If too many replicas
-    # are wiped for R to exist, nothing is ever chosen again, but no wrong result is returned.
+    # are wiped for R to exist, nothing is ever chosen again, but no wrong result is returned. A
+    # replica that is wiped again soon waits longer for its ballot (`REJOIN_PAUSE_PERIODS`).
 
     def send_rejoin(self) -> float:
         self.broadcast(self.others, Rejoin(self.born))

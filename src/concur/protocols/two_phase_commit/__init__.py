@@ -20,7 +20,8 @@ shard and two on several, each with a log entry. The commit wait is twice the cl
 overlaps the last entry. A read-write transaction first reads at the leaders.
 
 **Failures.** Each shard has `replicas` servers, and tolerates a minority that is down or has lost
-its disk. If a client crashes, the cohorts' leaders ask the coordinator for the outcome.
+its disk. If a client crashes, the cohorts' leaders ask the coordinator for the outcome. Its
+followers relay the request, in case the link between two leaders is cut.
 
 **Files.** `shard.py` is the state machine that a group replicates. `nodes.py` has the client, and
 the server, which runs Raft as a child node.

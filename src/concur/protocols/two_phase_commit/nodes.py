@@ -139,7 +139,12 @@ class Server(server.Server["TwoPhaseCommit"], Recovery["TwoPhaseCommit"], Router
             self.relay(source, m)
 
     def relay(self, source: str, m: Inquire | Resolve) -> None:
-        """Serve another shard's recovery as a follower, since its link to the leader may be cut."""
+        """Serve another shard's recovery as a follower, since its link to the leader may be cut.
+
+        A follower's state may lag, but it reports only final states. The sender's next retry gets
+        the answer. The leader's `Status` carries the sender's round, which may equal one of this
+        server's. At worst that ends a `Resolve` to this shard early, and its leader repeats it.
+        """
         status, leader = self.status(m), self.group.leader.partition("/")[0]
         if status is None:
             if leader and source not in self.groups[self.shard]:
