@@ -86,5 +86,5 @@ class DeletingMutant(Mutant, frozen=True):
 BREAKS = ("no_version_returns", "eventual")
 HONU_MUTANTS: tuple[Mutant, ...] = tuple(
     DeletingMutant(kind(routing="numbered"), 3, BREAKS, seed, Honu(routing="numbered"), seconds=3)
-    for kind, seed in ((NoSecondComparison, 0), (ReusesItsId, 0))
+    for kind, seed in ((NoSecondComparison, 0), (ReusesItsId, 2))
 )
