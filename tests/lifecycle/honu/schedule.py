@@ -125,8 +125,9 @@ def _finish(cluster):
 
 
 def _drop_unused_addresses(cluster, site):
-    """Correct `peers` if it has an address that never answered, and at which no site listens."""
-    silent = {peer.address for peer in site.db.status().peers if peer.replica is None}
+    """Correct `peers` if it has an address that no known member has had, and no site has now."""
+    peers = site.db.status().peers
+    silent = {peer.address for peer in peers} - {peer.address for peer in peers if peer.replica}
     if silent - {each.address for each in cluster.sites if each.listens}:
         site.peers = tuple(each.address for each in cluster.sites[:2] if each is not site)
         cluster.close(site)

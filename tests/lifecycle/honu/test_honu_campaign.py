@@ -30,8 +30,10 @@ REGRESSIONS = {
     "a removed member's address in peers is not waited for":
         "sqlite 4 23 move:64 move:90 retire:767 retire:524",
     "a wait does not fill a slow link with greetings":
-        "sqlite 3 74 add-site:541 remove:789 rejoin:523 remove:772 rejoin:127 slow-link:178 "
-        "add-site:27",
+        "sqlite 3 74 add-site:541 batch:394 remove:789 rejoin:523 increment:75 rejoin:575 heal:36 "
+        "remove:772 rejoin:127 slow-link:178 heal:580 add-site:27 put:647 delete:408",
+    "a member whose removal is void still supports atomic batches":
+        "sqlite 3 347 remove-each-other:904 idle:878 atomic-batch:144",
 }  # fmt: skip
 
 

@@ -43,7 +43,8 @@ class State(msgspec.Struct, frozen=True, array_like=True):
         The cluster's random identity; empty before the first exchange. Joined clusters keep the
         smaller one.
     upgraded : tuple of str
-        The members that are known to use the current format.
+        The members that are known to use the current format. Removed ones stay, since a removal
+        may turn out to be void.
     """
 
     members: tuple[tuple[ReplicaId, str], ...] = ()
@@ -88,7 +89,7 @@ class State(msgspec.Struct, frozen=True, array_like=True):
             members=tuple([(name, addresses[name]) for name in sorted(present)]),
             removed=removed,
             removals=removals,
-            upgraded=tuple(sorted(present & {*self.upgraded, *upgraded})),
+            upgraded=tuple(sorted(addresses.keys() & {*self.upgraded, *upgraded})),
         )
 
     def with_round(self, other: "State") -> "State":
