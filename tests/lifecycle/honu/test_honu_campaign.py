@@ -32,6 +32,11 @@ REGRESSIONS = {
     "a wait does not fill a slow link with greetings":
         "sqlite 3 74 add-site:541 batch:394 remove:789 rejoin:523 increment:75 rejoin:575 heal:36 "
         "remove:772 rejoin:127 slow-link:178 heal:580 add-site:27 put:647 delete:408",
+    "a site greets members that only its store knows":
+        "sqlite 2 636 remove-each-other:831 restore:331 remove-departed:185 lose-disk:720 "
+        "add-site:309 remove-each-other:438 put:103 restore:886 restore:403 rejoin:880 "
+        "add-site:205 lose-disk:180 add-site:798 remove-each-other:525 delete:429 move:867 "
+        "add-site:90 add-site:984 add-site:814 rejoin:675",
     "a member whose removal is void still supports atomic batches":
         "sqlite 3 347 remove-each-other:904 idle:878 atomic-batch:144",
 }  # fmt: skip

@@ -133,7 +133,9 @@ class AntiEntropy(Pulling):
         elif address is None or self.ticks % ABSENT_EVERY == 0:
             # After a long partition each side holds the other dead, and no arm leads across.
             dead = {member.address for member in self.roster.values() if member.state == "dead"}
-            absent = sorted({*dead, *self.config.members} - live - {self.id})
+            # SWIM may never have heard of a member, if the only peer that knew both is gone.
+            unheard = {at for name, at in self.records.state.members if name not in self.roster}
+            absent = sorted({*dead, *unheard, *self.config.members} - live - {self.id})
             if absent:
                 self.greet(self.choose(tuple(absent)))
 
