@@ -62,7 +62,7 @@ class Forgetful(Memory):
 
 class DirtyReads(SQLite):
     def scan(self, start, stop, limit):
-        return self._writer.scan(start, stop, limit)
+        return self._journal.scan(start, stop, limit)
 
 
 class LiveSnapshots(Memory):
@@ -134,7 +134,7 @@ def test_sqlite_leaves_no_large_value_behind(tmp_path):
         table.put(key, bytes(INLINE_BYTES_MAX + 1))
     table.put(b"replaced", b"small")
     table.delete(b"deleted")
-    assert table.execute("SELECT key FROM large").fetchall() == [(b"kept",)]
+    assert engine._writer.execute("SELECT key FROM large").fetchall() == [(b"kept",)]
     engine.rollback()
     engine.close()
 

@@ -58,7 +58,7 @@ def test_another_format_or_engine_is_left_alone(db, tmp_path, manifest, message)
 
 
 def test_a_newer_record_format_is_refused_before_its_settings_are_read(db, open_db):
-    db._store.step(lambda table: (table.put(b"mformat", b"3"), table.put(b"msettings", b"?")))
+    db._store.write(lambda r: (r.table.put(b"mformat", b"3"), r.table.put(b"msettings", b"?")))
     db.close()
     with pytest.raises(BadInput, match="has format 3"):
         open_db()

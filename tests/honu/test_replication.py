@@ -243,12 +243,8 @@ class Metered(SQLite):
     full = False
     writes = 0
 
-    def begin(self):
-        self.before = self._writer.connection.total_changes
-        return super().begin()
-
     def commit(self):
-        if self._writer.connection.total_changes > self.before:
+        if self._journal._writes or self._journal._direct:
             if self.full:
                 raise honu.StorageError("the disk is full")
             self.writes += 1

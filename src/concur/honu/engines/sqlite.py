@@ -5,6 +5,12 @@ Reads have a connection of their own, so that they never wait for a writer's syn
 Pairs live in one B-tree. SQLite loads a whole row to compare its key, so a large value would slow
 every search that passes it. Such values go into a second table, and leave NULL in the first.
 
+A small transaction appends one row to the table `journal`, and so touches about one page wherever
+its keys lie. The journal's writes are also kept in memory, in front of the B-tree. Once there are
+many, they are *folded* into the tree in the order of their keys. A large transaction folds the
+journal and then writes to the tree directly. So does the first one after opening, which may store
+a new format number: a release that knows no journal must find that.
+
 One process owns the file. The `unix-excl` VFS then keeps the log's index in memory, and makes no
 system call to lock a transaction. Other programs find the file locked.
 """
@@ -13,17 +19,31 @@ import fcntl
 import os
 import sqlite3
 from collections.abc import Callable
-from contextlib import AbstractContextManager, ExitStack, closing
+from contextlib import AbstractContextManager, ExitStack, closing, suppress
 from functools import partial
+from itertools import chain
 from pathlib import Path
+
+import msgspec
 
 from concur.honu.engines.base import Engine, Snapshot, failure, reporting
 from concur.honu.engines.locks import lasting_lock
 from concur.honu.engines.logs import mark_log, report_damage, sqlite_damage
+from concur.honu.engines.overlay import Overlay, Writes
 from concur.honu.engines.snapshots import Snapshots
+from concur.honu.errors import StorageError
 from concur.parts.engine import Table
 
 INLINE_BYTES_MAX = 4096
+ENTRY_BYTES_MAX = 512 << 10
+"""Bytes of keys and values in a transaction that goes to the journal."""
+DELETE_BYTES = 8 << 10
+"""What a delete counts for. Scans step over the deletes in memory, so those must be few."""
+JOURNAL_BYTES_MAX = 4 << 20
+JOURNAL_KEYS_MAX = 8192
+"""These bound the memory of the journal's writes, and the pause in which they are folded."""
+CACHE_BYTES_MAX = 16 << 20
+"""The page cache of one connection. It holds most of the pages that a fold changes."""
 IDLE_LOG_BYTES_MAX = 16 << 20
 """The size to which the log shrinks after a large transaction or a long snapshot."""
 _PENDING_BYTE = 1 << 30
@@ -33,6 +53,7 @@ _SCHEMA = """
 BEGIN;
 CREATE TABLE IF NOT EXISTS pairs (key BLOB PRIMARY KEY, value BLOB) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS large (key BLOB UNIQUE, value BLOB NOT NULL);
+CREATE TABLE IF NOT EXISTS journal (writes BLOB NOT NULL);
 COMMIT;
 """
 _VALUE = "coalesce(value, (SELECT value FROM large WHERE large.key = pairs.key))"
@@ -43,9 +64,13 @@ _PUT_INLINE = (
     "INSERT INTO pairs VALUES (?, ?) "
     "ON CONFLICT (key) DO UPDATE SET value = excluded.value WHERE value IS NOT NULL"
 )
+_PUT_ALL = "INSERT INTO pairs VALUES {} ON CONFLICT (key) DO UPDATE SET value = excluded.value"
+_STATEMENT_ROWS = 256
 _AFTER_ALL_KEYS = b"\xff" * 512
 
-_reported = reporting(sqlite3.Error, OSError)
+_reported = reporting(sqlite3.Error, OSError, msgspec.DecodeError)
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(Writes).decode
 
 
 def connect(file: Path, durable: bool) -> sqlite3.Connection:
@@ -56,6 +81,7 @@ def connect(file: Path, durable: bool) -> sqlite3.Connection:
         connection.execute("PRAGMA fullfsync = ON")  # on macOS, fsync stops at the drive's cache
         connection.execute("PRAGMA journal_mode = WAL")
         connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
+        connection.execute(f"PRAGMA cache_size = -{CACHE_BYTES_MAX >> 10}")
         connection.execute(f"PRAGMA journal_size_limit = {IDLE_LOG_BYTES_MAX}")
     except BaseException:
         connection.close()
@@ -109,15 +135,124 @@ class _Writer(_Reader):
         self.execute("DELETE FROM pairs WHERE key = ?", (key,))
         self.execute("DELETE FROM large WHERE key = ?", (key,))
 
+    def write_all(self, writes: Writes) -> None:
+        """Apply `writes`, with a few statements for all the small values."""
+        rows = sorted(writes.items())
+        inline = [(k, v) for k, v in rows if v is not None and len(v) <= INLINE_BYTES_MAX]
+        many = self.connection.executemany
+        if self.execute("SELECT 1 FROM large LIMIT 1").fetchall():
+            many("DELETE FROM large WHERE key = ?", [(key,) for key, _ in rows])
+        many("DELETE FROM pairs WHERE key = ?", [(key,) for key, value in rows if value is None])
+        for at in range(0, len(inline), _STATEMENT_ROWS):
+            part = inline[at : at + _STATEMENT_ROWS]
+            values = ",".join(["(?, ?)"] * len(part))
+            self.execute(_PUT_ALL.format(values), [*map(bytearray, chain.from_iterable(part))])
+        for key, value in rows:
+            if value is not None and len(value) > INLINE_BYTES_MAX:
+                self.put(key, value)
 
-class SQLite(_Reader, Engine):
+
+class _Journal:
+    """The `Table` of the transaction in progress, and the writes that the journal holds."""
+
+    _writes: Writes
+    _view: Overlay | None
+
+    def __init__(self, tree: _Writer, committed: _Reader) -> None:
+        self.tree, self._committed = tree, committed
+        self.directory = tree.directory
+        self._has_written = False
+        self.recover()
+
+    def recover(self) -> None:
+        """End the transaction, and read the journal: an interrupted commit may have reached it."""
+        self.tree.connection.rollback()
+        writes: Writes = {}
+        entries = self.tree.execute("SELECT writes FROM journal ORDER BY rowid").fetchall()
+        for (entry,) in entries:
+            writes |= _decode(entry)
+        self._replace(writes, sum([len(entry) for (entry,) in entries]))
+        self.in_doubt = self._direct = False
+
+    def _replace(self, writes: Writes, size_bytes: int) -> None:
+        self._size_bytes = size_bytes
+        self._below = Overlay(self.tree, writes)
+        self.recent = Overlay(self._committed, writes)
+        """Replaced after each commit to the tree, which is how a reader notices one."""
+
+    def begin(self) -> Table:
+        if self.in_doubt:
+            self.recover()
+        self._writes, self._view = {}, None
+        self._room_bytes = ENTRY_BYTES_MAX if self._has_written else -1
+        return self
+
+    def get(self, key: bytes) -> bytes | None:
+        if key in self._writes:
+            return self._writes[key]
+        return self._below.get(key)
+
+    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[tuple[bytes, bytes]]:
+        if self._direct:
+            return self.tree.scan(start, stop, limit)
+        self._view = self._view or Overlay(self._below, self._writes)
+        return self._view.scan(start, stop, limit)
+
+    def put(self, key: bytes, value: bytes | None) -> None:
+        if self._direct:
+            self.tree.delete(key) if value is None else self.tree.put(key, value)
+            return
+        self._writes[key] = value
+        self._room_bytes -= DELETE_BYTES if value is None else len(key) + len(value)
+        if self._room_bytes < 0:
+            self._go_direct()
+
+    def delete(self, key: bytes) -> None:
+        self.put(key, None)
+
+    @_reported
+    def _go_direct(self) -> None:
+        self.fold()
+        self.in_doubt = self._direct = True
+        self.tree.execute("BEGIN")  # there is no other writer to exclude
+        self.tree.write_all(self._writes)
+        self._writes = {}
+
+    def fold(self) -> None:
+        """Move the journal's writes to the tree, in a commit that changes no key's value."""
+        if self.recent.writes:
+            self.in_doubt = True
+            self.tree.execute("BEGIN")
+            self.tree.write_all(self.recent.writes)
+            self.tree.execute("DELETE FROM journal")
+            self.tree.execute("COMMIT")
+            self._replace({}, 0)
+
+    def commit(self) -> None:
+        if self._direct:
+            self.tree.execute("COMMIT")
+            self._replace({}, 0)
+            self._has_written, self._direct = True, False
+        elif self._writes:
+            if self._size_bytes > JOURNAL_BYTES_MAX or len(self.recent.writes) > JOURNAL_KEYS_MAX:
+                self.fold()
+            entry, recent = _encode(self._writes), self.recent
+            self.in_doubt = True
+            self.tree.execute("INSERT INTO journal VALUES (?)", (bytearray(entry),))
+            self._size_bytes += ENTRY_BYTES_MAX - self._room_bytes
+            with recent.lock:
+                recent.writes.update(self._writes)
+        self.in_doubt = False
+
+
+class SQLite(Engine):
     """The `sqlite` engine. See `Engine` for the parameters."""
 
     name = "sqlite"
 
     @_reported
     def __init__(self, directory: Path, durable: bool) -> None:
-        Engine.__init__(self, directory, durable)
+        super().__init__(directory, durable)
         self._file, self._log = directory / "data.sqlite", directory / "data.sqlite-wal"
         self._snapshots = Snapshots()
         self._spare_readers: list[_Reader] = []
@@ -128,29 +263,53 @@ class SQLite(_Reader, Engine):
                 os.truncate(self._log, offset)
             self._writer = _Writer(directory, self._connect())
             self._writer.connection.executescript(_SCHEMA)
-            _Reader.__init__(self, directory, self._connect())
+            self._reader = _Reader(directory, self._connect())
+            self._journal = _Journal(self._writer, self._reader)
             mark_log(directory, durable, self._log)
             self._resources = self._resources.pop_all()
 
     def _connect(self) -> sqlite3.Connection:
         return self._resources.enter_context(closing(connect(self._file, self.durable)))
 
-    def begin(self) -> Table:
-        try:
-            self._writer.execute("BEGIN")  # there is no other writer to exclude
+    def get(self, key: bytes) -> bytes | None:
+        recent = self._journal.recent.writes
+        if key in recent:
+            return recent[key]
+        try:  # `_Reader.get`, without the cost of a call
+            row = self._reader.execute(_GET_INLINE, (bytearray(key),)).fetchone()
         except sqlite3.Error as error:
             raise failure(self.directory, error) from error
-        return self._writer
+        if row is None:
+            return None
+        return self._reader.get(key) if row[0] is None else row[0]
+
+    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[tuple[bytes, bytes]]:
+        while True:
+            recent = self._journal.recent
+            rows = recent.scan(start, stop, limit)
+            if self._is_valid(recent):
+                return rows
+
+    def _is_valid(self, recent: Overlay) -> bool:
+        """Return whether `recent` fits any state of the tree that was read since it was taken."""
+        return recent is self._journal.recent or not recent.writes
+
+    def begin(self) -> Table:
+        try:
+            return self._journal.begin()
+        except sqlite3.Error as error:
+            raise failure(self.directory, error) from error
 
     def commit(self) -> None:
         try:
-            self._writer.execute("COMMIT")
+            self._journal.commit()
         except sqlite3.Error as error:
             raise failure(self.directory, error) from error
 
     @_reported
     def rollback(self) -> None:
-        self._writer.connection.rollback()
+        if self._journal.in_doubt:
+            self._journal.recover()
 
     def snapshot(self) -> AbstractContextManager[Snapshot]:
         return self._snapshots.open(self._start_reading)
@@ -159,9 +318,14 @@ class SQLite(_Reader, Engine):
     def _start_reading(self) -> tuple[Snapshot, Callable[[], None]]:
         spare = self._spare_readers
         reader = spare.pop() if spare else _Reader(self.directory, self._connect())
-        reader.execute("BEGIN")
-        reader.execute("SELECT 1 FROM pairs LIMIT 0")  # the first read fixes the state
-        return reader, partial(self._stop_reading, reader)
+        while True:
+            recent = self._journal.recent
+            reader.execute("BEGIN")
+            reader.execute("SELECT 1 FROM pairs LIMIT 0")  # the first read fixes the state
+            view = recent.copy(reader)
+            if self._is_valid(recent):
+                return view, partial(self._stop_reading, reader)
+            reader.connection.rollback()
 
     @_reported
     def _stop_reading(self, reader: _Reader) -> None:
@@ -172,5 +336,8 @@ class SQLite(_Reader, Engine):
     def close(self) -> None:
         with self._resources:
             self._snapshots.close()
+            with suppress(sqlite3.Error, StorageError):  # on a full disk, the journal stays
+                self.rollback()
+                self._journal.fold()
         if not self._log.exists():
             mark_log(self.directory, True)
