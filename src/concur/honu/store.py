@@ -164,6 +164,16 @@ class Store:
         self.notify()
         return result
 
+    def view(self, work: Callable[[Table], T]) -> T:
+        """Like `step`, for work that only reads. It holds no lock if the engine has snapshots.
+
+        Raises SnapshotLost if the engine ends the snapshot meanwhile.
+        """
+        if not self.engine.has_snapshots:
+            return self.step(work)
+        with self.engine.snapshot() as snapshot:
+            return work(snapshot)
+
     def _transact(self, work: Callable[[Any], T], with_records: bool) -> T:
         with self._write_lock:
             self._require_no_transaction()

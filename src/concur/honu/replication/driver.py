@@ -2,8 +2,9 @@
 
 `Core` needs only a running event loop and `env`, and `Driver` gives it the thread. Each step is one
 engine transaction, and its messages leave after the commit. A step that writes nothing does not
-touch the disk. A step that fails is rolled back and counts as a crash: the driver discards
-the node, and starts a new one from the store after a pause.
+touch the disk, and one that answers a pull reads a snapshot, without the writer lock. A step that
+fails is rolled back and counts as a crash: the driver discards the node, and starts a new one from
+the store after a pause.
 """
 
 import asyncio
@@ -11,6 +12,7 @@ import os
 import random
 import selectors
 import threading
+from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 
@@ -28,6 +30,7 @@ from concur.effects import (
     TimerName,
 )
 from concur.errors import ConcurError
+from concur.honu.engines.snapshots import SnapshotLost
 from concur.honu.maintenance import FIRST_SWEEP_S, PAUSE_FACTOR
 from concur.honu.peers import Contact, load_members, prepare_to_replicate, save_members
 from concur.honu.replication.network import Network, log
@@ -39,7 +42,7 @@ from concur.node import SECOND, Config
 from concur.parts.engine import Table
 from concur.parts.swim import MemberList, Ping, PingAck, PingReq
 from concur.protocols.honu.messages import Hello, HelloReply, RequestId
-from concur.protocols.honu.pull_messages import PullReply
+from concur.protocols.honu.pull_messages import Fetch, Pull, PullReply
 from concur.protocols.honu.records import Ticket
 from concur.protocols.honu.versions import Vector, member_of
 from concur.serve.system.environment import env
@@ -250,7 +253,7 @@ class Core:
             return effects
 
         started_s = env.monotonic()
-        effects = self._store.step(work)
+        effects = self._transact(node, event, work)
         took_s = env.monotonic() - started_s
         for effect in effects:
             match effect:
@@ -274,6 +277,21 @@ class Core:
                 case Observe(name="member", values=(replica, state, _)):
                     log.info("replica %r is %s", replica, state)
         self.network.flush()
+
+    def _transact(
+        self, node: Site, event: Event, work: Callable[[Table], list[Effect]]
+    ) -> list[Effect]:
+        """Run `work` on a snapshot if `event` only reads the store, and else in a transaction.
+
+        A snapshot has every earlier step, and only synced writes, as a transaction would.
+        """
+        if isinstance(event, Deliver) and isinstance(event.message, Pull | Fetch):
+            before = node.snapshot()
+            try:
+                return self._store.view(work)
+            except SnapshotLost:
+                node.restore(before)
+        return self._store.step(work)
 
     def _number(self, exchange: RequestId) -> None:
         self._numbers[exchange] = self.greetings = self.greetings + 1

@@ -85,8 +85,10 @@ class Feed:
         return Cursors() if row is None else decode(row, Cursors)
 
     def save(self, state: State) -> None:
-        """Replace the replication state."""
+        """Replace the replication state, and forget what removed members have announced."""
         if state != self.state:
+            for replica in sorted(set(state.removed) - set(self.state.removed)):
+                self.table.delete(b"mheard/" + replica.encode())  # see `Members.heard`
             self.state = state
             self.table.put(b"mstate", encode(state))
 
