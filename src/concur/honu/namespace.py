@@ -12,6 +12,7 @@ from concur.honu.policies import Policies, qualified
 from concur.honu.store import Store
 from concur.honu.watch import TIMEOUT_S_MAX, Watch
 from concur.protocols.honu.records import (
+    KEY_BYTES_MAX,
     Records,
     Revision,
     Ticket,
@@ -23,6 +24,7 @@ from concur.protocols.honu.records import (
     items,
     mark,
     qualify,
+    resolve,
 )
 
 C = TypeVar("C", bound=crdts.Crdt)
@@ -57,7 +59,8 @@ class Namespace:
         self._policies = policies
         self._merge = policies.merge
         self._name = name
-        qualify("", name)  # checks the name
+        self._prefix = qualify("", name)
+        self._room = KEY_BYTES_MAX + 1 - len(self._prefix)
 
     def get(
         self, key: str, *, ticket: Ticket | None = None, timeout_s: float = TICKET_TIMEOUT_S
@@ -80,11 +83,16 @@ class Namespace:
         Unmerged
             If the key has concurrent values and no merge function.
         """
-        name, store = qualify(key, self._name), self._store
+        if type(key) is str and key.isascii() and len(key) <= self._room and "\0" not in key:
+            name = self._prefix + key.encode()  # `qualify`, without its call
+        else:
+            name = qualify(key, self._name)
         if ticket is not None:
             self._await(ticket, name, timeout_s)
+        store = self._store
         with store.read_lock:
-            return get(store.engine, name, self._merge)
+            row: bytes | None = store.engine.get(b"d" + name)  # `records.get`, without its call
+            return row and (row[row[0] :] if row[0] else resolve(name, row, self._merge))
 
     def iter(
         self, prefix: str = "", *, ticket: Ticket | None = None, timeout_s: float = TICKET_TIMEOUT_S

@@ -84,7 +84,7 @@ def get(table: Table, key: bytes, merge: Merge | None = None) -> bytes | None:
     row = table.get(b"d" + key)
     if row is None:
         return None
-    return row[row[0] :] if row[0] else _resolve(key, row, merge)
+    return row[row[0] :] if row[0] else resolve(key, row, merge)
 
 
 def items(
@@ -102,12 +102,13 @@ def items(
     page = [
         (key[skip:].decode(), value)
         for key, row in rows
-        if (value := row[row[0] :] if row[0] else _resolve(key[1:], row, merge)) is not None
+        if (value := row[row[0] :] if row[0] else resolve(key[1:], row, merge)) is not None
     ]
     return page, rows[-1][0][1:] if rows and len(rows) == limit else None
 
 
-def _resolve(key: bytes, row: bytes, merge: Merge | None) -> bytes | None:
+def resolve(key: bytes, row: bytes, merge: Merge | None) -> bytes | None:
+    """Return the value of a row that holds a tombstone or siblings."""
     values = [each.value for each in unpack(row) if not each.version.tombstone]
     if len(values) < 2:
         return values[0] if values else None
@@ -240,6 +241,11 @@ class Records(Members):
         self.require_member()
         settings = self.settings
         held = current(self.table, key)
+        if seen is None and len(held) == 1 and not batch:
+            old = held[0].version
+            own = old.replica == settings.replica and old.epoch == settings.epoch
+            if own and not old.batch and len(old.context) < CONTEXT_ENTRIES:
+                return self._overwrite(key, value, now_ns, held[0])
         if seen is None:
             seen = [each.version for each in held]
         elif settings.conflicts_of(key).resolve != "siblings":
@@ -288,6 +294,26 @@ class Records(Members):
         self._store(key, kept)
         live = [each.version for each in kept if not each.version.tombstone]
         self._announce(key, live[0] if live else version)
+        return version
+
+    def _overwrite(self, key: bytes, value: bytes | None, now_ns: int, held: Revision) -> Version:
+        """Do what `_write` does in the most common case: this writer replaces its own version."""
+        old, settings = held.version, self.settings
+        writer = old.writer
+        version = Version(
+            old.counter + 1,
+            old.replica,
+            settings.region,
+            (old.counter, writer),
+            value is None,
+            now_ns,
+            self.head + 1,
+            join(old.context, ((writer, old.seq),)),
+            old.epoch,
+        )
+        self._retire(key, held, now_ns)
+        self._store(key, (Revision(version, value or b""),))
+        self._announce(key, version)
         return version
 
     def write_batch(self, writes: Sequence[tuple[bytes, bytes | None]], now_ns: int) -> Ticket:
@@ -380,5 +406,6 @@ __all__ = [
     "items",
     "mark",
     "qualify",
+    "resolve",
     "unqualify",
 ]
