@@ -1,22 +1,22 @@
 """What Honu's versioning and replication cost: get, put and iteration against the bare engine.
 
 The bare arm calls the engine's library directly, with the same connection settings and durability,
-one plain table, and keys that are already bytes. The versioned arm is `honu.open` with its
-defaults, so it keeps every version. Each arm loads the same keys, with 100-byte values. A get reads
-a random key, a put overwrites one in a transaction of its own, and an iteration reads 1,000 keys by
-prefix.
+one plain table, one statement for each operation, and keys that are already bytes. The versioned
+arm is `honu.open` with its defaults, so it keeps every version. Each arm loads the same keys, with
+100-byte values. A get reads a random key, a put overwrites one in a transaction of its own, and an
+iteration reads 1,000 keys by prefix.
 
-The replicating arm also listens, and has one peer in another process on the same disk. It needs
-syncs, so `--no-sync` leaves it out. Most of its replication falls between the short slices of
-`put`, so `stream` times 2,000 puts in a row, and waits for the peer before the next arm's turn.
+The replicating arm also listens, and has one peer in another process, whose directory is in memory
+so that only this site's cost counts. It needs syncs, so `--no-sync` leaves it out.
 
-In each round the arms take turns in short slices of the same operations, so that they meet the same
-disk and the same noise. `ratio` is the median, over the rounds, of an arm's median time divided by
-the bare arm's; `range` is its least and greatest value. `added` is the same against the
-arm in the row above. Times include reading the clock.
+In each round the arms take turns in slices of the same operations, so that they meet the same disk
+and the same noise. A slice of puts is 3,000 in a row, which includes checkpoints, folds of SQLite's
+journal and exchanges; the peer catches up before the next arm's turn. `mean ratio` and `p99 ratio`
+are medians over the rounds of an arm's figure divided by the bare arm's, and `range` has the least
+and greatest ratio of the means. Times include reading the clock.
 
-Targets on sqlite: get at most 1.5 times the bare engine, put 1.3, iteration 2. Replication
-adds at most 10 % to the median put.
+Targets on sqlite, by the mean: get at most 1.3 times the bare engine, and put 1.3 alone and 1.6
+while replicating. The p99 of a put is at most twice the bare engine's.
 """
 
 import random
@@ -38,8 +38,9 @@ from concur.parts.engine import prefix_end
 
 VALUE_BYTES = 100
 GROUP_KEYS = 1000
-SLICES = {"get": 20, "iter": 20, "put": 20, "stream": 1}
-PER_SLICE = {"get": 1000, "iter": 5, "put": 10, "stream": 2000}
+SLICES = {"get": 20, "iter": 10, "put": 2}
+PER_SLICE = {"get": 1000, "iter": 5, "put": 3000}
+MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
 
 Data = dict[str, bytes]
 
@@ -60,6 +61,7 @@ def bare_sqlite(folder: Path, durable: bool, data: Data) -> Iterator[Arm]:
     from concur.honu.engines.sqlite import connect
 
     upsert = "INSERT INTO kv VALUES (?, ?) ON CONFLICT (key) DO UPDATE SET value = excluded.value"
+    select = "SELECT value FROM kv WHERE key = ?"
     scan = "SELECT key, value FROM kv WHERE key >= ? AND key < ? ORDER BY key"
     with closing(connect(folder / "bare.sqlite", durable)) as connection:
         execute = connection.cursor().execute
@@ -67,9 +69,9 @@ def bare_sqlite(folder: Path, durable: bool, data: Data) -> Iterator[Arm]:
         execute("BEGIN")
         connection.executemany(upsert, ((key.encode(), value) for key, value in data.items()))
         execute("COMMIT")
-        yield Arm(
-            lambda key: execute("SELECT value FROM kv WHERE key = ?", (key,)).fetchone()[0],
-            lambda key, value: execute(upsert, (key, value)),
+        yield Arm(  # `sqlite3` binds a bytearray faster than bytes
+            lambda key: execute(select, (bytearray(key),)).fetchone()[0],
+            lambda key, value: execute(upsert, (bytearray(key), bytearray(value))),
             lambda prefix: execute(scan, (prefix, prefix_end(prefix))),
         )
 
@@ -133,8 +135,8 @@ def versioned(folder: Path, engine: str, durable: bool, data: Data) -> Iterator[
 
 @contextmanager
 def replicating(folder: Path, engine: str, durable: bool, data: Data) -> Iterator[Arm]:
-    with closing(Remote()) as peer:
-        address = peer.open(folder / "peer", engine=engine, listen=ANY_PORT)
+    with tempfile.TemporaryDirectory(dir=MEMORY) as memory, closing(Remote()) as peer:
+        address = peer.open(Path(memory), engine=engine, listen=ANY_PORT)
         with honu.open(folder / "site", engine=engine, listen=ANY_PORT, peers=[address]) as db:
             arm = loaded(db, data)
             arm.settle = lambda: db.wait_for_peers(timeout_s=TIMEOUT_S)
@@ -173,15 +175,19 @@ def run_round(
     for _ in range(SLICES[operation]):
         chosen = rng.choices(keys, k=PER_SLICE[operation])
         calls: list[tuple[Any, ...]] = [(key,) for key in chosen]
-        if operation in ("put", "stream"):
+        if operation == "put":
             calls = [(key, rng.randbytes(VALUE_BYTES)) for key in chosen]
         elif operation == "iter":
             calls = [(key[: key.rindex("/") + 1],) for key in chosen]
         for name in rng.sample(list(arms), len(arms)):
             took[name] += time_slice(arms[name], operation, calls)
-            if operation == "stream":
+            if operation == "put":
                 arms[name].settle()
     return took
+
+
+def p99(times: Sequence[float]) -> float:
+    return quantiles(times, n=100)[-1]
 
 
 def measure(engine: str, durable: bool, groups: int, rounds: int, table: Table) -> None:
@@ -197,13 +203,15 @@ def measure(engine: str, durable: bool, groups: int, rounds: int, table: Table) 
             arms[name] = stack.enter_context(open_arm(folder, engine, durable, data))
         for operation in SLICES:
             results = [run_round(arms, operation, keys, rng) for _ in range(rounds)]
-            for name, above in zip(arms, ("bare", *arms), strict=False):
-                ratios = [median(took[name]) / median(took["bare"]) for took in results]
-                added = median(median(took[name]) / median(took[above]) for took in results)
-                pooled_us = [ns / 1e3 for took in results for ns in took[name]]
-                times = median(pooled_us), quantiles(pooled_us, n=100)[-1], fmean(pooled_us)
-                spread = f"{min(ratios):.2f}-{max(ratios):.2f}"
-                table.row(engine, operation, name, *times, median(ratios), spread, added)
+            for name in arms:
+                means, tails = (
+                    [figure(took[name]) / figure(took["bare"]) for took in results]
+                    for figure in (fmean, p99)
+                )
+                us = [ns / 1e3 for took in results for ns in took[name]]
+                times = fmean(us), median(us), p99(us), max(us) / 1e3
+                spread = f"{min(means):.2f}-{max(means):.2f}"
+                table.row(engine, operation, name, *times, median(means), spread, median(tails))
         contents = [[value for _, value in arm.iter(arm.key("users/"))] for arm in arms.values()]
         if len(contents[0]) != len(keys) or any(other != contents[0] for other in contents):
             raise SystemExit(f"error: the arms on {engine} ended with different values")
@@ -212,14 +220,14 @@ def measure(engine: str, durable: bool, groups: int, rounds: int, table: Table) 
 def main() -> None:
     parser = Parser(__doc__)
     parser.names("engines", BUILT_IN)
-    parser.number("--thousands", 100, "thousands of keys", minimum=1)
+    parser.number("--thousands", 20, "thousands of keys", minimum=1)
     parser.number("--rounds", 5, "rounds of each operation", minimum=1)
     parser.flag("--no-sync", "use durable=False in every arm, which exposes the cost in CPU")
     args = parser.parse_args()
     print(f"calibration: {host_calibration(Path())}")
     table = Table(
-        "engine:<8 | op:<6 | arm:<12 | p50 us:9.1f | p99 us:9.1f | mean us:9.1f | ratio:6.2f | "
-        "range:>11 | added:6.2f"
+        "engine:<8 | op:<4 | arm:<12 | mean us:8.1f | p50 us:8.1f | p99 us:8.1f | max ms:6.1f | "
+        "mean ratio:10.2f | range:>9 | p99 ratio:9.2f"
     )
     table.heading()
     for engine in args.engines or BUILT_IN:
