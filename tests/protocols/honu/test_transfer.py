@@ -8,6 +8,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
+from concur.honu.replication.compression import Zlib
 from concur.messages import size
 from concur.node import SECOND, seconds
 from concur.protocols.honu import Honu, parcels
@@ -18,7 +19,9 @@ from tests.protocols.harness import Table
 
 
 class Quiet(Replica):
-    """Keeps siblings, and reports no versions."""
+    """Keeps siblings, compresses as a site does, and reports no versions."""
+
+    compressor = Zlib()
 
     def new_settings(self):
         siblings = ((qualify("cart"), Conflicts("siblings")),)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from concur.effects import Timer
 from concur.honu.peers import answered_seeds, save_answered_seeds
+from concur.honu.replication.compression import Zlib
 from concur.honu.replication.options import DIAL_ONLY
 from concur.messages import digest, encode
 from concur.node import on, seconds
@@ -40,6 +41,8 @@ class Site(AntiEntropy):
     hurried: Map[str, tuple[int, bool]] = Map()  # an exchange's number; whether another is due
     was_empty: bool = False  # at the start
     writers: Map[str, tuple[tuple[str, str], ...]] = Map()  # each member's last two, with addresses
+
+    compressor = Zlib()
 
     def join(self) -> None:
         self.was_empty = self.records.head == 0

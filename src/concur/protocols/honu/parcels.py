@@ -4,9 +4,8 @@ A parcel is named by the checksum of its bytes. A later pull, or one from anothe
 answered with the same offers therefore continues with the blocks that have already arrived.
 """
 
-import zlib
 from collections.abc import Iterable, Iterator
-from typing import Any, Self
+from typing import Any, Protocol, Self
 
 import msgspec
 
@@ -27,24 +26,32 @@ SMALL_OFFER_BYTES = 1024
 """Smaller offers are compressed: much of their size is versions, which resemble each other."""
 
 
-def compress(data: bytes) -> bytes:
-    """Return `data` compressed, at the fastest level."""
-    return zlib.compress(data, 1)
+class Compressor(Protocol):
+    """What a driver supplies to shorten transfers.
+
+    The simulator has none: builds of a library compress differently, and so would their traces.
+    """
+
+    def compress(self, data: bytes) -> bytes:
+        """Return `data` compressed."""
+
+    def decompress(self, data: bytes, bytes_max: int) -> bytes:
+        """Return at most `bytes_max` bytes of what `data` holds. Raises BadInput."""
 
 
-def expand(data: bytes, kind: Any) -> Any:
+def expand(compressor: Compressor | None, data: bytes, kind: Any) -> Any:
     """Return the value of type `kind` in the compressed `data`. Raises BadInput."""
-    try:
-        return decode(zlib.decompressobj().decompress(data, EXPANDED_BYTES_MAX), kind)
-    except zlib.error as error:
-        raise BadInput(f"malformed compressed data: {error}") from None
+    if compressor is None:
+        raise BadInput("the data is compressed, and this replica has no compressor")
+    return decode(compressor.decompress(data, EXPANDED_BYTES_MAX), kind)
 
 
-def wrap(data: bytes, offers: int) -> tuple[Parcel, bytes]:
+def wrap(compressor: Compressor | None, data: bytes, offers: int) -> tuple[Parcel, bytes]:
     """Return the name and the bytes of the parcel for `data`, which encodes that many offers."""
-    compressed = len(data) <= min(offers * SMALL_OFFER_BYTES, EXPANDED_BYTES_MAX)
-    data = compress(data) if compressed else data
-    return Parcel(digest(data).hex(), len(data), compressed), data
+    if len(data) > min(offers * SMALL_OFFER_BYTES, EXPANDED_BYTES_MAX):
+        compressor = None
+    data = compressor.compress(data) if compressor else data
+    return Parcel(digest(data).hex(), len(data), compressor is not None), data
 
 
 def has_room(sizes: list[int]) -> bool:
@@ -96,11 +103,12 @@ class Partial(msgspec.Struct, frozen=True, array_like=True, gc=False):
             end = first + len(taken[first : first + most].partition(b"\1")[0])
             yield first, end - first
 
-    def unwrap(self) -> Contents:
+    def unwrap(self, compressor: Compressor | None) -> Contents:
         """Return the contents, once every block has arrived. Raises BadInput."""
         data = b"".join([data for _, data in sorted(self.pieces)])
         if digest(data).hex() != self.parcel.checksum:
             raise BadInput("a parcel does not match its checksum")
-        read = expand if self.parcel.compressed else decode
-        contents: Contents = read(data, Contents)
+        contents: Contents = (
+            expand(compressor, data, Contents) if self.parcel.compressed else decode(data, Contents)
+        )
         return contents

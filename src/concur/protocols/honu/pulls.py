@@ -201,8 +201,8 @@ class Pulling(Source):
         probes = reconcile.probes(self.table, transfer.pending[:nodes_max], window.size_bytes // 2)
         nodes = transfer.pending[: len(probes)]
         data, packed = encode(probes), b""
-        if parcels.SMALL_OFFER_BYTES < len(data) <= parcels.EXPANDED_BYTES_MAX:
-            probes, packed = (), parcels.compress(data)
+        if self.compressor and parcels.SMALL_OFFER_BYTES < len(data) <= parcels.EXPANDED_BYTES_MAX:
+            probes, packed = (), self.compressor.compress(data)
         self.take_off(address, replace(flight, nodes=nodes, probe_bytes=len(packed or data)))
         names = records.settings.replica, transfer.peer.settings.writer
         limits = window.size_bytes // 2, window.path
@@ -376,7 +376,7 @@ class Pulling(Source):
         self.drop_partial(checksum)
         for address in self.awaiting(checksum):
             try:
-                contents = partial.unwrap()
+                contents = partial.unwrap(self.compressor)
             except BadInput:
                 self.abandon_pull(address)
             else:

@@ -36,6 +36,7 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
     congested: Map[str, tuple[int, int]] = Map()  # by address: the rate, and the last Hello's time
 
     records_class: ClassVar[type[Records]] = Records
+    compressor: ClassVar[parcels.Compressor | None] = None
 
     @cached_property
     def records(self) -> Records:
@@ -63,7 +64,7 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
         known = m.source == records.settings.writer and m.puller in dict(records.state.members)
         try:
             if known and m.packed:
-                m = replace(m, probes=parcels.expand(m.packed, tuple[Probe, ...]))
+                m = replace(m, probes=parcels.expand(self.compressor, m.packed, tuple[Probe, ...]))
         except BadInput:
             known = False
         if not known or not reconcile.is_valid(m.probes, dict(records.cursors.trees)):
@@ -74,7 +75,7 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
         data = encode((reply.offers, reply.batches))
         if reply.offers and len(data) > min(m.inline_bytes_max, PIECE_BYTES_MAX):
             writes = sum([len(batch.writes) for batch in reply.batches])
-            parcel, data = parcels.wrap(data, len(reply.offers) + writes)
+            parcel, data = parcels.wrap(self.compressor, data, len(reply.offers) + writes)
             self.keep_parcel(parcel.checksum, data)
             reply = replace(reply, offers=(), batches=(), parcel=parcel)
         self.send(source, reply)
