@@ -228,7 +228,7 @@ VIRTUAL_LOG_MUTANTS: tuple[Mutant, ...] = (
     PacedMutant(VolatileSeal(), 3, CHAIN, 2, NativeOnly(), **directed("seal", 2.5)),
     SwarmMutant(TailFromOneServer(), 3, CHAIN, 7, NativeOnly()),
     PacedMutant(NoRepair(), 3, LIVENESS, 7, NativeOnly(), **directed("repair", 1.0)),
-    SwarmMutant(UnconditionalWrite(), 3, CHAIN, 10, NativeOnly()),
+    SwarmMutant(UnconditionalWrite(), 3, CHAIN, 14, NativeOnly()),
     SwarmMutant(ReadsPastTheStop(), 3, CHAIN, 4, VirtualLog()),
     SwarmMutant(NoRollForward(), 3, LIVENESS, 6, VirtualLog()),
     SwarmMutant(DeduplicationReset(), 3, CHAIN, 6, VirtualLog()),

@@ -5,9 +5,9 @@ until the slot is compacted, and proposes it again whenever a replica asks. That
 repairs lost messages, completes the slots of an earlier leader, and lets replicas catch up.
 """
 
+from binascii import crc32
 from functools import cached_property
 from typing import TYPE_CHECKING
-from zlib import crc32
 
 import msgspec
 
