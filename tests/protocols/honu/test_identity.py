@@ -148,6 +148,22 @@ def test_a_policy_can_change_for_keys_that_no_peer_has_seen():
         configure(a.table, Settings("a", conflicts=SIBLINGS))
 
 
+def test_a_policy_can_change_for_keys_that_no_past_peer_holds():
+    def meet(name, scope):
+        a.admit(Settings(name, scope=scope), State(members=((name, ""),)))
+
+    a = store("a")
+    a.write(Y, b"1", 0)
+    meet("partial", (X,))
+    configure(a.table, Settings("a", conflicts=((Y, Conflicts("siblings")),)))
+    a.reload()
+    meet("whole", (b"",))
+    a.remove_member("whole")
+    meet("partial", (X,))
+    with pytest.raises(BadInput, match="already replicated"):
+        configure(a.table, Settings("a"))
+
+
 @pytest.mark.parametrize(
     ("removals", "removed"),
     [

@@ -174,11 +174,12 @@ def configure(table: Table, settings: Settings) -> Settings:
 
 
 def _may_be_replicated(records: "Records", prefix: bytes) -> bool:
-    """Return False if the store wrote all keys under `prefix` after it last admitted a peer."""
+    """Return False if no admitted peer can have sent or received a key under `prefix`."""
     own, published = (records.settings.replica, *records.settings.former), records.cursors.published
     return any(
         each.version.replica not in own or each.version.seq <= published
-        for _, row in walk(records.table, b"d" + prefix)
+        for shared in shared_scope((prefix,), records.exposed())
+        for _, row in walk(records.table, b"d" + shared)
         for each in unpack(row)
     )
 
