@@ -146,7 +146,10 @@ def list_peers(records: Records, driver: "Core | None") -> tuple[Peer, ...]:
     roster = node.member_list()[1:] if node else load_members(records.table)[1]
     addresses = {each.replica: each.address for each in state.removals} | dict(state.members)
     addresses |= {member.id: member.address for member in roster}
-    addresses |= {name: each.address for name, each in driver.contacts.items()} if driver else {}
+    if driver is not None:
+        # Gossip follows a member that has moved since its last exchange with this site.
+        gossiped = {member.id for member in roster if member.live} - driver.in_touch()
+        addresses |= {k: each.address for k, each in driver.contacts.items() if k not in gossiped}
     addresses.pop(records.settings.replica, None)
     states = {member.id: member.state for member in roster if node}
     states |= dict.fromkeys(state.removed, "removed")

@@ -186,6 +186,34 @@ def add_site(cluster, rng):
 
 
 @action
+def correct_policy(cluster, rng):
+    """Add a site with the wrong conflict policy, use it while it is refused, and correct it."""
+    if len(cluster.sites) >= SITES_MAX:
+        return False
+    site = cluster.new_site(listens=rng.random() < 0.6)
+    cluster.choose_peers(site, rng)
+    cluster.open(site, conflicts={"c/": "siblings"})
+    value = _value(site, rng)
+    cluster.write(site, {"c/1": value}, lambda db: db.put("c/1", value))
+    _use(cluster, rng, site)
+    cluster.wait(rng.choice((0.1, 2)))
+    cluster.close(site)
+    cluster.open(site, conflicts={}, reconfigure=True)
+    return True
+
+
+@action
+def toggle_listening(cluster, rng):
+    """Make a site that listens dial only, or the reverse."""
+    if len(cluster.sites) < 3:
+        return False
+    _end(cluster, rng, site := rng.choice(cluster.sites[2:]))
+    site.listens = not site.listens
+    cluster.choose_peers(site, rng)
+    return _start(cluster, rng, site)
+
+
+@action
 def retire(cluster, rng):
     """Destroy a site, and leave its address to others."""
     if len(cluster.sites) < 3:

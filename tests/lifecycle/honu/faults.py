@@ -3,6 +3,8 @@
 from contextlib import contextmanager
 from unittest.mock import patch
 
+from msgspec.structs import replace
+
 from concur.honu.peers import CatchUp
 from concur.honu.replication.site import Site
 from concur.protocols.honu import merge, reconcile
@@ -31,6 +33,25 @@ def merge_forgets():
         return False
 
     with patch.object(merge, "covers", never), patch.object(reconcile, "covers", never):
+        yield
+
+
+@fault
+def tombstones_go_early():
+    """A site collects a tombstone before the others have it."""
+    with patch.object(Records, "collectable", Records.known):
+        yield
+
+
+@fault
+def partial_site_vouches():
+    """A site trusts a peer that holds one prefix to have passed on the writes to all."""
+    learn = Records.learn
+
+    def trusting(records, peer, state):
+        learn(records, replace(peer, scope=(b"",)), state)
+
+    with patch.object(Records, "learn", trusting):
         yield
 
 

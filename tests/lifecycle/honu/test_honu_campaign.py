@@ -15,11 +15,18 @@ SHORT_RUN = (
     "sqlite 3 3 remove-each-other:1 idle:1 rejoin:1 lose-disk:1 kill:1 remove-departed:1 remove:1",
     "sqlite 2 4 add-site:1 slow-link:1 put-large:1 partition:1 read-with-ticket:1 heal:1 retire:1 "
     "atomic-batch:1 move:1 stop:1 reopen:1",
+    "sqlite 2 5 correct-policy:1 toggle-listening:1",
 )
 
 FOUND = {
     "writer-continues": ("reused version", "sqlite 2 1 put:4 restore:4"),
     "merge-forgets": ("revival", "sqlite 2 1 put:2 put:1 restore-after-collection:2"),
+    "tombstones-go-early": (
+        "revival",
+        "sqlite 3 1011 clone-machine:230 reboot:442 slow-link:755 slow-link:419 atomic-batch:200 "
+        "put-large:246 read-with-ticket:828 atomic-batch:940 add-site:932 put-large:250",
+    ),
+    "partial-site-vouches": ("lost write", "sqlite 4 1000 batch:1 batch:2 batch:3"),
     "batch-splits": ("partial batch", "sqlite 2 1 atomic-batch:1"),
     "strangers-join": ("mixed", "sqlite 2 1 stranger:1"),
     "old-answer-confirms": ("early return", "sqlite 2 1 wait-for-peers:4"),
@@ -39,6 +46,10 @@ REGRESSIONS = {
         "add-site:90 add-site:984 add-site:814 rejoin:675",
     "a member whose removal is void still supports atomic batches":
         "sqlite 3 347 remove-each-other:904 idle:878 atomic-batch:144",
+    "a dial-only site does not wait for a member that has stopped listening":
+        "sqlite 4 10107 remove-departed:608 wait-for-peers:707 restore:194 reboot:545 rejoin:201 "
+        "wait-for-peers:429 reboot:305 reboot:187 clone-machine:787 reboot:415 clone-machine:176 "
+        "seed-site:405 increment:154 seed-site:40 wait-for-peers:544 reboot:695",
 }  # fmt: skip
 
 
