@@ -123,7 +123,7 @@ def test_lmdb_grows_its_map_within_a_transaction(tmp_path, monkeypatch):
     with closing(lmdb.LMDB(tmp_path, False)) as engine:
         for number in range(60):
             write(engine, b"%02d" % number, bytes(1500))
-        with engine.snapshot() as snapshot:
+        with engine.read_snapshot() as snapshot:
             table = engine.begin()
             table.delete(b"00")
             table.put(b"large", bytes(3 << 20))

@@ -66,7 +66,7 @@ class DirtyReads(SQLite):
 
 
 class LiveSnapshots(Memory):
-    def snapshot(self):
+    def read_snapshot(self):
         return nullcontext(self)
 
 
@@ -94,13 +94,13 @@ def test_a_wrong_engine_is_caught(engine, complaint):
 @pytest.mark.parametrize("engine", ENGINES)
 def test_closing_an_engine_ends_its_snapshots(tmp_path, engine):
     first = engine_class(engine)(tmp_path, False)
-    with first.snapshot() as snapshot:
+    with first.read_snapshot() as snapshot:
         first.close()
         with pytest.raises(honu.Closed):
             snapshot.get(b"a")
         with closing(engine_class(engine)(tmp_path, False)) as second:
             assert second.get(b"a") is None
-    with pytest.raises(honu.Closed), first.snapshot():
+    with pytest.raises(honu.Closed), first.read_snapshot():
         pass
 
 

@@ -72,7 +72,7 @@ def test_readers_see_whole_commits_in_order_while_the_journal_is_folded(tmp_path
         while not seen or not writing.done():
             seen += [engine.get(key) for key in keys]
             (scanned,) = {value for _, value in engine.scan(b"k", b"l", 9)}
-            with engine.snapshot() as snapshot:
+            with engine.read_snapshot() as snapshot:
                 (fixed,) = {snapshot.get(key) for key in keys}
             seen += [scanned, fixed]
         writing.result()

@@ -20,8 +20,8 @@ class Watched(SQLite):
         self.opened = 0
 
     @contextmanager
-    def snapshot(self):
-        with super().snapshot() as snapshot:
+    def read_snapshot(self):
+        with super().read_snapshot() as snapshot:
             self.opened += 1
             if self.loses:
                 snapshot.end(SnapshotLost("the map has grown"))

@@ -53,7 +53,7 @@ def _fill(directory: Directory, store: "Store", has_snapshots: bool) -> None:
         directory.start_creation(source.name, PARTIAL)
         with suppress(SnapshotLost), closing(type(source)(directory.engine_path, True)) as copy:
             if has_snapshots:
-                with source.snapshot() as snapshot:
+                with source.read_snapshot() as snapshot:
                     _copy(snapshot, copy)
             else:
                 store.read(lambda records: _copy(records.table, copy))

@@ -2,10 +2,10 @@
 
 Nothing in a directory can prove that the directory is the latest of its kind, because a backup or a
 copy has the same contents. The proof is therefore a *token* in the machine's volatile memory. A
-clean close leaves one, which names the writer, the end of its feed and the directory. `open`
-continues that writer only if it can consume that token, which succeeds once. After a restore, a
-copy, a crash or a reboot there is none, and the store goes on as a new writer. Losing a token is
-always safe, and costs one more entry in the version vectors.
+clean close leaves one, which names the writer, how far it has written and published, and the
+directory. `open` continues that writer only if it can consume that token, which succeeds once.
+After a restore, a copy, a crash or a reboot there is none, and the store goes on as a new writer.
+Losing a token is always safe, and costs one more entry in the version vectors.
 
 The row `p` records where the store was, so that a copy can become a member of its own.
 """
@@ -92,7 +92,9 @@ def new_replica() -> str:
 
 
 def _token(records: Records, place: Place) -> str:
-    return digest(encode((records.settings.writer, records.head, place.inode))).hex()[:24]
+    # With an older `published`, a restored store would take its peers' knowledge for a rollback.
+    proof = records.settings.writer, records.head, records.cursors.published, place.inode
+    return digest(encode(proof)).hex()[:24]
 
 
 def resume_writer(records: Records, place: Place, is_new: bool) -> None:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 DEFAULT_CLUSTER = "default"
 
-Members = tuple[Member | None, tuple[Member, ...]]
+Roster = tuple[Member | None, tuple[Member, ...]]
 """This replica's record, and those of all others."""
 
 
@@ -68,7 +68,7 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
     reward : float or None
         The bandit's estimate of the reward for the next one, from 0 to 1.
     problem : str or None
-        Why it cannot be reached, or why the two refuse to replicate.
+        Why it cannot be reached, or why the two cannot replicate.
     """
 
     address: str
@@ -82,10 +82,10 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
     problem: str | None = None
 
 
-def load_members(table: Table) -> Members:
+def load_members(table: Table) -> Roster:
     """Return the durable fields of SWIM."""
     row = table.get(b"w")
-    members: Members = (None, ()) if row is None else decode(row, Members)
+    members: Roster = (None, ()) if row is None else decode(row, Roster)
     return members
 
 
@@ -193,8 +193,9 @@ def _occupant(records: Records, driver: "Core", address: str) -> str:
 
 
 def _problem(driver: "Core", address: str) -> str | None:
-    refusal = node.refusals.get(address) if (node := driver.node) else None
-    return driver.network.problems.get(address) or refusal
+    node = driver.node
+    reason = None if node is None else node.refusals.get(address) or node.blocked.get(address)
+    return driver.network.problems.get(address) or reason
 
 
 def replication_error(records: Records, driver: "Core | None") -> str | None:
@@ -228,8 +229,9 @@ class CatchUp:
 
         self._store, self._driver = store, driver
         self._wanted: dict[str, int] = {}  # where each writer's feed ended after the start
-        self._own, self._greetings, peers = store.read(
-            lambda r: ((r.settings.writer, r.head), driver.greetings, list_peers(r, driver))
+        self._confirmed: set[str] = set()  # ids and addresses
+        self._own, self._greetings = store.read(
+            lambda r: ((r.settings.writer, r.head), driver.greetings)
         )
         named = {
             each
@@ -240,11 +242,8 @@ class CatchUp:
         if driver.network.address in named:
             raise BadInput(f"peer: {driver.network.address} is this site, expected another")
         driver.invite(*sorted(named))
-        self._behind = [Peer(address=address) for address in sorted(named)] or [
-            peer
-            for peer in peers
-            if driver.options.listen or not DIAL_ONLY.fullmatch(peer.address)  # or they never meet
-        ]
+        self._behind = [Peer(address=address) for address in sorted(named)]
+        self._named = tuple(self._behind)
 
     def done(self) -> bool:
         """Return whether all are caught up, and exchange with those that are not. Raises Closed."""
@@ -253,20 +252,28 @@ class CatchUp:
         return finished
 
     def _check(self, records: Records) -> bool:
-        known, confirmed = dict(records.state.known), set()
+        if records.settings.writer != self._own[0]:  # the writes may have moved to the new writer
+            self._own, self._confirmed = (records.settings.writer, records.head), set()
+        known = dict(records.state.known)
         for name, contact in self._driver.contacts.items():
             if contact.answered > self._greetings and name not in records.state.removed:
                 wanted = contact.writer, self._wanted.setdefault(contact.writer, contact.head)
                 if covers(dict(contact.known), self._own) and covers(known, wanted):
-                    confirmed |= {name, contact.address}
-        listed = {peer.replica: peer for peer in list_peers(records, self._driver) if peer.replica}
+                    self._confirmed |= {name, contact.address}
         self._behind = [
-            listed.get(peer.replica or "", peer)  # it may have moved
-            for peer in self._behind
-            if (peer.replica or peer.address) not in confirmed
+            peer
+            for peer in self._named or self._members(records)
+            if (peer.replica or peer.address) not in self._confirmed
             and peer.replica not in records.state.removed
         ]
         return not self._behind and not records.is_removed()
+
+    def _members(self, records: Records) -> list[Peer]:
+        """Return the peers that this site can meet, with those that it has just learned of."""
+        from concur.honu.replication.options import DIAL_ONLY
+
+        listens, peers = self._driver.options.listen, list_peers(records, self._driver)
+        return [peer for peer in peers if listens or not DIAL_ONLY.fullmatch(peer.address)]
 
     def timeout(self, timeout_s: float) -> PeerTimeout:
         """Return the error that names the sites that are behind, with the known reasons."""

@@ -171,7 +171,7 @@ class Store:
         """
         if not self.engine.has_snapshots:
             return self.step(work)
-        with self.engine.snapshot() as snapshot:
+        with self.engine.read_snapshot() as snapshot:
             return work(snapshot)
 
     def _transact(self, work: Callable[[Any], T], with_records: bool) -> T:
@@ -201,8 +201,8 @@ class Store:
             if stepped and stepped.writer != self.settings.writer:
                 if stepped.replica == self.settings.replica:
                     log.warning(
-                        "%s: was rolled back or cloned with its memory; its unreplicated writes "
-                        "now belong to writer %s",
+                        "%s: was rolled back or cloned with its memory; the writes since its last "
+                        "exchange now belong to writer %s, and may restore keys deleted since",
                         self.path,
                         stepped.writer,
                     )

@@ -15,7 +15,7 @@ Method = TypeVar("Method", bound=Callable[..., Any])
 
 
 class Snapshot(Protocol):
-    """A read-only view of one committed state, from `Engine.snapshot`."""
+    """A read-only view of one committed state, from `Engine.read_snapshot`."""
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of `key`, or None."""
@@ -31,7 +31,8 @@ class Engine(ABC):
 
     The database runs one transaction at a time, and one `get` or `scan` at a time, from any thread.
     A `get` or `scan` may run during a transaction, and must see only whole, committed ones. Raise
-    `StorageError` when the storage fails. `snapshot` is optional. `check_engine` tests a subclass.
+    `StorageError` when the storage fails. `read_snapshot` is optional. `check_engine` tests a
+    subclass.
 
     Parameters
     ----------
@@ -79,7 +80,7 @@ class Engine(ABC):
     def close(self) -> None:
         """Release all files and threads. No transaction is open."""
 
-    def snapshot(self) -> AbstractContextManager[Snapshot]:
+    def read_snapshot(self) -> AbstractContextManager[Snapshot]:
         """Return a context manager for a view of the state that is committed when it is entered.
 
         Any thread may open, read or leave a snapshot, during transactions and beside other
@@ -90,13 +91,13 @@ class Engine(ABC):
 
     @property
     def has_snapshots(self) -> bool:
-        """Whether the engine implements `snapshot`.
+        """Whether the engine implements `read_snapshot`.
 
         A subclass that overrides `get` or `scan` may change what they return, so it does not
         inherit snapshots.
         """
-        kind = next(k for k in type(self).__mro__ if vars(k).keys() & {"get", "scan", "snapshot"})
-        return "snapshot" in vars(kind)
+        reads = {"get", "scan", "read_snapshot"}
+        return "read_snapshot" in next(vars(k) for k in type(self).__mro__ if reads & set(vars(k)))
 
 
 def failure(directory: Path, error: BaseException) -> StorageError:

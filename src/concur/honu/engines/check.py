@@ -126,7 +126,7 @@ def _readers_see_commits(open_engine: Opener) -> None:
             if pairs := engine.scan(b"", None, 99):
                 _expect("a scan during a commit", pairs, [(key, pairs[0][1]) for key in keys])
             if engine.has_snapshots:
-                with engine.snapshot() as snapshot:
+                with engine.read_snapshot() as snapshot:
                     values = {snapshot.get(key) for key in keys}
                 _expect("counting the commits that a snapshot shows", len(values), 1)
         writing.result()
@@ -145,7 +145,7 @@ def _snapshots_keep_their_state(open_engine: Opener) -> None:
                 table.put(key, committed[key])
             table.delete(key)
             del committed[key]
-            snapshot = opened.enter_context(engine.snapshot())
+            snapshot = opened.enter_context(engine.read_snapshot())
             engine.commit()
         finally:
             engine.rollback()

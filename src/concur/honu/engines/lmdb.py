@@ -181,7 +181,7 @@ class LMDB(Engine):
         with self._map_lock, self._environment.begin() as transaction:
             return _Reader(self.directory, transaction).scan(start, stop, limit)
 
-    def snapshot(self) -> AbstractContextManager[Snapshot]:
+    def read_snapshot(self) -> AbstractContextManager[Snapshot]:
         return self._snapshots.open(self._start_reading)
 
     @_reported

@@ -133,7 +133,7 @@ class RocksDB(Engine):
         finally:
             cursor.close()
 
-    def snapshot(self) -> AbstractContextManager[Snapshot]:
+    def read_snapshot(self) -> AbstractContextManager[Snapshot]:
         return self._snapshots.open(self._start_reading)
 
     @_reported

@@ -8,8 +8,8 @@ every search that passes it. Such values go into a second table, and leave NULL 
 A small transaction appends one row to the table `journal`, and so touches about one page wherever
 its keys lie. The journal's writes are also kept in memory, in front of the B-tree. Once there are
 many, they are *folded* into the tree in the order of their keys. A large transaction folds the
-journal and then writes to the tree directly. So does the first one after opening, which may store
-a new format number: a release that knows no journal must find that.
+journal and then writes to the tree directly. So does the first one after opening, because it may
+store a new format number, which releases without a journal must see in order to refuse the file.
 
 One process owns the file. The `unix-excl` VFS then keeps the log's index in memory, and makes no
 system call to lock a transaction. Other programs find the file locked.
@@ -99,7 +99,7 @@ class _Reader:
     def __init__(self, directory: Path, connection: sqlite3.Connection) -> None:
         self.directory = directory
         self.connection = connection
-        self.execute = connection.cursor().execute
+        self.execute = connection.execute  # no shared cursor: a signal handler may read too
 
     def get(self, key: bytes) -> bytes | None:
         try:
@@ -311,21 +311,25 @@ class SQLite(Engine):
         if self._journal.in_doubt:
             self._journal.recover()
 
-    def snapshot(self) -> AbstractContextManager[Snapshot]:
+    def read_snapshot(self) -> AbstractContextManager[Snapshot]:
         return self._snapshots.open(self._start_reading)
 
     @_reported
     def _start_reading(self) -> tuple[Snapshot, Callable[[], None]]:
         spare = self._spare_readers
         reader = spare.pop() if spare else _Reader(self.directory, self._connect())
-        while True:
-            recent = self._journal.recent
-            reader.execute("BEGIN")
-            reader.execute("SELECT 1 FROM pairs LIMIT 0")  # the first read fixes the state
-            view = recent.copy(reader)
-            if self._is_valid(recent):
-                return view, partial(self._stop_reading, reader)
-            reader.connection.rollback()
+        try:
+            while True:
+                recent = self._journal.recent
+                reader.execute("BEGIN")
+                reader.execute("SELECT 1 FROM pairs LIMIT 0")  # the first read fixes the state
+                view = recent.copy(reader)
+                if self._is_valid(recent):
+                    return view, partial(self._stop_reading, reader)
+                reader.connection.rollback()
+        except BaseException:
+            self._stop_reading(reader)  # an open transaction would keep the log from shrinking
+            raise
 
     @_reported
     def _stop_reading(self, reader: _Reader) -> None:

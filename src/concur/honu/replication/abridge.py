@@ -2,7 +2,8 @@
 
 The members, the removals and the vector entries of retired writers grow with a cluster's history
 and rarely change. Each summary names that part by a digest, and says which of the receiver's it has
-cached. The sender leaves the part out once the receiver has it.
+cached. The sender leaves the part out once the receiver has it. A pull likewise leaves out the
+vector entries that were in the settled part of its sender's last summary.
 """
 
 from msgspec.structs import replace
@@ -10,8 +11,9 @@ from msgspec.structs import replace
 from concur.messages import digest, encode
 from concur.parts.swim import MEMBERS_MAX
 from concur.protocols.honu.messages import Summary
+from concur.protocols.honu.pull_messages import Pull
 from concur.protocols.honu.stability import State
-from concur.protocols.honu.versions import join, member_of
+from concur.protocols.honu.versions import Vector, join, member_of
 
 VECTORS = ("known", "stable", "low")
 LISTS = ("members", "removed", "removals", "upgraded")
@@ -38,16 +40,21 @@ class Abridger:
     def __init__(self) -> None:
         self._theirs: dict[str, tuple[bytes, State]] = {}
         self._confirmed: dict[str, bytes] = {}
+        self._sent: dict[str, tuple[bytes, Vector]] = {}
 
     def forget(self, address: str) -> None:
         """Drop what is cached for `address`, whose link has ended."""
         self._theirs.pop(address, None)
         self._confirmed.pop(address, None)
+        self._sent.pop(address, None)
 
     def abridge(self, address: str, summary: Summary) -> Summary:
         """Return `summary` as it is sent to `address`."""
         hot, cold = split(summary.state)
         name, cached = digest(encode(cold)), self._theirs.get(address, (b"",))[0]
+        if len(self._sent) >= MEMBERS_MAX:
+            self._sent.clear()
+        self._sent[address] = name, cold.known
         if self._confirmed.get(address) == name:
             return replace(summary, state=hot, settled=name, cached=cached)
         return replace(summary, cached=cached)
@@ -68,3 +75,17 @@ class Abridger:
         vectors = {each: join(getattr(cold, each), getattr(hot, each)) for each in VECTORS}
         lists = {each: getattr(cold, each) for each in LISTS}
         return replace(summary, state=replace(hot, **vectors, **lists))
+
+    def abridge_pull(self, address: str, pull: Pull) -> Pull:
+        """Return `pull` as it is sent to `address`."""
+        name, known = self._sent.get(address, (b"", ()))
+        if not known or not (settled := set(known)) <= set(pull.known):
+            return pull
+        return replace(pull, known=tuple([d for d in pull.known if d not in settled]), settled=name)
+
+    def expand_pull(self, address: str, pull: Pull) -> Pull | None:
+        """Return the whole of a received `pull`, or None if its settled part is not cached."""
+        if not pull.settled:
+            return pull
+        name, cold = self._theirs.get(address, (b"", State()))
+        return replace(pull, known=join(cold.known, pull.known)) if name == pull.settled else None

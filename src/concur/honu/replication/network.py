@@ -15,7 +15,7 @@ from concur.honu.replication.abridge import Abridger
 from concur.honu.replication.options import DIAL_ONLY, Options, canonical
 from concur.messages import Codec, Message
 from concur.parts.swim import MEMBERS_MAX
-from concur.protocols.honu import messages
+from concur.protocols.honu import messages, pull_messages
 from concur.protocols.honu.versions import FORMAT
 from concur.serve.net.addresses import join_address, split_address
 from concur.serve.net.dialler import Dialler
@@ -88,6 +88,8 @@ class Network(Transport):
         """Queue `message` until the next `flush`, or until `address` has been dialled."""
         if isinstance(message, messages.Hello | messages.HelloReply):
             message = replace(message, summary=self._abridger.abridge(address, message.summary))
+        elif isinstance(message, pull_messages.Pull):
+            message = self._abridger.abridge_pull(address, message)
         data = self._codec.encode(message)
         if self.reaches(address):
             self.send("", self.address, address, "", data)
@@ -155,4 +157,8 @@ class Network(Transport):
             if (summary := self._abridger.expand(source, message.summary)) is None:
                 return  # the next summary from here tells the peer to send all
             message = replace(message, summary=summary)
+        elif isinstance(message, pull_messages.Pull):
+            if (pull := self._abridger.expand_pull(source, message)) is None:
+                return  # the puller takes it for lost
+            message = pull
         self._deliver(source, message)

@@ -23,8 +23,8 @@ from concur.protocols.honu.messages import Refusal, RequestId, Summary
 from concur.values import Map, Set
 
 STRANGER = (
-    "the two sites belong to different clusters, and one has an address that the other's cluster "
-    "once used; to join them, give one a `peers` address that it has not contacted before"
+    "the two sites belong to different clusters, and this address was reused; to join the "
+    "clusters, add an address that it has never contacted to the `peers` of one site"
 )
 
 

@@ -244,6 +244,8 @@ class AntiEntropy(Pulling):
             return f"two stores have the id {own}: the younger one takes a new id"
         if max(peer.state.floor, peer.state.round) > PEER_COUNT_MAX:
             return f"replica {name} has a counter out of range: remove it, and start empty"
+        if len(dict(records.state.members + peer.state.members)) > MEMBERS_MAX + 1:
+            return f"with those of replica {name}, there are over {MEMBERS_MAX} other members"
         for replica in (name, own):
             if replica in records.state.removed:
                 return f"replica {replica} was removed: it can only join again as a new member"

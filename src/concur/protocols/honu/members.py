@@ -99,7 +99,8 @@ class Members(Merging):
         self._become(replace(old, replica=replica, epoch="", former=former))
 
     def _become(self, settings: Settings) -> None:
-        self.save(replace(self.state, known=self.known()))
+        if self.head > self.cursors.began:  # a writer that wrote nothing needs no entry
+            self.save(replace(self.state, known=self.known()))
         self._advance(began=self.head)
         self.settings = settings
         self.table.put(b"msettings", encode(settings))

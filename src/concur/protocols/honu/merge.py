@@ -4,10 +4,10 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from concur.protocols.honu.batches import Batch, keep, name_of, release
+from concur.protocols.honu.batches import Batch, keep, load, name_of, release
 from concur.protocols.honu.history import archive, archived, is_marked
 from concur.protocols.honu.trees import Trees
-from concur.protocols.honu.versions import Revision, Vector, covers, current, dots, pack
+from concur.protocols.honu.versions import Dot, Revision, Vector, covers, current, dots, pack
 
 
 class Merging(Trees):
@@ -28,8 +28,14 @@ class Merging(Trees):
         ours, theirs = dict(self.known()), dict(peer_known)
         caught_up = self.cursors.summarised == self.head
         arrived, keys = [], []
+        beaten = {each for batch in batches for each in self._beaten(batch, ours, now_ns)}
+        if beaten:  # like any version that this store has seen replaced
+            offers = [
+                (key, [each for each in offered if each.version.dot not in beaten])
+                for key, offered in offers
+            ]
         for batch in batches:
-            for key, write in batch.writes:
+            for key, write in [each for each in batch.writes if each[1].version.dot not in beaten]:
                 keys.append(key)
                 # The write need not be current at the peer, so it says nothing about other ones.
                 arrived += [(key, each) for each in self._merge(key, [write], ours, {}, now_ns)]
@@ -43,6 +49,31 @@ class Merging(Trees):
         if caught_up:
             self._advance(summarised=self.head)
         return arrived
+
+    def _beaten(self, batch: Batch, ours: Mapping[str, int], now_ns: int) -> list[Dot]:
+        """Retire the new writes of `batch` that lose to a collected delete of another batch.
+
+        Only a site that was restored, or joined late, can write such a batch. Their dots are
+        returned. Without this, each batch would win some of the keys that both have.
+        """
+        rivals, absent = {}, []
+        for key, write in batch.writes:
+            if not (held := current(self.table, key)):
+                absent += [] if covers(ours, write.version.dot) else [(key, write)]
+            elif (version := held[0].version).batch:
+                rank = self.settings.conflicts_of(key).rank
+                if rank(key, version) > rank(key, write.version):
+                    rivals[name_of(version)] = version
+        won: set[bytes] = set()
+        for version in rivals.values() if absent else ():
+            if rival := load(self.table, version):
+                won.update(dict(rival.writes), rival.collected)
+        lost = [(key, write) for key, write in absent if key in won]
+        for key, write in lost:
+            if archived(self.table, key, write.version.id) is None:
+                self._retire(key, write, now_ns, lost=True)
+                self.save(replace(self.state, conflicts=self.state.conflicts + 1))
+        return [write.version.dot for _, write in lost]
 
     def lacking(self, batches: Iterable[Batch]) -> set[bytes]:
         """Return the names of the batches that omit a key of this store, and so have to wait.

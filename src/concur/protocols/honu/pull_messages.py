@@ -30,7 +30,7 @@ class Parcel(msgspec.Struct, frozen=True, array_like=True, gc=False):
     compressed: bool
 
 
-class Path(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class LinkEstimate(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """What a puller has measured: the least round trip, and bytes per second if they queue."""
 
     rtt_ns_min: Count = 0
@@ -41,7 +41,7 @@ class Pull(Message, frozen=True):
     """`puller`, which has seen `known`, asks `source` about some nodes, or about none.
 
     Long `probes` travel compressed in `packed` instead. Offers of more than `inline_bytes_max`
-    become a parcel.
+    become a parcel. `settled` lets a link abridge `known`, as in `Summary`.
     """
 
     request: RequestId
@@ -51,7 +51,8 @@ class Pull(Message, frozen=True):
     probes: tuple[Probe, ...]
     packed: bytes = b""
     inline_bytes_max: Count = 0
-    path: Path = Path()
+    path: LinkEstimate = LinkEstimate()
+    settled: bytes = b""
 
 
 class PullReply(Message, frozen=True):
@@ -71,7 +72,7 @@ class Fetch(Message, frozen=True):
     checksum: Checksum
     first: Count
     blocks: Count
-    path: Path
+    path: LinkEstimate
 
 
 class Piece(Message, frozen=True):

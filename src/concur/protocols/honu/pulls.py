@@ -18,11 +18,11 @@ from concur.protocols.honu import parcels, reconcile
 from concur.protocols.honu.batches import Batch, name_of
 from concur.protocols.honu.messages import Hello, HelloReply, Offer, Pulled, RequestId, Summary
 from concur.protocols.honu.parcels import BLOCK_BYTES, Partial
-from concur.protocols.honu.pull_messages import Fetch, Parcel, Path, Piece, Pull, PullReply
+from concur.protocols.honu.pull_messages import Fetch, LinkEstimate, Parcel, Piece, Pull, PullReply
 from concur.protocols.honu.reconcile import PROBES_MAX, TreeNode
 from concur.protocols.honu.settings import shared_scope
 from concur.protocols.honu.source import CONGESTED_S, Source
-from concur.protocols.honu.versions import Revision, Vector, covers
+from concur.protocols.honu.versions import Revision, Vector, covers, member_of
 from concur.protocols.honu.window import Window
 from concur.values import Map
 
@@ -42,6 +42,10 @@ PARTIAL_S = 3600.0
 """A replica keeps an incomplete parcel for this long after its last piece, if it has the room."""
 PAUSE_NS = 1_000_000
 """The pause between two steps of background work, in which the application can write."""
+PARTIAL_BATCH = (
+    "it holds only a part of an atomic batch, which this site must get from one that holds all of "
+    "it; if none does, remove the batch's author, replica {}"
+)
 
 
 class Flight(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -91,6 +95,7 @@ class Pulling(Source):
     transfers: Map[str, Transfer] = Map()  # by address
     partials: Map[str, Partial] = Map()  # by checksum; they outlive pulls
     deferred_ns: Map[str, int] = Map()  # by address: since when
+    blocked: Map[str, str] = Map()  # by address: why pulls from there skip a part of a batch
 
     def wall_ns(self) -> int:
         """Return the time for retention. Only a driver's engine keeps a history that needs one."""
@@ -126,6 +131,7 @@ class Pulling(Source):
         ]
         if not pending:
             self.deferred_ns = self.deferred_ns.discard(address)
+            self.blocked = self.blocked.discard(address)
             records.learn(peer.settings, peer.state)
             self.on_applied((), [])
         return () if pending and self.defers(address, peer) else tuple(pending)
@@ -183,7 +189,7 @@ class Pulling(Source):
                 self.send_pull(address, transfer.batch)
         self.await_progress(address)
 
-    def take_off(self, address: str, flight: Flight) -> None:
+    def record_request(self, address: str, flight: Flight) -> None:
         transfer = self.transfers[address]
         pending, flights = transfer.pending[len(flight.nodes) :], (*transfer.flights, flight)
         transfer = replace(transfer, pending=pending, flights=flights)
@@ -203,7 +209,7 @@ class Pulling(Source):
         data, packed = encode(probes), b""
         if self.compressor and parcels.SMALL_OFFER_BYTES < len(data) <= parcels.EXPANDED_BYTES_MAX:
             probes, packed = (), self.compressor.compress(data)
-        self.take_off(address, replace(flight, nodes=nodes, probe_bytes=len(packed or data)))
+        self.record_request(address, replace(flight, nodes=nodes, probe_bytes=len(packed or data)))
         names = records.settings.replica, transfer.peer.settings.writer
         limits = window.size_bytes // 2, window.path
         self.send(address, Pull(flight.request, *names, records.known(), probes, packed, *limits))
@@ -222,7 +228,7 @@ class Pulling(Source):
             for first, blocks in self.partials[checksum].gaps(asked, window.piece_blocks):
                 flight = self.new_flight(window)
                 flight = replace(flight, checksum=checksum, first=first, blocks=blocks)
-                self.take_off(address, flight)
+                self.record_request(address, flight)
                 self.send(address, Fetch(flight.request, checksum, first, blocks, window.path))
                 room -= blocks
                 if room <= 0:
@@ -290,7 +296,7 @@ class Pulling(Source):
         self.transfers = self.transfers.remove(address)
         self.cancel_timer(("pull", address))
 
-    def note_progress(self, address: str, path: Path) -> None:
+    def note_progress(self, address: str, path: LinkEstimate) -> None:
         super().note_progress(address, path)
         # Pulls in both directions wait in the same queues. If one had the longer target, it would
         # starve the other.
@@ -306,7 +312,7 @@ class Pulling(Source):
         flights = self.transfers[address].flights if address in self.transfers else ()
         return next((flight for flight in flights if flight.request == request), None)
 
-    def land(self, address: str, flight: Flight, size_bytes: int) -> Transfer:
+    def complete_request(self, address: str, flight: Flight, size_bytes: int) -> Transfer:
         """Return the pull from `address` after an answer of `size_bytes` to `flight`."""
         transfer, rtt_ns = self.transfers[address], self.link_clock() - flight.sent_ns
         window = transfer.window.after_reply(size_bytes, rtt_ns, flight.delivered_bytes)
@@ -331,7 +337,7 @@ class Pulling(Source):
             self.abandon_pull(source)
             return
         size_bytes, count = size(m), len(m.children)
-        transfer = self.land(source, flight, size_bytes)
+        transfer = self.complete_request(source, flight, size_bytes)
         deeper = [
             child
             for node, theirs in zip(flight.nodes, m.children, strict=False)
@@ -356,11 +362,14 @@ class Pulling(Source):
     def handle_piece(self, source: str, m: Piece) -> None:
         flight, partial = self.flight_of(source, m.request), self.partials.get(m.checksum)
         if flight is not None and flight.blocks:
-            self.transfers = self.transfers.put(source, self.land(source, flight, len(m.data)))
+            self.transfers = self.transfers.put(
+                source, self.complete_request(source, flight, len(m.data))
+            )
         # A piece counts even if its pull was abandoned while it was on the way.
         if partial is not None and (grown := partial.add(m.first, m.data)) is not partial:
-            self.keep_partial(grown)
-            if 0 not in grown.arrived:
+            if 0 in grown.arrived:
+                self.keep_partial(grown)
+            elif self.awaiting(m.checksum):  # else the next pull fetches this piece again
                 self.open_parcel(grown)
         elif partial and flight and 1 not in partial.arrived[flight.first :][: flight.blocks]:
             # The source lacks the parcel. Fetch those that it holds; a later pull gets the rest.
@@ -404,6 +413,8 @@ class Pulling(Source):
                 [o for o in offers if not o[1] or name_of(o[1][0].version) not in lacking]
             )
             transfer = replace(transfer, skipped=True)
+            author = member_of(min(lacking).partition(b"\0")[0].decode())
+            self.blocked = self.blocked.put(address, PARTIAL_BATCH.format(author))
         conflicts = records.state.conflicts
         arrived = records.apply(offers, peer.state.known, self.wall_ns(), batches)
         if records.state.conflicts > conflicts:
@@ -414,6 +425,7 @@ class Pulling(Source):
     def end_pull(self, address: str, transfer: Transfer) -> None:
         # Every node was either equal or fetched, so this store has seen all that the peer had.
         if not transfer.skipped:
+            self.blocked = self.blocked.discard(address)
             self.records.learn(transfer.peer.settings, transfer.peer.state)
         self.transfers = self.transfers.remove(address)
         self.cancel_timer(("pull", address))

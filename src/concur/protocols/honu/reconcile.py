@@ -8,7 +8,7 @@ from collections.abc import Container, Iterable
 
 from concur.messages import digest, encode
 from concur.parts.engine import Table
-from concur.protocols.honu.batches import Batch, load, name_of
+from concur.protocols.honu.batches import BATCH_BYTES_MAX, BATCH_KEYS_MAX, Batch, load, name_of
 from concur.protocols.honu.messages import Offer, Summary
 from concur.protocols.honu.pull_messages import Probe, Pull, PullReply
 from concur.protocols.honu.records import Records
@@ -181,7 +181,9 @@ def are_valid(
     """Return whether a replica can have written `offers` and `batches`, under `prefixes`."""
     for batch in batches:
         names = {each.version.batch and name_of(each.version) for _, each in batch.writes}
-        if len(names) != 1 or 0 in names:
+        keys = len(batch.writes) + len(batch.collected) + len(batch.withheld)
+        size = sum([len(each.value) for _, each in batch.writes])
+        if len(names) != 1 or 0 in names or keys > BATCH_KEYS_MAX or size > BATCH_BYTES_MAX:
             return False
     offers += tuple([(key, (each,)) for batch in batches for key, each in batch.writes])
     return all(key.startswith(prefixes) and is_qualified(key) for key, _ in offers) and all(

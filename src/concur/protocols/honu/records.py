@@ -189,7 +189,7 @@ def _migrate(records: "Records") -> None:
     own = records.settings.replica
     removals = tuple([Removal(name, own) for name in records.state.removed if name != own])
     removals += (Removal(own, ""),) if records.is_removed() else ()
-    records.save(records.state.with_members(removals=removals))
+    records.save(records.state.with_members(removals=removals, upgraded=(own,)))
     records.table.put(b"mformat", b"%d" % FORMAT)
 
 

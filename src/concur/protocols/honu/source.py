@@ -14,7 +14,7 @@ from concur.parts.swim import Member, Swim
 from concur.protocols.honu import parcels, reconcile
 from concur.protocols.honu.messages import Hello, RequestId
 from concur.protocols.honu.parcels import BLOCK_BYTES, PIECE_BYTES_MAX
-from concur.protocols.honu.pull_messages import Fetch, Path, Piece, Probe, Pull
+from concur.protocols.honu.pull_messages import Fetch, LinkEstimate, Piece, Probe, Pull
 from concur.protocols.honu.records import Records
 from concur.values import Map
 
@@ -119,7 +119,7 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
         """Return the uptime, or 0 where `Honu.tells_time` promises that the node reads none."""
         return self.uptime if self.has_engine or self.params.strategy != "uniform" else 0
 
-    def note_progress(self, address: str, path: Path) -> None:
+    def note_progress(self, address: str, path: LinkEstimate) -> None:
         """Record what a pull from or by `address` has measured, and that the peer is alive."""
         for id, suspicion in self.suspicions.items():
             if self.roster[id].address == address:  # its refutation may be waiting in a queue

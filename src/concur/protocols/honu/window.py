@@ -8,7 +8,7 @@ import msgspec
 
 from concur.node import SECOND
 from concur.protocols.honu.parcels import BLOCK_BYTES, PIECE_BYTES_MAX
-from concur.protocols.honu.pull_messages import Path
+from concur.protocols.honu.pull_messages import LinkEstimate
 
 WINDOW_BYTES_MIN = 3 * BLOCK_BYTES
 WINDOW_BYTES_MAX = 16 << 20
@@ -23,7 +23,7 @@ class Window(msgspec.Struct, frozen=True, array_like=True, gc=False):
     size_bytes: int = 16 << 10
     delivered_bytes: int = 0
     rtt_ns: int = 0
-    path: Path = Path()
+    path: LinkEstimate = LinkEstimate()
 
     @property
     def piece_blocks(self) -> int:
@@ -45,4 +45,4 @@ class Window(msgspec.Struct, frozen=True, array_like=True, gc=False):
         size = max(WINDOW_BYTES_MIN, min(size, WINDOW_BYTES_MAX))
         congested = queued_ns > QUEUE_NS // 2 and carried > BLOCK_BYTES
         rate = carried * SECOND // rtt_ns if congested else 0
-        return Window(size, delivered, rtt_ns, Path(least, rate))
+        return Window(size, delivered, rtt_ns, LinkEstimate(least, rate))
