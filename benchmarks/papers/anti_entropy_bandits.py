@@ -1,15 +1,16 @@
 """Measure Honu's visibility latency under each strategy of peer selection.
 
 Follows B. Bengfort et al., "Anti-Entropy Bandits for Geo-Replicated Consistency" (ICDCS 2018): 45
-replicas, three in each region of aws-15, with 125 ms between exchanges and plain mean rewards. The
-published figures are from the authors' notebooks. They trained for 4 minutes under heavy writes,
-and then tracked one write every 4 s for 8 minutes. The default run is much shorter, so its bandits
-have learned less.
+replicas, three in each region of aws-15, with 125 ms between exchanges. The published figures are
+from the authors' notebooks. They used plain mean rewards (`--memory 0`), trained for 4 minutes
+under heavy writes, and then tracked one write every 4 s for 8 minutes. The default run is much
+shorter, so its bandits have learned less.
 
 While the bandits train, a writer in each region overwrites its own key once a second. Then each
 tracked write goes to a new key in the next region. Its visibility latency runs from the first
 replica that holds it to the last. "Serial" counts the 125 ms from the end of an exchange, as the
-authors did, and "fixed-rate" from its start. All times are simulated.
+authors did, and "fixed-rate" from its start. All times are simulated. The standard error is that
+of the seeds' means, since the writes of one run share what its bandits have learned.
 """
 
 from math import sqrt
@@ -96,7 +97,9 @@ def main() -> None:
     parser.number("--train-s", 15, "virtual seconds of training")
     parser.number("--tracked", 30, "tracked writes", 2)
     parser.number("--gap-s", 0.25, "virtual seconds between tracked writes")
-    parser.number("--seed", 1, "random seed")
+    parser.number("--memory", Honu.memory, "exchanges per peer that a bandit remembers; 0: all", 0)
+    parser.number("--seed", 1, "the first random seed")
+    parser.number("--seeds", 3, "runs of each strategy", 2)
     given = parser.parse_args()
     table = Table(
         "timing:<10 | strategy:<14 | mean s:6.3f | ± s.e.:6.3f | exchanges/s:11.0f | "
@@ -108,19 +111,23 @@ def main() -> None:
     for timing in timings or ("serial", "fixed-rate"):
         means = {}
         for strategy in ("uniform", *learners):
-            protocol = Honu(strategy=strategy, timing=timing, memory=0, routing="numbered")
-            train_s = 0 if strategy == "uniform" else given.train_s  # it learns nothing
-            found = measure(
-                protocol, given.replicas, train_s, given.tracked, given.gap_s, given.seed
+            protocol = Honu(
+                strategy=strategy, timing=timing, memory=given.memory, routing="numbered"
             )
-            means[strategy] = mean(found.latencies_s)
+            train_s = 0 if strategy == "uniform" else given.train_s  # it learns nothing
+            runs = [
+                measure(protocol, given.replicas, train_s, given.tracked, given.gap_s, seed)
+                for seed in range(given.seed, given.seed + given.seeds)
+            ]
+            latencies_s = [mean(run.latencies_s) for run in runs]
+            means[strategy] = mean(latencies_s)
             paper = PUBLISHED_S.get(strategy) if timing == "serial" else None
             table.row(
                 timing,
                 strategy,
                 means[strategy],
-                stdev(found.latencies_s) / sqrt(given.tracked),
-                found.exchanges_per_s,
+                stdev(latencies_s) / sqrt(given.seeds),
+                mean(run.exchanges_per_s for run in runs),
                 means[strategy] / means["uniform"] - 1,
                 *(("-", "-") if paper is None else (paper / PUBLISHED_S["uniform"] - 1, paper)),
             )

@@ -349,7 +349,7 @@ def open(
         Allow addresses beyond loopback without `tls`.
     interval_s : float, optional
         The pause between the exchanges that this site begins; by default 0.125.
-    strategy : {"epsilon-greedy", "uniform", "annealing", "ucb", "thompson"}, optional
+    strategy : {"thompson", "uniform", "epsilon-greedy", "annealing", "ucb"}, optional
         How the site picks the peer of each exchange; by default the first.
     reward : {"paper", "priced"}, optional
         What the bandit values; by default the first. "priced" also charges for the bytes exchanged

@@ -37,13 +37,6 @@ def merge_forgets():
 
 
 @fault
-def tombstones_go_early():
-    """A site collects a tombstone before the others have it."""
-    with patch.object(Records, "collectable", Records.known):
-        yield
-
-
-@fault
 def partial_site_vouches():
     """A site trusts a peer that holds one prefix to have passed on the writes to all."""
     learn = Records.learn

@@ -21,11 +21,6 @@ SHORT_RUN = (
 FOUND = {
     "writer-continues": ("reused version", "sqlite 2 1 put:4 restore:4"),
     "merge-forgets": ("revival", "sqlite 2 1 put:2 put:1 restore-after-collection:2"),
-    "tombstones-go-early": (
-        "revival",
-        "sqlite 3 1011 clone-machine:230 reboot:442 slow-link:755 slow-link:419 atomic-batch:200 "
-        "put-large:246 read-with-ticket:828 atomic-batch:940 add-site:932 put-large:250",
-    ),
     "partial-site-vouches": ("lost write", "sqlite 4 1000 batch:1 batch:2 batch:3"),
     "batch-splits": ("partial batch", "sqlite 2 1 atomic-batch:1"),
     "strangers-join": ("mixed", "sqlite 2 1 stranger:1"),

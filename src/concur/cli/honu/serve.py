@@ -63,7 +63,7 @@ def serve(
     ] = None,
     strategy: Annotated[
         str | None,
-        _option("epsilon-greedy (the default), uniform, annealing, ucb or thompson.", "NAME"),
+        _option("thompson (the default), uniform, epsilon-greedy, annealing or ucb.", "NAME"),
     ] = None,
     reward: Annotated[str | None, _option("paper (the default) or priced.", "NAME")] = None,
     name: Annotated[

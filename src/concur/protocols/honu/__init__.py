@@ -99,7 +99,7 @@ class Honu(SwimProtocol):
     timing : {"serial", "fixed-rate"}, default "serial"
         Whether `period_s` counts from the end of an exchange or from its start.
     strategy : {"uniform", "epsilon-greedy", "annealing", "ucb", "thompson"}
-        How a replica picks its peer; by default "epsilon-greedy".
+        How a replica picks its peer; by default "thompson".
     epsilon : float, default 0.2
         The share of random picks under "epsilon-greedy".
     memory : int, default 20
@@ -155,7 +155,7 @@ class Honu(SwimProtocol):
         doc="period_s counts from the end of an exchange, or from its start",
     )
     strategy: str = parameter(
-        default="epsilon-greedy", one_of=STRATEGIES, doc="how a replica picks its peer"
+        default="thompson", one_of=STRATEGIES, doc="how a replica picks its peer"
     )
     epsilon: float = parameter(
         default=0.2,
