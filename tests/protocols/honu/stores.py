@@ -29,6 +29,7 @@ def pull(into, source, now_ns=0):
     for each, other in ((into, source), (source, into)):
         each.save(each.state.with_members(both + other.state.members, other.state.removals))
         each.publish()
+        each.expose(other.settings)
     shared = [
         key
         for key in sorted({*data(into), *data(source)})

@@ -119,9 +119,7 @@ class Members(Merging):
 
     def admit(self, peer: Settings, state: State) -> None:
         """Record the members that a peer knows, and the trees that exchanges with it need."""
-        exposed = (*self.exposed(), *shared_scope(self.settings.scope, peer.scope))
-        if (row := encode(shared_scope(exposed, exposed))) != self.table.get(b"mexposed"):
-            self.table.put(b"mexposed", row)
+        self.expose(peer)
         ours = self.state.with_members(state.members, state.removals, state.upgraded)
         identities = [each for each in (ours.cluster, state.cluster) if each]
         self.save(replace(ours, cluster=min(identities or (self.settings.replica, peer.replica))))
@@ -132,10 +130,16 @@ class Members(Merging):
         if heard != before:
             self.table.put(b"mheard/" + peer.replica.encode(), encode(heard))
 
+    def expose(self, peer: Settings) -> None:
+        """Record that the keys which `peer` also holds may be replicated from now on."""
+        exposed = (*self.exposed(), *shared_scope(self.settings.scope, peer.scope))
+        if (row := encode(shared_scope(exposed, exposed))) != self.table.get(b"mexposed"):
+            self.table.put(b"mexposed", row)
+
     def exposed(self) -> tuple[bytes, ...]:
         """Return the prefixes that this store has ever shared with an admitted peer."""
         if (row := self.table.get(b"mexposed")) is None:  # a store of format 1 kept no record
-            return self.settings.scope if self.state.ids - {self.settings.replica} else ()
+            return self.settings.scope
         found: tuple[bytes, ...] = decode(row, tuple[bytes, ...])
         return found
 

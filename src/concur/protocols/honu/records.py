@@ -152,6 +152,7 @@ def configure(table: Table, settings: Settings) -> Settings:
     settings = replace(settings, scope=shared_scope(settings.scope, settings.scope))
     if not holds_store(table):
         table.put(b"mformat", b"%d" % FORMAT)
+        table.put(b"mexposed", encode(()))
     else:
         records = Records(table)
         old = records.settings
