@@ -27,6 +27,8 @@ HELD_MAX = 8
 """Messages that wait for an address while it is dialled. Older ones are dropped."""
 UNUSED_S = 60.0
 """A site stops redialling an address for which it has had no message for this long."""
+GREETING_PAUSE_S_MAX = 15.0
+"""The longest pause between greetings on a connection whose answers are overdue."""
 RELEASE = f"Honu format {FORMAT}"
 
 log = logging.getLogger("concur.honu")
@@ -47,6 +49,7 @@ class Network(Transport):
         self._abridger = Abridger()
         self._held: dict[str, deque[bytes]] = {}
         self._used_s: dict[str, float] = {}  # by dialled address
+        self._unanswered: dict[str, list[tuple[messages.RequestId, float]]] = {}  # greetings
         super().__init__(
             cluster=f"honu:{cluster}",  # never the name of a consensus cluster's link by accident
             hosted=(self.address,),
@@ -86,6 +89,8 @@ class Network(Transport):
 
     def post(self, address: str, message: Message) -> None:
         """Queue `message` until the next `flush`, or until `address` has been dialled."""
+        if isinstance(message, messages.Hello) and not self._may_greet(address, message):
+            return
         if isinstance(message, messages.Hello | messages.HelloReply):
             message = replace(message, summary=self._abridger.abridge(address, message.summary))
         elif isinstance(message, pull_messages.Pull):
@@ -97,6 +102,26 @@ class Network(Transport):
             self._held.setdefault(address, deque(maxlen=HELD_MAX)).append(data)
         if address in self._used_s:
             self._used_s[address] = self.loop.time()
+
+    def _may_greet(self, address: str, hello: messages.Hello) -> bool:
+        """Back off while a connection's greetings are overdue: more would lengthen its queue."""
+        if not self.reaches(address):
+            return True
+        sent, now_s = self._unanswered.setdefault(address, []), self.loop.time()
+        waited_s = now_s - sent[0][1] if sent else 0.0
+        overdue = waited_s >= self.options.protocol.exchange_timeout_s
+        if overdue and now_s - sent[-1][1] < min(waited_s / 2, GREETING_PAUSE_S_MAX):
+            return False
+        sent[HELD_MAX:] = [(hello.exchange, now_s)]
+        return True
+
+    def _note_answer(self, address: str, message: Message) -> None:
+        sent = self._unanswered.get(address, [])
+        if isinstance(message, messages.Refusal):
+            sent.clear()
+        elif isinstance(message, messages.HelloReply):
+            node, number = message.exchange
+            sent[:] = [each for each in sent if each[0][0] == node and each[0][1] > number]
 
     def _check(self, address: str) -> None:
         """Hold an address that a peer supplied to the rules for those in the options."""
@@ -140,6 +165,7 @@ class Network(Transport):
 
     def _on_link(self, address: str, up: bool) -> None:
         self._abridger.forget(address)
+        self._unanswered.pop(address, None)
         if up:
             self.problems.pop(address, None)
             for data in self._held.pop(address, ()):
@@ -153,6 +179,7 @@ class Network(Transport):
         message = self._codec.decode(bytes(data))
         if not self.reaches(source):  # the transport ignores the link of a peer that it dials
             self._stop_dialling(source)
+        self._note_answer(source, message)
         if isinstance(message, messages.Hello | messages.HelloReply):
             if (summary := self._abridger.expand(source, message.summary)) is None:
                 return  # the next summary from here tells the peer to send all
