@@ -359,6 +359,21 @@ def forget_departed(cluster, site):
     return _remove(cluster, site, listed - {each.db.replica for each in cluster.running})
 
 
+def release_stranded_batches(cluster):
+    """Remove the authors of the atomic batches of which only partial sites have seen anything."""
+    disks = [site.disk for site in cluster.sites]
+    stranded = {
+        write.author
+        for disk in disks
+        for write in disk.current
+        if write.batch and not any(write in each.seen for each in disks if each.prefixes == ("",))
+    }
+    for site in cluster.sites[:2]:
+        if _remove(cluster, site, stranded):
+            cluster.counts["authors removed to release part of a batch"] += 1
+            return
+
+
 @action
 def remove_each_other(cluster, rng):
     if len(cluster.running) < 2:

@@ -7,7 +7,7 @@ from random import Random
 
 from tests.lifecycle.campaign import Campaign
 from tests.lifecycle.files import scratch
-from tests.lifecycle.honu.actions import ACTIONS, forget_departed, heal
+from tests.lifecycle.honu.actions import ACTIONS, forget_departed, heal, release_stranded_batches
 from tests.lifecycle.honu.cluster import Cluster
 from tests.lifecycle.honu.faults import FAULTS
 from tests.lifecycle.honu.simulation import Simulation
@@ -104,6 +104,8 @@ def _finish(cluster):
                 cluster.rejoin(site)
             if system.now > began_s + 5:
                 _introduce(cluster)
+            if system.now > began_s + 20:
+                release_stranded_batches(cluster)
 
     def divergence():
         why = oracle.difference(disks)

@@ -45,6 +45,15 @@ REGRESSIONS = {
         "sqlite 4 10107 remove-departed:608 wait-for-peers:707 restore:194 reboot:545 rejoin:201 "
         "wait-for-peers:429 reboot:305 reboot:187 clone-machine:787 reboot:415 clone-machine:176 "
         "seed-site:405 increment:154 seed-site:40 wait-for-peers:544 reboot:695",
+    "a policy can be corrected after a refusal has named removed members":
+        "sqlite 3 12025 remove:940 seed-site:550 rejoin:147 slow-link:767 correct-policy:959 "
+        "delete:542 increment:389 atomic-batch:847 rejoin:895",
+    "a dial-only site that missed the gossip finds a member that has moved":
+        "sqlite 3 12085 move:371 move:164 back-up:298 atomic-batch:393 seed-site:974 back-up:95 "
+        "atomic-batch:103 increment:655 seed-site:301 seed-site:116 put:187 move:865 put:301 "
+        "atomic-batch:107 put:858 put:679 delete:134 delete:828 atomic-batch:496",
+    "a backup from before the first exchange does not reissue its writes":
+        "sqlite 3 12267 restore:422",
 }  # fmt: skip
 
 
@@ -73,6 +82,16 @@ def test_a_schedule_fails_with_a_fault_and_passes_without(fault):
 @pytest.mark.parametrize("claim", REGRESSIONS)
 def test_a_schedule_that_found_a_bug_passes(claim):
     passes(REGRESSIONS[claim])
+
+
+@pytest.mark.long
+def test_the_greetings_of_five_peers_do_not_congest_a_slow_link():
+    passes(
+        "sqlite 3 12146 slow-link:426 delete:545 wait-for-peers:891 seed-site:417 put-large:285 "
+        "correct-policy:744 reopen:589 correct-policy:165 atomic-batch:371 put-large:508 "
+        "delete:114 put-large:600 wait-for-peers:690 wait-for-peers:621 delete:467 add-site:678 "
+        "delete:471 reopen:274 delete:297 seed-site:493 seed-site:625 increment:735 put:858"
+    )
 
 
 @pytest.mark.long

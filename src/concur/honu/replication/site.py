@@ -68,6 +68,23 @@ class Site(AntiEntropy):
             return {address for address in found if not DIAL_ONLY.fullmatch(address)}
         return found
 
+    def on_member_change(self, member: Member) -> None:
+        super().on_member_change(member)
+        if member.state == "dead":
+            self.set_timer("sync_members", seconds(self.params.probe_s))
+
+    @on(Timer("sync_members"))
+    def sync_members(self) -> None:
+        """Exchange member lists with a partner, which may know where a dead member has moved."""
+        if partners := self.partners():
+            super()._send_list(self.choose(tuple(sorted(partners))))
+
+    def _send_list(self, address: str, wants_reply: bool = True) -> None:
+        if DIAL_ONLY.fullmatch(self.id) and DIAL_ONLY.fullmatch(address):  # they never meet
+            self.sync_members()
+        else:
+            super()._send_list(address, wants_reply)
+
     def greet(self, address: str) -> None:
         if address != self.id:  # an earlier member may have had this address
             super().greet(address)
