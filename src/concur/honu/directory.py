@@ -12,12 +12,13 @@ its owner may have opened it to others on purpose.
 import fcntl
 import os
 import shutil
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
 from concur.errors import BadInput
-from concur.honu.errors import Locked
+from concur.honu.errors import Locked, StorageError
 
 FORMAT = 1
 """The version of the directory's layout and of the built-in engines' schemas."""
@@ -26,7 +27,11 @@ MANIFEST = "honu.json"
 DRAFT = "honu.json.new"
 PARTIAL = "honu.json.partial"
 ENGINE = "engine"
-IGNORED = {"lost+found", ".DS_Store"}
+USED = "honu.used"
+"""An empty file that each `open` touches, so that a copy over it changes its time."""
+IGNORED = {"lost+found", ".DS_Store", USED}
+LASTING_FILES = {"sqlite": "data.sqlite", "lmdb": "data.mdb", "rocksdb": "LOCK"}
+"""For each built-in engine, a file that only it has, and that it never replaces."""
 
 
 class Directory:
@@ -68,12 +73,13 @@ class Directory:
         sync(self.engine_path, self.path)
         (self.path / draft).rename(self.path / MANIFEST)
         sync(self.path)
+        (self.path / USED).touch(0o600)
 
     def abandon_backup(self) -> None:
         """Remove what a failed backup has created."""
         if self.engine_path.exists():
             shutil.rmtree(self.engine_path)
-        for name in (MANIFEST, PARTIAL):
+        for name in (MANIFEST, PARTIAL, USED):
             (self.path / name).unlink(missing_ok=True)
         if not self._existed:
             self.path.rmdir()
@@ -117,8 +123,63 @@ class Directory:
             case {"format": 1, "engine": str(engine)}:
                 if not self.engine_path.is_dir():
                     raise self.damaged(f"the directory {ENGINE!r} is missing")
+                files = sorted({*LASTING_FILES.values()} & {*os.listdir(self.engine_path)})
+                if engine in LASTING_FILES and len(files) > 1:
+                    raise mixed(self.engine_path, f"it has both {files[0]} and {files[1]}")
                 return engine
         raise self.damaged(f"{MANIFEST} is damaged")
+
+
+class Guard:
+    """Notices that the files of an open database were removed or overwritten. They may move."""
+
+    def __init__(self, directory: Directory, engine: str) -> None:
+        self._path, self._engine_path = directory.path, directory.engine_path
+        self._lost = False
+        used = directory.path / USED
+        with suppress(OSError):
+            used.touch(0o600)
+        data = self._engine_path / LASTING_FILES.get(engine, "")
+        self._descriptors: list[int] = []
+        try:
+            for path in (used, data, self._engine_path):
+                found = path if path.exists() else directory.path / MANIFEST
+                self._descriptors.append(os.open(found, os.O_RDONLY))
+        except BaseException:
+            self.close()
+            raise
+        self._used, self._data, self.folder = self._descriptors
+        self._used_ns = os.fstat(self._used).st_mtime_ns
+
+    def is_lost(self) -> bool:
+        """Return whether a write would miss the files that the next `open` reads."""
+        if os.fstat(self._used).st_mtime_ns != self._used_ns or not os.fstat(self._data).st_nlink:
+            self._lost = True
+        return self._lost
+
+    def error(self) -> StorageError:
+        return StorageError(
+            f"{self._path}: the directory was removed or replaced while the database was open, so "
+            "nothing more is written; close the database, and open it again"
+        )
+
+    def has_new_files(self, is_anchored: bool) -> bool:
+        """Return whether an engine that has lost its files would find others in their place."""
+        with suppress(FileNotFoundError, NotADirectoryError):
+            return bool(os.listdir(self.folder if is_anchored else self._engine_path))
+        return False
+
+    def close(self) -> None:
+        while self._descriptors:
+            os.close(self._descriptors.pop())
+
+
+def mixed(path: Path, evidence: str) -> StorageError:
+    """Return the error for an engine's directory that holds files of two states or stores."""
+    return StorageError(
+        f"{path}: mixes the files of two copies of a database ({evidence}); move {path.parent} "
+        "aside, and copy the backup to a new directory in its place"
+    )
 
 
 def sync(*paths: Path) -> None:

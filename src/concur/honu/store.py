@@ -16,9 +16,10 @@ from typing import Any, NoReturn, TypeVar
 
 from concur.errors import BadInput, ConcurError
 from concur.honu import identity
-from concur.honu.directory import Directory
+from concur.honu.directory import Directory, Guard
 from concur.honu.engines import BUILT_IN, Engine, engine_class
 from concur.honu.engines.base import failure
+from concur.honu.engines.locks import DESCRIPTORS
 from concur.honu.errors import Closed, Locked, StorageError
 from concur.honu.identity import new_replica, resume_writer, suspend_writer
 from concur.parts.engine import Table
@@ -35,6 +36,9 @@ _open_stores: set["Store"] = set()
 _inherited: set[str] = set()
 """The directories that were open at a fork. The engines' libraries keep state for each open file,
 which is stale here: SQLite would reuse the index of a log that the parent has since deleted."""
+_abandoned: set[tuple[int, int]] = set()
+"""The devices and inodes of engine directories that were overwritten while they were open. Their
+engines keep their locks and their stale state until the process ends."""
 
 
 class _Unusable:
@@ -78,6 +82,7 @@ class Store:
         self._close_lock = threading.RLock()
         self._in_transaction = False
         self._has_writer = False
+        self._guard: Guard | None = None
         self._records: Records | None = None
         self._real_path = os.path.realpath(path)
         if self._real_path in _inherited:
@@ -91,7 +96,14 @@ class Store:
                 self._directory = Directory(path)
                 opened.callback(self._directory.close)
                 is_new = self._directory.engine is None
+                if not is_new and _inode(self._directory.engine_path) in _abandoned:
+                    raise Locked(
+                        f"{path}: was overwritten while this process had it open; end the process, "
+                        "and copy the backup to a new directory"
+                    )
                 self._open_engine(kind, choose, opened)
+                self._engine_inode = _inode(self._directory.engine_path)
+                self._guard = Guard(self._directory, self.engine_name)
                 self.place = identity.host.place(path)
                 with suppress(StorageError):  # a store on a full disk can still be read
                     self._resume(is_new)
@@ -117,7 +129,7 @@ class Store:
             raise BadInput(f"{self.path}: uses the engine {recorded!r}, not {kind.name!r}")
         self.engine_name = kind.name
         self.engine: Any = kind(directory.engine_path, self.durable)
-        opened.callback(self.engine.close)
+        opened.callback(self._close_engine, self.engine)
         if recorded is None:
             self.settings = self.step(lambda table: configure(table, settings))
             directory.finish_creation()
@@ -126,6 +138,25 @@ class Store:
         else:
             settings = choose(self.read(lambda records: records.settings), False)
             self.settings = self.step(lambda table: configure(table, settings))
+
+    def _close_engine(self, engine: Engine) -> None:
+        """Close `engine`, unless that would write to files which have replaced its own."""
+        guard = self._guard
+        is_anchored = self.engine_name in BUILT_IN and DESCRIPTORS.is_dir()
+        try:
+            if guard is None or not guard.is_lost():
+                engine.close()
+            elif guard.has_new_files(is_anchored):
+                _never_finalize(engine)
+                if guard.has_new_files(True):
+                    _abandoned.add(self._engine_inode)
+                    os.dup(guard.folder)  # keeps the inode from being used again
+            else:
+                with suppress(StorageError):
+                    engine.close()
+        finally:
+            if guard is not None:
+                guard.close()
 
     def _resume(self, is_new: bool = False) -> None:
         """Settle which writer the store is. Call it before anything adds to the feed."""
@@ -144,7 +175,7 @@ class Store:
 
     def read(self, work: Callable[[Records], T]) -> T:
         """Return `work(records)`, which sees one consistent state and changes nothing."""
-        return self._transact(work, True)
+        return self._transact(work, True, writes=False)
 
     def write(self, work: Callable[[Records], T]) -> T:
         """Run `work(records)` in one transaction, commit it, and call the listeners."""
@@ -171,10 +202,12 @@ class Store:
         """
         if not self.engine.has_snapshots:
             return self.step(work)
+        if self._guard and self._guard.is_lost():
+            raise self._guard.error()
         with self.engine.read_snapshot() as snapshot:
             return work(snapshot)
 
-    def _transact(self, work: Callable[[Any], T], with_records: bool) -> T:
+    def _transact(self, work: Callable[[Any], T], with_records: bool, writes: bool = True) -> T:
         with self._write_lock:
             self._require_no_transaction()
             engine, records = self.engine, self._records
@@ -191,6 +224,8 @@ class Store:
                     records.table = table
                 result = work(records if with_records else table)
                 stepped = Records(table).settings if self._has_writer and not records else None
+                if writes and self._guard and self._guard.is_lost():
+                    raise self._guard.error()
                 engine.commit()
             except BaseException:
                 rollback()
@@ -251,7 +286,7 @@ class Store:
             finally:
                 with self._write_lock, self.read_lock:
                     with suppress(Exception):  # a failed engine must still close
-                        if self._has_writer:
+                        if self._has_writer and self._guard and not self._guard.is_lost():
                             self.read(lambda records: suspend_writer(records, self.place))
                     self._disable(f"{self.path}: the database is closed")
                 self.notify()
@@ -265,11 +300,9 @@ class Store:
 
     def _disown(self) -> None:
         """In a forked child, give up the parent's store without touching its files."""
-        import ctypes
-
         # Even at exit the engine must not be finalized: it would flush into the parent's files, or
         # wait for threads that the child does not have.
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(self.engine))
+        _never_finalize(self.engine)
         _inherited.add(self._real_path)
         os.close(self._directory.descriptor)
         self.read_lock, self._write_lock, self._close_lock = (threading.RLock() for _ in range(3))
@@ -280,6 +313,17 @@ class Store:
             f"{self.path}: was opened before a fork, and belongs to the parent process; open a "
             "database only in the process that uses it"
         )
+
+
+def _inode(path: Path) -> tuple[int, int]:
+    found = path.stat()
+    return found.st_dev, found.st_ino
+
+
+def _never_finalize(engine: Engine) -> None:
+    import ctypes
+
+    ctypes.pythonapi.Py_IncRef(ctypes.py_object(engine))
 
 
 def _disown_all() -> None:

@@ -1,6 +1,7 @@
 """The interface between the database and its storage engine."""
 
 import functools
+import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -12,6 +13,11 @@ from concur.honu.errors import StorageError
 from concur.parts.engine import Table
 
 Method = TypeVar("Method", bound=Callable[..., Any])
+
+_DAMAGE = re.compile(
+    r"malformed|not a database|Corruption:|MDB_(CORRUPTED|INVALID|PAGE_NOTFOUND)|was truncated"
+)
+"""How SQLite, RocksDB, LMDB and msgspec describe damaged data."""
 
 
 class Snapshot(Protocol):
@@ -102,10 +108,10 @@ class Engine(ABC):
 
 def failure(directory: Path, error: BaseException) -> StorageError:
     """Return the StorageError that reports the underlying library's `error`."""
-    return StorageError(
-        f"{directory}: {error}. Check that the disk is writable and not full, then try again or "
-        "reopen the database"
-    )
+    advice = "Check that the disk is writable and not full, then try again or reopen the database"
+    if not isinstance(error, OSError) and _DAMAGE.search(str(error)):
+        advice = "The files are damaged: restore a backup, or start again in an empty directory"
+    return StorageError(f"{directory}: {error}. {advice}")
 
 
 def reporting(*errors: type[Exception]) -> Callable[[Method], Method]:

@@ -17,6 +17,8 @@ from pathlib import Path
 
 from concur.honu.errors import Locked
 
+DESCRIPTORS = Path("/proc/self/fd")
+
 _held: set[int] = set()
 
 
@@ -41,6 +43,19 @@ def lasting_lock(file: Path, kind: int, start: int = 0, length: int = 0) -> Iter
             _held.remove(descriptor)
             _set(descriptor, fcntl.F_UNLCK, start, length)  # a child being forked may share it
             os.close(descriptor)
+
+
+@contextmanager
+def anchored(directory: Path) -> Iterator[Path]:
+    """Yield a path that follows `directory` when it is renamed, and never leads to a replacement.
+
+    On a system without `DESCRIPTORS`, that is `directory` itself.
+    """
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        yield DESCRIPTORS / str(descriptor) if DESCRIPTORS.is_dir() else directory
+    finally:
+        os.close(descriptor)
 
 
 def _set(descriptor: int, kind: int, start: int, length: int) -> bool:

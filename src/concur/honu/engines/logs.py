@@ -12,9 +12,10 @@ import re
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import pairwise
 from pathlib import Path
 
-from concur.honu.directory import sync
+from concur.honu.directory import mixed, sync
 from concur.honu.errors import StorageError
 
 UNSYNCED = "unsynced"
@@ -84,12 +85,19 @@ def sqlite_damage(log: Path) -> int | None:
         return next((at for at in range(frames.start, synced, size) if not intact(at)), None)
 
 
+def rocksdb_logs(directory: Path) -> list[Path]:
+    """Return RocksDB's logs that are not empty, the oldest first."""
+    logs = [log for log in directory.glob("[0-9]*.log") if log.stat().st_size]
+    return sorted(logs, key=lambda log: (len(log.name), log.name))
+
+
 def rocksdb_damage(directory: Path, replay: Callable[[], int]) -> Path | None:
     """Return a damaged log of RocksDB, or None. `replay` gives the last sequence number it reads.
 
     A record has a checksum, a length and a type. The search ignores lengths, which may be damaged.
+    Raises StorageError if recovery would jump over missing writes from one log to the next.
     """
-    logs = [log for log in sorted(directory.glob("[0-9]*.log")) if log.stat().st_size]
+    logs = rocksdb_logs(directory)
     first_lost = replay() + 1 if logs else 0
     for log in logs:
         with _mapped(log) as data:
@@ -101,19 +109,40 @@ def rocksdb_damage(directory: Path, replay: Callable[[], int]) -> Path | None:
                     fits = 12 <= length <= -at % _BLOCK_BYTES
                     if fits and stored == _masked_crc32c(data[at - 1 : at + length]):
                         return log
+    for earlier, later in pairwise(logs):
+        before, after = _sequence_numbers(earlier), _sequence_numbers(later)
+        if before and after and before.stop < after.start < first_lost:
+            raise mixed(directory, f"{later.name} does not continue {earlier.name}")
     return None
 
 
-def _first_zero_record(data: mmap.mmap) -> int:
-    """Return where RocksDB first takes zeros for unused space, and skips to the next block."""
+def _sequence_numbers(log: Path) -> range:
+    """Return the sequence numbers from a log's first write batch to its last."""
+    heads: list[bytes] = []  # a batch begins with its first number and its count
+    with _mapped(log) as data:
+        for at, length, kind in _records(data):
+            start = at + _RECORD_HEADER_BYTES
+            if kind in (1, 2):
+                heads.append(b"")
+            if heads and len(heads[-1]) < 12:
+                heads[-1] += data[start : start + min(length, 12)]
+    batches = [struct.unpack_from("<QI", head) for head in heads if len(head) >= 12]
+    return range(batches[0][0], sum(batches[-1])) if batches else range(0)
+
+
+def _records(data: mmap.mmap) -> Iterator[tuple[int, int, int]]:
+    """Yield the offset, the length and the type of each record in a log of RocksDB."""
     for block in range(0, len(data), _BLOCK_BYTES):
         at, end = block, min(block + _BLOCK_BYTES, len(data))
         while at + _RECORD_HEADER_BYTES <= end:
             length, kind = struct.unpack_from("<HB", data, at + 4)
-            if not length and not kind:
-                return at
+            yield at, length, kind
             at += _RECORD_HEADER_BYTES + length
-    return len(data)
+
+
+def _first_zero_record(data: mmap.mmap) -> int:
+    """Return where RocksDB first takes zeros for unused space, and skips to the next block."""
+    return next((at for at, length, kind in _records(data) if not length and not kind), len(data))
 
 
 def _masked_crc32c(content: bytes) -> int:

@@ -6,15 +6,16 @@ A transaction keeps its writes in memory, and commits them as one write batch.
 import fcntl
 from bisect import bisect_left
 from collections.abc import Callable
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import AbstractContextManager, ExitStack, suppress
 from pathlib import Path
 
 from rocksdict import AccessType, BlockBasedOptions, Options, Rdict, WriteBatch, WriteOptions
 
 from concur.honu.engines.base import Engine, Snapshot, failure, reporting
-from concur.honu.engines.locks import lasting_lock
+from concur.honu.engines.locks import anchored, lasting_lock
 from concur.honu.engines.logs import mark_log, report_damage, rocksdb_damage
 from concur.honu.engines.snapshots import Snapshots
+from concur.honu.engines.stamps import RocksDBStamp
 from concur.parts.engine import Table
 
 _reported = reporting(Exception)  # rocksdict has no exception class of its own for I/O errors
@@ -106,11 +107,16 @@ class RocksDB(Engine):
     @_reported
     def __init__(self, directory: Path, durable: bool) -> None:
         super().__init__(directory, durable)
-        if log := rocksdb_damage(directory, lambda: _replay(directory)):
-            report_damage(log)
-        self._database = connect(directory, durable)
+        self._has_failed = False
         with ExitStack() as opened:
+            anchor = opened.enter_context(anchored(directory))  # RocksDB creates files by path
+            self._stamp = RocksDBStamp(anchor)
+            self._stamp.check(directory)
+            if log := rocksdb_damage(directory, lambda: _replay(directory)):
+                report_damage(log)
+            self._database = connect(anchor, durable)
             opened.callback(self._close_database)
+            self._stamp.renew(closed=False)
             opened.enter_context(lasting_lock(directory / "LOCK", fcntl.F_WRLCK))
             mark_log(directory, durable)  # recovery has moved the old logs into synced tables
             self._resources = opened.pop_all()
@@ -154,7 +160,11 @@ class RocksDB(Engine):
                 batch.delete(key)
             else:
                 batch.put(key, value)
-        self._database.write(batch, self._options)
+        try:
+            self._database.write(batch, self._options)
+        except Exception:
+            self._has_failed = True
+            raise
         self._overlay.writes.clear()
 
     def rollback(self) -> None:
@@ -168,5 +178,10 @@ class RocksDB(Engine):
     def _close_database(self) -> None:
         try:
             self._database.close()
+        except Exception:
+            if not self._has_failed:  # or it repeats that error; the log has the earlier writes
+                raise
         finally:
             del self._database  # after a failed flush, only this releases the files
+        with suppress(OSError):
+            self._stamp.renew(closed=True)

@@ -27,10 +27,11 @@ from pathlib import Path
 import msgspec
 
 from concur.honu.engines.base import Engine, Snapshot, failure, reporting
-from concur.honu.engines.locks import lasting_lock
+from concur.honu.engines.locks import anchored, lasting_lock
 from concur.honu.engines.logs import mark_log, report_damage, sqlite_damage
 from concur.honu.engines.overlay import Overlay, Writes
 from concur.honu.engines.snapshots import Snapshots
+from concur.honu.engines.stamps import SQLiteStamp
 from concur.honu.errors import StorageError
 from concur.parts.engine import Table
 
@@ -253,19 +254,27 @@ class SQLite(Engine):
     @_reported
     def __init__(self, directory: Path, durable: bool) -> None:
         super().__init__(directory, durable)
-        self._file, self._log = directory / "data.sqlite", directory / "data.sqlite-wal"
+        file, log = directory / "data.sqlite", directory / "data.sqlite-wal"
         self._snapshots = Snapshots()
         self._spare_readers: list[_Reader] = []
         with ExitStack() as self._resources:
-            self._resources.enter_context(lasting_lock(self._file, fcntl.F_WRLCK, _PENDING_BYTE, 1))
-            if (offset := sqlite_damage(self._log)) is not None:
-                report_damage(self._log)
-                os.truncate(self._log, offset)
+            self._resources.enter_context(lasting_lock(file, fcntl.F_WRLCK, _PENDING_BYTE, 1))
+            self._file = self._resources.enter_context(anchored(directory)) / file.name
+            self._stamp = SQLiteStamp(self._file)
+            self._stamp.check(directory)
+            if (offset := sqlite_damage(log)) is not None:
+                report_damage(log)
+                os.truncate(log, offset)
+            if not file.stat().st_size:
+                connect(file, durable).close()  # writes the header
+            if not self._stamp.has_log():
+                self._stamp.begin_log()
+            self._resources.callback(self._end_log)
             self._writer = _Writer(directory, self._connect())
             self._writer.connection.executescript(_SCHEMA)
             self._reader = _Reader(directory, self._connect())
             self._journal = _Journal(self._writer, self._reader)
-            mark_log(directory, durable, self._log)
+            mark_log(directory, durable, log)
             self._resources = self._resources.pop_all()
 
     def _connect(self) -> sqlite3.Connection:
@@ -343,5 +352,8 @@ class SQLite(Engine):
             with suppress(sqlite3.Error, StorageError):  # on a full disk, the journal stays
                 self.rollback()
                 self._journal.fold()
-        if not self._log.exists():
-            mark_log(self.directory, True)
+
+    def _end_log(self) -> None:
+        if self._file.exists() and not self._stamp.has_log():
+            self._stamp.end_log()
+            mark_log(self._file.parent, True)

@@ -6,6 +6,7 @@ each step, and the stack.
 
 from collections.abc import Container, Iterable
 
+from concur.errors import ConcurError
 from concur.messages import digest, encode
 from concur.parts.engine import Table
 from concur.protocols.honu.batches import BATCH_BYTES_MAX, BATCH_KEYS_MAX, Batch, load, name_of
@@ -19,6 +20,7 @@ from concur.protocols.honu.versions import (
     covers,
     current,
     is_qualified,
+    show,
 )
 
 PROBES_MAX = 64
@@ -104,6 +106,13 @@ def answer(records: Records, pull: Pull, bytes_max: int) -> PullReply:
                     or any(covers(ours, dot) for dot in held.get(key, ()))
                 ]  # in the others only the puller is ahead
                 found, cost = _read(records, pull, wanted, needed, bytes_max if divisible else None)
+                for key, revisions in found or ():
+                    # A key leaves the trees with its row. The puller would take it for deleted.
+                    if not revisions and key in keys:
+                        raise ConcurError(
+                            f"the store is damaged: it lacks the key {show(key)}, which its hash "
+                            "tree has; restore a backup, or start again in an empty directory"
+                        )
         if found is not None:
             full = size + cost > bytes_max or len(offers) + len(found) > OFFERS_MAX
             if offers and (full or cost > ALONE_BYTES):

@@ -1,0 +1,158 @@
+"""Directories that are copied over, removed or renamed, while they are closed or open."""
+
+import itertools
+import shutil
+import sys
+from contextlib import closing
+
+import pytest
+
+from concur import honu
+from concur.honu.engines import engine_class
+from concur.protocols.honu.records import qualify
+from tests.honu.helpers import ENGINES
+from tests.honu.sites import converge, until
+from tests.honu.test_engine_files import write
+
+linux = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc/self/fd")
+
+
+def contents(path):
+    return {each: each.read_bytes() for each in path.rglob("*") if each.is_file()}
+
+
+def overlay(source, target):
+    shutil.copytree(source, target, dirs_exist_ok=True)
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_copy_over_another_state_is_that_copy_or_is_refused(open_db, tmp_path, engine):
+    states = {}
+    for store, run in (("data", 0), ("data", 1), ("other", 2)):
+        with open_db(store, engine=engine) as db:
+            db.batch({f"{run}/{number}": bytes(200) for number in range(50)})
+            if run == 0:
+                db.backup(tmp_path / "backup")
+                states["backup"] = dict(db.iter())
+            db.put(f"late{run}", b"1")
+            overlay(tmp_path / store, tmp_path / f"open{run}")  # what a crash leaves
+            states[f"open{run}"] = dict(db.iter())
+            db.put(f"last{run}", b"1")
+            if run == 0:
+                states["closed"] = dict(db.iter())
+        if run == 0:
+            overlay(tmp_path / store, tmp_path / "closed")
+    for below, above in itertools.permutations(states, 2):
+        path = tmp_path / f"{above}-over-{below}"
+        overlay(tmp_path / below, path), overlay(tmp_path / above, path)
+        keeps_a_log = "open" in below and "open" not in above
+        if engine == "rocksdb" or (engine == "sqlite" and keeps_a_log):
+            before = contents(path)
+            with pytest.raises(honu.StorageError, match="mixes the files of two copies"):
+                honu.open(path)
+            assert contents(path) == before
+        else:
+            with open_db(path) as db:
+                assert dict(db.iter()) == states[above]
+    for name, expected in states.items():
+        assert dict(open_db(name).iter()) == expected
+
+
+def test_a_copy_over_another_engine_is_refused(open_db, tmp_path):
+    open_db().close(), open_db("other", engine="lmdb").close()
+    overlay(tmp_path / "other", tmp_path / "data")
+    with pytest.raises(honu.StorageError, match="mixes the files"):
+        open_db()
+
+
+@pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
+def test_a_copy_without_a_stamp_over_a_crashed_directory_is_refused(open_db, tmp_path, engine):
+    open_db(engine=engine).close()
+    overlay(tmp_path / "data", tmp_path / "old")
+    for marker in (tmp_path / "old/engine").glob("closed-*"):
+        marker.unlink()
+    for file in (tmp_path / "old/engine").glob("data.sqlite"):
+        file.write_bytes(file.read_bytes()[:60] + bytes(4) + file.read_bytes()[64:])
+    open_db().put("k", b"1")
+    (
+        overlay(tmp_path / "data", tmp_path / "crashed"),
+        overlay(tmp_path / "old", tmp_path / "crashed"),
+    )
+    with pytest.raises(honu.StorageError, match="mixes the files"):
+        open_db("crashed")
+    assert open_db("old").get("k") is None
+
+
+def test_rocksdb_does_not_replay_a_later_log_of_the_same_run(tmp_path):
+    kind, path = engine_class("rocksdb"), tmp_path / "data"
+    path.mkdir()
+    with closing(kind(path, True)) as engine:
+        write(engine, b"1", b"")
+        overlay(path, tmp_path / "early")
+        write(engine, b"2", b"")
+        overlay(path, tmp_path / "whole")
+        engine._database.flush()
+        write(engine, b"3", b"")
+        overlay(path, tmp_path / "crashed"), overlay(path, tmp_path / "flushing")
+    overlay(tmp_path / "early", tmp_path / "crashed")
+    with pytest.raises(honu.StorageError, match="does not continue"):
+        kind(tmp_path / "crashed", True)
+    overlay(tmp_path / "whole", tmp_path / "flushing")  # as after a crash during the flush
+    with closing(kind(tmp_path / "flushing", True)) as engine:
+        assert len(engine.scan(b"", None, 9)) == 3
+
+
+def test_a_site_whose_trees_name_missing_data_does_not_pass_it_off_as_deleted(site):
+    a = site("a")
+    b = site("b", a)
+    ticket = a.put("k", b"1")
+    converge(a, b)
+    b.close()
+    a._store.write(lambda records: records.table.delete(b"d" + qualify("k")))
+    c = site("c", a)
+    until(lambda: "is damaged" in (a.status().replication_error or ""))
+    with pytest.raises(honu.TicketTimeout):
+        c.get("k", ticket=ticket, timeout_s=0)
+
+
+@linux
+@pytest.mark.parametrize("removed", ["", "engine", "engine/*", None])
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_write_to_replaced_files_fails_and_leaves_them_alone(open_db, tmp_path, engine, removed):
+    path = tmp_path / "data"
+    db = open_db(engine=engine)
+    db.put("k", b"1")
+    db.backup(tmp_path / "backup")
+    db.put("k", b"2")
+    if removed == "engine/*":
+        for file in path.glob(removed):
+            file.unlink()
+    elif removed is not None:
+        shutil.rmtree(path / removed)
+    overlay(tmp_path / "backup", path)
+    before = {file: data for file, data in contents(path).items() if file.name != "lock.mdb"}
+    with pytest.raises(honu.StorageError, match="removed or replaced"):
+        db.put("sale", b"1")
+    db.close()
+    assert before.items() <= contents(path).items()
+    if removed in ("", "engine"):
+        assert dict(open_db().iter()) == {"k": b"1"}
+    else:
+        with pytest.raises(honu.Locked, match="end the process"):
+            open_db()
+
+
+@linux
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_renamed_directory_keeps_its_writes_and_spares_its_successor(open_db, tmp_path, engine):
+    path = tmp_path / "data"
+    with open_db(engine=engine) as db:
+        db.backup(tmp_path / "backup")
+    with open_db() as db:
+        path.rename(tmp_path / "moved")
+        overlay(tmp_path / "backup", path)
+        before = contents(path)
+        db.put("k", b"1")
+        db.backup(tmp_path / "later")
+    assert contents(path) == before
+    assert [open_db(name).get("k") for name in ("moved", "later", "data")] == [b"1", b"1", None]
