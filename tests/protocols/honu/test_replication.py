@@ -260,3 +260,9 @@ def test_the_model_checker_explores_an_exchange_between_concurrent_writers():
         budget_s=None,
     )
     assert (found.verdict, found.exhausted) == ("holds", True)
+
+
+def test_an_epsilon_selects_the_strategy_that_uses_it():
+    assert Honu().bandit_strategy() == "thompson"
+    assert Honu(epsilon=0.5).bandit_strategy() == "epsilon-greedy"
+    assert Honu(strategy="ucb", epsilon=0.5).bandit_strategy() == "ucb"

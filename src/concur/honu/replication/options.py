@@ -60,7 +60,7 @@ class Options:
         tls: Sequence[str | os.PathLike[str]] | None = None,
         insecure: bool = False,
         interval_s: float = Honu.period_s,
-        strategy: str = Honu.strategy,
+        strategy: str = "thompson",
         reward: str = Honu.reward,
     ) -> None:
         if not isinstance(insecure, bool):

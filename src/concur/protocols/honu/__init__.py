@@ -98,8 +98,9 @@ class Honu(SwimProtocol):
         Seconds between two exchanges that a replica begins.
     timing : {"serial", "fixed-rate"}, default "serial"
         Whether `period_s` counts from the end of an exchange or from its start.
-    strategy : {"uniform", "epsilon-greedy", "annealing", "ucb", "thompson"}
-        How a replica picks its peer; by default "thompson".
+    strategy : {"auto", "uniform", "epsilon-greedy", "annealing", "ucb", "thompson"}
+        How a replica picks its peer. The default, "auto", is "thompson", or "epsilon-greedy" if
+        `epsilon` was changed.
     epsilon : float, default 0.2
         The share of random picks under "epsilon-greedy".
     memory : int, default 20
@@ -155,7 +156,9 @@ class Honu(SwimProtocol):
         doc="period_s counts from the end of an exchange, or from its start",
     )
     strategy: str = parameter(
-        default="thompson", one_of=STRATEGIES, doc="how a replica picks its peer"
+        default="auto",
+        one_of=("auto", *STRATEGIES),
+        doc="how a replica picks its peer; auto: thompson, unless epsilon is changed",
     )
     epsilon: float = parameter(
         default=0.2,
@@ -245,6 +248,12 @@ class Honu(SwimProtocol):
         """Return a clone in which latency picks neither a replica's peer nor a client's replica."""
         routing = "numbered" if self.routing == "nearest" else self.routing
         return self.clone().set_params(strategy="uniform", routing=routing)
+
+    def bandit_strategy(self) -> str:
+        """Return the strategy that `strategy` stands for."""
+        if self.strategy != "auto":
+            return self.strategy
+        return "thompson" if self.epsilon == Honu().epsilon else "epsilon-greedy"
 
     def tells_time(self, role: Role, world: Circumstances) -> bool:
         """Return False for replicas that pick peers uniformly, and so measure no latency."""

@@ -81,7 +81,7 @@ class AntiEntropy(Pulling):
         records.trees_ready(records.settings.scope)
         self.summarise()
         self.join()
-        self.bandit = Bandit(params.strategy, params.epsilon, params.memory)
+        self.bandit = Bandit(params.bandit_strategy(), params.epsilon, params.memory)
         self.set_timer("exchange", self.jitter(params.period_s / 2, params.period_s * 3 / 2))
         self.set_timer("sweep", seconds(params.sweep_s))
         if event.kind == "wiped":
