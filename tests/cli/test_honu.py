@@ -12,6 +12,8 @@ import pytest
 
 from concur import honu
 from concur.cli.honu import control
+from concur.crdts import Counter
+from concur.honu.peers import answered_seeds, save_answered_seeds
 from concur.protocols.honu.removals import Removal
 from tests.cli.helpers import concur, concur_json, refused
 from tests.honu.helpers import DEADLINE_S
@@ -153,7 +155,7 @@ def test_a_missing_foreign_or_locked_directory_is_bad_input(tmp_path, monkeypatc
 
 
 @pytest.mark.parametrize(
-    "name", ["", "serve", "get", "put", "delete", "history", "status", "backup", "remove"]
+    "name", ["", "serve", "get", "put", "delete", "history", "status", "backup", "remove", "accept"]
 )
 def test_help_shows_an_example(name):
     shown = concur("honu", *name.split(), "--help").stdout
@@ -172,3 +174,22 @@ def test_rejoin_makes_only_a_removed_site_a_new_member(tmp_path):
     with honu.open(tmp_path) as db:
         assert old != db.replica == printed.split()[-1]
         assert db.get("key") == b"kept"
+
+
+def test_put_says_that_it_created_a_database_and_spares_a_crdt(tmp_path):
+    assert "created a new database" in concur("honu", "put", str(tmp_path), "k", "1").stderr
+    assert concur("honu", "put", str(tmp_path), "k", "2").stderr == ""
+    with honu.open(tmp_path, conflicts="siblings", reconfigure=True) as db:
+        db.update_crdt("n", Counter(), Counter.add)
+    assert "holds a CRDT" in refused("honu", "put", str(tmp_path), "n", "5")
+    concur("honu", "delete", str(tmp_path), "n")
+    assert concur("honu", "put", str(tmp_path), "n", "5").exit_code == 0
+
+
+def test_accept_forgets_that_an_address_has_answered(tmp_path):
+    with honu.open(tmp_path) as db:
+        db._store.step(lambda table: save_answered_seeds(table, ["127.0.0.1:7201"]))
+    assert "expected one from" in refused("honu", "accept", str(tmp_path), "127.0.0.1:7202")
+    concur("honu", "accept", str(tmp_path), "localhost:7201")
+    with honu.open(tmp_path) as db:
+        assert db._store.step(answered_seeds) == ()

@@ -105,12 +105,12 @@ def test_a_pull_does_not_go_on_at_a_store_that_was_restored_meanwhile(site, tmp_
         hub.get("lost", ticket=ticket, timeout_s=0)
 
 
-def test_a_copy_is_a_member_of_its_own_unless_it_is_declared_a_move(site, tmp_path):
+def test_a_copy_is_a_member_of_its_own_unless_it_is_declared_a_move(site, open_db, tmp_path):
     with site("a", **COUNTS) as a:
         count(a)
     for name in ("copy", "moved"):
         shutil.copytree(tmp_path / "a", tmp_path / name)
-    with site("moved", reconfigure=True) as moved:
+    with open_db("moved", listen="127.0.0.1:0", durable=True, reconfigure=True) as moved:
         assert moved.replica == a.replica
     a = site("a")
     with honu.open(tmp_path / "copy", listen="127.0.0.1:0", peers=[a.address]) as copy:

@@ -201,6 +201,10 @@ class AsyncDatabase(AsyncNamespace):
         """See `Database.remove_member`."""
         await asyncio.to_thread(self.sync.remove_member, replica)
 
+    async def accept_peer(self, address: str) -> None:
+        """See `Database.accept_peer`."""
+        await asyncio.to_thread(self.sync.accept_peer, address)
+
     async def rejoin(self) -> None:
         """See `Database.rejoin`."""
         await asyncio.to_thread(self.sync.rejoin)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from concur.errors import BadInput
-from concur.honu.directory import PARTIAL, Directory
+from concur.honu.directory import PARTIAL, Directory, expand_home
 from concur.honu.engines import Engine, Snapshot
 from concur.honu.engines.base import failure
 from concur.honu.engines.snapshots import SnapshotLost
@@ -31,7 +31,7 @@ def backup(store: "Store", path: str | os.PathLike[str]) -> None:
     """
     if not isinstance(path, str | os.PathLike) or not str(path) or "\0" in str(path):
         raise BadInput(f"path: {path!r}, expected a directory")
-    target = Path(os.path.realpath(path))
+    target = Path(os.path.realpath(expand_home(path)))
     has_snapshots = store.engine.has_snapshots  # raises Closed before anything is created
     try:
         if any(each.exists() and each.samefile(store.path) for each in (target, *target.parents)):

@@ -2,13 +2,13 @@
 
 import os
 from collections.abc import Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 
 from concur.errors import BadInput, between
 from concur.honu.backup import backup
+from concur.honu.directory import expand_home
 from concur.honu.engines import Engine
 from concur.honu.identity import new_replica
 from concur.honu.maintenance import Maintenance, sweep_slice
@@ -17,12 +17,14 @@ from concur.honu.peers import (
     CatchUp,
     Peer,
     choose_cluster,
+    forget_answer,
     list_peers,
     remove_member,
     replication_error,
     stored_cluster,
 )
 from concur.honu.policies import ByPrefix, Merge, Policies, Prefix
+from concur.honu.positions import Positions
 from concur.honu.store import Store
 from concur.honu.watch import TIMEOUT_S_MAX
 from concur.protocols.honu.records import Conflicts, Records, Retention
@@ -68,6 +70,8 @@ class Status(msgspec.Struct, frozen=True, kw_only=True):
         Why replication has failed, until it has recovered.
     cluster_id : str or None
         The cluster's random identity, once the site has exchanged with another.
+    changes : int
+        How many changes the feed has recorded.
     """
 
     path: str
@@ -86,6 +90,7 @@ class Status(msgspec.Struct, frozen=True, kw_only=True):
     bytes_received: int
     replication_error: str | None
     cluster_id: str | None = None
+    changes: int = 0
 
 
 class Database(Namespace):
@@ -138,7 +143,8 @@ class Database(Namespace):
             durable=store.durable,
             name=store.settings.region,
             replica=self.replica,
-            position=records.head,
+            position=Positions(records).of(records.head),
+            changes=records.head,
             conflicts=state.conflicts,
             tombstones_collected=state.collected,
             maintenance_error=self._maintenance.error if self._maintenance else None,
@@ -199,6 +205,26 @@ class Database(Namespace):
         if self._driver is not None:
             self._driver.hurry(*[p.address for p in self.status().peers if p.state == "alive"])
 
+    def accept_peer(self, address: str) -> None:
+        """Let the next site that answers at `address` join, although another has answered there.
+
+        Call it when the two refuse each other as different clusters, after the site at `address`
+        was replaced. Their data is merged. The database need not be replicating at the time.
+
+        Parameters
+        ----------
+        address : str
+            An address that this site has, or has had, in `peers`.
+
+        Raises
+        ------
+        BadInput
+            If `address` is not such an address.
+        """
+        forgotten = self._store.write(lambda records: forget_answer(records, self._driver, address))
+        if self._driver is not None:
+            self._driver.hurry(forgotten)
+
     def rejoin(self) -> None:
         """Join the cluster again after a removal, as a new member that keeps all its data.
 
@@ -212,7 +238,10 @@ class Database(Namespace):
 
         def work(records: Records) -> None:
             if not records.is_removed():
-                raise BadInput(f"replica {self.replica}: is a member, expected a removed one")
+                raise BadInput(
+                    f"replica {self.replica}: is a member, expected a removed one; if another site "
+                    "has removed it, connect to a peer first, so that it hears of that"
+                )
             records.begin_member(new_replica())
 
         self._store.change_identity(work)
@@ -309,7 +338,8 @@ def open(
     Parameters
     ----------
     path : str or path
-        A database's directory, an empty one, or one to create.
+        A database's directory, an empty one, or one to create. A leading `~` is expanded, unless a
+        directory has that name.
     name : str, optional
         The name of this site, which each version written here records as its `region`. Sites in
         one region may share it.
@@ -327,7 +357,8 @@ def open(
         deterministic, and must not use the database. Its prefix keeps siblings.
     reconfigure : bool
         Allow the name, the policies and the cluster to replace the stored ones, and a site to
-        keep its id in a directory that it was moved to.
+        keep its id in a directory that it was moved to. A copy in a new place that gets a new
+        name becomes a new member.
     maintenance_interval_s : float or None
         The pause between background sweeps, which apply retention and collect tombstones. With
         None there are no sweeps; call `Database.maintain` instead.
@@ -363,7 +394,7 @@ def open(
         If an option is invalid or contradicts the stored one, or the directory holds other files or
         a newer format, or `listen` is in use.
     StorageError
-        If the directory cannot be read or written.
+        If the directory cannot be read or written, or mixes the files of two copies.
 
     Examples
     --------
@@ -409,7 +440,7 @@ def open(
         from concur.honu.replication.options import Options
 
         options = Options(listen, **replication)
-    store = Store(Path(path).absolute(), engine, durable, policies.settings_for)
+    store = Store(expand_home(path).absolute(), engine, durable, policies.settings_for)
     try:
         if replicates:
             chosen = store.read(lambda records: choose_cluster(records.table, cluster, reconfigure))

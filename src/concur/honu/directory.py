@@ -150,6 +150,9 @@ class Guard:
             raise
         self._used, self._data, self.folder = self._descriptors
         self._used_ns = os.fstat(self._used).st_mtime_ns
+        changed_ns = (directory.path / MANIFEST).stat().st_ctime_ns
+        self.files = b"%016x%016x" % (changed_ns, os.fstat(self._data).st_ino)
+        """Identifies the files. It survives a crash and a reboot, and no copy of the directory."""
 
     def is_lost(self) -> bool:
         """Return whether a write would miss the files that the next `open` reads."""
@@ -172,6 +175,12 @@ class Guard:
     def close(self) -> None:
         while self._descriptors:
             os.close(self._descriptors.pop())
+
+
+def expand_home(path: str | os.PathLike[str]) -> Path:
+    """Return `path` with a leading `~` expanded, unless a directory has that very name."""
+    given = Path(path)
+    return given if Path(*given.parts[:1]).exists() else Path(os.path.expanduser(given))
 
 
 def mixed(path: Path, evidence: str) -> StorageError:

@@ -17,6 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from concur.honu.positions import note_files
 from concur.messages import decode, digest, encode
 from concur.protocols.honu.records import Records
 
@@ -97,15 +98,23 @@ def _token(records: Records, place: Place) -> str:
     return digest(encode(proof)).hex()[:24]
 
 
-def resume_writer(records: Records, place: Place, is_new: bool) -> None:
+def resume_writer(records: Records, place: Place, files: bytes, is_new: bool) -> None:
     """Continue the store's writer if its token is there, and otherwise begin a new one."""
-    if not is_new and not host.consume(_token(records, place)):
+    is_continued = is_new or host.consume(_token(records, place))
+    if not is_continued:
         # The time only sorts a member's writers by age. The random part makes the epoch unique.
         records.begin_writer(f"{host.wall_ns() // 10**9 % 2**32:08x}{host.random_hex(6)}")
+    note_files(records, files, is_continued)
     if records.table.get(b"p") is None:
-        inode = records.table.get(b"o")  # where a store of format 1 last listened
-        moved = inode is not None and int(inode) != place.inode
-        records.table.put(b"p", encode(Place(int(inode or 0), b"") if moved else place))
+        records.table.put(b"p", encode(_last_place(records, place)))
+
+
+def _last_place(records: Records, place: Place) -> Place:
+    if (row := records.table.get(b"p")) is not None:
+        found: Place = decode(row, Place)
+        return found
+    inode = records.table.get(b"o")  # where a store of format 1 last listened
+    return place if inode is None or int(inode) == place.inode else Place(int(inode), b"")
 
 
 def suspend_writer(records: Records, place: Place) -> None:
@@ -114,11 +123,11 @@ def suspend_writer(records: Records, place: Place) -> None:
 
 
 def claim_place(records: Records, place: Place, has_moved: bool) -> None:
-    """Make a store that is about to replicate a new member if it is evidently a copy.
+    """Make a store that is renamed or about to replicate a new member, if it is a copy.
 
     A store that is in a new place, and is not known to have moved there, is taken for one.
     """
-    before = decode(records.table.get(b"p") or b"", Place)
+    before = _last_place(records, place)
     is_copy = before.inode != place.inode and before.path != place.path and not has_moved
     if is_copy and not records.is_removed():
         records.begin_member(new_replica())

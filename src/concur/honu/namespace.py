@@ -283,8 +283,9 @@ class Namespace:
         prefix : str
             The start of the keys; by default all keys of the namespace.
         after : int, optional
-            The `position` to resume from, which is valid only on this replica. By default the watch
-            starts now.
+            The `position` to resume from, or 0 for the first change. By default the watch starts
+            now. A position from another site, or one that a restore has undone, raises
+            FeedTruncated.
         """
         return Watch(self._store, qualify(prefix, self._name), after)
 

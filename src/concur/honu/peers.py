@@ -1,7 +1,7 @@
 """What a database knows about its cluster: the stored membership, and the state of each peer.
 
-Three rows of the table belong to this module: `c` has the cluster's name, `w` SWIM's records, and
-`j` the addresses in `peers` that have answered.
+These rows of the table belong to this module: `c` has the cluster's name, `w` SWIM's records, `j`
+the addresses in `peers` that have answered, and `n` with a member's id has that member's name.
 """
 
 from collections.abc import Sequence
@@ -123,15 +123,45 @@ def save_answered_seeds(table: Table, addresses: Sequence[str]) -> None:
         table.put(b"j", row)
 
 
+def _ever_answered(records: Records) -> tuple[str, ...]:
+    if records.table.get(b"j") is None:  # a store of format 1 has met the members that it knows
+        return tuple([address for _, address in records.state.members])
+    return answered_seeds(records.table)
+
+
+def forget_answer(records: Records, driver: "Core | None", address: str) -> str:
+    """Make the next contact at `address` count as the first. Return its canonical spelling."""
+    from concur.honu.replication.options import canonical
+
+    address, answered = canonical(address, "address", True), _ever_answered(records)
+    known = driver.options.peers if driver else {*answered, *dict(records.state.members).values()}
+    if address not in known:
+        raise BadInput(
+            f"address: {address!r}, expected one from this site's `peers`; an address that is new "
+            "there needs no acceptance"
+        )
+    save_answered_seeds(records.table, [each for each in answered if each != address])
+    return address
+
+
+def stored_name(table: Table, replica: str) -> str | None:
+    """Return the name that `replica` had at its last exchange with this site, if it had one."""
+    return (table.get(b"n" + replica.encode()) or b"").decode() or None
+
+
+def save_name(table: Table, replica: str, name: str) -> None:
+    """Store the name of `replica`."""
+    if name != (stored_name(table, replica) or ""):
+        table.put(b"n" + replica.encode(), name.encode())
+
+
 def prepare_to_replicate(records: Records, driver: "Core", place: Place, reconfigure: bool) -> None:
     """Store the cluster's name and the store's place, and give a copy an id of its own."""
     table, own = records.table, load_members(records.table)[0]
     # Two sites cannot share an address, so a store at its old one has taken its original's place.
     has_moved = reconfigure or (own is not None and own.address == driver.network.address)
     claim_place(records, place, has_moved)
-    answered = answered_seeds(table)
-    if table.get(b"j") is None:  # a store of format 1 has met the members that it knows
-        answered = tuple([address for _, address in records.state.members])
+    answered = _ever_answered(records)
     if reconfigure:
         answered = tuple([address for address in answered if address in driver.options.peers])
     if driver.cluster != stored_cluster(table):
@@ -154,7 +184,12 @@ def list_peers(records: Records, driver: "Core | None") -> tuple[Peer, ...]:
     states = {member.id: member.state for member in roster if node}
     states |= dict.fromkeys(state.removed, "removed")
     peers = [
-        Peer(address=address, replica=replica, state=states.get(replica, "unknown"))
+        Peer(
+            address=address,
+            replica=replica,
+            name=stored_name(records.table, replica),
+            state=states.get(replica, "unknown"),
+        )
         for replica, address in addresses.items()
     ]
     if driver is not None:
@@ -212,6 +247,12 @@ def remove_member(records: Records, driver: "Core | None", replica: str) -> None
     for member in load_members(records.table)[1]:
         if member.id == replica:
             records.save(records.state.with_members(((replica, member.address),)))
+    records.require_member()
+    known = {peer.replica: peer for peer in list_peers(records, driver) if peer.replica}
+    members = [peer for peer in known.values() if peer.state != "removed"]
+    if members and not (isinstance(replica, str) and replica in known):
+        listed = ", ".join([f"{peer.replica} ({peer.name or peer.address})" for peer in members])
+        raise BadInput(f"replica {replica!r}: expected one of {listed}")
     others = dict(records.state.members).keys() - {replica}
     in_touch = others & driver.in_touch() if driver else ()
     records.remove_member(replica, len(in_touch), identity.host.wall_ns())

@@ -135,7 +135,8 @@ class Policies:
 def _shown(setting: str | Mapping[bytes, object]) -> object:
     if isinstance(setting, str):
         return repr(setting)
-    return {_prefix(prefix): policy for prefix, policy in setting.items()}
+    names: dict[object, str] = {Conflicts(each): each for each in ("latest", "siblings")}
+    return {_prefix(prefix): names.get(policy, policy) for prefix, policy in setting.items()}
 
 
 def _prefix(prefix: bytes) -> Prefix:

@@ -21,7 +21,7 @@ from concur.honu.engines import BUILT_IN, Engine, engine_class
 from concur.honu.engines.base import failure
 from concur.honu.engines.locks import DESCRIPTORS
 from concur.honu.errors import Closed, Locked, StorageError
-from concur.honu.identity import new_replica, resume_writer, suspend_writer
+from concur.honu.identity import claim_place, new_replica, resume_writer, suspend_writer
 from concur.parts.engine import Table
 from concur.protocols.honu.records import Records, Settings, Ticket, configure, holds_store
 
@@ -101,10 +101,11 @@ class Store:
                         f"{path}: was overwritten while this process had it open; end the process, "
                         "and copy the backup to a new directory"
                     )
+                self.place = identity.host.place(path)
                 self._open_engine(kind, choose, opened)
                 self._engine_inode = _inode(self._directory.engine_path)
                 self._guard = Guard(self._directory, self.engine_name)
-                self.place = identity.host.place(path)
+                self._files = self._guard.files
                 with suppress(StorageError):  # a store on a full disk can still be read
                     self._resume(is_new)
             except OSError as error:
@@ -137,7 +138,15 @@ class Store:
             raise directory.damaged("the engine's data is missing")
         else:
             settings = choose(self.read(lambda records: records.settings), False)
-            self.settings = self.step(lambda table: configure(table, settings))
+            self.settings = self.step(lambda table: self._reconfigure(table, settings))
+
+    def _reconfigure(self, table: Table, settings: Settings) -> Settings:
+        name = Records(table).settings.region
+        configure(table, settings)
+        records = Records(table)
+        if settings.region != name:  # a site that has only moved keeps its name
+            claim_place(records, self.place, has_moved=False)
+        return records.settings
 
     def _close_engine(self, engine: Engine) -> None:
         """Close `engine`, unless that would write to files which have replaced its own."""
@@ -162,7 +171,9 @@ class Store:
         """Settle which writer the store is. Call it before anything adds to the feed."""
         with self._write_lock:
             if not self._has_writer:
-                self._transact(lambda records: resume_writer(records, self.place, is_new), True)
+                self._transact(
+                    lambda records: resume_writer(records, self.place, self._files, is_new), True
+                )
                 self.settings = self.read(lambda records: records.settings)
                 self._has_writer = True
 

@@ -12,8 +12,10 @@ import msgspec
 
 from concur.errors import between, whole
 from concur.honu.errors import Closed
+from concur.honu.positions import Positions
 from concur.honu.store import Store
-from concur.protocols.honu.records import Version, unqualify
+from concur.protocols.honu import feed
+from concur.protocols.honu.records import FeedTruncated, Records, Version, unqualify
 
 PAGE_CHANGES = 256
 TIMEOUT_S_MAX = 1e9
@@ -26,6 +28,7 @@ class Change(msgspec.Struct, frozen=True):
     ----------
     position : int
         Its place in this replica's change feed. Pass it to `watch` as `after` to resume.
+        Positions increase, but not always by one.
     key : str
         The key that was written.
     version : Version
@@ -50,10 +53,14 @@ class Watch:
     """
 
     def __init__(self, store: Store, prefix: bytes, after: int | None) -> None:
-        head = store.read(lambda records: records.head)
+        def start(records: Records) -> tuple[int, int]:
+            positions = Positions(records)
+            number = records.head if after is None else positions.number(after)
+            return number, positions.of(number)
+
         if after is not None:
-            whole("after", after, 0, head)
-        self.position = self._scanned = head if after is None else after
+            whole("after", after, 0, 2**63)
+        self._scanned, self.position = store.read(start)
         self._store = store
         self._prefix = prefix
         self._page: deque[Change] = deque()
@@ -91,20 +98,30 @@ class Watch:
             raise Closed("the watch is closed")
         with self._lock:
             while not self._page:
-                changes = self._store.read(lambda r: r.changes(self._scanned, PAGE_CHANGES))
+                changes, positions = self._store.read(self._read_page)
                 if changes:
                     self._scanned = changes[-1].position
                 if matching := [
-                    Change(change.position, unqualify(change.key)[1], change.version)
+                    Change(positions.of(change.position), unqualify(change.key)[1], change.version)
                     for change in changes
                     if change.key.startswith(self._prefix)
                 ]:
                     self._page.extend(matching)
                     break
-                self.position = self._scanned
+                self.position = positions.of(self._scanned)
                 if len(changes) < PAGE_CHANGES:
                     return False
             return True
+
+    def _read_page(self, records: Records) -> tuple[list[feed.Change], Positions]:
+        try:
+            return records.changes(self._scanned, PAGE_CHANGES), Positions(records)
+        except FeedTruncated:  # its message has numbers, which are not positions
+            raise FeedTruncated(
+                f"the change feed keeps {records.settings.feed_max} entries, and position "
+                f"{self.position} is {records.head - self._scanned} behind: read the keys again "
+                f"and go on from {Positions(records).of(records.head)}"
+            ) from None
 
     def _take(self) -> Change:
         self.position = self._page[0].position

@@ -55,6 +55,10 @@ REMOVE_EXAMPLES = """Example:
 
 concur honu remove data 5f0c9a31d2e47b86"""
 
+ACCEPT_EXAMPLES = """Example:
+
+concur honu accept laptop 127.0.0.1:7201"""
+
 REJOIN_EXAMPLES = """Example:
 
 concur honu rejoin data"""
@@ -179,7 +183,7 @@ def status(directory: Directory, json: Json = False) -> int:
     cluster = f" of cluster {found['cluster']}" if found["cluster"] else ""
     print(plain(f"{found['name'] or directory}: replica {found['replica']}{cluster}, {where}"))
     print(
-        f"changes {found['position']:,}, conflicts {found['conflicts']:,}, "
+        f"changes {found['changes']:,}, conflicts {found['conflicts']:,}, "
         f"tombstones collected {found['tombstones_collected']:,}"
     )
     columns = ("address", "replica", "name", "state", "lag", "silent_s", "exchanges", "reward")
@@ -199,6 +203,15 @@ def remove(
     """Remove another replica for good, so that tombstones no longer wait for it."""
     _run(directory, "remove", key=replica)
     print(f"removed replica {replica}")
+
+
+def accept(
+    directory: Directory,
+    address: Annotated[str, typer.Argument(help="An address that the site has as a --peer.")],
+) -> None:
+    """Merge with the next site that answers at a peer's address, as after its disk was replaced."""
+    _run(directory, "accept", key=address)
+    print(f"the next site that answers at {address} will be accepted")
 
 
 def rejoin(directory: Directory) -> None:

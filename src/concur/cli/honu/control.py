@@ -8,6 +8,7 @@ import os
 import socket
 import socketserver
 import stat
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import chdir, contextmanager, suppress
@@ -16,9 +17,9 @@ from typing import Any, Literal
 
 import msgspec
 
-from concur import honu
+from concur import crdts, honu
 from concur.errors import BadInput, ConcurError
-from concur.honu.directory import MANIFEST
+from concur.honu.directory import MANIFEST, expand_home
 from concur.messages import decode, encode
 from concur.protocols.honu.records import VALUE_BYTES_MAX
 
@@ -37,12 +38,15 @@ class Undecided(ConcurError):
 
 
 class Request(msgspec.Struct, frozen=True):
-    """An operation with its arguments. For "remove", `key` is a replica's id.
+    """An operation with its arguments.
 
-    For "backup", `value` is the absolute path of the destination.
+    For "remove", `key` is a replica's id, and for "accept" an address. For "backup",
+    `value` is the absolute path of the destination.
     """
 
-    operation: Literal["get", "put", "delete", "history", "status", "remove", "rejoin", "backup"]
+    operation: Literal[
+        "get", "put", "delete", "history", "status", "remove", "accept", "rejoin", "backup"
+    ]
     key: str = ""
     namespace: str = ""
     value: bytes = b""
@@ -77,6 +81,12 @@ def _result(db: honu.Database, request: Request) -> Any:
             ticket = None if request.ticket is None else honu.Ticket.decode(request.ticket)
             return keys.get(key, ticket=ticket, timeout_s=request.timeout_s)
         case "put":
+            held = [each.value for each in keys.siblings(key)]
+            if any(map(_is_crdt, held)) and not _is_crdt(request.value):
+                raise BadInput(
+                    f"key {key!r}: holds a CRDT, which a plain value would destroy; change it with "
+                    "`update_crdt`, or delete the key first"
+                )
             return keys.put(key, request.value).encode()
         case "delete":
             return keys.delete(key).encode()
@@ -86,6 +96,8 @@ def _result(db: honu.Database, request: Request) -> Any:
             return msgspec.to_builtins(db.status())
         case "remove":
             return db.remove_member(key)
+        case "accept":
+            return db.accept_peer(key)
         case "rejoin":
             db.rejoin()
             return db.replica
@@ -93,13 +105,24 @@ def _result(db: honu.Database, request: Request) -> Any:
             return db.backup(os.fsdecode(request.value))
 
 
+def _is_crdt(value: bytes) -> bool:
+    with suppress(BadInput):
+        crdts.decode(value)
+        return True
+    return False
+
+
 def run(path: Path, request: Request) -> Any:
     """Return the result of `request` on the database at `path`. Raises BadInput or Undecided."""
     try:
         data = encode(request)
-        if not (path / MANIFEST).exists() and request.operation != "put":
+        path = expand_home(path)
+        is_new = not (path / MANIFEST).exists()
+        if is_new and request.operation != "put":
             raise BadInput(f"{path}: holds no Honu database; `put` and `serve` create one")
         reply = _reply(path, request, data)
+        if is_new and not reply.error:
+            print(f"concur: created a new database in {str(path)!r}", file=sys.stderr)
     except UnicodeEncodeError as error:
         raise BadInput(f"{error.object!r:.60}: expected UTF-8 text") from None
     except OSError as error:

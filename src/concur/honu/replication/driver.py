@@ -267,6 +267,13 @@ class Core:
                     self._cancel_timer(name)
                 case Observe(name="refused", values=(address, reason)):
                     log.warning("no replication with %s: %r", address, reason)
+                case Observe(name="clusters_merged", values=(address,)):
+                    log.warning(
+                        "%s: merging with the cluster of %s, which has data or members of its own; "
+                        "give clusters that must stay apart different `cluster` names",
+                        self._store.path,
+                        address,
+                    )
                 case Observe(name="new_member", values=(replica,)):
                     log.warning("another site has this site's id, so it is now replica %s", replica)
                     self._store.change_identity(lambda records: None)

@@ -157,11 +157,19 @@ class Network(Transport):
         self.problems[address] = problem
 
     def lost(self, dialler: Dialler, why: str) -> None:
+        if why.startswith("Connect call failed"):  # asyncio's text only repeats the address
+            why = "cannot connect"
+        elif " was dialled as " in why:
+            why += ", or, behind a tunnel or a proxy, open that site with `advertise` set to it"
         super().lost(dialler, why)
         self._note(dialler.id, why)
         self._held.pop(dialler.id, None)
         if self.loop.time() - self._used_s.get(dialler.id, 0) > UNUSED_S:
             self._stop_dialling(dialler.id)
+
+    def _log_once(self, subject: str, level: int, line: str) -> None:
+        # A site's id is its address.
+        super()._log_once(subject, level, line.replace(f"{subject} at {subject}", subject, 1))
 
     def _on_link(self, address: str, up: bool) -> None:
         self._abridger.forget(address)

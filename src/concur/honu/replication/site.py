@@ -11,7 +11,8 @@ from typing import Literal
 from msgspec.structs import replace
 
 from concur.effects import Timer
-from concur.honu.peers import answered_seeds, save_answered_seeds
+from concur.honu.peers import answered_seeds, save_answered_seeds, save_name
+from concur.honu.positions import Positions
 from concur.honu.replication.compression import Zlib
 from concur.honu.replication.options import DIAL_ONLY
 from concur.messages import digest, encode
@@ -23,8 +24,8 @@ from concur.protocols.honu.messages import Refusal, RequestId, Summary
 from concur.values import Map, Set
 
 STRANGER = (
-    "the two sites belong to different clusters, and this address was reused; to join the "
-    "clusters, add an address that it has never contacted to the `peers` of one site"
+    "the two sites belong to different clusters; to merge them, as after a replaced disk, call "
+    "`accept_peer` or run `concur honu accept` at one, with the other's address from its `peers`"
 )
 
 
@@ -148,11 +149,16 @@ class Site(AntiEntropy):
         summary = super().summary(address)
         return replace(summary, invitation=self.invitation(address), vacant=self.is_vacant())
 
+    def is_related(self, peer: Summary) -> bool:
+        """Return whether `peer` has this cluster's identity, or knows one of its members."""
+        state = self.records.state
+        same_identity = bool(state.cluster) and state.cluster == peer.state.cluster
+        return same_identity or not state.ids.isdisjoint(peer.state.ids)
+
     def is_stranger(self, address: str, peer: Summary) -> bool:
-        state, ours, theirs = self.records.state, self.invitation(address), peer.invitation
+        ours, theirs = self.invitation(address), peer.invitation
         return not (
-            (state.cluster and state.cluster == peer.state.cluster)
-            or not state.ids.isdisjoint(peer.state.ids)
+            self.is_related(peer)
             or "first" in (ours, theirs)
             or (ours == "repeated" and peer.vacant)
             or (theirs == "repeated" and self.is_vacant())
@@ -164,8 +170,16 @@ class Site(AntiEntropy):
             self.send(address, Refusal(name, STRANGER))
             self.note_refusal(address, STRANGER)
             return False
+        state, is_related = self.records.state, self.is_related(peer)
         if self.separate_twins(address, peer) or not super().admit(address, peer):
             return False
+        if not state.cluster:
+            Positions(self.records).jump()
+        # A store without changes may still stand for members that have some.
+        sides = (self.records.head, state.ids), (peer.head, peer.state.ids)
+        if not is_related and all(head or len(ids) > 1 for head, ids in sides):
+            self.observe("clusters_merged", address)
+        save_name(self.table, name, peer.settings.region)
         if self.invitation(address) == "first":
             save_answered_seeds(self.table, (*answered_seeds(self.table), address))
         if name not in self.roster or self.roster[name].address != address:

@@ -251,7 +251,10 @@ class AntiEntropy(Pulling):
                 return f"replica {replica} was removed: it can only join again as a new member"
         for prefix in disputed(records.settings, peer.settings):
             why = describe_dispute(prefix, records.settings, peer.settings)
-            return f"replica {name} has another {why} as at replica {own}"
+            return (
+                f"replica {name} has another {why} as at replica {own}; reopen the one that is "
+                "wrong with the other's `conflicts` and reconfigure=True"
+            )
         return ""
 
     @on(Refusal)

@@ -197,5 +197,8 @@ def disputed(first: Settings, second: Settings) -> list[bytes]:
 
 def describe_dispute(prefix: bytes, first: Settings, second: Settings) -> str:
     """Return the two conflict policies of `prefix`, for an error message."""
-    ours, theirs = first.conflicts_of(prefix), second.conflicts_of(prefix)
+    ours, theirs = (
+        repr(policy.resolve) + f" with precedence {policy.precedence}" * bool(policy.precedence)
+        for policy in (first.conflicts_of(prefix), second.conflicts_of(prefix))
+    )
     return f"conflict policy of prefix {show(prefix)}: {theirs}, expected {ours}"
