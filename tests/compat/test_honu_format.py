@@ -1,5 +1,6 @@
 """Honu databases of every format keep opening. Never regenerate the archives."""
 
+import shutil
 import tarfile
 from pathlib import Path
 
@@ -58,3 +59,17 @@ def test_stored_sites_replicate_again_under_one_identity(tmp_path, monkeypatch, 
             assert (db.get("deleted"), db.get_crdt("hits", crdts.Counter()).value) == (None, 4)
             assert [peer.state for peer in db.status().peers].count("removed") == 1
             assert db._store.read(lambda records: records.state.is_upgraded)
+
+
+@pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
+def test_stored_stamps_and_positions_are_still_understood(tmp_path, engine):
+    with tarfile.open(Path(__file__).with_name("data") / "honu-2-stamps.tar.gz") as archive:
+        archive.extractall(tmp_path, filter="data")
+    for state in ("crashed", "closed"):
+        shutil.copytree(tmp_path / engine / state, tmp_path / "mixed", dirs_exist_ok=True)
+        with honu.open(tmp_path / engine / state) as db:
+            first, second = iter(db.watch(after=0).poll, None)
+            assert (first.position, db.get("b")) == (1, b"2")
+            assert second.position > 2
+    with pytest.raises(honu.StorageError, match="mixes the files"):
+        honu.open(tmp_path / "mixed")
