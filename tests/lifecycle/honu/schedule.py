@@ -151,9 +151,10 @@ def _introduce(cluster):
     for site in joined:
         joined += [s for s in sites if s not in joined and (knows(site, s) or knows(s, site))]
     for site in [each for each in sites if each not in joined][:1]:
-        for site.peers in (("127.0.1.250:7201",), (sites[0].address,)):  # forget that it answered
-            cluster.close(site)
-            cluster.open(site, reconfigure=True)
+        site.peers = (sites[0].address,)
+        cluster.close(site)
+        cluster.open(site)
+        site.db.accept_peer(sites[0].address)
         cluster.counts["sites that needed a new address in `peers`"] += 1
         cluster.wait(5)
 

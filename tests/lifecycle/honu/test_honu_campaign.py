@@ -54,6 +54,9 @@ REGRESSIONS = {
         "atomic-batch:107 put:858 put:679 delete:134 delete:828 atomic-batch:496",
     "a backup from before the first exchange does not reissue its writes":
         "sqlite 3 12267 restore:422",
+    "a version that a partial site has seen deleted does not return from a stale one":
+        "sqlite 4 20468 remove:921 rejoin:193 put-large:745 wait-for-peers:194 remove:531 "
+        "toggle-listening:851 remove:948 wait-for-peers:731",
 }  # fmt: skip
 
 

@@ -205,6 +205,7 @@ class Members(Merging):
 
         Return whether a sweep is unfinished. Only tombstones that all of `bounds` cover go.
         """
+        self.forget_dropped(limit)
         cursors = self.cursors
         both = not cursors.history and not cursors.tombstones  # else let the slower one finish
         if both or cursors.history:

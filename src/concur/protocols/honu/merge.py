@@ -4,10 +4,14 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from concur.messages import decode, encode
+from concur.parts.engine import prefix_end
 from concur.protocols.honu.batches import Batch, keep, load, name_of, release
 from concur.protocols.honu.history import archive, archived, is_marked
 from concur.protocols.honu.trees import Trees
 from concur.protocols.honu.versions import Dot, Revision, Vector, covers, current, dots, pack
+
+DROPPED = b"mdropped/"
 
 
 class Merging(Trees):
@@ -104,6 +108,8 @@ class Merging(Trees):
             for each in offered
             if each.version.dot not in held_dots and not covers(ours, each.version.dot)
         ]
+        if new and (dropped := self.dropped(key)):
+            new = [each for each in new if each.version.dot not in dropped]
         valid = [
             each
             for each in held
@@ -121,6 +127,7 @@ class Merging(Trees):
         if tuple(winners) == held:
             return new
         release(self.table, key, [each for each in held if each not in winners])
+        self._note_dropped(key, [each for each in held if each not in valid], winners, ours)
         if held and (not winners or winners[0].version.counter < held[0].version.counter):
             self.save(replace(self.state, floor=max(self.state.floor, held[0].version.counter)))
         if winners:
@@ -135,6 +142,34 @@ class Merging(Trees):
             else:
                 self._announce(key, replace(held[0].version, tombstone=True))
         return new
+
+    def dropped(self, key: bytes) -> tuple[Dot, ...]:
+        """Return the replaced versions of `key` that neither `known` nor a successor refuses."""
+        row = self.table.get(DROPPED + key)
+        found: tuple[Dot, ...] = () if row is None else decode(row, tuple[Dot, ...])
+        return found
+
+    def _note_dropped(
+        self, key: bytes, gone: list[Revision], winners: list[Revision], ours: Mapping[str, int]
+    ) -> None:
+        """Remember versions that were dropped on a peer's word, until `known` covers them.
+
+        That may take long, if the pull fails or the peer holds only some of this store's keys.
+        """
+        if found := [
+            each.version.dot
+            for each in gone
+            if not (each.version.tombstone or covers(ours, each.version.dot))
+            and not any(winner.version.supersedes(each.version.dot) for winner in winners)
+        ]:
+            self.table.put(DROPPED + key, encode((*self.dropped(key), *found)))
+
+    def forget_dropped(self, limit: int) -> None:
+        """Delete up to `limit` records of dropped versions that `known` has come to cover."""
+        for address, _ in self.table.scan(DROPPED, prefix_end(DROPPED), limit):
+            known = dict(self.known())
+            if all(covers(known, dot) for dot in self.dropped(address.removeprefix(DROPPED))):
+                self.table.delete(address)
 
     def winners(self, key: bytes, revisions: list[Revision]) -> list[Revision]:
         """Return those of `revisions` that stay current, the highest rank first."""
