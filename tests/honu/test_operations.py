@@ -96,6 +96,8 @@ def test_positions_survive_crashes_and_jumps(open_db, monkeypatch):
     for at, position in enumerate(positions):
         watch = db.watch(after=position)
         assert (keys(watch), watch.position) == (list("abcd"[at:]), positions[-1])
+    for back in range(1, 7):
+        assert keys(db.watch(after=positions[-1] - back)) == list("abcd"[-back:])
 
 
 def test_a_position_of_another_site_is_refused(site):

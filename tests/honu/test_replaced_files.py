@@ -1,6 +1,8 @@
 """Directories that are copied over, removed or renamed, while they are closed or open."""
 
 import itertools
+import os
+import re
 import shutil
 import sys
 from contextlib import closing
@@ -8,6 +10,7 @@ from contextlib import closing
 import pytest
 
 from concur import honu
+from concur.honu.directory import USED
 from concur.honu.engines import engine_class
 from concur.protocols.honu.records import qualify
 from tests.honu.helpers import ENGINES
@@ -46,16 +49,99 @@ def test_a_copy_over_another_state_is_that_copy_or_is_refused(open_db, tmp_path,
         path = tmp_path / f"{above}-over-{below}"
         overlay(tmp_path / below, path), overlay(tmp_path / above, path)
         keeps_a_log = "open" in below and "open" not in above
-        if engine == "rocksdb" or (engine == "sqlite" and keeps_a_log):
-            before = contents(path)
-            with pytest.raises(honu.StorageError, match="mixes the files of two copies"):
+        logs = {"sqlite": "data.sqlite-wal", "rocksdb": "*.log", "lmdb": ""}[engine]
+        before = contents(path)
+        try:
+            db = open_db(path)
+        except honu.StorageError:
+            with pytest.raises(honu.StorageError, match=re.escape(f"moving {logs} away")):
                 honu.open(path)
             assert contents(path) == before
-        else:
-            with open_db(path) as db:
-                assert dict(db.iter()) == states[above]
+            # Two stores can have the same manifest number, so that neither is known to be on top.
+            assert keeps_a_log or (engine == "rocksdb" and "open" in above)
+            if "open" in above:
+                continue
+            for log in (path / "engine").glob(logs):
+                log.unlink()
+            db = open_db(path)
+        with db:
+            assert dict(db.iter()) == states[above]
     for name, expected in states.items():
         assert dict(open_db(name).iter()) == expected
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_repeated_copies_to_one_place_are_a_backup(open_db, tmp_path, engine):
+    for key in "abc":
+        with open_db(engine=engine) as db:
+            db.put(key, b"1")
+        overlay(tmp_path / "data", tmp_path / "backup")
+    open_db("backup").put("d", b"1")
+    overlay(tmp_path / "backup", tmp_path / "crashed")
+    assert list(dict(open_db("crashed").iter())) == list("abcd")
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_copy_that_leaves_out_empty_files_opens(open_db, tmp_path, engine):
+    open_db(engine=engine).put("k", b"1")
+    overlay(tmp_path / "data", tmp_path / "crashed")
+    for file, data in contents(tmp_path / "crashed").items():
+        if not data:
+            file.unlink()
+    assert open_db("crashed").get("k") == b"1"
+
+
+@pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
+def test_a_release_without_stamps_may_crash_after_a_failed_upgrade(tmp_path, engine):
+    kind, path = engine_class(engine), tmp_path / "data"
+    path.mkdir()
+
+    def connect():
+        module = sys.modules[kind.__module__]
+        return closing(module.connect(path / "data.sqlite" if engine == "sqlite" else path, True))
+
+    with connect():
+        pass
+    kind(path, True).close()
+    with connect() as old:
+        if engine == "sqlite":
+            old.execute("INSERT INTO pairs VALUES (?, ?)", (b"k", b"1"))
+        else:
+            old.put(b"k", b"1")
+        overlay(path, tmp_path / "crashed")
+    with closing(kind(tmp_path / "crashed", True)) as new:
+        assert new.get(b"k") == b"1"
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_housekeeping_does_not_stop_writes(open_db, tmp_path, engine):
+    path = tmp_path / "data"
+    with open_db(engine=engine) as db:
+        for times in ((1, 1), None):
+            for file in path.rglob("*"):
+                os.utime(file, times)
+                file.chmod(0o700)
+            db.put("touched", b"1")
+        (path / USED).unlink()
+        db.put("cleaned", b"1")
+    assert len(dict(open_db().iter())) == 2
+
+
+def test_a_copy_that_replaces_files_by_renaming_stops_writes(open_db, tmp_path):
+    db = open_db()
+    (tmp_path / USED).touch()
+    (tmp_path / USED).rename(tmp_path / "data" / USED)
+    with pytest.raises(honu.StorageError, match="removed or replaced"):
+        db.put("k", b"1")
+
+
+def test_only_a_leading_tilde_is_the_home_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path), monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    honu.open("~/a").close(), honu.open("./~/b").close()
+    assert (tmp_path / "home/a").is_dir()
+    assert (tmp_path / "~/b").is_dir()
+    with pytest.raises(honu.StorageError, match="too long"):
+        honu.open("x" * 300)
 
 
 def test_a_copy_over_another_engine_is_refused(open_db, tmp_path):

@@ -28,7 +28,7 @@ DRAFT = "honu.json.new"
 PARTIAL = "honu.json.partial"
 ENGINE = "engine"
 USED = "honu.used"
-"""An empty file that each `open` touches, so that a copy over it changes its time."""
+"""Each `open` writes a random token to this file, so that a copy over it is noticed."""
 IGNORED = {"lost+found", ".DS_Store", USED}
 LASTING_FILES = {"sqlite": "data.sqlite", "lmdb": "data.mdb", "rocksdb": "LOCK"}
 """For each built-in engine, a file that only it has, and that it never replaces."""
@@ -137,8 +137,12 @@ class Guard:
         self._path, self._engine_path = directory.path, directory.engine_path
         self._lost = False
         used = directory.path / USED
-        with suppress(OSError):
+        self._root, self._token = directory.descriptor, None
+        with suppress(OSError):  # on a full disk, only the file's time tells
             used.touch(0o600)
+            with used.open("r+b") as file:
+                file.write(token := os.urandom(8).hex().encode())
+            self._token = token
         data = self._engine_path / LASTING_FILES.get(engine, "")
         self._descriptors: list[int] = []
         try:
@@ -156,9 +160,20 @@ class Guard:
 
     def is_lost(self) -> bool:
         """Return whether a write would miss the files that the next `open` reads."""
-        if os.fstat(self._used).st_mtime_ns != self._used_ns or not os.fstat(self._data).st_nlink:
-            self._lost = True
+        self._lost = self._lost or not os.fstat(self._data).st_nlink or self._was_copied_over()
         return self._lost
+
+    def _was_copied_over(self) -> bool:
+        found = os.fstat(self._used)
+        if not found.st_nlink:  # rsync replaces a file, and does not write into it
+            return os.access(USED, os.F_OK, dir_fd=self._root)
+        if found.st_mtime_ns == self._used_ns:
+            return False
+        # `touch` also sets the time of the last access, and a write does not.
+        if found.st_atime_ns < found.st_mtime_ns or os.pread(self._used, 64, 0) != self._token:
+            return True
+        self._used_ns = found.st_mtime_ns
+        return False
 
     def error(self) -> StorageError:
         return StorageError(
@@ -179,15 +194,19 @@ class Guard:
 
 def expand_home(path: str | os.PathLike[str]) -> Path:
     """Return `path` with a leading `~` expanded, unless a directory has that very name."""
-    given = Path(path)
-    return given if Path(*given.parts[:1]).exists() else Path(os.path.expanduser(given))
+    given = os.fspath(path)
+    return Path(given if os.path.exists(given.partition("/")[0]) else os.path.expanduser(given))
 
 
-def mixed(path: Path, evidence: str) -> StorageError:
-    """Return the error for an engine's directory that holds files of two states or stores."""
+def mixed(path: Path, evidence: str, logs: str = "") -> StorageError:
+    """Return the error for an engine's directory that holds files of two states or stores.
+
+    `logs` names the files without which it would be the state that was copied last.
+    """
+    repair = f". If the last copy was of a closed database, moving {logs} away gives that copy"
     return StorageError(
         f"{path}: mixes the files of two copies of a database ({evidence}); move {path.parent} "
-        "aside, and copy the backup to a new directory in its place"
+        f"aside, and copy the backup to a new directory in its place{repair if logs else ''}"
     )
 
 

@@ -36,11 +36,15 @@ class Positions:
         return number + max([offset for at, offset in self._offsets if at < number], default=0)
 
     def number(self, position: int) -> int:
-        """Return the number of the entry at `position`. Raises UnknownPosition."""
-        for _, offset in ((0, 0), *self._offsets):
-            number = position - offset
-            if 0 <= number <= self._records.head and self.of(number) == position:
-                return number
+        """Return the number of the entry at `position`. Raises UnknownPosition.
+
+        A position may be counted back from a later one, even across a jump or past the first entry.
+        """
+        offsets = [0, *[offset for _, offset in self._offsets]]
+        ends = [*[at for at, _ in self._offsets], self._records.head]
+        for offset, end in zip(offsets, ends, strict=True):
+            if -self._records.settings.feed_max <= position - offset <= end:
+                return max(position - offset, 0)
         raise UnknownPosition(
             f"after: {position}, expected a position of this database; it may come from another "
             "site or from before a restore: start a new watch, and read the keys again"

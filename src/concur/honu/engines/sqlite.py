@@ -162,7 +162,7 @@ class _Journal:
     def __init__(self, tree: _Writer, committed: _Reader) -> None:
         self.tree, self._committed = tree, committed
         self.directory = tree.directory
-        self._has_written = False
+        self.has_written = False
         self.recover()
 
     def recover(self) -> None:
@@ -185,7 +185,7 @@ class _Journal:
         if self.in_doubt:
             self.recover()
         self._writes, self._view = {}, None
-        self._room_bytes = ENTRY_BYTES_MAX if self._has_written else -1
+        self._room_bytes = ENTRY_BYTES_MAX if self.has_written else -1
         return self
 
     def get(self, key: bytes) -> bytes | None:
@@ -233,7 +233,7 @@ class _Journal:
         if self._direct:
             self.tree.execute("COMMIT")
             self._replace({}, 0)
-            self._has_written, self._direct = True, False
+            self.has_written, self._direct = True, False
         elif self._writes:
             if self._size_bytes > JOURNAL_BYTES_MAX or len(self.recent.writes) > JOURNAL_KEYS_MAX:
                 self.fold()
@@ -257,6 +257,7 @@ class SQLite(Engine):
         file, log = directory / "data.sqlite", directory / "data.sqlite-wal"
         self._snapshots = Snapshots()
         self._spare_readers: list[_Reader] = []
+        self._has_written = False
         with ExitStack() as self._resources:
             self._resources.enter_context(lasting_lock(file, fcntl.F_WRLCK, _PENDING_BYTE, 1))
             self._file = self._resources.enter_context(anchored(directory)) / file.name
@@ -349,11 +350,12 @@ class SQLite(Engine):
     def close(self) -> None:
         with self._resources:
             self._snapshots.close()
+            self._has_written = self._journal.has_written
             with suppress(sqlite3.Error, StorageError):  # on a full disk, the journal stays
                 self.rollback()
                 self._journal.fold()
 
     def _end_log(self) -> None:
         if self._file.exists() and not self._stamp.has_log():
-            self._stamp.end_log()
+            self._stamp.end_log(self._has_written)
             mark_log(self._file.parent, True)

@@ -1,4 +1,4 @@
-"""Refuse a directory in which one state of a store was copied over another.
+"""Refuse a directory in which a copy of a store lies beside the log of another state.
 
 Such a copy replaces the files that both states have, and leaves the others. SQLite and RocksDB
 would replay a leftover log on top of data that it does not continue. Each therefore keeps a random
@@ -29,6 +29,7 @@ class SQLiteStamp:
     def __init__(self, file: Path) -> None:
         self._file, self._directory = file, file.parent
         self._log = file.with_name(f"{file.name}-wal")
+        self._was_unstamped = self._read() in (b"", _UNSTAMPED)
 
     def has_log(self) -> bool:
         return self._log.exists() and self._log.stat().st_size > 0
@@ -37,18 +38,20 @@ class SQLiteStamp:
         """Raise StorageError, about the path `shown`, if the log belongs to another main file."""
         if self.has_log():
             stamp, markers = self._read(), self._markers()
-            from_first_release = stamp == _UNSTAMPED and not markers
-            if not from_first_release and self._marker(stamp) not in markers:
-                raise mixed(shown, f"{self._log.name} does not continue {self._file.name}")
+            # Without markers, the log is from release 0.1, or a copy has left out empty files.
+            if self._marker(stamp) not in markers and (markers or stamp == _CLOSED):
+                problem = f"{self._log.name} does not continue {self._file.name}"
+                raise mixed(shown, problem, self._log.name)
 
     def begin_log(self) -> None:
         self._write(b"\x40" + os.urandom(3))
         self._marker(self._read()).touch(0o600)
         sync(self._directory)
 
-    def end_log(self) -> None:
+    def end_log(self, has_written: bool) -> None:
         sync(self._directory)  # a power loss must not bring the log back
-        self._write(_CLOSED)
+        # Release 0.1 can still open a file of its own that is unchanged, and leave a log.
+        self._write(_UNSTAMPED if self._was_unstamped and not has_written else _CLOSED)
 
     def _marker(self, stamp: bytes) -> Path:
         return self._directory / f"log-{stamp.hex()}"
@@ -74,26 +77,28 @@ class RocksDBStamp:
     """One file, `open-N-STAMP` or `closed-N-STAMP`, that each open and each close renames.
 
     N, the number of RocksDB's manifest, never falls. That exposes a copy which has no stamp.
+    Only leftover logs matter: RocksDB deletes the other files that its manifest does not name.
     """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
 
     def check(self, shown: Path) -> None:
-        """Raise StorageError, about the path `shown`, if the files come from two states."""
-        markers = self._markers()
-        if len(markers) > 1:
-            raise mixed(shown, f"it has both {markers[0]} and {markers[1]}")
-        for state, number, _ in [marker.split("-") for marker in markers]:
-            if 0 < self._manifest() < int(number):
-                raise mixed(shown, f"CURRENT is older than {markers[0]}")
-            if state == "closed" and (logs := rocksdb_logs(self._directory)):
-                raise mixed(shown, f"{logs[0].name} does not belong to a closed database")
+        """Raise StorageError, about the path `shown`, if a log may come from another state."""
+        if not (logs := rocksdb_logs(self._directory)):
+            return
+        manifest, states = self._manifest(), [marker.split("-") for marker in self._markers()]
+        opened = [int(number) for state, number, _ in states if state == "open"]
+        closed = [int(number) for state, number, _ in states if state == "closed"]
+        if manifest in closed or len(opened) > 1 or 0 < manifest < max(opened, default=0):
+            raise mixed(shown, f"{logs[0].name} may not continue MANIFEST-{manifest:06}", "*.log")
 
     def renew(self, closed: bool) -> None:
         state = "closed" if closed and not rocksdb_logs(self._directory) else "open"
         new = self._directory / f"{state}-{self._manifest()}-{os.urandom(8).hex()}"
         if markers := self._markers():
+            for leftover in markers[1:]:
+                (self._directory / leftover).unlink()
             (self._directory / markers[0]).rename(new)
         else:
             new.touch(0o600)
