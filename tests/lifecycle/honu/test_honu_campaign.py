@@ -20,7 +20,7 @@ SHORT_RUN = (
 
 FOUND = {
     "writer-continues": ("reused version", "sqlite 2 1 put:4 restore:4"),
-    "merge-forgets": ("revival", "sqlite 2 1 put:2 put:1 restore-after-collection:2"),
+    "merge-forgets": ("divergence", "sqlite 2 1 put:2 put:1 restore-after-collection:2"),
     "partial-site-vouches": ("lost write", "sqlite 4 1000 batch:1 batch:2 batch:3"),
     "batch-splits": ("partial batch", "sqlite 2 1 atomic-batch:1"),
     "strangers-join": ("mixed", "sqlite 2 1 stranger:1"),
@@ -57,6 +57,11 @@ REGRESSIONS = {
     "a version that a partial site has seen deleted does not return from a stale one":
         "sqlite 4 20468 remove:921 rejoin:193 put-large:745 wait-for-peers:194 remove:531 "
         "toggle-listening:851 remove:948 wait-for-peers:731",
+    "a tree that is being built again answers no pull":
+        "sqlite 4 21288 remove:341 increment:564 increment:824 lose-disk:708",
+    "the loser of a conflict does not return once the winning delete is collected":
+        "sqlite 4 21474 rejoin:135 back-up:801 back-up:719 remove:764 atomic-batch:273 rejoin:203 "
+        "remove:373",
 }  # fmt: skip
 
 

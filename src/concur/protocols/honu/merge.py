@@ -9,9 +9,22 @@ from concur.parts.engine import prefix_end
 from concur.protocols.honu.batches import Batch, keep, load, name_of, release
 from concur.protocols.honu.history import archive, archived, is_marked
 from concur.protocols.honu.trees import Trees
-from concur.protocols.honu.versions import Dot, Revision, Vector, covers, current, dots, pack
+from concur.protocols.honu.versions import (
+    Dot,
+    Revision,
+    Vector,
+    Version,
+    covers,
+    current,
+    dots,
+    pack,
+)
 
 DROPPED = b"mdropped/"
+
+
+def _is_covered(known: Mapping[str, int], version: Version) -> bool:
+    return all(covers(known, dot) for dot in (version.dot, *version.context))
 
 
 class Merging(Trees):
@@ -74,6 +87,7 @@ class Merging(Trees):
                 won.update(dict(rival.writes), rival.collected)
         lost = [(key, write) for key, write in absent if key in won]
         for key, write in lost:
+            self._note_dropped(key, [write], [], ours)
             if archived(self.table, key, write.version.id) is None:
                 self._retire(key, write, now_ns, lost=True)
                 self.save(replace(self.state, conflicts=self.state.conflicts + 1))
@@ -108,8 +122,8 @@ class Merging(Trees):
             for each in offered
             if each.version.dot not in held_dots and not covers(ours, each.version.dot)
         ]
-        if new and (dropped := self.dropped(key)):
-            new = [each for each in new if each.version.dot not in dropped]
+        for gone in self.dropped(key) if new else ():
+            new = [r for r in new if r.version != gone and not gone.supersedes(r.version.dot)]
         valid = [
             each
             for each in held
@@ -124,10 +138,10 @@ class Merging(Trees):
                 self._retire(key, each, now_ns, lost)
                 if lost:
                     self.save(replace(self.state, conflicts=self.state.conflicts + 1))
+        self._note_dropped(key, [r for r in (*held, *new) if r not in winners], winners, ours)
         if tuple(winners) == held:
             return new
         release(self.table, key, [each for each in held if each not in winners])
-        self._note_dropped(key, [each for each in held if each not in valid], winners, ours)
         if held and (not winners or winners[0].version.counter < held[0].version.counter):
             self.save(replace(self.state, floor=max(self.state.floor, held[0].version.counter)))
         if winners:
@@ -143,32 +157,36 @@ class Merging(Trees):
                 self._announce(key, replace(held[0].version, tombstone=True))
         return new
 
-    def dropped(self, key: bytes) -> tuple[Dot, ...]:
-        """Return the replaced versions of `key` that neither `known` nor a successor refuses."""
+    def dropped(self, key: bytes) -> tuple[Version, ...]:
+        """Return the versions of `key` that were dropped before `known` covered them."""
         row = self.table.get(DROPPED + key)
-        found: tuple[Dot, ...] = () if row is None else decode(row, tuple[Dot, ...])
+        found: tuple[Version, ...] = () if row is None else decode(row, tuple[Version, ...])
         return found
 
     def _note_dropped(
         self, key: bytes, gone: list[Revision], winners: list[Revision], ours: Mapping[str, int]
     ) -> None:
-        """Remember versions that were dropped on a peer's word, until `known` covers them.
+        """Remember the `gone` versions that neither `known` nor a successor would refuse.
 
-        That may take long, if the pull fails or the peer holds only some of this store's keys.
+        `known` may lag for long: a pull can fail, or come from a site with fewer keys. Meanwhile a
+        stale site could bring back such a version, or one that it replaced.
         """
         if found := [
-            each.version.dot
+            each.version
             for each in gone
-            if not (each.version.tombstone or covers(ours, each.version.dot))
+            if not _is_covered(ours, each.version)
             and not any(winner.version.supersedes(each.version.dot) for winner in winners)
         ]:
-            self.table.put(DROPPED + key, encode((*self.dropped(key), *found)))
+            self.table.put(
+                DROPPED + key, encode(tuple(dict.fromkeys((*self.dropped(key), *found))))
+            )
 
     def forget_dropped(self, limit: int) -> None:
         """Delete up to `limit` records of dropped versions that `known` has come to cover."""
-        for address, _ in self.table.scan(DROPPED, prefix_end(DROPPED), limit):
-            known = dict(self.known())
-            if all(covers(known, dot) for dot in self.dropped(address.removeprefix(DROPPED))):
+        rows = self.table.scan(DROPPED, prefix_end(DROPPED), limit)
+        known = dict(self.known()) if rows else {}
+        for address, row in rows:
+            if all(_is_covered(known, each) for each in decode(row, tuple[Version, ...])):
                 self.table.delete(address)
 
     def winners(self, key: bytes, revisions: list[Revision]) -> list[Revision]:

@@ -67,7 +67,9 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
                 m = replace(m, probes=parcels.expand(self.compressor, m.packed, tuple[Probe, ...]))
         except BadInput:
             known = False
-        if not known or not reconcile.is_valid(m.probes, dict(records.cursors.trees)):
+        # So would a tree that was dropped since then, and is being built again.
+        built = [prefix for prefix, building in records.cursors.trees if building is None]
+        if not known or not reconcile.is_valid(m.probes, built):
             self.observe("pull_ignored")
             return
         self.note_progress(source, m.path)
