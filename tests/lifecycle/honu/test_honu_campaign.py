@@ -62,6 +62,9 @@ REGRESSIONS = {
     "the loser of a conflict does not return once the winning delete is collected":
         "sqlite 4 21474 rejoin:135 back-up:801 back-up:719 remove:764 atomic-batch:273 rejoin:203 "
         "remove:373",
+    "a batch stays whole although a key that it deleted was collected and written again":
+        "sqlite 4 22941 read-with-ticket:430 delete:940 restore:709 put:896 atomic-batch:795 "
+        "put:206 restore:355 put:515 restore:511",
 }  # fmt: skip
 
 

@@ -139,20 +139,23 @@ def _read(
     """
     table, theirs = records.table, dict(pull.known)
     offers: list[Offer] = []
-    size, parts = 0, set()
-    for key in keys:
+    size, parts, queue, queued = 0, set(), list(keys), set(keys)
+    for at, key in enumerate(queue):
         revisions = current(table, key)
         offers.append((key, revisions))
         size += len(key) + sum([len(each.value) + VERSION_BYTES for each in revisions])
         version = revisions[0].version if revisions else None
+        name = key
         if version and version.batch and not covers(theirs, version.dot):
-            parts.add(name := name_of(version))
+            name = name_of(version)
             if name not in batches and (stored := load(table, version)):
                 batch = batches[name] = _to_send(records, stored, pull.puller)
-                offers += [(gone, ()) for gone in batch.collected if not current(table, gone)]
+                # The puller may hold what a collected write replaced, and must drop it at once.
+                queue += [gone for gone in batch.collected if gone not in queued]
+                queued.update(batch.collected)
                 size += len(encode(batch))
-        else:
-            parts.add(key)
+        if at < len(keys):
+            parts.add(name)
         if bytes_max is not None and size > bytes_max and len(parts) > 1:
             return None, size
     return offers, size
