@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self, Union, dataclass
 import msgspec
 from msgspec.structs import force_setattr
 
+from concur._internal.notebook import plain
 from concur.errors import BadInput
 from concur.exercises import Exercise, standard_exercises
 from concur.ordering import ConflictOrder
@@ -269,7 +270,7 @@ class Protocol(_Described):
             if value is _UNSET:  # defaults are shared, so clone a nested protocol
                 value = declared.default
                 value = value.clone() if isinstance(value, Protocol) else value
-            setattr(self, name, value)
+            setattr(self, name, plain(value))
 
     # --- methods to override ----------------------------------------------------------------------
 
@@ -429,7 +430,7 @@ class Protocol(_Described):
             if outer not in type(self).parameters:
                 raise BadInput(_unknown(self, name))
             if not inner:
-                setattr(self, outer, value)
+                setattr(self, outer, plain(value))
             else:
                 nested.setdefault(outer, {})[inner] = value
         for outer, inside in nested.items():

@@ -13,8 +13,8 @@ from statistics import NormalDist, mean, stdev
 import msgspec
 import pytest
 
+from concur._internal.inputs import BYTES_MAX
 from concur.errors import BadInput
-from concur.simulate.network_files import FILE_BYTES_MAX
 from concur.simulate.networks import PRESETS, Network, network
 from concur.simulate.quantiles import NORMAL_MILLIONTHS
 
@@ -211,7 +211,7 @@ def test_a_region_is_found_however_it_is_spelled() -> None:
         wan.region("Mars")
     twins = Network(name="n", regions=("a b", "A-B"), one_way_ns=((1, 1), (1, 1)))
     assert twins.region("A-B") == "A-B"
-    with pytest.raises(BadInput, match="no region 'a_b': expected one of a b, A-B"):
+    with pytest.raises(BadInput, match="'a_b' matches 'a b', 'A-B'"):
         twins.region("a_b")
 
 
@@ -393,7 +393,7 @@ BAD_TOML = {
     "deep array": ("x = " + "[" * 100_000, "nested too deeply"),
     "deep field": ("a" + ".a" * 100_000 + " = 1", "a key with over 32 parts"),
     "not utf-8": (b"\nname = '\xff'", "line 2: not UTF-8, expected text"),
-    "too large": ("#" * (FILE_BYTES_MAX + 1), "too large, expected at most 1 MiB"),
+    "too large": ("#" * (BYTES_MAX + 1), "too large, expected at most 1 MiB"),
 }
 
 BAD_CSV = {
@@ -424,7 +424,6 @@ BAD_CSV = {
         "from," + ",".join(f"r{i}" for i in range(65)),
         "65 regions, expected 1 to 64",
     ),
-    "too large": ("#" * (FILE_BYTES_MAX + 1), "too large, expected at most 1 MiB"),
 }
 
 

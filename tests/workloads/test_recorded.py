@@ -325,7 +325,7 @@ def test_a_wrong_file_is_rejected_before_anything_is_written(write: Any, tmp_pat
         ("f,value\nrelease,me\n", "line 2: release with value 'me', expected \\[owner, token"),
         ("f,value_bytes\nadd,4\n", "line 2: add with value_bytes, expected a value"),
         ("f,key\nget,a\n,b\n", "line 3: no operation, expected a column f"),
-        ("f,key\nput,a\n", "line 2: put without a value"),
+        ("f,key,value\nput,a,\nput,b,1\n", "line 2: put without a value"),
         ("f,key,value_bytes\nput,a,many\n", "line 2: value_bytes 'many', expected a whole"),
         (
             "f,key,value_bytes\nput,a,2000000\n",

@@ -17,9 +17,19 @@ Network = Annotated[
     str,
     typer.Option(
         help="rack, lan, datacenter, wan-3, wan-5, aws-15, or your own round-trip times: a "
-        "table, a .toml file or a folder of ping output (docs/networks.md).",
+        "table, JSON, a .toml file or a folder of ping output. To use only some regions: "
+        "rtt.csv:regions=lima+quito+bogota (docs/networks.md).",
         rich_help_panel=WORLD,
         metavar="NAME|FILE",
+    ),
+]
+OneWay = Annotated[
+    bool,
+    typer.Option(
+        "--one-way",
+        help="The network's table holds one-way delays, not round trips. Short for "
+        "FILE:one_way=true.",
+        rich_help_panel=WORLD,
     ),
 ]
 Workload = Annotated[

@@ -34,6 +34,7 @@ from concur.cli.options import (
     Json,
     Machine,
     Network,
+    OneWay,
     Settings,
     Spares,
     Workload,
@@ -109,6 +110,7 @@ def search(
         ),
     ] = None,
     network: Network = "lan",
+    one_way: OneWay = False,
     workload: Workload = None,
     faults: Faults = "none",
     replicas: Annotated[
@@ -204,7 +206,9 @@ def search(
     """
     from concur.cli.terminal import err, print_json, ticking
     from concur.search import ProtocolSearch, SearchStopped
+    from concur.simulate.networks import with_one_way
 
+    network = with_one_way(network, one_way)
     _check_outputs(protocols, emit_config, html)
     if sweep_max is not None:
         between("--sweep-max", sweep_max, 1.0, 1e9)

@@ -13,10 +13,12 @@ from typing import Any, Self
 
 import msgspec
 
+from concur._internal.notebook import Frame, plain, plain_arguments
 from concur.backends import workers
 from concur.base import Protocol
 from concur.errors import BadInput, InputWarning, between, whole
 from concur.faults.schedule import Schedule
+from concur.machines import Machine
 from concur.score.candidates import Named
 from concur.score.comparison import data_frames
 from concur.score.faults import withheld
@@ -29,7 +31,9 @@ from concur.search.space import Deployment, Limits, deployments, replica_counts
 from concur.search.store import RunStore
 from concur.search.strategies import FINALISTS, Screening, strategy_named
 from concur.search_hints import two_digits
-from concur.workloads import Recorded
+from concur.simulate.costs import Costs
+from concur.simulate.networks import Network
+from concur.workloads import Recorded, Workload
 
 PLACEMENTS = 3
 BUDGET_S_PER_PLACEMENT = 60
@@ -160,27 +164,48 @@ class ProtocolSearch:
             setattr(self, name, value)
         return self
 
+    @plain_arguments
     def fit(
         self,
         *,
+        network: "str | os.PathLike[str] | Network | Frame" = "lan",
+        workload: "str | os.PathLike[str] | Workload | Frame | None" = None,
         faults: "str | os.PathLike[str] | Schedule" = "none",
+        replicas: int | Sequence[int] | None = None,
+        clients: int | None = None,
+        seconds: float | None = None,
+        warmup_s: float | None = None,
+        machine: "str | Machine[Any, Any] | None" = None,
+        spares: int | None = None,
+        leader: str | None = None,
+        replica_regions: str | Sequence[str] | None = None,
+        client_regions: str | Sequence[str] | None = None,
+        costs: "str | os.PathLike[str] | Costs | None" = None,
+        disk_sync_ms: float | None = None,
+        cpu_budget: int | None = None,
+        check_s_max: float = 60.0,
         progress: Progress | None = None,
-        **conditions: Any,
     ) -> Self:
         """Run the search, set the attributes that end in an underscore, and return self.
 
         Parameters
         ----------
-        faults : str, path or Schedule, default "none"
+        network, workload, faults, clients, warmup_s, machine, spares, client_regions
             As for `compare`.
+        costs, disk_sync_ms, cpu_budget, check_s_max
+            As for `compare`.
+        replicas : int or list of int, optional
+            The replica counts to try, if the constructor does not give them.
+        seconds : float, optional
+            The length of a run. Without faults or a trace, the default is what 10,000 commands or
+            20 round trips take, and at most that of `compare`.
+        leader : str, optional
+            The region of the leader. Default: the search chooses.
+        replica_regions : str or list of str, optional
+            The regions that may hold replicas. Default: all.
         progress : callable, optional
             Called as `progress(stage, done, total, best)` after each run, with the best `Trial` so
             far or None.
-        **conditions
-            The other conditions of `compare`, such as `network`, `workload`, `clients`, `seconds`
-            and `costs`. `replica_regions` lists the regions that may hold replicas, and `leader`
-            fixes the leader's. Without faults or a trace, `seconds` defaults to what 10,000
-            commands or 20 round trips take, and at most to that of `compare`.
 
         Raises
         ------
@@ -190,17 +215,23 @@ class ProtocolSearch:
             On Ctrl-C. The attributes then hold the trials that were finished.
         """
         started_s = time.monotonic()
+        self.set_params(**plain(self.get_params()))
         goal = objective(self.minimize, self.maximize, self.require, self.tradeoff)
         screen, seeds = strategy_named(self.strategy), seeds_of(self.seeds)
         spec = faults if isinstance(faults, str | Schedule) else f"@{os.fspath(faults)}"
-        limits = self._limits(goal, faults=spec not in ("none", Schedule()))
+        limits = self._limits(goal, replicas, faults=spec not in ("none", Schedule()))
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", InputWarning)
-            given = setting(**conditions)
+            given = setting(
+                network=network, workload=workload, machine=machine, clients=clients,
+                seconds=seconds, warmup_s=warmup_s, check_s_max=check_s_max, spares=spares,
+                leader=leader, replica_regions=replica_regions, client_regions=client_regions,
+                costs=costs, disk_sync_ms=disk_sync_ms, cpu_budget=cpu_budget,
+            )  # fmt: skip
         for warning in caught:
-            warnings.warn(warning.message, stacklevel=2)
+            warnings.warn(warning.message, stacklevel=3)
         candidates, skipped = deployments(self.protocols, given, limits)
-        timed = any(conditions.get(name) is not None for name in ("seconds", "warmup_s"))
+        timed = seconds is not None or warmup_s is not None
         if not (timed or limits.faults or isinstance(given.workload, Recorded)):
             given = _long_enough(given, candidates)
         notes = [str(w.message) for w in caught if w.category is InputWarning]
@@ -251,7 +282,15 @@ class ProtocolSearch:
                 raise SearchStopped(collect(False)) from None
         return self
 
-    def _limits(self, goal: Objective, faults: bool) -> Limits:
+    def _limits(
+        self, goal: Objective, replicas: int | Sequence[int] | None, faults: bool
+    ) -> Limits:
+        counts = replica_counts(self.replicas if replicas is None else replicas, self.survive)
+        if self.replicas is not None and counts != replica_counts(self.replicas, self.survive):
+            raise BadInput(
+                f"replicas: {replicas} in fit but {self.replicas} in ProtocolSearch, "
+                f"expected only one of them"
+            )
         if self.budget_s is not None:
             between("budget_s", self.budget_s, 0.1, 1e9)
         if self.trials is not None:
@@ -267,7 +306,7 @@ class ProtocolSearch:
         whole("placements", placements, 1, 10**6)
         return Limits(
             param_grid={} if self.param_grid is None else self.param_grid,
-            replicas=replica_counts(self.replicas, self.survive),
+            replicas=counts,
             survive=self.survive,
             consistency=self.consistency,
             placements=placements,

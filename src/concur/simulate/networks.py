@@ -9,27 +9,33 @@ so a run does not depend on the platform's libm, and a sample costs one lookup. 
 returns a preset and `network("rtt.csv")` reads a file; docs/networks.md describes the formats.
 """
 
+import os
 import re
+from collections.abc import Sequence
 from decimal import ROUND_HALF_EVEN, Context, Decimal
 from functools import lru_cache
 from importlib.resources import files
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
+from concur._internal.notebook import Frame, csv_of, is_frame, plain, plain_fields
+from concur._internal.specs import parse_parameters, split_spec
 from concur.errors import BadInput
 from concur.simulate import network_files
 from concur.simulate.network_files.checks import (
     DELAY_MS_MAX,
     NAME_LENGTH_MAX,
+    NeedsSelection,
     number,
     region_names,
     reject,
     to_ns,
 )
-from concur.simulate.network_files.round_trips import find_region
+from concur.simulate.network_files.selection import Selection, match_region
 from concur.simulate.quantiles import NORMAL_MILLIONTHS
-from concur.tables.cells import one_line, shown
+from concur.tables.cells import listed, one_line, shown
 from concur.tables.text import warn
 
 TABLE_SIZE = 1024
@@ -86,6 +92,7 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
     clock_skew_ns: int = 0
 
     def __post_init__(self) -> None:
+        plain_fields(self)
         _check(self)
 
     def delays(self, source: str, target: str, *, halfway: bool = False) -> tuple[int, ...]:
@@ -120,10 +127,10 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
     def region(self, name: str) -> str:
         """Return this network's spelling of a region: "São Paulo" finds `sao_paulo`.
 
-        Letter case and accents are ignored, and spaces match `_` and `-`. Raises BadInput, listing
-        the regions, unless exactly one matches.
+        Letter case and accents are ignored, and spaces match `_` and `-`. Failing that, `us-east-1`
+        finds "Virginia (us-east-1)". Raises BadInput unless exactly one region matches.
         """
-        return self.regions[self._index(find_region(name, self.regions) or name)]
+        return match_region(f"network {self.name}", name, self.regions)
 
     def within(self, regions: tuple[str, ...], name: str) -> "Network":
         """Return this network restricted to `regions`, in that order, under a new name."""
@@ -169,40 +176,120 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
             ) from None
 
 
-def network(name_or_path: "str | Path | Network") -> Network:
-    """Return a preset by name, or the network in a file or a folder. A `Network` is returned as is.
+def network(
+    name_or_path: "str | os.PathLike[str] | Network | Frame",
+    *,
+    regions: str | Sequence[str] | None = None,
+    one_way: bool = False,
+    needed: Sequence[str] = (),
+) -> Network:
+    """Return a preset by name, or the network in a file, a folder or a data frame.
 
-    A file is TOML or a table of round trips, whatever its extension; a folder holds the output of
-    `ping`. Whatever is ignored or defaulted is reported as an `InputWarning`. Raises BadInput for
-    an unknown name and for a file that is malformed, ambiguous or too large.
+    Parameters
+    ----------
+    name_or_path : str, path, data frame or Network
+        A file is TOML, JSON or a table of round trips, whatever its extension; a folder holds the
+        output of `ping`. The next two parameters may follow a colon, as in
+        `rtt.csv:regions=lima+quito,one_way=true`.
+    regions : str or list of str, optional
+        Keep only these regions, in this order. The other rows of a table may be incomplete.
+    one_way : bool, default False
+        The table holds one-way delays, not round trips.
+    needed : list of str, optional
+        The regions to keep if `regions` is not given and a table has gaps or over 64 regions.
 
-        network("wan-5").regions
-        network("my_rtt.csv").describe()
+    Raises
+    ------
+    BadInput
+        For an unknown name or region, and for a file that is malformed, ambiguous or too large.
+
+    Warns
+    -----
+    InputWarning
+        For whatever is ignored or filled in with a default.
+
+    Examples
+    --------
+    >>> network("aws-15:regions=ohio+tokyo").regions
+    ('ohio', 'tokyo')
     """
-    if isinstance(name_or_path, Network):
-        return name_or_path
-    if name_or_path in PRESETS:
-        return _preset(str(name_or_path))
-    path = Path(name_or_path)
-    where = one_line(str(path), 200)
+    source: Any = name_or_path
+    given: dict[str, Any] = {}
+    if isinstance(source, str | os.PathLike):
+        source, rest = _split(os.fspath(source))
+        if rest is not None and re.search(r",[^=,]*(?:,|$)", rest):
+            reject(f"network {one_line(source)}", shown(rest), "regions joined by +, as in A+B+C")
+        given = parse_parameters(f"network {one_line(source)}", rest)
+    selection = _selection(given, plain(regions), bool(one_way))
     try:
-        if not (name_or_path and (path.is_file() or path.is_dir())):
-            if path.suffix.lower() in (".toml", ".csv", ".tsv", ".txt", ".md"):
-                reject(where, "no such file", _PATHS)
-            raise BadInput(
-                f"unknown network {shown(str(name_or_path))}: expected {', '.join(PRESETS)}, "
-                f"or {_PATHS}"
-            )
-        fields, notes = network_files.read(path, where)
-    except OSError as error:
-        reject(where, f"cannot be read ({error.strerror})", "a readable file")
-    name = re.sub(r"[^\w.-]+", "-", path.absolute().stem)[:NAME_LENGTH_MAX]
-    try:
-        found = Network(**{"name": name, **fields})
-    except BadInput as error:
-        raise BadInput(f"{where}: {error}") from None
+        found, notes = _load(source, selection)
+    except NeedsSelection as error:
+        if selection.regions or not needed:
+            raise
+        selection = selection._replace(regions=tuple(needed))
+        found, notes = _load(source, selection)
+        why = str(error).partition(", expected")[0]
+        notes.append(f"{why}; using only the named regions, {listed(found.regions)}")
+    if selection.regions:
+        found = found.within(tuple(dict.fromkeys(map(found.region, selection.regions))), found.name)
     warn(notes)
     return found
+
+
+def with_one_way(spec: str, one_way: bool) -> str:
+    """Return a network's name or path with the parameter that `--one-way` stands for."""
+    if not one_way:
+        return spec
+    return f"{spec}{':' if _split(spec)[1] is None else ','}one_way=true"
+
+
+def _split(spec: str) -> tuple[str, str | None]:
+    name, rest = split_spec(spec, lambda name: name in PRESETS or os.path.exists(name))
+    return (name, rest) if rest and "=" in rest else (spec, None)
+
+
+def _selection(given: dict[str, str], regions: Any, one_way: bool) -> Selection:
+    """Combine the parameters after the colon with the arguments, which take precedence."""
+    for name in sorted(given.keys() - {"regions", "one_way"}):
+        reject("network", f"unknown parameter {shown(name)}", "regions or one_way")
+    if (flag := given.get("one_way", "false").lower()) not in ("true", "false"):
+        reject("network", f"one_way={shown(flag)}", "true or false")
+    regions = given.get("regions") if regions is None else regions
+    names = re.split("[+,]", regions) if isinstance(regions, str) else regions
+    if names is not None and not (isinstance(names, list | tuple) and names):
+        reject("network", f"regions={shown(regions)}", "a list of at least one region")
+    chosen = tuple(str(name).strip() for name in names or ())
+    return Selection(chosen, one_way or flag == "true")
+
+
+def _load(source: object, selection: Selection) -> tuple[Network, list[str]]:
+    if isinstance(source, Network) or (isinstance(source, str) and source in PRESETS):
+        found = source if isinstance(source, Network) else _preset(source)
+        network_files.require_round_trips(f"network {found.name}", selection)
+        return found, []
+    if is_frame(source):
+        name, where = "data-frame", "network data frame"
+        fields, notes = network_files.parse(csv_of(source).encode(), where, selection=selection)
+    elif isinstance(source, str):
+        path = Path(source)
+        where = one_line(str(path), 200)
+        try:
+            if not (source and (path.is_file() or path.is_dir())):
+                if path.suffix.lower() in (".toml", ".csv", ".tsv", ".txt", ".md", ".json"):
+                    reject(where, "no such file", _PATHS)
+                raise BadInput(
+                    f"unknown network {shown(source)}: expected {', '.join(PRESETS)}, or {_PATHS}"
+                )
+            fields, notes = network_files.read(path, where, selection)
+        except OSError as error:
+            reject(where, f"cannot be read ({error.strerror})", "a readable file")
+        name = re.sub(r"[^\w.-]+", "-", path.absolute().stem)[:NAME_LENGTH_MAX]
+    else:
+        reject("network", f"a {type(source).__name__}", "a name, a path, a data frame or a Network")
+    try:
+        return Network(**{"name": name, **fields}), notes
+    except BadInput as error:
+        raise BadInput(f"{where}: {error}") from None
 
 
 @lru_cache(maxsize=1024)

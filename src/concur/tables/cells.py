@@ -26,6 +26,7 @@ NS_PER_UNIT = {
 _MISSING = {"", "_", "na", "n/a", "#n/a", "<na>", "nan", "null", "none"}
 _PLAIN = re.compile(r"[0-9]{1,20}(?:\.[0-9]{0,20})?")
 _NUMBER = re.compile(r"([+-]?)([.,]?[0-9][0-9.,_' ]*+)(e[+-]?[0-9]{1,3})? *([^\W\d_]*)")
+_ADDRESS = re.compile(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}")
 _AMBIGUOUS = re.compile(r"[1-9][0-9]{0,2}[.,][0-9]{3}")
 _GROUPED = re.compile(r"([1-9][0-9]{0,2}([.,_' ])[0-9]{3}(?:\2[0-9]{3})*)(?:(?!\2)([.,])([0-9]*))?")
 _DECIMAL = re.compile(r"([0-9]*)(?:([.,])([0-9]*))?")
@@ -59,7 +60,7 @@ def is_missing(cell: str) -> bool:
 
 def is_number(cell: str) -> bool:
     """Return whether a cell looks like a number, with or without a unit of time."""
-    match = _match(cell)
+    match = None if _ADDRESS.fullmatch(cell) else _match(cell)
     return match is not None and (not match[4] or match[4] in NS_PER_UNIT)
 
 

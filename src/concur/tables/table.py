@@ -106,6 +106,7 @@ class Table:
 
 def note_ignored(text: Text, names: Sequence[str]) -> None:
     """Note that the columns with these names are ignored."""
+    text.ignored_columns.update(names)
     if names:
         text.note(f"ignored column{'s' * (len(names) > 1)} {listed(names)}")
 

@@ -41,9 +41,10 @@ class Text:
         self.where = where
         self.line = 0
         self.unit = "line"
-        """What `line` counts; a reader of a JSON array counts its items instead."""
+        """What `line` counts; a reader of a JSON array counts its items. Empty: no location."""
         self.digest = hashlib.blake2b(digest_size=16)
         self.notes: list[str] = []
+        self.ignored_columns: set[str] = set()
         self._limit = line_bytes_max
         start = file.read(1 << 16)
         file.seek(0)
@@ -70,7 +71,7 @@ class Text:
 
     def at(self, line: int) -> str:
         """Return the file and the line for a message; the file alone for line 0."""
-        return f"{self.where}, {self.unit} {line}" if line else self.where
+        return f"{self.where}, {self.unit} {line}" if line and self.unit else self.where
 
     def note(self, message: str) -> None:
         """Record, once, that something was ignored or defaulted."""

@@ -10,7 +10,10 @@ from typing import Any, get_args
 
 import msgspec
 
+from concur._internal import notebook
 from concur._internal.inputs import read_toml
+from concur._internal.notebook import Frame, csv_of, is_frame
+from concur._internal.specs import parse_parameters, split_spec
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.machines import Machine, all_machines
@@ -19,7 +22,7 @@ from concur.tables.text import is_decoration, open_text, warn
 from concur.workloads.base import ClientScript, Workload
 from concur.workloads.kv import HotKey, Mix, Mixed
 from concur.workloads.others import CounterMix, Drawn, LockCycle, QueueMix, RegisterMix
-from concur.workloads.recorded import ENDINGS, Recorded
+from concur.workloads.recorded import ENDINGS, Recorded, RecordedFrame
 from concur.workloads.redis import RedisMix
 from concur.workloads.transactions import TransactionMix
 from concur.workloads.ycsb import is_ycsb, read_ycsb
@@ -106,16 +109,19 @@ _TOML = re.compile(r"""\s*["']?preset["']?\s*=""")
 
 
 def workload(
-    name_or_path: "str | os.PathLike[str]", *, on: Machine[Any, Any] | None = None, **overrides: Any
+    name_or_path: "str | os.PathLike[str] | Frame",
+    *,
+    on: Machine[Any, Any] | None = None,
+    **overrides: Any,
 ) -> Workload:
     """Return a preset by name, or the workload in a file.
 
     Parameters
     ----------
-    name_or_path : str or path
+    name_or_path : str, path or data frame
         A preset (see `presets`) or a file: a trace, a YCSB property file, or TOML that names a
         preset. The contents determine the format. Parameters may follow a colon, as in
-        `ycsb-a:keys=100,rate=5` or `my_trace.csv:speed=2`.
+        `ycsb-a:keys=100,rate=5` or `my_trace.csv:speed=2`. A data frame is a trace.
     on : Machine, optional
         The machine that a trace is for. Default: inferred from the trace's operations.
     **overrides
@@ -138,41 +144,32 @@ def workload(
     >>> workload("hot-key:conflict=0.5,rate=200").open_loop
     True
     """
-    name, rest = _split(os.fspath(name_or_path))
+    if is_frame(name_or_path):
+        fields = _convert("data frame", Recorded, overrides, ("file", "digest"))
+        if on is not None:
+            fields["of"] = on.name if on in all_machines() else on
+        trace = RecordedFrame(name="data frame", file="", csv=csv_of(name_or_path), **fields)
+        warn(trace.recording().notes)
+        return trace
+    if not isinstance(name_or_path, str | os.PathLike):
+        kind = type(name_or_path).__name__
+        raise BadInput(f"workload: a {kind}, expected a name, a path or a data frame")
+    name, rest = split_spec(os.fspath(name_or_path), lambda s: _has_ending(s) or os.path.isfile(s))
+    given = parse_parameters(f"workload {name}", rest) | overrides
     if name in _PRESETS:
-        return _make(name, _parameters(name, rest) | overrides)
+        return _make(name, given)
     if not (_has_ending(name) or os.sep in name or os.path.exists(name)):
         raise BadInput(
             f"workload {name!r}: unknown, expected one of {', '.join(_PRESETS)}, or a .toml, "
             f"{', '.join(ENDINGS)}, YCSB property or other file that exists"
         )
-    found, notes = _from_file(name, _parameters(name, rest) | overrides, on)
+    found, notes = _from_file(name, given, on)
     warn(notes)
     return found
 
 
 def _has_ending(path: str) -> bool:
     return path.lower().endswith((".toml", *ENDINGS))
-
-
-def _split(spec: str) -> tuple[str, str | None]:
-    """Split `name:parameters`. The path of a file may hold colons itself."""
-    cuts = [len(spec), *reversed([at for at, c in enumerate(spec) if c == ":"])]
-    cut = next((at for at in cuts if _has_ending(spec[:at]) or os.path.isfile(spec[:at])), cuts[-1])
-    return spec[:cut], spec[cut + 1 :] if cut < len(spec) else None
-
-
-def _parameters(name: str, text: str | None) -> dict[str, Any]:
-    """Parse `name=value,...` into a dict of strings, which is empty if `text` is None."""
-    given: dict[str, Any] = {}
-    for part in text.split(",") if text is not None else ():
-        parameter, equals, value = part.partition("=")
-        if not equals:
-            raise BadInput(f"workload {name}: {part!r}, expected parameter=value")
-        if parameter.strip() in given:
-            raise BadInput(f"workload {name}: {parameter.strip()} is given twice, expected once")
-        given[parameter.strip()] = value.strip()
-    return given
 
 
 def default_machine(protocol: Protocol, preferred: str = "kv") -> str:
@@ -294,7 +291,7 @@ def _convert(
     # command line, so they are coerced.
     types = {field.name: field.type for field in msgspec.structs.fields(kind)}
     clean = {}
-    for parameter, value in given.items():
+    for parameter, value in notebook.plain(given).items():
         try:
             clean[parameter] = msgspec.convert(
                 value, types[parameter], strict=not isinstance(value, str)

@@ -17,6 +17,7 @@ from typing import Any, ClassVar
 
 import msgspec
 
+from concur._internal.notebook import plain_fields
 from concur._internal.rng import WORD, Stream
 from concur.errors import BadInput
 from concur.machines import Machine, machine
@@ -108,6 +109,7 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
     rate_total: float | None = None
 
     def __post_init__(self) -> None:
+        plain_fields(self)
         self.require("think_s", 0 <= self.think_s <= DURATION_S_MAX, "0 or more seconds")
         self.require(
             "rate_total",

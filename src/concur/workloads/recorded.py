@@ -8,6 +8,7 @@ holds only the file's name and digest, so it pickles small and each process read
 trace of a run records the digest, and a replay with a changed file is rejected.
 """
 
+import io
 import os
 import stat
 from typing import Any
@@ -139,6 +140,9 @@ class Recorded(Workload, frozen=True, kw_only=True):
         if (received := RECEIVED.get((self.file, self.first, self.digest))) is not None:
             return received
         target = (machine(self.of) if self.of else None) if isinstance(self.of, str) else self.of
+        return self._read(target)
+
+    def _read(self, target: Machine[Any, Any] | None) -> Recording:
         try:
             status = os.stat(self.file)
         except (OSError, ValueError) as error:
@@ -183,14 +187,30 @@ class Recorded(Workload, frozen=True, kw_only=True):
         return f"{self.name}: {len(found.rows)} operations of a {self.machine().name}; {loop}"
 
 
+class RecordedFrame(Recorded, frozen=True, kw_only=True):
+    """A trace from a data frame. Having no file, it carries its rows to other processes."""
+
+    csv: str
+
+    def _read(self, target: Machine[Any, Any] | None) -> Recording:
+        return _recording(self.name, self.csv, self.first, target)
+
+    def __repr__(self) -> str:
+        return f"<{self.describe()}>"
+
+
 def _recording(
-    path: str, version: tuple[int, ...], first: int | None, target: Machine[Any, Any] | None
+    path: str, version: tuple[int, ...] | str, first: int | None, target: Machine[Any, Any] | None
 ) -> Recording:
+    """Read a trace once. `version` identifies the state of a file, or is the text itself."""
     found = _cache.get((path, version, first, target))
     if found is None:
-        where = f"workload file {path}"
+        where = f"workload {path}" if isinstance(version, str) else f"workload file {path}"
         try:
-            with open(path, "rb") as file, open_text(file, where, LINE_BYTES_MAX) as text:
+            with (
+                io.BytesIO(version.encode()) if isinstance(version, str) else open(path, "rb") as f,
+                open_text(f, where, LINE_BYTES_MAX) as text,
+            ):
                 found = read_trace(text, path, target, first, OPERATIONS_MAX)
         except OSError as error:
             raise BadInput(f"{where}: {error.strerror}, expected a file of operations") from None

@@ -56,7 +56,7 @@ def read_ycsb(text: Text, overrides: dict[str, Any]) -> dict[str, Any]:
     """
     properties = _Properties(text)
     line, kind = properties.take("workload", "CoreWorkload")
-    if not kind.endswith("CoreWorkload"):
+    if not kind.endswith("CoreWorkload") and kind != "core":  # as go-ycsb calls it
         raise BadInput(f"{text.at(line)}: workload={one_line(kind)}, expected CoreWorkload")
     found: dict[str, Any] = _shares(properties)
     line, drawn = properties.take("requestdistribution", "uniform")

@@ -1,4 +1,4 @@
-"""Read a network from a TOML file, a table of round trips, or a folder of `ping` output.
+"""Read a network from TOML, a table of round trips, JSON, or a folder of `ping` output.
 
 Each reader returns the fields of a `Network`. docs/networks.md describes the formats.
 """
@@ -8,29 +8,54 @@ import re
 from pathlib import Path
 from typing import Any
 
-from concur._internal.inputs import BYTES_MAX, parse_toml, read_bytes
+from concur._internal.inputs import BYTES_MAX, parse_json, parse_toml, read_bytes
+from concur.simulate.network_files.checks import reject
+from concur.simulate.network_files.nested import pairs_csv
 from concur.simulate.network_files.ping import read_ping_folder
+from concur.simulate.network_files.selection import Selection
 from concur.simulate.network_files.table import read_table
 from concur.simulate.network_files.toml import read_fields
 from concur.tables.text import open_text
 
-FILE_BYTES_MAX = BYTES_MAX
-"""Twice the size of a list of all pairs of 64 regions, with long names and a few extra columns."""
+FILE_BYTES_MAX = 64 << 20
+"""Enough for a matrix of 2,500 sites, or a million pairs. TOML is limited to `BYTES_MAX`."""
+
+ALL = Selection()
 
 _TOML = re.compile(r"\s*(regions|rtt_ms)\s*=")
+_JSON = re.compile(r'\s*(?:\[\s*)?\{\s*["}]')
 
 
-def read(path: Path, where: str) -> tuple[dict[str, Any], list[str]]:
+def read(path: Path, where: str, selection: Selection = ALL) -> tuple[dict[str, Any], list[str]]:
     """Return the fields of the network in a file or folder, and notes. Raises BadInput."""
     if path.is_dir():
+        require_round_trips(where, selection)
         return read_ping_folder(path, where)
-    return parse(read_bytes(path, where, FILE_BYTES_MAX), where, path.suffix.lower() == ".toml")
+    toml = path.suffix.lower() == ".toml"
+    data = read_bytes(path, where, BYTES_MAX if toml else FILE_BYTES_MAX)
+    return parse(data, where, toml, selection)
 
 
-def parse(data: bytes, where: str, toml: bool = False) -> tuple[dict[str, Any], list[str]]:
+def parse(
+    data: bytes, where: str, toml: bool = False, selection: Selection = ALL
+) -> tuple[dict[str, Any], list[str]]:
     """Like `read`, for the contents of a file. TOML is recognised even without `toml`."""
-    with open_text(io.BytesIO(data), where) as text:
+    with open_text(io.BytesIO(data), where, FILE_BYTES_MAX) as text:
         if toml or any(map(_TOML.match, text.head)):
+            require_round_trips(where, selection)
+            if len(data) > BYTES_MAX:
+                reject(where, "TOML of over 1 MiB", "a smaller file, or a table")
             source = "".join(text).replace("\r\n", "\n").replace("\r", "\n")
             return read_fields(parse_toml(source, where), where, text.note), text.notes
-        return read_table(text), text.notes
+        if not _JSON.match("".join(text.head)):
+            return read_table(text, selection), text.notes
+        pairs = pairs_csv(parse_json("".join(text), where), where)
+    with open_text(io.BytesIO(pairs.encode()), where) as text:
+        text.unit = ""
+        return read_table(text, selection), text.notes
+
+
+def require_round_trips(where: str, selection: Selection) -> None:
+    """Reject `one_way` for a source that is known to hold round trips."""
+    if selection.one_way:
+        reject(where, "holds round trips", "--one-way (one_way=true) only with a table or JSON")

@@ -9,12 +9,24 @@ DELAY_MS_MAX = 3_600_000.0
 """One hour. A round trip to Mars takes up to 45 minutes; anything longer is a wrong unit."""
 
 REGIONS_MAX = 64
+SITES_MAX = 5000
+"""The most columns of a matrix from which regions are selected."""
 NAME_LENGTH_MAX = 64
+
+
+class NeedsSelection(BadInput):
+    """A table is too large or has gaps, but some of its regions may make a network."""
 
 
 def reject(where: str, what: str, expected: str) -> NoReturn:
     """Raise a BadInput of one line."""
     raise BadInput(f"{where}: {what}, expected {expected}")
+
+
+def reject_whole(where: str, what: str, expected: str) -> NoReturn:
+    """Raise a NeedsSelection of one line, which says how to select regions."""
+    advice = "or name a few regions with --replica-regions or as in FILE:regions=A+B+C"
+    raise NeedsSelection(f"{where}: {what}, expected {expected}; {advice}")
 
 
 def number(where: str, value: object, least: float, most: float) -> float:
@@ -35,11 +47,11 @@ def strings(where: str, value: object) -> tuple[str, ...]:
     return tuple(value)
 
 
-def region_names(where: str, names: object) -> tuple[str, ...]:
+def region_names(where: str, names: object, most: int = REGIONS_MAX) -> tuple[str, ...]:
     """Return `names` if it is a list of distinct, printable names. Raises BadInput."""
     regions = strings(where, names)
-    if not 0 < len(regions) <= REGIONS_MAX:
-        reject(where, f"{len(regions)} regions", f"1 to {REGIONS_MAX}")
+    if not 0 < len(regions) <= most:
+        reject(where, f"{len(regions)} regions", f"1 to {most}")
     for region in regions:
         if not (0 < len(region) <= NAME_LENGTH_MAX and region.isprintable() and region.strip()):
             expected = f"1 to {NAME_LENGTH_MAX} printable characters"

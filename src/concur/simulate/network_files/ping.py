@@ -1,7 +1,8 @@
 """Read round trips from a folder of `ping` output (Linux, BusyBox, macOS, BSD or Windows).
 
 The summary of a ping does not say where it ran, so the file names do: `FROM-to-TO.txt`,
-`FROM/TO.txt`, or `FROM.txt` with one summary for each host that is named after a region.
+`FROM/TO.txt`, or `FROM.txt` with one summary for each host that is named after a region. That may
+also be a line `min/avg/max/mdev:TO`, as in Fantoch's `FROM.dat`.
 """
 
 import re
@@ -17,6 +18,7 @@ _FILES_MAX = 2 * REGIONS_MAX**2
 _FILE_BYTES_MAX = 16 << 20  # two days of one reply a second
 _SUMMARY = re.compile(r"^(?:--- (\S+) ping6? statistics ---|Ping statistics for (\S+):)", re.M)
 _MEAN = re.compile(r"(?:min/avg/max\S{0,20} = [\d.,]+/|Average = )(\d{1,9}(?:[.,]\d+)?)(?:/| ?ms)")
+_SHORT = re.compile(rb"^[\d.]+/(\d{1,9}(?:\.\d+)?)/[\d.]+/[\d.]+:([!-~]+)\s*?$", re.M)
 _LOSS = re.compile(r"(\d{1,3}(?:[.,]\d{1,9})?)% (?:packet )?loss")
 _ARROW = re.compile(r"[-_ .]to[-_ .]|->|--|__", re.IGNORECASE)
 _NAMING = "files named FROM-to-TO.txt or FROM/TO.txt"
@@ -41,6 +43,9 @@ def read_ping_folder(folder: Path, where: str) -> tuple[dict[str, Any], list[str
         relative = path.relative_to(folder)
         here = f"{where}/{one_line(relative.as_posix())}"
         data = read_bytes(path, here, _FILE_BYTES_MAX)
+        if short := _SHORT.findall(data):
+            pings += [_Ping(here, path.stem, to.decode(), "", float(ms)) for ms, to in short]
+            continue
         if b"ping" not in data.replace(b"\0", b"").lower():
             ignored.append(relative.as_posix())
             continue

@@ -6,9 +6,11 @@ from typing import Any
 
 from concur.simulate.network_files.checks import (
     DELAY_MS_MAX,
+    REGIONS_MAX,
     number,
     region_names,
     reject,
+    reject_whole,
     to_ns,
 )
 from concur.tables.cells import fold, listed
@@ -38,8 +40,9 @@ def one_way_ns(where: str, rtt_ms: object) -> int:
 class RoundTrips:
     """Round trips between regions, in the order in which the regions first appear."""
 
-    def __init__(self, regions: Sequence[str] = ()) -> None:
+    def __init__(self, regions: Sequence[str] = (), regions_max: int = REGIONS_MAX) -> None:
         self.regions = list(regions)
+        self._regions_max = regions_max
         self._delays_ns: dict[tuple[str, str], int] = {}
 
     def region(self, where: str, name: str) -> str:
@@ -47,7 +50,7 @@ class RoundTrips:
         known = find_region(tidy(name), self.regions)
         if known is None:
             self.regions.append(known := tidy(name))
-            region_names(where, self.regions)
+            region_names(where, self.regions, self._regions_max)
         return known
 
     def add(self, where: str, source: str, target: str, rtt_ms: object) -> None:
@@ -70,7 +73,9 @@ class RoundTrips:
         mirrored = [(a, b) for a, b in pairs if (a, b) not in known]
         for a, b in mirrored:
             if (b, a) not in known:
-                reject(where, f"nothing between {a!r} and {b!r}", "a round trip for every pair")
+                reject_whole(
+                    where, f"nothing between {a!r} and {b!r}", "a round trip for every pair"
+                )
         if 0 < len(mirrored) < len(pairs) // 2:  # a missing triangle needs no note
             names = listed([f"{a} to {b}" for a, b in mirrored])
             note(f"no round trip for {names}; using the opposite direction")

@@ -2,11 +2,13 @@
 
 import re
 from collections.abc import Iterable, Sequence
+from statistics import fmean
 from typing import Any
 
 from concur.errors import BadInput
-from concur.simulate.network_files.checks import region_names, reject
+from concur.simulate.network_files.checks import SITES_MAX, region_names, reject, reject_whole
 from concur.simulate.network_files.round_trips import RoundTrips, find_region, tidy
+from concur.simulate.network_files.selection import Selection, containing
 from concur.tables.cells import (
     EXACT,
     NS_PER_UNIT,
@@ -24,18 +26,21 @@ from concur.tables.text import Malformed, Text, is_decoration
 _MS = 10**6
 _EXPECTED = "a header 'from,REGION,REGION,...' or 'from,to,rtt_ms'"
 _PLACE = "(?:region|site|host|node|dc|datacenter|zone|city|location|name)"
+_FROM = "(?:from|source|src|origin|sender|sending)"
+_TO = "(?:to|target|dst|dest|destination|receiver|receiving)"
 _PAIR_COLUMNS = (
-    re.compile(rf"(?:{_PLACE}_)?(?:from|source|src|origin)(?:_{_PLACE})?|{_PLACE}_?[a1]"),
-    re.compile(rf"(?:{_PLACE}_)?(?:to|target|dst|dest|destination)(?:_{_PLACE})?|{_PLACE}_?[b2]"),
+    re.compile(rf"(?:{_PLACE}_)?{_FROM}(?:_{_PLACE})?|{_PLACE}_?[a1]"),
+    re.compile(rf"(?:{_PLACE}_)?{_TO}(?:_{_PLACE})?|{_PLACE}_?[b2]"),
 )
 _DELAY = "(?:rtt|round_?trip(?:_time)?|latency|ping|delay|one_?way(?:_latency|_delay)?)"
 _DELAY_COLUMNS = (  # by preference
     re.compile("rtt|round_?trip(?:_time)?"),
-    re.compile(rf"(?:{_DELAY}_)?(?:avg|average|mean)(?:_{_DELAY})?"),
+    re.compile(rf"(?:{_DELAY}_?)?(?:avg|average|mean)(?:_?{_DELAY})?"),
     re.compile(_DELAY),
-    re.compile(rf"(?:{_DELAY}_)?(?:median|p50)(?:_{_DELAY})?"),
+    re.compile(rf"(?:{_DELAY}_?)?(?:median|p_?50)(?:_?{_DELAY})?"),
 )
 _UNIT_COLUMN = re.compile("units?")
+_TIME_COLUMN = re.compile("time_?stamp|date(?:_?time)?|ts|day")
 _NO_REGION = re.compile(
     r"unnamed_\d+|id|index|no|row|count|samples|total|sum|avg|average|mean|median|min|max|notes?"
 )
@@ -44,27 +49,29 @@ _NO_REGION = re.compile(
 _UNIT_IN_TITLE = re.compile(r"(?:\bin |[(\[])(\w+)(?![\w-])")
 _UNIT_AFTER_REGION = re.compile(r"(.+?) *[(\[]([mµμn]s|us|s)[)\]]")
 
-_UNLABELLED, _UNNAMED_PAIRS, _MATRIX, _PAIRS = 100, 200, 300, 2000
+_UNLABELLED, _UNNAMED_PAIRS, _MATRIX, _OTHER_PAIRS, _PAIRS = 100, 200, 300, 1900, 2000
 """Scores of a candidate header row. A row that could only start a malformed matrix scores less."""
 
 Row = tuple[str, list[str]]
 """A row's location, for error messages, and its cells."""
 
 
-def read_table(text: Text) -> dict[str, Any]:
+def read_table(text: Text, selection: Selection) -> dict[str, Any]:
     """Return `regions` and `one_way_ns` of the table in a text. Raises BadInput or Malformed."""
     table = Table(text, _score, comments=True)
     if not table.header:
         if any(not is_decoration(line) for line in text):
             raise Malformed(f"no regions, expected {_EXPECTED}")
         reject(text.where, "empty", _EXPECTED)
-    return _Reader(table).read().fields(text.where, text.note)
+    return _Reader(table, selection).read().fields(text.where, text.note)
 
 
 def _score(header: list[str], below: Sequence[list[str]]) -> int:
     if len(header) < 2:
         return 0
     matches = _label_column(header, below)[1]
+    if matches < 2 and not _is_pair(header) and below and header[1:] and not is_number(header[1]):
+        matches = max(matches, len(_renamed(header[1:], [row[0] for row in below[:3]])))
     if matches >= 2 and not all(map(is_number, header)) and not _is_pair(header):
         return _MATRIX + matches
     headings = [heading(cell)[0] for cell in header if cell]
@@ -72,7 +79,9 @@ def _score(header: list[str], below: Sequence[list[str]]) -> int:
         return _PAIRS
     if len(header) == 3 and all(header) and _is_pair(below[0] if below else header):
         return _UNNAMED_PAIRS if all(map(_is_pair, below)) else 1
-    if _is_unlabelled(header, below):
+    if len(header) > 3 and _end_columns(header, below):
+        return _OTHER_PAIRS
+    if _is_unlabelled(header, below) or _is_bare(header, below):
         return _UNLABELLED
     return 1 + matches
 
@@ -85,6 +94,43 @@ def _label_column(header: list[str], rows: Sequence[list[str]]) -> tuple[int, in
         found = names & {fold(row[at]) for row in rows if at < len(row)}
         counts[at] = sum(at == 0 or not is_number(name) for name in found - {"_"})
     return max(counts.items(), key=lambda item: item[1])
+
+
+def _renamed(columns: list[str], labels: list[str]) -> dict[str, str]:
+    """Return the column of each row if one name contains the other, as in "Ohio us-east-2"."""
+    found = {}
+    for label in labels:
+        shorter = [c for c in columns if c and fold(c) in fold(label) and containing(c, [label])]
+        alike = shorter or containing(label, columns)
+        if len(alike) == 1 and not is_number(label) and not is_number(alike[0]):
+            found[label] = alike[0]
+    return found
+
+
+def _end_columns(header: list[str], rows: Sequence[list[str]]) -> list[int]:
+    """Return the only two columns of names that share a name, whatever their headings; or []."""
+    if any(map(is_number, header)) or any(len(row) != len(header) for row in rows):
+        return []
+    names = {
+        at: {row[at] for row in rows}
+        for at in range(len(header))
+        if not any(is_number(row[at]) or is_missing(row[at]) for row in rows)
+    }
+    shared = [a for a in names if any(a != b and names[a] & names[b] for b in names)]
+    named = len(shared) == 2 and not any(header[at] in names[at] for at in shared)
+    return shared if named and any(row[shared[0]] != row[shared[1]] for row in rows) else []
+
+
+def _is_bare(first: list[str], rows: Sequence[list[str]]) -> bool:
+    """Return whether the rows start a square without any names, which has zeros on its diagonal."""
+    return (
+        2 <= len(rows) < len(first)
+        and all(map(is_number, first))
+        and all(
+            len(row) == len(first) and re.fullmatch(r"0[.,]?0*", row[at])
+            for at, row in enumerate((first, *rows))
+        )
+    )
 
 
 def _is_pair(cells: list[str]) -> bool:
@@ -108,8 +154,9 @@ def _without_unit(name: str) -> tuple[str, int | None]:
 
 
 class _Reader:
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: Table, selection: Selection) -> None:
         self.table = table
+        self.selection = selection
         self.text = text = table.text
         self.header = list(table.header)
         self.header_at = text.at(text.line)
@@ -130,8 +177,9 @@ class _Reader:
             footer.append(self.rows.pop()[1][0])
             text.note(f"ignored {shown(footer[-1])} below the table")
         for line in (*table.title, *footer):
-            if re.search("one_?way", fold(line)) and not re.search("rtt|round_?trip", fold(line)):
-                text.note("the title mentions one-way delays; if so, use the heading one_way_ms")
+            one_way = re.search("one_?way", fold(line)) and not selection.one_way
+            if one_way and not re.search("rtt|round_?trip", fold(line)):
+                text.note("the title mentions one-way delays; if so, pass --one-way")
             units = {NS_PER_UNIT.get(fold(word)) for word in re.findall(r"\w+", line)}
             if re.search(_DELAY + "|values|numbers", fold(line)) and _MS not in units:
                 for word in _UNIT_IN_TITLE.findall(line):
@@ -145,7 +193,8 @@ class _Reader:
     def read(self) -> RoundTrips:
         cells = [row for _, row in self.rows]
         rating = _score(self.header, cells)
-        return self._pairs() if rating in (_UNNAMED_PAIRS, _PAIRS) else self._matrix(cells)
+        pairs = rating in (_UNNAMED_PAIRS, _OTHER_PAIRS, _PAIRS)
+        return self._pairs() if pairs else self._matrix(cells)
 
     def _prepare(self, title: str, cells: Iterable[str]) -> None:
         """Take the unit from the heading of the delays, and the decimal mark from their cells."""
@@ -159,6 +208,9 @@ class _Reader:
         self.one_way = bool(re.search("one_?way", name))
         if self.one_way:
             self.text.note(f"read {shown(title)} as one-way delays, half of a round trip")
+        elif self.selection.one_way and re.search("rtt|round_?trip", name):
+            self.text.note(f"read {shown(title)} as one-way delays, despite that heading")
+        self.one_way |= self.selection.one_way
         self.numbers = Numbers(cells, self.table.separator, self.text.note)
 
     def _rtt_ms(self, where: str, cell: str, column: int) -> float | None:
@@ -184,6 +236,7 @@ class _Reader:
         if not self.rows:
             reject(self.header_at, "no rows", "one pair of regions in each row")
         source, target, delay = columns
+        trips = self._select_pairs(source, target)
         unit = self._column(_UNIT_COLUMN)
         for _, row in self.rows:
             if unit is not None and unit < len(row) and not is_missing(row[delay]):
@@ -192,14 +245,42 @@ class _Reader:
         others = [name for at, name in enumerate(self.header) if name and at not in used]
         note_ignored(self.text, others)
         self._prepare(self.header[delay], (row[delay] for _, row in self.rows))
-        trips = RoundTrips()
+        timed = any(_TIME_COLUMN.fullmatch(heading(name)[0]) for name in others)
+        samples: dict[tuple[str, str], list[float]] = {}
         for where, row in self.rows:
             ends = trips.region(where, row[source]), trips.region(where, row[target])
-            trips.add(where, *ends, self._rtt_ms(where, row[delay], delay))
+            if not self.text.unit:
+                where = f"{where}, {shown(ends[0])} to {shown(ends[1])}"
+            rtt_ms = self._rtt_ms(where, row[delay], delay)
+            if timed and rtt_ms is not None and rtt_ms > 0:
+                samples.setdefault(ends, []).append(rtt_ms)
+            else:
+                trips.add(where, *ends, rtt_ms)
+        for ends, values in samples.items():
+            trips.add(self.text.where, *ends, fmean(values))
+            if len(values) > 1:
+                self.text.note("used the mean where a pair was measured at several times")
         return trips
+
+    def _select_pairs(self, source: int, target: int) -> RoundTrips:
+        """Drop the rows of regions that are not selected, before their numbers are read."""
+        names: dict[str, str] = {}
+        for name in dict.fromkeys(row[at] for _, row in self.rows for at in (source, target)):
+            names.setdefault(fold(name), tidy(name))
+        chosen = self.selection.of(self.text.where, list(names.values()))
+        if len(chosen) == len(names):
+            return RoundTrips()
+        kept = set(map(fold, chosen))
+        self.rows = [r for r in self.rows if {fold(r[1][source]), fold(r[1][target])} <= kept]
+        return RoundTrips(chosen)
 
     def _pair_columns(self) -> tuple[int, int, int]:
         ends = [self._column(names) for names in _PAIR_COLUMNS]
+        if None in ends and (found := _end_columns(self.header, [row for _, row in self.rows])):
+            found = found[::-1] if ends[0] == found[1] or ends[1] == found[0] else found
+            if len(self.header) > 3 or ends != [None, None]:
+                ends = [*found]
+                self.text.note(f"read {listed([self.header[at] for at in found])} as from and to")
         if ends[0] is None or ends[1] is None:
             if _is_pair(self.header) and self.header[2]:
                 self.rows.insert(0, (self.header_at, self.header))
@@ -210,9 +291,13 @@ class _Reader:
             if (delay := self._column(names)) is not None:
                 return ends[0], ends[1], delay
         rest = [at for at, name in enumerate(self.header) if name and at not in ends]
+        plain = [at for at in rest if heading(self.header[at])[0] in ("", "value")]
+        has_unit = self._column(_UNIT_COLUMN) is not None
+        if len(plain) == 1 and (has_unit or heading(self.header[plain[0]])[1]):
+            rest = plain
         if len(rest) != 1 or heading(self.header[rest[0]])[0] not in ("", "time", "value"):
-            found = listed([self.header[at] for at in rest]) or "the header"
-            reject(self.header_at, f"no round trip in {found}", "a column named rtt_ms")
+            others = listed([self.header[at] for at in rest]) or "the header"
+            reject(self.header_at, f"no round trip in {others}", "a column named rtt_ms")
         return ends[0], ends[1], rest[0]
 
     def _column(self, names: re.Pattern[str]) -> int | None:
@@ -227,10 +312,18 @@ class _Reader:
     def _matrix(self, cells: list[list[str]]) -> RoundTrips:
         label = self._align(cells)
         labels = [row[label] if label < len(row) else "" for _, row in self.rows]
+        if not set(map(fold, labels)) & set(map(fold, self.header[1:])):
+            renamed = _renamed(self.header[1:], labels)
+            labels = [renamed.get(name, name) for name in labels]
         columns = self._region_columns(label, labels)
-        trips = RoundTrips(region_names(self.header_at, list(columns)))
+        if not self.selection.regions:
+            self.selection.of(self.header_at, list(columns))
+        trips = RoundTrips(list(columns), SITES_MAX)
         rows = self._region_rows(trips, columns, labels)
         self._check_lengths(rows, columns)
+        trips.regions = self.selection.of(self.text.where, trips.regions)
+        rows = {region: row for region, row in rows.items() if region in trips.regions}
+        columns = {region: at for region, at in columns.items() if region in trips.regions}
         given = {
             (source, target): (f"{where}, column {target!r}", row[at], at)
             for source, (where, row) in rows.items()
@@ -247,6 +340,13 @@ class _Reader:
 
     def _align(self, cells: list[list[str]]) -> int:
         """Supply a missing corner cell or column of names, and return the column of names."""
+        if len(cells) + 1 == len(self.header) and _is_bare(self.header, cells):
+            self.text.note(f"the table has no names; called its regions 1 to {len(self.header)}")
+            self.rows.insert(0, (self.header_at, self.header))
+            self.header = ["", *map(str, range(1, len(self.rows) + 1))]
+            for name, (_, row) in zip(self.header[1:], self.rows, strict=True):
+                row.insert(0, name)
+            return 0
         label, matches = _label_column(self.header, cells)
         if not matches and _is_unlabelled(self.header, cells):
             self.text.note("the rows have no names; read them in the order of the columns")
@@ -265,7 +365,8 @@ class _Reader:
             if at == label:
                 continue
             name, unit_ns = (title, None) if fold(title) in named else _without_unit(title)
-            cells = [row[at] for _, row in self.rows if at < len(row) and row[at]]
+            rows = () if fold(name) in named else self.rows
+            cells = [row[at] for _, row in rows if at < len(row) and row[at]]
             textual = cells and not any(is_number(cell) or is_missing(cell) for cell in cells)
             unused = _NO_REGION.fullmatch(heading(name)[0]) if name else at < label or not cells
             if fold(name) not in named and (textual or unused):
@@ -276,29 +377,30 @@ class _Reader:
             regions.append(tidy(name))
             positions.append(at)
         note_ignored(self.text, ignored)
-        return dict(zip(region_names(self.header_at, regions), positions, strict=True))
+        return dict(zip(region_names(self.header_at, regions, SITES_MAX), positions, strict=True))
 
     def _region_rows(
         self, trips: RoundTrips, columns: dict[str, int], labels: list[str]
     ) -> dict[str, Row]:
-        """Return each region's row. Only a triangle without its diagonal may lack one."""
+        """Return each region's row. Only a triangle or a selection may lack one."""
         compact = self._is_compact(columns, labels)
         if compact and find_region(labels[0], trips.regions) is None:
             trips.regions.insert(0, tidy(labels[0]))
         rows: dict[str, Row] = {}
         for name, (where, row) in zip(labels, self.rows, strict=True):
-            region = trips.region(where, name) if compact else find_region(name, trips.regions)
+            added = compact or (self.selection.regions and name)
+            region = trips.region(where, name) if added else find_region(name, trips.regions)
             if region is None and _NO_REGION.fullmatch(heading(name)[0]):
                 self.text.note(f"ignored row {shown(name)}")
             elif region is None:
                 expected = f"one of the header's regions: {listed(trips.regions)}"
-                reject(where, f"a row for {shown(name)}", expected)
+                reject_whole(where, f"a row for {shown(name)}", expected)
             elif rows.setdefault(region, (where, row))[0] != where:
                 reject(where, f"a second row for {region!r}", "each region once")
-        for region in () if compact else columns:
+        for region in () if compact or self.selection.regions else columns:
             if region not in rows:
                 last = self.rows[-1][0] if self.rows else self.header_at
-                reject(last, "the table ends", f"a row for {region!r}, or no such column")
+                reject_whole(last, "the table ends", f"a row for {region!r}, or no such column")
         return rows
 
     def _is_compact(self, columns: dict[str, int], labels: list[str]) -> bool:

@@ -1,6 +1,7 @@
 """Choose the machine of a trace, and check that each row is one of its commands."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from difflib import get_close_matches
 from typing import Any
 
 import msgspec
@@ -29,6 +30,9 @@ _KV_SYNONYMS = {
 _WRITES = ("put", "append", "write", "enqueue")
 """Operations that need a value."""
 
+VALUE_BYTES = 16
+"""The size of written values if a trace records none; the same as in the presets."""
+
 _PAIRS = {"cas": "[old, new]", "scan": "[first key, how many]", "release": "[owner, token]"}
 """Operations whose value is a pair."""
 
@@ -56,9 +60,15 @@ def resolve(
     if ours and target.name in _KEYLESS and any(row.key is not None for row in found.rows):
         hint = "; --machine kv keeps them" if target.name == "register" else ""
         text.note(f"ignored the keys, because a {target.name} has none{hint}")
+    ignored = list(map(fold, text.ignored_columns))
+    misspelled = get_close_matches("value", ignored, cutoff=0.75)
+    valueless = ours and not misspelled and all(row.size == ABSENT for row in found.rows)
     for position, row in enumerate(found.rows):
         if (f := spelled.get(row.f, row.f)) != row.f:
             row = found.rows[position] = msgspec.structs.replace(row, f=f)
+        if valueless and f in _WRITES:
+            found.rows[position] = msgspec.structs.replace(row, size=VALUE_BYTES)
+            text.note(f"no values; writing {VALUE_BYTES} bytes each (add a column value_bytes)")
         if complaint := _check(found, position, target):
             raise BadInput(f"{text.at(lines[position])}: {complaint}")
 
