@@ -28,6 +28,7 @@ from concur.cli.options import (
     Json,
     Machine,
     Network,
+    OneWay,
     Replicas,
     Seed,
     Seeds,
@@ -65,6 +66,7 @@ def compare(
         ),
     ] = None,
     network: Network = "lan",
+    one_way: OneWay = False,
     workload: Workload = None,
     faults: Faults = "none",
     replicas: Replicas = 5,
@@ -131,6 +133,7 @@ def compare(
     from concur.cli.comparison_table import print_comparison
     from concur.cli.terminal import err, print_json, progress
     from concur.score.compare import Stopped, execute, prepare
+    from concur.simulate.networks import with_one_way
 
     if html is not None:
         from concur._internal.output import check_target
@@ -140,7 +143,7 @@ def compare(
         check_target("report", html)
     plan = prepare(
         _candidates(protocols, settings),
-        network=network,
+        network=with_one_way(network, one_way),
         workload=workload,
         faults=faults,
         replicas=replicas,

@@ -16,6 +16,7 @@ from concur.cli.options import (
     Faults,
     Json,
     Machine,
+    OneWay,
     Seed,
     Seeds,
     Settings,
@@ -58,6 +59,7 @@ def simulate(
             metavar="NAME|FILE",
         ),
     ] = None,
+    one_way: OneWay = False,
     workload: Workload = None,
     faults: Faults = "none",
     replicas: Annotated[
@@ -139,6 +141,7 @@ def simulate(
     from concur.protocols import as_protocol
     from concur.simulate.campaign import case_of, swarm_fixed
     from concur.simulate.case import Case
+    from concur.simulate.networks import with_one_way
 
     numbers = seeds_of(seed, seeds)
     for what, target in (("trace", trace), ("history", history)):
@@ -155,7 +158,7 @@ def simulate(
         "replicas": replicas,
         "clients": clients,
         "spares": spares,
-        "network": network,
+        "network": with_one_way(network or "lan", True) if one_way else network,
         "costs": costs,
         "workload": workload,
         "machine": _machine(workload, machine),

@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.notebook import Frame, plain_arguments
 from concur.backends import Workers, workers
 from concur.base import Protocol
 from concur.errors import BadInput, InputWarning
@@ -54,11 +55,12 @@ Progress = Callable[[int, int, str], None]
 """Called with the number of finished runs, the number known so far, and the last one's name."""
 
 
+@plain_arguments
 def compare(
     protocols: "Named | Sequence[Named] | None" = None,
     *,
-    network: "str | os.PathLike[str] | Network" = "lan",
-    workload: "str | os.PathLike[str] | Workload | None" = None,
+    network: "str | os.PathLike[str] | Network | Frame" = "lan",
+    workload: "str | os.PathLike[str] | Workload | Frame | None" = None,
     faults: "str | os.PathLike[str] | Schedule" = "none",
     replicas: int = REPLICAS,
     clients: int | None = None,

@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.notebook import Frame, plain, plain_arguments
 from concur.errors import BadInput, InputWarning, between, whole
 from concur.machines import Machine, machine
 from concur.sessions import IN_FLIGHT_MAX
@@ -84,10 +85,11 @@ class Setting(msgspec.Struct, frozen=True):
         return _round_trip_max_s(self.network, self.costs)
 
 
+@plain_arguments
 def setting(
     *,
-    network: "str | os.PathLike[str] | Network" = "lan",
-    workload: "str | os.PathLike[str] | Workload | None" = None,
+    network: "str | os.PathLike[str] | Network | Frame" = "lan",
+    workload: "str | os.PathLike[str] | Workload | Frame | None" = None,
     machine: "str | Machine[Any, Any] | None" = None,
     replicas: int = REPLICAS,
     clients: int | None = None,
@@ -106,8 +108,10 @@ def setting(
 
     Raises BadInput.
     """
-    where = find_network(network)
     load, state = load_and_machine(workload, machine)
+    named = [*_names(replica_regions), *_names(client_regions)]
+    named += load.recording().regions if isinstance(load, Recorded) else ()
+    where = find_network(network, [*named, leader] if named and leader else named)
     if isinstance(load, Mix) and load.written_first:  # load the records before measurement
         load = msgspec.structs.replace(load, written_first=False)
     if seconds is not None:
@@ -172,10 +176,12 @@ def _costs(
     return costs
 
 
+def _names(names: "str | Sequence[str] | None") -> Sequence[str]:
+    return [name.strip() for name in names.split(",")] if isinstance(names, str) else names or ()
+
+
 def _regions(where: Network, names: "str | Sequence[str] | None") -> tuple[str, ...]:
-    if isinstance(names, str):
-        names = [name.strip() for name in names.split(",")]
-    return tuple(map(where.region, names or ()))
+    return tuple(map(where.region, _names(names)))
 
 
 def _round_trip_max_s(where: Network, costs: Costs) -> float:
@@ -240,13 +246,16 @@ def _note(message: str) -> None:
     warnings.warn(message, InputWarning, stacklevel=2)
 
 
-def find_network(name: "str | os.PathLike[str] | Network") -> Network:
-    """Return a network by name or file. Raises BadInput."""
-    return network(name if isinstance(name, Network) else os.fspath(name))
+def find_network(
+    name: "str | os.PathLike[str] | Network | Frame", needed: Sequence[str] = ()
+) -> Network:
+    """Return a network by name or file; `network` documents `needed`. Raises BadInput."""
+    return network(name, needed=needed)
 
 
 def load_and_machine(
-    load: "str | os.PathLike[str] | Workload | None", state: "str | Machine[Any, Any] | None"
+    load: "str | os.PathLike[str] | Workload | Frame | None",
+    state: "str | Machine[Any, Any] | None",
 ) -> "tuple[Workload, Machine[Any, Any]]":
     """Return a workload and the machine it is for; each is the other's default. Raises BadInput."""
     chosen = machine(state) if isinstance(state, str) else state
@@ -255,7 +264,7 @@ def load_and_machine(
     if isinstance(load, Workload):
         found = load if chosen is None else load.on(chosen)
     else:
-        found = workload(os.fspath(load or WORKLOAD), on=chosen)
+        found = workload(WORKLOAD if isinstance(load, str | None) and not load else load, on=chosen)
     own = found.machine()
     if chosen is None:
         return found, own
@@ -273,11 +282,12 @@ def default_seconds(where: Network) -> float:
     return FAR_S if sum(delays) / len(delays) >= FAR_NS else NEAR_S
 
 
+@plain_arguments
 def seeds_of(given: "int | Iterable[int]") -> tuple[int, ...]:
     """Return seeds as a tuple. Raises BadInput for none, too many, repeated or negative ones."""
     if isinstance(given, str) or not isinstance(given, int | Iterable):
         raise BadInput(f"seeds: {given!r}, expected one seed, or several such as range(4)")
-    seeds = (given,) if isinstance(given, int) else tuple(islice(given, SEEDS_MAX + 1))
+    seeds = (given,) if isinstance(given, int) else plain(tuple(islice(given, SEEDS_MAX + 1)))
     if len(seeds) > SEEDS_MAX:
         raise BadInput(f"seeds: too many, expected at most {SEEDS_MAX:,}")
     if not seeds or len(set(seeds)) < len(seeds):

@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.notebook import plain, plain_arguments
 from concur.backends import workers
 from concur.base import Protocol
 from concur.errors import BadInput
@@ -158,6 +159,7 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
         }
 
 
+@plain_arguments
 def campaign(
     protocol: Protocol | type[Protocol] | str,
     seeds: Iterable[int],
@@ -283,7 +285,7 @@ def campaign(
 def _bounded(seeds: Iterable[int]) -> Sequence[int]:
     """Return the seeds as a sequence, without reading more than the limit. Raises BadInput."""
     limit = SEEDS_MAX + 1
-    numbers = seeds[:limit] if isinstance(seeds, range) else tuple(islice(seeds, limit))
+    numbers = seeds[:limit] if isinstance(seeds, range) else plain(tuple(islice(seeds, limit)))
     if not 0 < len(numbers) <= SEEDS_MAX:
         count = f"more than {SEEDS_MAX:,}" if numbers else "none"
         raise BadInput(f"seeds: {count}, expected from 1 to {SEEDS_MAX:,} in one campaign")

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.notebook import is_frame, plain_fields
 from concur._internal.parameters import changed_parameters
 from concur.base import Protocol
 from concur.faults.schedule import Schedule, read_schedule
@@ -48,6 +49,10 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
     check_every: int = 1
 
     def __post_init__(self) -> None:
+        plain_fields(self)
+        for name, read in (("network", network), ("workload", workload)):
+            if is_frame(frame := getattr(self, name)):
+                msgspec.structs.force_setattr(self, name, read(frame))
         msgspec.structs.force_setattr(self, "protocol", as_protocol(self.protocol))
         if self.machine == "":
             msgspec.structs.force_setattr(self, "machine", default_machine(self.protocol))

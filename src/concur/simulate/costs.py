@@ -10,12 +10,14 @@ handles two messages per command reaches about 250,000 commands per simulated se
 
 import msgspec
 
+from concur._internal.notebook import plain_fields
 from concur.errors import BadInput, whole
 
 COST_MAX = 10**12
 
 
 def _check_fields(costs: msgspec.Struct, *names: str, least: int = 0) -> None:
+    plain_fields(costs)
     for name in names:
         whole(name, getattr(costs, name), least, COST_MAX)
 

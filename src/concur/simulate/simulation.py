@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from msgspec import structs
 
+from concur._internal.notebook import Frame, plain_arguments
 from concur.base import REPLICAS_MAX, Protocol, checked_properties
 from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import BadInput, ConcurError, between, whole
@@ -132,6 +133,7 @@ class Simulation:
 
     results_: list[Any]
 
+    @plain_arguments
     def __init__(
         self,
         protocol: "Protocol | type[Protocol] | str",
@@ -139,7 +141,7 @@ class Simulation:
         replicas: int = REPLICAS,
         clients: int = CLIENTS,
         spares: int | None = None,
-        network: "str | Network" = "lan",
+        network: "str | Network | Frame" = "lan",
         machine: "str | Machine[Any, Any] | None" = None,
         seed: int = 0,
         costs: Costs = Costs(),  # noqa: B008 - frozen
@@ -166,9 +168,10 @@ class Simulation:
         self._outcomes: dict[int, Outcome] = {}
         self._awaited = 0
 
+    @plain_arguments
     def run(
         self,
-        workload: "str | Workload | Scenario | None" = None,
+        workload: "str | Workload | Frame | Scenario | None" = None,
         *,
         faults: "str | Schedule" = "none",
         seconds: float = SECONDS,
@@ -493,7 +496,7 @@ class Simulation:
         )
 
 
-def _workload(chosen: "str | Workload", specification: "Machine[Any, Any]") -> Workload:
-    if isinstance(chosen, str):
+def _workload(chosen: "str | Workload | Frame", specification: "Machine[Any, Any]") -> Workload:
+    if not isinstance(chosen, Workload):
         return workload(chosen, on=specification)
     return chosen.on(specification)
