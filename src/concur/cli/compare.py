@@ -20,7 +20,9 @@ from concur.cli.comparison_options import (
     Warmup,
 )
 from concur.cli.options import (
+    OUTPUT,
     RUN,
+    WORLD,
     Address,
     Backend,
     CostsFile,
@@ -49,7 +51,7 @@ concur compare --network rtt.csv --workload ops.csv --seeds 0:4 --html report.ht
 
 concur compare raft raft:reads=lease raft:replicas=3 --network wan-5 --workload ycsb-b:rate_total=200
 
-concur compare raft multi-paxos --network wan-3 --faults region-down:virginia
+concur compare raft multi-paxos --network wan-3 --lose each-region
 
 concur compare raft multi-paxos --disk-sync-ms 5 --sweep"""  # noqa: E501
 
@@ -69,6 +71,15 @@ def compare(
     one_way: OneWay = False,
     workload: Workload = None,
     faults: Faults = "none",
+    lose: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="Also keep this region down, or with each-region every region in turn, and show "
+            "the outage and the settled latency. Repeatable.",
+            rich_help_panel=WORLD,
+            metavar="REGION",
+        ),
+    ] = None,
     replicas: Replicas = 5,
     clients: Clients = None,
     spares: Spares = None,
@@ -80,7 +91,7 @@ def compare(
         str | None,
         typer.Option(
             help="Where replicas go, round robin. Default: the leader's region and the others, "
-            "nearest first.",
+            "nearest first; spread out if that serves the protocol better.",
             rich_help_panel=PLACEMENT,
             metavar="A,B,...",
         ),
@@ -122,6 +133,14 @@ def compare(
     address: Address = None,
     check_s_max: CheckSMax = 60.0,
     html: Html = None,
+    table: Annotated[
+        bool,
+        typer.Option(
+            "--table",
+            help="Print only the table of metrics, and that of --lose.",
+            rich_help_panel=OUTPUT,
+        ),
+    ] = False,
     json: Json = False,
 ) -> int:
     """Simulate protocols side by side, check every history, and rank the results.
@@ -130,11 +149,13 @@ def compare(
     model that it declares. A metric is the median over the seeds; with four or more seeds,
     significant differences are ranked.
     """
-    from concur.cli.comparison_table import print_comparison
+    from concur.cli.comparison_table import print_comparison, print_table
     from concur.cli.terminal import err, print_json, progress
     from concur.score.compare import Stopped, execute, prepare
     from concur.simulate.networks import with_one_way
 
+    if table and json:
+        raise BadInput("--table and --json: both given, expected only one")
     if html is not None:
         from concur._internal.output import check_target
         from concur.score.report.page import require_matplotlib
@@ -161,6 +182,7 @@ def compare(
         consistency=consistency,
         sweep=sweep,
         sweep_max=sweep_max,
+        lose=",".join(lose) if lose else None,
         seeds=seeds_of(seed, seeds),
         check_s_max=check_s_max,
     )
@@ -173,9 +195,9 @@ def compare(
     if json:
         print_json(found.as_json())
     elif found.rows:
-        print_comparison(found)
+        (print_table if table else print_comparison)(found)
     if not found.complete:
-        done = sum(len(row.runs) for row in found.rows)
+        done = sum(len(one.runs) for row in found.rows for one in (row, *row.losses))
         when = f"after {done} of {plan.runs} runs" if done < plan.runs else "during the sweep"
         without = ", no report was written" if html is not None else ""
         err().print(f"concur: stopped {when}{without}", style="yellow")

@@ -10,6 +10,7 @@ from rich.text import Text
 from concur.cli.terminal import out, printable
 from concur.score import conditions
 from concur.score.candidates import EXHIBIT, NO_LOG, WEAKER
+from concur.score.failure_tables import Table, failure_tables
 from concur.score.findings import findings
 from concur.score.formatting import figure, numbered, spread, violation
 from concur.score.results import Results, Row
@@ -61,9 +62,12 @@ def print_comparison(found: Results) -> None:
     )
     for line in conditions.placements(found):
         _paragraph(console, line)
+    console.print()
     _metrics(console, found)
     (_transactions if found.is_transactional else _freshness)(console, found)
     _regions(console, found)
+    for table in failure_tables(found):
+        print_failures(console, table)
     _sweeps(console, found)
     console.print()
     notes = [f"{name}: {changed}" for name, changed in legend.items()]
@@ -80,6 +84,26 @@ def print_comparison(found: Results) -> None:
         _paragraph(console, f"Only for transactions: {', '.join(transactional)}", "dim")
     if skipped:
         _paragraph(console, _skipped(skipped, console.width), "dim")
+
+
+def print_table(found: Results) -> None:
+    """Print only the metrics, and the losses of regions if there are any."""
+    found, legend = numbered(found)
+    console = out()
+    _metrics(console, found)
+    if any(row.losses for row in found.rows):
+        print_failures(console, failure_tables(found)[-1])
+    for name, changed in legend.items():
+        _paragraph(console, f"{name}: {changed}", "dim")
+
+
+def print_failures(console: Console, table: Table) -> None:
+    """Print a table of `concur.score.failure_tables` below its title."""
+    console.print()
+    _paragraph(console, f"{table.title}. {table.caption}", "bold")
+    names, *cells = map(list, zip(*table.lines, strict=True))
+    columns = dict(zip(table.headings[1:], cells, strict=True))
+    _wide_table(console, table.headings[0], names, columns)
 
 
 def _paragraph(console: Console, text: str, style: str = "") -> None:
@@ -140,7 +164,6 @@ def _metrics(console: Console, found: Results) -> None:
         chosen[name] = column
     if "write_latency_ms_p50" not in chosen:  # both or neither
         chosen.pop("read_latency_ms_p50", None)
-    console.print()
     _table(console, [first, *(chosen[name] for name in COLUMNS if name in chosen), last])
 
 

@@ -18,6 +18,7 @@ from concur._internal.drawing.palette import GRID, INK, MUTED, PAPER, VARIABLES
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
+    from matplotlib.axes import Axes
     from matplotlib.figure import Figure
 
 WIDE_IN, HALF_IN = 10.4, 5.1
@@ -72,13 +73,17 @@ def require_matplotlib() -> None:
 
 
 @contextmanager
-def canvas(width: float, height: float) -> "Iterator[tuple[Figure, float]]":
-    """Yield a figure of the given size in inches, and its height."""
+def canvas(
+    width: float, height: float, ax: "Axes | None" = None
+) -> "Iterator[tuple[Figure, float]]":
+    """Yield a figure of the given size in inches, or else that of `ax`, and the height."""
     import matplotlib
     from matplotlib.figure import Figure
 
     with matplotlib.rc_context(STYLE):  # type: ignore[arg-type]
-        if WITH_PYPLOT.get():
+        if ax is not None:
+            yield ax.figure.figure, height
+        elif WITH_PYPLOT.get():
             from matplotlib import pyplot
 
             yield pyplot.figure(figsize=(width, height)), height

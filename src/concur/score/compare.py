@@ -14,6 +14,7 @@ import msgspec
 
 from concur._internal.notebook import Frame, plain_arguments
 from concur.backends import Workers, workers
+from concur.backends.jobs import either_jobs
 from concur.base import Protocol
 from concur.errors import BadInput, InputWarning
 from concur.faults.catalogue import RegionDown
@@ -30,6 +31,7 @@ from concur.score.candidates import (
 )
 from concur.score.comparison import Comparison
 from concur.score.faults import fault_spans, restrict_schedule, shared_schedule, withheld
+from concur.score.losses import loss_task, lost_regions
 from concur.score.placement import Placement, place
 from concur.score.results import ROW_METRICS, SEEDS_TO_RANK, Row, row_of
 from concur.score.run import Run, Task, run
@@ -78,7 +80,9 @@ def compare(
     consistency: str = "linearizable",
     sweep: bool = False,
     sweep_max: float | None = None,
+    lose: "str | Sequence[str] | None" = None,
     jobs: int | None = None,
+    n_jobs: int | None = None,
     backend: str = "local",
     address: str | None = None,
     check_s_max: float = 60.0,
@@ -124,7 +128,7 @@ def compare(
         The leader's region. Default: the best one for the clients by round-trip arithmetic.
     replica_regions : list of str, optional
         Where replicas go, round robin. Default: as the network says, or else the leader's region
-        and the others, nearest first.
+        and the others, nearest first; they are spread out if that serves the protocol better.
     client_regions : list of str, optional
         Where clients go, round robin. Default: as the trace or the network says, or else all.
     costs : str, path or Costs, optional
@@ -143,7 +147,10 @@ def compare(
         workload then runs in an open loop, at the lowest load of the sweep.
     sweep_max : float, optional
         The highest load of the sweep, in commands per second. Implies `sweep`.
-    jobs : int, optional
+    lose : str or list of str, optional
+        "each-region", or the names of regions. In further runs without `faults`, each of them
+        fails and stays down. A row's `losses` give the outage and the settled latency.
+    jobs, n_jobs : int, optional
         How many processes run at once. Default: one for each core, or for each worker of the
         cluster at `address`. It changes no result.
     backend : {"local", "dask", "ray"}, default "local"
@@ -194,9 +201,12 @@ def compare(
         consistency=consistency,
         sweep=sweep,
         sweep_max=sweep_max,
+        lose=lose,
         check_s_max=check_s_max,
     )
-    return execute(plan, jobs=jobs, backend=backend, address=address, progress=progress)
+    return execute(
+        plan, jobs=jobs, n_jobs=n_jobs, backend=backend, address=address, progress=progress
+    )
 
 
 class Stopped(KeyboardInterrupt):
@@ -224,10 +234,12 @@ class Plan(msgspec.Struct, frozen=True):
     """The first and the highest load of the sweep."""
     notes: tuple[str, ...]
     consistency: str = "linearizable"
+    losses: tuple[Task, ...] = ()
+    """For each protocol and lost region, the run with the first seed."""
 
     @property
     def runs(self) -> int:
-        return len(self.protocols) * len(self.seeds)
+        return (len(self.protocols) + len(self.losses)) * len(self.seeds)
 
     def tasks(self) -> Iterator[Task]:
         """Yield the runs seed by seed, so that an interrupted comparison covers all protocols."""
@@ -245,6 +257,7 @@ class Plan(msgspec.Struct, frozen=True):
                     spares=given.spares,
                 )
                 yield Task(index, protocol, seed, faults, given, placement, visibility=weak)
+            yield from (msgspec.structs.replace(task, seed=seed) for task in self.losses)
 
     def sweep_task(self, index: int, rate: float) -> Task:
         """Return one step of a protocol's sweep; it keeps the placement of the replicas."""
@@ -261,6 +274,7 @@ def prepare(
     consistency: str = "linearizable",
     sweep: bool = False,
     sweep_max: float | None = None,
+    lose: "str | Sequence[str] | None" = None,
     **conditions: Any,
 ) -> Plan:
     """Validate the arguments, which are those of `compare`, and return a `Plan`.
@@ -295,6 +309,7 @@ def prepare(
             given,
             one.replicas or given.replicas,
             given.leader if one.leader is None else given.network.region(one.leader),
+            one.protocol,
         )
         for one in candidates
     )
@@ -315,11 +330,18 @@ def prepare(
             if isinstance(fault, RegionDown) and fault.region not in placement.replicas:
                 left_out.append(f"region-down on {label}: it has no replica in {fault.region}")
     notes = [str(w.message) for w in caught if w.category is InputWarning]
-    for label, protocol in zip(labels, wanted, strict=True):
+    losses = []
+    for index, (label, protocol) in enumerate(zip(labels, wanted, strict=True)):
+        placement = placements[index]
+        for region in () if lose is None else lost_regions(lose, protocol, given, placement):
+            losses.append(loss_task(protocol, given, placement, region, index=index))
+            if region not in placement.replicas:
+                left_out.append(f"the loss of {region} on {label}: it has no replica there")
+        round_trip_s = given.round_trip_max_s(placement.replicas)
         timeout_s = getattr(protocol, "election_timeout_s", None)
-        if isinstance(timeout_s, tuple) and timeout_s[0] < given.round_trip_max_s():
+        if isinstance(timeout_s, tuple) and timeout_s[0] < round_trip_s:
             notes.append(
-                f"{label}: a round trip and a sync take up to {given.round_trip_max_s():.2g} s, so "
+                f"{label}: a round trip and a sync take up to {round_trip_s:.2g} s, so "
                 "elections may never finish; raise election_timeout_s"
             )
             warnings.warn(notes[-1], InputWarning, stacklevel=3)
@@ -336,6 +358,7 @@ def prepare(
         sweep=rates,
         notes=tuple(dict.fromkeys(notes)),
         consistency=consistency,
+        losses=tuple(losses),
     )
 
 
@@ -343,6 +366,7 @@ def execute(
     plan: Plan,
     *,
     jobs: int | None = None,
+    n_jobs: int | None = None,
     backend: str = "local",
     address: str | None = None,
     progress: Progress | None = None,
@@ -351,6 +375,7 @@ def execute(
 
     Raises `Stopped` on Ctrl-C, with the runs that were finished.
     """
+    jobs = either_jobs(jobs, n_jobs)
     execution = _Execution(plan, progress)
     try:
         with workers(backend, jobs, address, tasks_max=plan.runs) as pool:
@@ -376,7 +401,9 @@ class _Execution:
         with closing(pool.map(run, self.plan.tasks())) as results:
             for result in results:
                 self.runs.append(result)
-                self._report(result, f"seed {result.seed}")
+                self._report(
+                    result, f"seed {result.seed}" + f" without {result.lost}" * bool(result.lost)
+                )
 
     def run_sweeps(self, pool: Workers, first: float, most: float) -> None:
         """Run the next step of every unfinished sweep, round by round."""
@@ -411,7 +438,8 @@ class _Execution:
         plan = self.plan
         by_seed: dict[int, list[Run]] = {seed: [] for seed in plan.seeds}
         for result in self.runs:
-            by_seed[result.seed].append(result)
+            if not result.lost:
+                by_seed[result.seed].append(result)
         shared = {s: runs for s, runs in by_seed.items() if len(runs) == len(plan.protocols)}
         by_seed = shared or {seed: runs for seed, runs in by_seed.items() if runs} or by_seed
         rows = []
@@ -421,7 +449,8 @@ class _Execution:
                 sweep = self.sweeps[i] if self.sweeps[i].points else None
                 steps = tuple(r for r in self.sweep_runs if r.index == i)
                 regions = plan.placements[i].replicas
-                row = row_of(plan.labels[i], protocol, own, regions, sweep, steps)
+                lost = tuple(r for r in self.runs if r.index == i and r.lost)
+                row = row_of(plan.labels[i], protocol, own, regions, sweep, steps, lost)
                 shared_faults = plan.schedules[len(regions), own[0].seed]
                 faults = shared_faults.faults
                 down = sorted({fault.region for fault in faults if isinstance(fault, RegionDown)})

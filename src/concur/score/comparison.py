@@ -13,11 +13,14 @@ from concur.score.report.notebook import summary
 from concur.score.results import ROW_METRICS, Results
 
 if TYPE_CHECKING:
+    from matplotlib.axes import Axes
     from matplotlib.figure import Figure
 
 
 class Comparison(Results, frozen=True):
     """The result of `compare`. A notebook displays it as a table.
+
+    Each `plot_*` method draws a new figure, or into the axes `ax`, and returns its figure.
 
     Attributes
     ----------
@@ -110,26 +113,26 @@ class Comparison(Results, frozen=True):
         """Return `to_records` as a `polars.DataFrame`. Raises BadInput without polars."""
         return data_frames("polars").DataFrame(self.to_records(), infer_schema_length=None)
 
-    def plot_latency(self) -> "Figure":
+    def plot_latency(self, ax: "Axes | None" = None) -> "Figure":
         """Return a matplotlib figure of each protocol's latency distribution."""
-        return self._plot("latency")
+        return self._plot("latency", ax)
 
-    def plot_regions(self) -> "Figure":
+    def plot_regions(self, ax: "Axes | None" = None) -> "Figure":
         """Return a matplotlib figure of the median latency in each client region."""
-        return self._plot("regions")
+        return self._plot("regions", ax)
 
-    def plot_timeline(self) -> "Figure":
+    def plot_timeline(self, ax: "Axes | None" = None) -> "Figure":
         """Return a matplotlib figure of throughput over time in the first seed, with its faults."""
-        return self._plot("timeline")
+        return self._plot("timeline", ax)
 
-    def plot_sweep(self) -> "Figure":
+    def plot_sweep(self, ax: "Axes | None" = None) -> "Figure":
         """Return a matplotlib figure of latency against throughput. Needs `sweep=True`."""
-        return self._plot("sweep")
+        return self._plot("sweep", ax)
 
-    def _plot(self, name: str) -> "Figure":
+    def _plot(self, name: str, ax: "Axes | None") -> "Figure":
         from concur.score.report.charts import figure_of
 
-        return figure_of(self, name)
+        return figure_of(self, name, ax)
 
     def __repr__(self) -> str:
         given = self.setting

@@ -41,6 +41,7 @@ def findings(found: Results) -> list[str]:
         *_stalls(found.rows),
         *_nothing_answered(measured),
         *_lost_quorums(measured),
+        *_losses(measured),
         *_saturation(found, measured),
         *_knees(measured),
         *_ranking(found, ranked),
@@ -67,7 +68,7 @@ def ranks(found: Results, name: str) -> bool:
         return not found.setting.workload.open_loop or any(r.saturated_at for r in found.rows)
     if name in ("latency_ms_p99", "latency_ms_p999"):
         return all(_value(r, "commands") >= P99_COMMANDS_MIN for r in found.rows if r.figures)
-    if name.startswith(("read_", "write_")):  # otherwise the overall median is enough
+    if name.startswith(("read_latency", "write_latency")):  # otherwise the overall median is enough
         kinds = "read_latency_ms_p50", "write_latency_ms_p50"
         pairs = [sorted(_value(r, kind) for kind in kinds) for r in found.rows if not r.baseline]
         return any(READS_DIFFER * low < high < math.inf for low, high in pairs)
@@ -143,6 +144,22 @@ def _lost_quorums(rows: list[Row]) -> list[str]:
         for region in row.fatal_regions
         if not row.baseline
     ]
+
+
+def _losses(rows: list[Row]) -> list[str]:
+    lines = []
+    for row in rows:
+        if fatal := [loss.region for loss in row.losses if not loss.survived]:
+            lines.append(f"{row.protocol} does not recover from the loss of {' or '.join(fatal)}.")
+        elif row.losses:
+            worst = max(row.losses, key=lambda loss: loss.outage_s or 0.0)
+            which = listed([loss.region for loss in row.losses])
+            cost = f"an outage of {figure(worst.outage_s)} s" if worst.outage_s else "no outage"
+            if worst.outage_s and len(row.losses) > 1:
+                cost += f" at worst ({worst.region})"
+            each = "each of " * (len(row.losses) > 1)
+            lines.append(f"{row.protocol} survives the loss of {each}{which}, with {cost}.")
+    return lines
 
 
 def _stalls(every: tuple[Row, ...]) -> list[str]:

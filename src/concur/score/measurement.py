@@ -36,6 +36,8 @@ class Measurement(Simulation):
         The leader's region at that time; None without a leader.
     leader_at_faults_ : list
         The leader's region when each fault began, in order of time.
+    leader_before_healing_ : str or None
+        The leader's region just before the faults were healed.
     """
 
     def __init__(
@@ -80,6 +82,9 @@ class Measurement(Simulation):
         faults = self.schedule_.delayed(world.now / SECOND)
         for fault in faults.faults:
             world.at(max(round(fault.at_s * SECOND) - 1, world.now), self._note_leader)
+        self.leader_before_healing_: str | None = None
+        if faults.faults:
+            world.at(max(round(faults.heal_at_s * SECOND) - 2, world.now), self._note_last_leader)
         if self._may_return():
             self._windows = [
                 (f.at_s, min(f.at_s + (f.for_s or faults.heal_at_s), faults.heal_at_s))
@@ -109,6 +114,11 @@ class Measurement(Simulation):
 
     def _note_leader(self, _: None) -> None:
         self.leader_at_faults_.append(self.leader_region())
+
+    def _note_last_leader(self, _: None) -> None:
+        leader = self.world_.leader
+        self.leader_before_healing_ = self.leader_region()
+        self.world_.leader = leader  # looking must not change the run
 
     def _may_return(self) -> bool:
         """Return whether to move leadership back. A schedule's own admin commands take priority."""

@@ -4,16 +4,27 @@ The first replica starts as the leader in every protocol, so placing the leader 
 replica in its region. The best region has the lowest mean write latency by round-trip arithmetic:
 from each client to the leader, plus from the leader to its nearest majority. Ties go by name, so
 nothing depends on the order in which a file lists its regions.
+
+Followers are best near their leader. If requests take another path (`Protocol.request_paths`), as
+in a chain or without a leader, replicas then move one at a time while that lowers the mean latency.
 """
 
 from collections import Counter
+from collections.abc import Iterator
+from itertools import combinations, pairwise
 
 import msgspec
 
+from concur.base import Protocol
 from concur.errors import BadInput
 from concur.score.setting import Setting
+from concur.search_hints import RequestPath
 from concur.simulate.networks import Network
 from concur.workloads import Recorded
+
+MOVED_REPLICAS_MAX = 15
+"""Larger clusters stay as they are placed at first, because the moves take quadratic time."""
+SAMPLED_COMMANDS = 400
 
 
 class Placement(msgspec.Struct, frozen=True):
@@ -33,11 +44,14 @@ class Placement(msgspec.Struct, frozen=True):
         return self.replicas[(int(replica[1:]) - 1) % len(self.replicas)]
 
 
-def place(given: Setting, replicas: int, leader: str | None = None) -> Placement:
+def place(
+    given: Setting, replicas: int, leader: str | None = None, protocol: Protocol | None = None
+) -> Placement:
     """Place `replicas` replicas, with the leader in the region `leader` or else the best one.
 
     Unless the setting lists the replicas' regions, they go round robin over the leader's region and
-    the others, nearest first. Raises BadInput if `leader` has no replica.
+    the others, nearest first, and then move to suit `protocol`.
+    Raises BadInput if `leader` has no replica.
     """
     network, clients = given.network, given.region_of_clients()
     listed = [
@@ -59,15 +73,78 @@ def place(given: Setting, replicas: int, leader: str | None = None) -> Placement
         rounds = (r for turn in range(replicas) for r in nearest if not listed or turn < left[r])
         return tuple(next(rounds) for _ in range(replicas))
 
-    if leader is not None:
-        return Placement(around(leader), clients)
     weights = requests_by_region(given, clients)
 
     def total_latency_ns(regions: tuple[str, ...]) -> int:
         return sum(n * write_latency_ns(network, regions, client) for client, n in weights.items())
 
-    options = map(around, sorted(set(listed or network.regions)))
-    return Placement(min(options, key=total_latency_ns), clients)
+    homes = sorted(set(listed or network.regions)) if leader is None else [leader]
+    regions = min(map(around, homes), key=total_latency_ns)
+    movable = not listed and len(network.regions) > 1 and replicas <= MOVED_REPLICAS_MAX
+    if protocol is not None and protocol.tags.crash_tolerant and movable:
+        paths = protocol.request_paths(replicas)
+        if any(path.via != "leader" for path in paths):
+            regions = _suited(given, regions, paths, weights, fixed=int(leader is not None))
+    return Placement(regions, clients)
+
+
+def _suited(
+    given: Setting,
+    regions: tuple[str, ...],
+    paths: tuple[RequestPath, RequestPath],
+    weights: Counter[str],
+    fixed: int,
+) -> tuple[str, ...]:
+    """Make the best move until none helps. The first `fixed` replicas stay where they are."""
+    network, reads = given.network, round(100 * read_share(given))
+    trips = {a: {b: round_trip_ns(network, a, b) for b in network.regions} for a in network.regions}
+
+    def total_latency_ns(regions: tuple[str, ...]) -> int:
+        return sum(
+            n * share * _path_ns(trips, path, regions, client)
+            for client, n in weights.items()
+            for path, share in zip(paths, (reads, 100 - reads), strict=True)
+        )
+
+    def moves(regions: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
+        yield regions  # wins a tie
+        for i in range(fixed, len(regions)):
+            for new in sorted(network.regions):
+                if regions.count(new) < regions.count(regions[i]):  # as evenly spread as before
+                    yield *regions[:i], new, *regions[i + 1 :]
+        for i, j in combinations(range(fixed, len(regions) + 1), 2):
+            yield *regions[:i], *reversed(regions[i:j]), *regions[j:]
+
+    while (best := min(moves(regions), key=total_latency_ns)) != regions:
+        regions = best
+    return regions
+
+
+def _path_ns(
+    trips: dict[str, dict[str, int]], path: RequestPath, regions: tuple[str, ...], client: str
+) -> int:
+    """Return the latency of `path` for a client, given the round trips between regions."""
+    if path.via == "chain":
+        return sum(trips[a][b] for a, b in pairwise((client, *regions, client))) // 2
+    nearest = min(sorted(regions), key=trips[client].__getitem__)
+    home = {"leader": regions[0], "tail": regions[-1], "nearest": nearest}.get(path.via, client)
+    wait_ns = max(sorted(trips[home][region] for region in regions)[: path.quorum], default=0)
+    if path.via == "client":
+        return path.rounds * wait_ns
+    return trips[client][home] + path.rounds * wait_ns * (path.quorum > 1)
+
+
+def read_share(given: Setting) -> float:
+    """Return the share of read-only commands in a sample of the workload."""
+    kinds: Counter[bool] = Counter()
+    clients = range(0, given.clients, max(given.clients // 20, 1))
+    for index in clients:
+        script = given.workload.client(index, given.clients, 0)
+        for _ in range(SAMPLED_COMMANDS // len(clients)):
+            if (drawn := script.next_command(0, None)) is None:
+                break
+            kinds[given.machine.read_only(drawn[1])] += 1
+    return kinds[True] / max(kinds.total(), 1)
 
 
 def round_trip_ns(network: Network, one: str, other: str) -> int:

@@ -21,6 +21,8 @@ from concur.faults.timeline import FaultSpan
 from concur.machines.transactions import Transactions
 from concur.node import Config
 from concur.runtime.addresses import server_hosts
+from concur.score.losses import Loss, losses_of
+from concur.score.phases import PHASES, ByRegion, Phase, median_phase, medians_by_region
 from concur.score.run import Run
 from concur.score.setting import Setting
 from concur.score.sweep import Sweep
@@ -37,6 +39,8 @@ ROW_METRICS = tuple(name for name in METRICS if name != "latency_ms_mean")
 
 class Row(msgspec.Struct, frozen=True):
     """The results of one protocol in a comparison.
+
+    Each metric is also an attribute, such as `row.latency_ms_p99`; it is None if it is unknown.
 
     Attributes
     ----------
@@ -61,6 +65,8 @@ class Row(msgspec.Struct, frozen=True):
         The result of each seed.
     sweep : Sweep or None
         The steps of the load sweep, if there was one.
+    losses : tuple of Loss
+        The outage and the settled latency for each region that `lose` named.
     """
 
     protocol: str
@@ -88,6 +94,26 @@ class Row(msgspec.Struct, frozen=True):
     """The lasting faults that the protocol cannot survive, if it declares them."""
     spared: bool = False
     """Whether the lasting faults of the comparison were withheld from it, so it is not ranked."""
+    losses: tuple[Loss, ...] = ()
+
+    def __getattr__(self, name: str) -> float | None:
+        if name not in ROW_METRICS:
+            raise AttributeError(f"a row has no attribute or metric {name!r}", name=name, obj=self)
+        return self.figures.get(name)
+
+    def __dir__(self) -> list[str]:
+        return [*object.__dir__(self), *ROW_METRICS]
+
+    @property
+    def unavailable_s_by_region(self) -> ByRegion:
+        """`{region: {"read": seconds, "write": seconds}}` for the requests that were sent."""
+        return medians_by_region([run.unavailable_s_by_region for run in self.runs if self.figures])
+
+    @property
+    def phases(self) -> dict[str, Phase]:
+        """The latency "before", "during" and "after" the faults; empty without faults."""
+        each = {name: [r.phases[name] for r in self.runs if name in r.phases] for name in PHASES}
+        return {name: median_phase(seen) for name, seen in each.items() if seen and self.figures}
 
     @property
     def leader_region(self) -> str | None:
@@ -98,13 +124,7 @@ class Row(msgspec.Struct, frozen=True):
     def latency_ms_by_region(self) -> dict[str, dict[str, float]]:
         """`{region: {"p50": ms, "p99": ms}}` for the regions whose clients sent requests."""
         each = [run.latency_ms_by_region for run in self.runs if self.figures.get("commands")]
-        return {
-            region: {
-                name: statistics.median(one[region][name] for one in each if region in one)
-                for name in ("p50", "p99")
-            }
-            for region in sorted({region for one in each for region in one})
-        }
+        return medians_by_region(each)
 
     @property
     def fast_path_share(self) -> float | None:
@@ -130,6 +150,9 @@ class Row(msgspec.Struct, frozen=True):
             "saturated_at": self.saturated_at,
             "fast_path_share": self.fast_path_share,
             "latency_ms_by_region": self.latency_ms_by_region,
+            "unavailable_s_by_region": self.unavailable_s_by_region,
+            "phases": msgspec.to_builtins(self.phases),
+            "losses": [loss.as_json() for loss in self.losses],
             "leader_region": self.leader_region,
             "leader_regions_at_end": [run.leader_region_at_end for run in self.runs],
             "replicas": len(self.replica_regions),
@@ -221,9 +244,10 @@ def row_of(
     replica_regions: tuple[str, ...] = (),
     sweep: Sweep | None = None,
     sweep_runs: tuple[Run, ...] = (),
+    loss_runs: tuple[Run, ...] = (),
 ) -> Row:
-    """Summarise the runs of one protocol. The runs of a sweep count for the verdict only."""
-    checked = (*runs, *sweep_runs)
+    """Summarise the runs of one protocol. Those of a sweep or a loss count for its verdict too."""
+    checked = (*runs, *sweep_runs, *loss_runs)
     broken = next((run for run in checked if run.valid is False), None)
     undecided = next((run for run in checked if run.valid == "unknown"), None)
     failed = broken or undecided
@@ -232,6 +256,8 @@ def row_of(
     baseline = servers == [1] and not protocol.tags.crash_tolerant
     config = Config.of(protocol.roles(), len(replica_regions), 0)
     where = "" if failed is None or failed in runs else " of the sweep"
+    if failed is not None and failed.lost:
+        where = f" without {failed.lost}"
     return Row(
         protocol=label,
         summary=protocol.summary,
@@ -246,6 +272,7 @@ def row_of(
         runs=runs,
         replica_regions=replica_regions[:1] if baseline else replica_regions,
         sweep=None if broken else sweep,
+        losses=() if broken else losses_of(loss_runs),
         machines=len(server_hosts(config, protocol.roles())),
         stalled_by=_stalled_by(protocol, len(replica_regions)) if replica_regions else None,
     )
@@ -281,6 +308,8 @@ def _values(runs: tuple[Run, ...], name: str) -> list[float]:
     needs_commands = "latency" in name or name.endswith("_per_command")
     measured = [run.metrics for run in runs if name in run.metrics]
     values = [metrics[name] for metrics in measured if metrics["commands"] or not needs_commands]
-    if name.startswith(("read_", "write_")):  # 0 if the workload has none
+    if (
+        name.startswith(("read_", "write_")) and "unavailable" not in name
+    ):  # 0 if the workload has none
         return list(filter(None, values))
     return values

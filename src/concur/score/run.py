@@ -11,8 +11,9 @@ from concur.base import Protocol
 from concur.faults.schedule import Schedule
 from concur.histories import Verdict
 from concur.properties import Violation
-from concur.score.faults import spares_in
+from concur.score.faults import fault_spans, spares_in
 from concur.score.measurement import Measurement
+from concur.score.phases import ByRegion, Phase, around_faults, settled
 from concur.score.placement import Placement
 from concur.score.setting import Setting
 from concur.score.transactions import transaction_metrics
@@ -38,6 +39,8 @@ class Task(msgspec.Struct, frozen=True):
     placement: Placement
     visibility: bool = False
     """Measure visibility latency even if the protocol is linearizable, which slows the run."""
+    lost: str | None = None
+    """The region that the schedule's first fault keeps down (`concur.score.losses`)."""
 
 
 class Run(msgspec.Struct, frozen=True):
@@ -70,6 +73,10 @@ class Run(msgspec.Struct, frozen=True):
     seconds: float = 0.0
     """The length of the timeline."""
     preloaded: int = 0
+    unavailable_s_by_region: ByRegion = {}
+    phases: dict[str, Phase] = {}
+    """The latency around the faults; after the loss of a region, "settled" if it did settle."""
+    lost: str | None = None
 
     @property
     def operations(self) -> int:
@@ -132,7 +139,7 @@ def run(task: Task) -> Run:
         latencies=_histogram(samples.latencies),
         latency_ms_by_region=_by_region(samples, task.placement.clients),
         leader_region=done.leader_,
-        leader_region_at_end=done.leader_region(),
+        leader_region_at_end=done.leader_before_healing_ if task.lost else done.leader_region(),
         leader_at_faults=tuple(done.leader_at_faults_),
         slow_paths=None if slow is None else {path: n / writes for path, n in slow.items()},
         queued_share=samples.queued / max(len(samples.due), 1),
@@ -141,7 +148,26 @@ def run(task: Task) -> Run:
         and (sum(samples.latencies) - samples.queued_ns) / requests <= unloaded_ns,
         seconds=span_ns / 1e9,
         preloaded=sum(1 for _ in given.workload.preload()) if done.preloaded_ else 0,
+        unavailable_s_by_region=done.downtime_.by_region(),
+        phases=_phases(task, done) if task.schedule.faults else {},
+        lost=task.lost,
     )
+
+
+def _phases(task: Task, done: Measurement) -> dict[str, Phase]:
+    samples, origin_ns, regions = done.samples_, done.origin_ns_, task.placement.clients
+    measured = [r for r in samples.requests() if samples.from_ns <= r.due_ns <= samples.to_ns]
+
+    def at_ns(seconds: float) -> int:
+        return origin_ns + round(seconds * 1e9)
+
+    if task.lost:
+        span = at_ns(task.schedule.faults[0].at_s), at_ns(task.setting.seconds)
+        phase = settled(measured, regions, span, at_ns(task.schedule.heal_at_s), done.downtime_)
+        return {} if phase is None else {"settled": phase}
+    spans = fault_spans(task.schedule, seconds=(samples.to_ns - origin_ns) / 1e9)
+    faults = [(at_ns(span.from_s), at_ns(span.to_s)) for span in spans]
+    return around_faults([r for r in measured if r.timed], regions, faults)
 
 
 def _saturation(samples: Samples, healed_ns: int) -> float | None:

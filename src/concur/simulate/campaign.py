@@ -17,6 +17,7 @@ import msgspec
 
 from concur._internal.notebook import plain, plain_arguments
 from concur.backends import workers
+from concur.backends.jobs import either_jobs
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.faults.kinds import KINDS, Topology, kind_named
@@ -165,6 +166,7 @@ def campaign(
     seeds: Iterable[int],
     *,
     jobs: int | None = None,
+    n_jobs: int | None = None,
     backend: str = "local",
     address: str | None = None,
     commands_min: int = 0,
@@ -183,7 +185,7 @@ def campaign(
         A `Protocol`, its class, or its name.
     seeds : iterable of int
         From 1 to `SEEDS_MAX` seeds.
-    jobs : int, optional
+    jobs, n_jobs : int, optional
         The number of processes; -1 uses one for each core. Default: 1 with the local back end,
         otherwise one for each core, or for each worker of the cluster at `address`.
     backend : {"local", "dask", "ray"}, default "local"
@@ -218,6 +220,7 @@ def campaign(
         fixed = (*fixed, *split_settings(protocol)[1])
     protocol = as_protocol(protocol)
     numbers = _bounded(seeds)
+    jobs = either_jobs(jobs, n_jobs)
     if jobs is None and backend == "local":
         jobs = 1
     if swarm:

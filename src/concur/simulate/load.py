@@ -240,6 +240,7 @@ class Load:
             return
         client.epoch += 1
         now = self.world.now
+        self.samples.client_changes.setdefault(client.index, []).append((now, up))
         if not up:
             for request in client.outstanding.values():
                 read = self.machine.read_only(request[0])
@@ -264,6 +265,15 @@ class Load:
                 self.pending += 1
                 self._on_due((client, due[1], client.epoch))
                 return
+
+    def finish(self) -> None:
+        """Record the requests that still wait, and close the samples."""
+        now = self.world.now
+        for client in self._clients.values():
+            sent = [(request[0], request[4]) for request in client.outstanding.values()]
+            for command, due_ns in sent + list(client.queue):
+                self.samples.add_open(due_ns, now, client.index, self.machine.read_only(command))
+        self.samples.finish(now)
 
     def busy(self) -> bool:
         """Return whether a request is scheduled, queued or in flight."""

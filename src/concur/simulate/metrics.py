@@ -2,7 +2,10 @@
 
 from array import array
 from collections import Counter
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
+
+from concur.simulate.request import Request
 
 if TYPE_CHECKING:
     from concur.simulate.world import World
@@ -19,7 +22,7 @@ class Samples:
     it waited; one that a full queue rejected has no latency.
 
     An outage is a period of at least `outage_ns` in which a request is waiting and none is
-    answered. Idle time is not an outage.
+    answered. Idle time is not an outage. `concur.simulate.downtime` splits outages further.
     """
 
     def __init__(self, from_ns: int, to_ns: int, outage_ns: int = OUTAGE_NS) -> None:
@@ -42,6 +45,9 @@ class Samples:
         """How many requests waited in a client's queue, and for how long in total."""
         self.observed: Counter[str] = Counter()
         """How often each event that the world counts happened in the window."""
+        self.client_changes: dict[int, list[tuple[int, bool]]] = {}
+        """When each client that crashed went down (False) and came up (True), by its index."""
+        self._requests = array("q")  # the fields of each `Request` in turn
         self._waiting = 0
         self._stalled_from_ns = 0
         self._idle_from_ns = -1
@@ -64,6 +70,7 @@ class Samples:
 
     def add(self, due_ns: int, return_ns: int, client: int = 0, read: bool = False) -> None:
         """Record an answer."""
+        self._requests.extend((due_ns, return_ns, client, read, True, True))
         if return_ns - self._stalled_from_ns >= self.outage_ns:
             self._end_stall(return_ns)
         self._stalled_from_ns = self._idle_from_ns = return_ns
@@ -89,6 +96,7 @@ class Samples:
 
         `rejected`: a limit ended it. `waited`: its time counts as a latency.
         """
+        self._requests.extend((due_ns, return_ns, client, read, False, waited))
         self._waiting -= 1
         self._idle_from_ns = return_ns
         if self.from_ns <= due_ns <= self.to_ns:
@@ -96,6 +104,15 @@ class Samples:
             self.rejected += rejected
             if waited:
                 self._add_latency(return_ns - due_ns, client, read)
+
+    def add_open(self, due_ns: int, now_ns: int, client: int, read: bool) -> None:
+        """Record a request that still waits when the run stops. It has no latency."""
+        self._requests.extend((due_ns, now_ns, client, read, False, False))
+
+    def requests(self) -> Iterator[Request]:
+        """Return all requests, also those outside the window."""
+        fields = [iter(self._requests)] * len(Request._fields)
+        return map(Request._make, zip(*fields, strict=True))
 
     def _add_latency(self, latency_ns: int, client: int, read: bool) -> None:
         self.latencies.append(latency_ns)

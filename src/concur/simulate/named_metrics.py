@@ -61,8 +61,11 @@ METRICS: dict[str, Metric] = {
         ),
         Metric(
             "unavailable_s", "down s", "s", "lower",
-            "time in which requests waited and none was answered, in gaps of at least 0.5 s",
+            "time in which the reads or the writes of one client region waited and none was "
+            "answered, in gaps of at least 0.5 s; the worst kind and region",
         ),
+        Metric("read_unavailable_s", "read down s", "s", "lower", "downtime of reads alone"),
+        Metric("write_unavailable_s", "write down s", "s", "lower", "downtime of writes alone"),
         Metric(
             "stale_read_percent", "stale %", "%", "lower",
             "reads that missed a write that was acknowledged before they began",

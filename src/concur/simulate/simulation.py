@@ -26,6 +26,7 @@ from concur.protocols import as_protocol
 from concur.runtime.tolerance import tiers_of
 from concur.simulate.convergence import check_convergence
 from concur.simulate.costs import Costs
+from concur.simulate.downtime import Downtime
 from concur.simulate.liveness import PROPERTY, Liveness
 from concur.simulate.load import Load
 from concur.simulate.metrics import OUTAGE_NS, Samples
@@ -111,6 +112,8 @@ class Simulation:
         Throughput, latency and cost by name; see `concur.simulate.named_metrics`.
     samples_ : Samples
         The measurements from which the metrics were computed.
+    downtime_ : Downtime
+        The outages of reads and of writes in each client region; see its `by_region()`.
     coverage_ : dict
         How often each fault and other event occurred.
     schedule_ : Schedule
@@ -272,7 +275,7 @@ class Simulation:
             liveness=Liveness(world, healed_ns, bound_ns, round_trip_ns),
         )
         self._measure(world, load)
-        self.samples_.finish(world.now)
+        load.finish()
         converged = None
         if self.protocol.tags.consistency == "eventual" and self.record and not world.violations:
             wait_ns = bound_ns or round(LIVENESS_S * SECOND)
@@ -291,10 +294,21 @@ class Simulation:
                 converged, operations=self.verdict_.operations, completed=self.verdict_.completed
             )
         self.coverage_ = load.coverage() | dict(world.count)
-        self.metrics_ = self.samples_.metrics()
+        self.downtime_ = self._downtime(world)
+        self.metrics_ = self.samples_.metrics() | self.downtime_.metrics()
         if recorder is not None:
             recorder.end(self)
         return self
+
+    def _downtime(self, world: World) -> Downtime:
+        """Return the outages. A request that only follows a long path is not one."""
+        replicas, outage_ns = len(world.config.members), []
+        for path in reversed(self.protocol.request_paths(replicas)):
+            trips = (replicas + 1) / 2 if path.via == "chain" else path.rounds + 1
+            longest_ns = round(OUTAGE_ROUND_TRIPS / 2 * trips * world.round_trip_max_ns())
+            outage_ns.append(max(self.samples_.outage_ns, longest_ns))
+        regions = [world.region_of(client) for client in world.config.role("client")]
+        return Downtime(self.samples_, regions, outage_ns)
 
     def _with_liveness_phase(self, drawn: Schedule, world: World) -> Schedule:
         topology = topology_of(world, self.protocol.tags)

@@ -83,12 +83,17 @@ PER_BAR_MIN = 20
 """Bars of the timeline are merged while they hold fewer commands than this."""
 
 
-def _panel(axes: "Axes", row: Row, look: Look, seconds: float, *, zero: bool) -> None:
+def _rates(row: Row, seconds: float) -> tuple[list[float], list[float]]:
+    """Return the commands per second in each bar of the first seed, and the edges of the bars."""
     counts = row.runs[0].timeline
     merged = next(n for n in (1, 2, 3, 5) if n == 5 or n * sum(counts) >= PER_BAR_MIN * BINS)
     width = (row.runs[0].seconds or seconds) / BINS * merged
     rates = [sum(counts[i : i + merged]) / width for i in range(0, BINS, merged)]
-    edges = [i * width for i in range(len(rates) + 1)]
+    return rates, [i * width for i in range(len(rates) + 1)]
+
+
+def _panel(axes: "Axes", row: Row, look: Look, seconds: float, *, zero: bool) -> None:
+    rates, edges = _rates(row, seconds)
     axes.stairs(rates, edges, fill=True, color=look.colour, alpha=0.35, linewidth=0)
     axes.stairs(rates, edges, color=look.colour, linewidth=1.0)
     peak = max(rates, default=0.0) or 1.0
@@ -234,20 +239,21 @@ CURVES_MAX = 8
 REGION_ROW_IN = 0.17
 
 
-def regions(found: Results) -> Chart:
+def regions(found: Results, ax: "Axes | None" = None) -> Chart:
     """Draw the median latency of each protocol in each client region."""
     rows = [row for row in drawable(found) if row.latency_ms_by_region]
     each, look = [row.latency_ms_by_region for row in rows], appearance(found)
     names = sorted({region for latencies in each for region in latencies})
     height = max(1.0 + len(names) * (0.2 + 0.07 * len(rows)), 0.8 + REGION_ROW_IN * len(rows))
-    with canvas(WIDE_IN, height) as (drawn, size):
-        axes = drawn.subplots()
+    with canvas(WIDE_IN, height, ax) as (drawn, size):
+        axes = ax or drawn.subplots()
         step = 0.8 / len(rows)
         for place, (row, latencies) in enumerate(zip(rows, each, strict=True)):
             axes.barh(
                 [names.index(region) - 0.4 + (place + 0.5) * step for region in latencies],
                 [latency["p50"] for latency in latencies.values()],
                 height=0.85 * step,
+                label=row.protocol,
                 color=look[row.protocol].colour,
                 alpha=0.55 if look[row.protocol].dash else 0.9,
             )
@@ -256,20 +262,20 @@ def regions(found: Results) -> Chart:
         axes.invert_yaxis()
         axes.set_xlabel("median latency, ms")
         axes.grid(True, axis="x")
-        drawn.subplots_adjust(
-            left=_share(names) + 0.02, right=1 - _room(rows) - 0.05, top=0.98, bottom=0.45 / size
-        )
-        _legend(drawn, rows, look, size)
+        if ax is None:
+            left, right = _share(names) + 0.02, 1 - _room(rows) - 0.05
+            drawn.subplots_adjust(left=left, right=right, top=0.98, bottom=0.45 / size)
+            _legend(drawn, rows, look, size)
         what = "; ".join(f"{row.protocol}: {len(row.latency_ms_by_region)} regions" for row in rows)
         return Chart(drawn, "regions", "Median latency by client region", what)
 
 
-def sweep(found: Results) -> Chart:
+def sweep(found: Results, ax: "Axes | None" = None) -> Chart:
     """Draw latency against throughput along each protocol's sweep, with a ring at its knee."""
     swept = [(row, row.sweep) for row in found.rows if row.sweep]
     rows, look = [row for row, _ in swept], appearance(found)
-    with canvas(WIDE_IN, max(4.0, 0.6 + 0.17 * len(rows))) as (drawn, size):
-        axes = drawn.subplots()
+    with canvas(WIDE_IN, max(4.0, 0.6 + 0.17 * len(rows)), ax) as (drawn, size):
+        axes = ax or drawn.subplots()
         described = []
         for row, steps in swept:
             chosen = look[row.protocol]
@@ -277,7 +283,7 @@ def sweep(found: Results) -> Chart:
                 [point.throughput for point in steps.points],
                 [point.latency_ms_mean for point in steps.points],
                 color=chosen.colour, linestyle=chosen.line, marker=chosen.marker, markersize=3.5,
-                linewidth=1.4,
+                linewidth=1.4, label=row.protocol,
             )  # fmt: skip
             knee = steps.knee if steps.beyond_knee else None
             if knee is not None:
@@ -292,13 +298,37 @@ def sweep(found: Results) -> Chart:
         axes.set_xlabel("answered commands/s")
         axes.set_ylabel("mean latency, ms")
         axes.grid(True)
-        drawn.subplots_adjust(left=0.07, right=1 - _room(rows) - 0.05, top=0.97, bottom=0.45 / size)
-        _legend(drawn, rows, look, size)
+        if ax is None:
+            right = 1 - _room(rows) - 0.05
+            drawn.subplots_adjust(left=0.07, right=right, top=0.97, bottom=0.45 / size)
+            _legend(drawn, rows, look, size)
         return Chart(drawn, "sweep", "Throughput against latency", "; ".join(described))
 
 
-def figure_of(found: Results, name: str) -> "Figure":
-    """Return the chart `latency`, `regions`, `timeline` or `sweep` as a pyplot figure.
+def _overlaid(found: Results, name: str, ax: "Axes") -> None:
+    """Draw the chart `timeline` or `latency`, which otherwise has several panels, into one."""
+    for row in drawable(found):
+        look = appearance(found)[row.protocol]
+        style: dict[str, Any] = {
+            "color": look.colour,
+            "linestyle": look.line,
+            "label": row.protocol,
+        }
+        if name == "timeline":
+            ax.stairs(*_rates(row, found.setting.seconds), **style)
+        elif row.figures["latency_ms_p50"] is not None:
+            latency, shares = _cdf(row)
+            ax.step(latency, [100 * share for share in shares], where="post", **style)
+    if name == "timeline":
+        for fault in found.stories[found.seeds[0]]:
+            ax.axvspan(fault.from_s, fault.to_s, color=FAULT, alpha=0.22, linewidth=0)
+        ax.set(xlabel="seconds of the run", ylabel="answered commands/s")
+    else:
+        ax.set(xscale="log", xlabel="latency, ms", ylabel="% of the commands answered within")
+
+
+def figure_of(found: Results, name: str, ax: "Axes | None" = None) -> "Figure":
+    """Return the chart `latency`, `regions`, `timeline` or `sweep` as a pyplot figure, or in `ax`.
 
     Raises BadInput if matplotlib is missing or the comparison has no data for it.
     """
@@ -308,6 +338,17 @@ def figure_of(found: Results, name: str) -> "Figure":
         raise BadInput("plot_sweep: there is no sweep, expected compare(..., sweep=True)")
     if not any(row.figures.get("latency_ms_p50") for row in found.rows):
         raise BadInput(f"plot_{name}: no protocol has metrics, expected a valid run with answers")
+    if ax is not None:
+        from matplotlib.axes import Axes
+
+        if not isinstance(ax, Axes):
+            raise BadInput(f"plot_{name}: ax is {ax!r:.60}, expected one matplotlib Axes")
+        if name in ("regions", "sweep"):
+            (regions if name == "regions" else sweep)(found, ax)
+        else:
+            _overlaid(found, name, ax)
+        ax.legend()
+        return ax.figure.figure
     draw: dict[str, Callable[[Results], Chart]] = {
         "latency": quantiles if len(drawable(found)) > CURVES_MAX else latencies,
         "regions": regions,

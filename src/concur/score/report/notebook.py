@@ -3,6 +3,7 @@
 from html import escape
 
 from concur.score import conditions
+from concur.score.failure_tables import loss_table
 from concur.score.findings import findings
 from concur.score.formatting import figure, spread
 from concur.score.results import Results, Row
@@ -24,9 +25,11 @@ def summary(found: Results) -> str:
         f"{found.setting.network.name}; {conditions.load(found)}; faults {found.faults}. "
         f"{conditions.modelled(found)}"
     )
+    losses = loss_table({row.protocol: row.losses for row in found.rows})
     return (
         f"<div><ul>{items}</ul><table><caption>{escape(caption)}</caption>"
-        f"<thead><tr>{head}</tr></thead><tbody>{body}</tbody></table></div>"
+        f"<thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
+        f"{losses.html() if losses.lines else ''}</div>"
     )
 
 

@@ -15,6 +15,7 @@ from concur._internal.output import write_whole
 from concur.plot.canvas import Chart, require_matplotlib, svg
 from concur.properties import STANDARD
 from concur.score import conditions
+from concur.score.failure_tables import Table, failure_tables
 from concur.score.findings import favours_near_clients, findings, has_rank, ranks
 from concur.score.formatting import capitalised, figure, listed, names, numbered, spread, violation
 from concur.score.report import charts
@@ -59,6 +60,7 @@ def html(found: Results, *, command: str = "") -> str:
         _table(found, legend),
         _transactions(found) if found.is_transactional else _freshness(found),
         _regions(found),
+        *map(section, failure_tables(found)),
         _charts(found),
         _checked(found),
         _conditions(found),
@@ -269,6 +271,15 @@ def _metric_table(
     )
 
 
+def section(table: Table) -> str:
+    """Return a table about failures as a section of a report."""
+    return (
+        f'<section aria-label="{table.title}"><h2>{table.title}</h2>'
+        f'<div class="wide" tabindex="0" role="region" aria-label="Table: {table.title}">'
+        f"{table.html()}</div></section>"
+    )
+
+
 def _regions(found: Results) -> str:
     rows = [(row, row.latency_ms_by_region) for row in found.rows]
     regions = sorted({region for _, latencies in rows for region in latencies})
@@ -302,7 +313,7 @@ BARS = (
     (
         "unavailable_s",
         "Downtime",
-        "Gaps of 0.5 s or more in which waiting requests got no answer.",
+        "Gaps of 0.5 s or more without an answer, for the reads or writes of the worst region.",
         "seconds",
     ),
     (

@@ -1,0 +1,94 @@
+"""Lay out the tables about failures as text, for the terminal, the report and notebooks."""
+
+from collections.abc import Mapping, Sequence
+from html import escape
+from typing import NamedTuple
+
+from concur.score.formatting import figure
+from concur.score.losses import Loss
+from concur.score.phases import ByRegion
+from concur.score.results import Results
+
+
+class Table(NamedTuple):
+    """A table whose first column names its lines."""
+
+    title: str
+    caption: str
+    headings: list[str]
+    lines: list[list[str]]
+
+    def html(self) -> str:
+        """Return a `table` element."""
+        head = "".join(f'<th scope="col">{escape(text)}</th>' for text in self.headings)
+        body = "".join(
+            f'<tr><th scope="row">{escape(name)}</th>'
+            + "".join(f"<td>{escape(cell)}</td>" for cell in cells)
+            + "</tr>"
+            for name, *cells in self.lines
+        )
+        return (
+            f"<table><caption>{escape(self.caption)}</caption>"
+            f"<thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
+        )
+
+
+def failure_tables(found: Results) -> list[Table]:
+    """Return those tables of downtime, phases and losses that have something to show."""
+    losses = loss_table({row.protocol: row.losses for row in found.rows})
+    return [table for table in (_downtime(found), _phases(found), losses) if table.lines]
+
+
+def loss_table(losses: Mapping[str, Sequence[Loss]]) -> Table:
+    """Return a line for each loss; `losses` is keyed by the label of a protocol."""
+    regions = _regions([one.latency_ms_by_region for each in losses.values() for one in each])
+    lines = []
+    for label, each in losses.items():
+        for loss in each:
+            leaders = "/".join(sorted(set(filter(None, loss.leaders)))) if loss.survived else ""
+            outages = loss.read_outage_s, loss.write_outage_s
+            down = "/".join(map(figure, outages)) if loss.survived else "no recovery"
+            latencies = (_pair(loss.latency_ms_by_region.get(r, {}), "_p50") for r in regions)
+            lines.append([f"{label} - {loss.region}", down, leaders or figure(None), *latencies])
+    caption = (
+        "The outage, then the settled median ms by client region, as reads/writes. A lost region's "
+        "clients keep running. No other fault is injected."
+    )
+    headings = ["protocol - lost", "down s", "leader", *regions]
+    return Table("Loss of a region", caption, headings, lines)
+
+
+def _downtime(found: Results) -> Table:
+    rows = {
+        r.protocol: r.unavailable_s_by_region for r in found.rows if r.figures.get("unavailable_s")
+    }
+    regions = _regions(list(rows.values()))
+    lines = [[name, *(_pair(one.get(r, {})) for r in regions)] for name, one in rows.items()]
+    return Table("Downtime", "Seconds by client region, as reads/writes.", ["down s", *regions],
+                 lines if regions else [])  # fmt: skip
+
+
+def _phases(found: Results) -> Table:
+    phases = {f"{r.protocol} {name}": one for r in found.rows for name, one in r.phases.items()}
+    regions = _regions([phase.latency_ms_by_region for phase in phases.values()])
+    regions = regions if len(regions) > 1 else []
+    lines = [
+        [
+            name,
+            *(figure(phase.latency_ms.get(key)) for key in ("p50", "p99")),
+            *(figure(phase.latency_ms_by_region.get(r, {}).get("p50")) for r in regions),
+        ]
+        for name, phase in phases.items()
+    ]
+    caption = "By when a request was due" + ", with the median by client region" * bool(regions)
+    headings = ["phase", "p50 ms", "p99 ms", *regions]
+    return Table("Latency around the faults", f"{caption}.", headings, lines)
+
+
+def _regions(each: list[ByRegion]) -> list[str]:
+    return sorted({region for one in each for region in one})
+
+
+def _pair(figures: dict[str, float], suffix: str = "") -> str:
+    pair = (figure(figures.get(kind + suffix)) for kind in ("read", "write"))
+    return "/".join(pair) if figures else figure(None)

@@ -1,0 +1,96 @@
+"""Split the latency of a run into phases: before, during and after its faults, or once settled.
+
+A request belongs to the phase in which it was due.
+"""
+
+import statistics
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+
+import msgspec
+
+from concur.simulate.downtime import Downtime, Span
+from concur.simulate.metrics import percentile_ns
+from concur.simulate.request import Request
+
+PHASES = ("before", "during", "after")
+ByRegion = dict[str, dict[str, float]]
+
+
+class Phase(msgspec.Struct, frozen=True):
+    """The latency in a part of a run, for all clients and for those of each region.
+
+    The keys are `p50` and `p99`, and `read_p50` and `write_p50` if there were such requests.
+    """
+
+    latency_ms: dict[str, float]
+    latency_ms_by_region: ByRegion
+
+
+def around_faults(
+    requests: Sequence[Request], regions: Sequence[str], faults: Sequence[Span]
+) -> dict[str, Phase]:
+    """Return those of `PHASES` that had requests. The time between two faults counts as after."""
+    first_ns = min(start for start, _ in faults)
+    groups: dict[str, list[Request]] = {name: [] for name in PHASES}
+    for request in requests:
+        during = any(start <= request.due_ns < end for start, end in faults)
+        name = "during" if during else "before" if request.due_ns < first_ns else "after"
+        groups[name].append(request)
+    return {name: _phase(group, regions) for name, group in groups.items() if group}
+
+
+def settled(
+    requests: Sequence[Request],
+    regions: Sequence[str],
+    lost: Span,
+    healed_ns: int,
+    downtime: Downtime,
+) -> Phase | None:
+    """Return the second half of the time `lost`, from the end of any outage that reaches into it.
+
+    Returns None if the reads or the writes of some region are not served before `healed_ns`.
+    """
+    middle_ns = sum(lost) // 2
+    late = [r for r in requests if r.due_ns >= middle_ns]
+    served = {(regions[r.client], r.read) for r in late if r.answered and r.end_ns < healed_ns}
+    if any((regions[r.client], r.read) not in served for r in late):
+        return None
+    ends = (end for spans in downtime.outages.values() for start, end in spans if start < middle_ns)
+    from_ns = max((middle_ns, *ends))
+    late = [r for r in late if r.due_ns >= from_ns and r.timed]
+    return _phase(late, regions) if late or from_ns == middle_ns else None
+
+
+def _phase(requests: list[Request], regions: Sequence[str]) -> Phase:
+    groups: defaultdict[str, list[Request]] = defaultdict(list)
+    for request in requests:
+        groups[regions[request.client]].append(request)
+    return Phase(_latency_ms(requests), {r: _latency_ms(groups[r]) for r in sorted(groups)})
+
+
+def _latency_ms(requests: list[Request]) -> dict[str, float]:
+    reads, writes = ([r.end_ns - r.due_ns for r in requests if r.read == k] for k in (True, False))
+    wanted = {"p50": (reads + writes, 0.5), "p99": (reads + writes, 0.99)}
+    wanted |= {"read_p50": (reads, 0.5), "write_p50": (writes, 0.5)}
+    return {name: percentile_ns(sorted(ns), at) / 1e6 for name, (ns, at) in wanted.items() if ns}
+
+
+def median_phase(phases: Sequence[Phase]) -> Phase:
+    """Return the median of each figure over the seeds."""
+    by_region = medians_by_region([phase.latency_ms_by_region for phase in phases])
+    return Phase(_medians(phase.latency_ms for phase in phases), by_region)
+
+
+def medians_by_region(each: Sequence[ByRegion]) -> ByRegion:
+    """Return the median of each region's figures over the seeds that have them."""
+    regions = sorted({region for one in each for region in one})
+    return {region: _medians(one.get(region, {}) for one in each) for region in regions}
+
+
+def _medians(each: Iterable[Mapping[str, float]]) -> dict[str, float]:
+    values: defaultdict[str, list[float]] = defaultdict(list)
+    for one in each:
+        for name, value in one.items():
+            values[name].append(value)
+    return {name: statistics.median(seen) for name, seen in values.items()}

@@ -1,0 +1,96 @@
+"""Measure downtime for reads and for writes, in each region of the clients.
+
+A group of requests is down while one of them waits and none of them is answered, for at least a
+threshold. Time without a waiting request is no outage, and neither is the time for which a request
+waits for its own client to restart.
+
+A small group notices an outage only with its next request. So if it waits during an outage of a
+larger group (all reads, all writes or all requests), the whole of that outage counts for it.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+
+from concur.simulate.metrics import Samples
+from concur.simulate.request import Request
+
+Span = tuple[int, int]
+KINDS = ("write", "read")
+"""Indexed by `Request.read`."""
+
+
+class Downtime:
+    """The outages of a finished run.
+
+    `regions` holds the region of each client, and `outage_ns` the shortest outage of writes and of
+    reads. `outages` maps a region and a kind, if it had requests, to spans in nanoseconds.
+    """
+
+    def __init__(self, samples: Samples, regions: Sequence[str], outage_ns: Sequence[int]) -> None:
+        self._samples = samples
+        groups: defaultdict[int, defaultdict[str, list[Request]]]
+        groups = defaultdict(lambda: defaultdict(list))
+        for request in samples.requests():
+            changes = samples.client_changes.get(request.client, ())
+            later = bisect_right(changes, (request.due_ns, True))
+            if later and not changes[later - 1][1]:  # the client was down
+                if later == len(changes) or changes[later][0] > request.end_ns:
+                    continue
+                request = request._replace(due_ns=changes[later][0])
+            groups[request.read][regions[request.client]].append(request)
+        self.outages: dict[tuple[str, str], list[Span]] = {}
+        for read, by_region in groups.items():
+            every = [request for requests in by_region.values() for request in requests]
+            wider = [*samples.outages, *_stalls(every, outage_ns[read])]
+            for region, requests in by_region.items():
+                felt = [
+                    (start, end)
+                    for start, end in wider
+                    if any(r.due_ns < end and r.end_ns > start for r in requests)
+                ]
+                self.outages[region, KINDS[read]] = [
+                    (max(start, samples.from_ns), min(end, samples.to_ns))
+                    for start, end in _merged([*felt, *_stalls(requests, outage_ns[read])])
+                    if start < samples.to_ns and end > samples.from_ns
+                ]
+
+    def by_region(self) -> dict[str, dict[str, float]]:
+        """Return `{region: {"read": seconds, "write": seconds}}`."""
+        found: dict[str, dict[str, float]] = {}
+        for (region, kind), spans in sorted(self.outages.items()):
+            found.setdefault(region, {})[kind] = sum(end - start for start, end in spans) / 1e9
+        return found
+
+    def metrics(self) -> dict[str, float]:
+        """Return the downtime of reads and of writes in their worst region, and the worst."""
+        regions = self.by_region().values()
+        worst = {
+            f"{kind}_unavailable_s": max((one.get(kind, 0.0) for one in regions), default=0.0)
+            for kind in KINDS
+        }
+        return worst | {"unavailable_s": max(self._samples.unavailable_ns() / 1e9, *worst.values())}
+
+
+def _stalls(requests: list[Request], outage_ns: int) -> list[Span]:
+    """Return the spans of at least `outage_ns` with a waiting request and without an answer."""
+    if all(r.answered and r.end_ns - r.due_ns < outage_ns for r in requests):
+        return []
+    answers = sorted(r.end_ns for r in requests if r.answered)
+    stalls = []
+    for start, end in _merged((r.due_ns, r.end_ns) for r in requests):
+        for cut in (*answers[bisect_right(answers, start) : bisect_left(answers, end)], end):
+            if cut - start >= outage_ns:
+                stalls.append((start, cut))
+            start = cut
+    return stalls
+
+
+def _merged(spans: Iterable[Span]) -> list[Span]:
+    merged: list[Span] = []
+    for start, end in sorted(spans):
+        if merged and start <= merged[-1][1]:
+            merged[-1] = merged[-1][0], max(merged[-1][1], end)
+        else:
+            merged.append((start, end))
+    return merged

@@ -1,0 +1,155 @@
+"""Downtime by kind and region, the loss of regions, and the placement that suits a protocol."""
+
+import json
+import warnings
+
+import pytest
+
+from concur import compare
+from concur.errors import BadInput, InputWarning
+from concur.faults.catalogue import RegionDown
+from concur.faults.schedule import Schedule
+from concur.protocols import as_protocol
+from concur.score.compare import prepare
+from concur.score.losses import lose_regions
+from concur.score.placement import place, round_trip_ns, write_latency_ns
+from concur.score.setting import setting
+from concur.simulate.downtime import Downtime
+from concur.simulate.metrics import Samples
+
+MS = 1_000_000
+SMALL = {"network": "wan-3", "replicas": 3, "clients": 3, "workload": "uniform:rate_total=15"}
+LONG = pytest.mark.long
+
+
+def downtime(requests, client_changes=()):
+    """Return the downtime of (due ms, end ms, client, read), beside steady reads in the east."""
+    samples = Samples(0, 10_000 * MS)
+    samples.client_changes[1] = [(ms * MS, up) for ms, up in client_changes]
+    requests = [*requests, *((ms, ms + 5, 0, True) for ms in range(0, 10_000, 100))]
+    for ms, ends, (due, _, client, read) in sorted(
+        (request[ends], ends, request) for request in requests for ends in (0, 1)
+    ):
+        if ends:
+            samples.add(due * MS, ms * MS, client, read)
+        else:
+            samples.add_due(ms * MS)
+    return Downtime(samples, ("east", "west"), (500 * MS, 500 * MS))
+
+
+def test_stalled_writes_are_an_outage_although_reads_are_answered():
+    found = downtime([(1000, 7000, 1, False)])
+    assert found.by_region() == {"east": {"read": 0}, "west": {"write": 6}}
+    assert found.metrics() == {
+        "read_unavailable_s": 0,
+        "write_unavailable_s": 6,
+        "unavailable_s": 6,
+    }
+
+
+def test_one_region_is_down_although_another_is_served():
+    assert downtime([(1000, 3000, 1, True)]).by_region()["west"] == {"read": 2}
+
+
+def test_a_gap_between_rare_requests_is_no_outage():
+    assert downtime([(0, 100, 1, False), (9000, 9100, 1, False)]).metrics()["unavailable_s"] == 0
+
+
+def test_waiting_for_a_crashed_client_is_no_outage():
+    found = downtime([(2000, 5100, 1, False)], [(1000, False), (5000, True)])
+    assert found.metrics()["unavailable_s"] == 0
+
+
+@pytest.mark.parametrize("name", ["raft", "multi-paxos"])
+@pytest.mark.parametrize("lose", ["virginia", pytest.param("each-region", marks=LONG)])
+def test_settled_writes_take_the_round_trips_of_the_new_leader(name, lose):
+    given = setting(network="wan-5", workload="uniform:rate_total=50", clients=5, seconds=8)
+    placement = place(given, 5)
+    losses = lose_regions(as_protocol(name), given, placement, lose=lose)
+    assert len(losses) == (5 if lose == "each-region" else 1)
+    for loss in losses:
+        (leader,) = loss.leaders
+        assert loss.survived
+        assert leader != loss.region
+        assert (loss.write_outage_s > 0.5) == (loss.region == placement.replicas[0])
+        followers = set(placement.replicas) - {leader, loss.region}
+        commit_ns = sorted(round_trip_ns(given.network, leader, r) for r in followers)[1]
+        for region in given.network.regions:
+            expected_ms = (round_trip_ns(given.network, region, leader) + commit_ns) / MS
+            measured_ms = loss.latency_ms_by_region[region]["write_p50"]
+            assert measured_ms == pytest.approx(expected_ms, rel=0.05)
+
+
+@pytest.fixture(scope="module")
+def lost():
+    return compare(["raft", "unreplicated"], lose="Virginia", seconds=2, n_jobs=1, **SMALL)
+
+
+def test_a_loss_that_is_not_survived_has_no_figures(lost):
+    raft, single = json.loads(json.dumps(lost.as_json()))["rows"]
+    assert raft["losses"][0]["outage_s"] > 0.5
+    assert raft["unavailable_s"] == 0
+    assert (single["losses"][0]["survived"], single["losses"][0]["outage_s"]) == (False, None)
+    assert "unreplicated does not recover from the loss of virginia." in lost.findings()
+    assert "no recovery" in lost._repr_html_()
+
+
+def test_a_row_has_its_metrics_as_attributes(lost):
+    row = lost.rows[0]
+    assert row.latency_ms_p50 == row.figures["latency_ms_p50"] > 0
+    assert "write_unavailable_s" in dir(row)
+    assert not hasattr(row, "latency")
+
+
+def test_plots_draw_into_given_axes(lost):
+    figure = pytest.importorskip("matplotlib.figure").Figure()
+    plots = lost.plot_latency, lost.plot_regions, lost.plot_timeline
+    for plot, ax in zip(plots, figure.subplots(3), strict=True):
+        assert plot(ax=ax) is figure
+        assert ax.get_legend_handles_labels()[1] == ["raft", "unreplicated"]
+    assert len(figure.axes) == 3
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"lose": "mars"}, "lose: .*mars"),
+        ({"lose": []}, "expected each-region"),
+        ({"lose": "each-region", "network": "lan"}, "has one region"),
+        ({"jobs": 1, "n_jobs": 2}, "expected only one"),
+    ],
+)
+def test_bad_options_are_refused(options, message):
+    with pytest.raises(BadInput, match=message):
+        compare("raft", **SMALL | options)
+
+
+@pytest.mark.parametrize("name", ["epaxos", "honu"])
+def test_clients_return_to_their_nearest_replica(name):
+    faults = Schedule((RegionDown(at_s=1.5, for_s=2.0, region="tokyo"),), 3.5)
+    load = {"workload": "uniform:rate_total=30"}
+    (row,) = compare(name, faults=faults, seconds=7, jobs=1, **SMALL | load).rows
+    before, during, after = (p.latency_ms_by_region["tokyo"]["p50"] for p in row.phases.values())
+    assert during > before + 50
+    assert after == pytest.approx(before, rel=0.15)
+
+
+def test_craq_spreads_out_to_its_readers_and_raft_stays_compact():
+    plan = prepare(["raft", "craq"], network="aws-15", workload="ycsb-b:rate_total=50")
+    network = plan.setting.network
+    raft, craq = (placement.replicas for placement in plan.placements)
+
+    def nearest_ns(replicas):
+        return sum(min(round_trip_ns(network, c, r) for r in replicas) for c in network.regions)
+
+    assert len(set(craq)) == 5
+    assert nearest_ns(craq) < nearest_ns(raft) / 2
+    assert write_latency_ns(network, raft, raft[0]) < write_latency_ns(network, craq, craq[0])
+
+
+def test_only_regions_with_replicas_count_for_the_election_warning():
+    name = "raft:heartbeat_s=0.05,election_timeout_s=[0.15,0.3]"
+    with warnings.catch_warnings(action="error"):
+        prepare(name, network="aws-15", replicas=3, replica_regions="canada,virginia,ohio")
+    with pytest.warns(InputWarning, match="elections may never finish"):
+        prepare(name, network="wan-3", replicas=3, replica_regions="ireland,tokyo,virginia")
