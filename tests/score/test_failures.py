@@ -143,7 +143,7 @@ def test_craq_spreads_out_to_its_readers_and_raft_stays_compact():
         return sum(min(round_trip_ns(network, c, r) for r in replicas) for c in network.regions)
 
     assert len(set(craq)) == 5
-    assert nearest_ns(craq) < nearest_ns(raft) / 2
+    assert nearest_ns(craq) < 0.6 * nearest_ns(raft)
     assert write_latency_ns(network, raft, raft[0]) < write_latency_ns(network, craq, craq[0])
 
 

@@ -197,7 +197,7 @@ def compare(
     elif found.rows:
         (print_table if table else print_comparison)(found)
     if not found.complete:
-        done = sum(len(one.runs) for row in found.rows for one in (row, *row.losses))
+        done = sum(len(row.all_runs) for row in found.rows)
         when = f"after {done} of {plan.runs} runs" if done < plan.runs else "during the sweep"
         without = ", no report was written" if html is not None else ""
         err().print(f"concur: stopped {when}{without}", style="yellow")

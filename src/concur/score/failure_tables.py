@@ -52,7 +52,7 @@ def loss_table(losses: Mapping[str, Sequence[Loss]]) -> Table:
             lines.append([f"{label} - {loss.region}", down, leaders or figure(None), *latencies])
     caption = (
         "The outage, then the settled median ms by client region, as reads/writes. A lost region's "
-        "clients keep running. No other fault is injected."
+        "clients keep running."
     )
     headings = ["protocol - lost", "down s", "leader", *regions]
     return Table("Loss of a region", caption, headings, lines)
@@ -80,7 +80,9 @@ def _phases(found: Results) -> Table:
         ]
         for name, phase in phases.items()
     ]
-    caption = "By when a request was due" + ", with the median by client region" * bool(regions)
+    caption = "During: the request overlapped a fault" + ". Regions show their median" * bool(
+        regions
+    )
     headings = ["phase", "p50 ms", "p99 ms", *regions]
     return Table("Latency around the faults", f"{caption}.", headings, lines)
 

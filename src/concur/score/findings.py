@@ -116,8 +116,9 @@ def _verdict(found: Results) -> list[str]:
     lines = []
     for model in dict.fromkeys(row.consistency for row in passed):
         rows = [row for row in passed if row.consistency == model]
-        operations = counted(sum(run.operations for row in rows for run in row.runs), "operation")
-        runs = counted(sum(len(row.runs) for row in rows), "run")
+        checked = [run for row in rows for run in row.all_runs]
+        operations = counted(sum(run.operations for run in checked), "operation")
+        runs = counted(len(checked), "run")
         which = "Every history" if len(rows) == len(found.rows) else f"The history of {names(rows)}"
         is_strict = model in ("linearizable", "strict-serializable")
         weaker = "" if is_strict else ", which is weaker than linearizability"

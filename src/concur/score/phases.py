@@ -1,6 +1,6 @@
 """Split the latency of a run into phases: before, during and after its faults, or once settled.
 
-A request belongs to the phase in which it was due.
+A request counts as during a fault if it was waiting at any time of that fault.
 """
 
 import statistics
@@ -34,7 +34,7 @@ def around_faults(
     first_ns = min(start for start, _ in faults)
     groups: dict[str, list[Request]] = {name: [] for name in PHASES}
     for request in requests:
-        during = any(start <= request.due_ns < end for start, end in faults)
+        during = any(start <= request.end_ns and request.due_ns < end for start, end in faults)
         name = "during" if during else "before" if request.due_ns < first_ns else "after"
         groups[name].append(request)
     return {name: _phase(group, regions) for name, group in groups.items() if group}

@@ -105,6 +105,11 @@ class Row(msgspec.Struct, frozen=True):
         return [*object.__dir__(self), *ROW_METRICS]
 
     @property
+    def all_runs(self) -> tuple[Run, ...]:
+        """`runs`, and those of the `losses`."""
+        return (*self.runs, *(run for loss in self.losses for run in loss.runs))
+
+    @property
     def unavailable_s_by_region(self) -> ByRegion:
         """`{region: {"read": seconds, "write": seconds}}` for the requests that were sent."""
         return medians_by_region([run.unavailable_s_by_region for run in self.runs if self.figures])
@@ -165,7 +170,7 @@ class Row(msgspec.Struct, frozen=True):
             "consistency": self.consistency,
             "valid": self.valid,
             "reason": self.reason,
-            "operations_checked": sum(run.operations for run in self.runs),
+            "operations_checked": sum(run.operations for run in self.all_runs),
             "seeds": [run.seed for run in self.runs],
             "parameters": self.parameters,
             "spread": self.spread,
@@ -308,8 +313,6 @@ def _values(runs: tuple[Run, ...], name: str) -> list[float]:
     needs_commands = "latency" in name or name.endswith("_per_command")
     measured = [run.metrics for run in runs if name in run.metrics]
     values = [metrics[name] for metrics in measured if metrics["commands"] or not needs_commands]
-    if (
-        name.startswith(("read_", "write_")) and "unavailable" not in name
-    ):  # 0 if the workload has none
+    if name.startswith(("read_", "write_")) and "unavailable" not in name:  # 0 without any
         return list(filter(None, values))
     return values

@@ -21,11 +21,14 @@ class EPaxosClient(Client["EPaxos"]):
 
     Each client starts at a home replica, which spreads the load evenly within a site. If replies
     are slow or come from elsewhere, it pings all replicas and moves to the first that answers, or
-    back home if that is about as near.
+    back home if that is about as near. It keeps pinging the replicas that did not answer, and
+    chooses again as soon as one of them is back.
     """
 
     pinged_ns: int = -1
     nearest_ns: int = -1  # the shortest round trip of that ping; -1 before the first Pong
+    silent: tuple[str, ...] = ()  # the members that have not answered that ping
+    probed_ns: int = -1  # when they were last pinged
 
     @property
     def members(self) -> tuple[str, ...]:
@@ -56,13 +59,25 @@ class EPaxosClient(Client["EPaxos"]):
             return
         wait_ns = seconds(self.params.retry_s * (1 if operation.timeouts else PING_RETRIES))
         if self.pinged_ns < 0 or now - self.pinged_ns > wait_ns:
-            self.pinged_ns, self.nearest_ns = now, -1
-            self.broadcast(self.members, Ping(now))
+            self.search()
+        elif self.silent and now - self.probed_ns > seconds(self.params.retry_s / 2):
+            self.probed_ns = now
+            self.broadcast([member for member in self.members if member in self.silent], Ping(now))
+
+    def search(self) -> None:
+        """Ping all members, to move to the first that answers."""
+        self.pinged_ns = self.probed_ns = self.uptime
+        self.nearest_ns, self.silent = -1, self.members
+        self.broadcast(self.members, Ping(self.uptime))
 
     @on(Pong)
     def handle_pong(self, source: str, m: Pong) -> None:
+        if m.sent_ns > self.pinged_ns >= 0 and source in self.silent:
+            self.search()
+            return
         if m.sent_ns != self.pinged_ns or source not in self.members:
             return
+        self.silent = tuple([member for member in self.silent if member != source])
         round_trip_ns = self.uptime - m.sent_ns
         if self.nearest_ns < 0:
             self.leader, self.nearest_ns = source, round_trip_ns

@@ -33,6 +33,7 @@ class Client(Node["Honu"]):
 
     last_request: int = 0
     replica: str = ""
+    left: str = ""  # the replica that timed out first, until it answers a Locate
     locating: bool = False
     locate_at_ns: int | None = 0  # None while the replica in use is the one that it located
     operations: Map[RequestId, Operation] = Map()
@@ -75,6 +76,10 @@ class Client(Node["Honu"]):
 
     @on(Located)
     def handle_located(self, source: str, m: Located) -> None:
+        if source == self.left:
+            self.left = ""
+        elif self.left:  # keep looking until the replica that the client left is back
+            self.locate_at_ns = self.uptime + seconds(self.params.retry_s)
         if self.locating and source in self.config.members:
             self.locating, self.replica = False, source
             for request, operation in self.operations.items():
@@ -95,8 +100,9 @@ class Client(Node["Honu"]):
         operation = self.operations[request]
         if self.uptime < operation.until_ns:
             if operation.replica == self.replica:
+                self.left = self.left or self.replica
                 self.move_on()
-                self.locate_at_ns = self.uptime + seconds(self.params.deadline_s)
+                self.locate_at_ns = self.uptime + seconds(self.params.retry_s)
             self.ask(request, operation)
         else:
             read = self.machine.read_only(self.machine.recall(operation.body))
