@@ -14,6 +14,7 @@ member's log is a prefix of its predecessor's, which makes repair simple:
 | the tail fails | its predecessor becomes the tail, and commits its whole log |
 | a middle member fails | its successor fetches the entries that it lacks from the new predecessor |
 | a replica returns | it catches up from the tail, by log or snapshot, and becomes the new tail |
+| the chain works, out of order | it is sealed, and formed again in the order of the replicas |
 
 A master detects failures and chooses each new chain. It is replicated: one runs beside each
 replica, and they agree by Paxos.
@@ -65,6 +66,7 @@ executes commands once they are committed, instead of applying state changes tha
 failures, where the paper tolerates all but one. A shorter chain could lose committed writes with
 fewer disks than that. A replica that is still catching up when another one fails enters the new
 chain at once, and writes wait for it; so they do for a spare. The set of replicas is fixed.
+A spare that has replaced a member stays in the chain when that member returns.
 
 | limit | on | when it is reached |
 | --- | --- | --- |

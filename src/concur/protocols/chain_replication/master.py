@@ -8,6 +8,10 @@ no recovery, and a wrong suspicion costs only time.
 Every reconfiguration stops writes, so a sick replica must not cause one after another. The timeout
 grows until a chain works, which lets a slow member enter it. A suspected replica is left out of the
 next chain even if it answers, and waits longer before each attempt to join again.
+
+The preferred order of a chain is that of `config.members`. A replica returns as the tail, and the
+head's master restores the order once that chain has worked for a while. It waits twice as long each
+time, so a replica that keeps failing seldom gets its place back.
 """
 
 from typing import TYPE_CHECKING
@@ -33,6 +37,9 @@ if TYPE_CHECKING:
 PROBATION_MAX = 32
 """The longest wait between two attempts of a replica to join, in election timeouts."""
 
+PATIENCE_MIN, PATIENCE_MAX = 2, 64
+"""How long a chain must work before it is put in the preferred order, in election timeouts."""
+
 
 class Master(Incarnations["ChainReplication"]):
     """A failure detector and Paxos proposer. Its replica reports to it once per heartbeat."""
@@ -43,6 +50,8 @@ class Master(Incarnations["ChainReplication"]):
     attempts: int = 0  # epochs since a chain last worked
     probation: int = 1  # the next wait between two attempts to join, in election timeouts
     may_join: bool = True
+    misordered: Chain | None = None  # the working chain that this master is about to reorder
+    patience: int = PATIENCE_MIN
 
     # Since the election timer was set: who answered at all, and who did so in the current epoch.
     heard: Set[str] = Set()
@@ -75,6 +84,9 @@ class Master(Incarnations["ChainReplication"]):
 
     def note_epoch(self, epoch: Epoch) -> None:
         self.latest, self.attempts = epoch, min(self.attempts + 1, BACK_OFF_MAX)
+        if self.misordered is not None:
+            self.misordered = None
+            self.cancel_timer("reorder")
 
     def begin_probation(self) -> None:
         self.may_join = False
@@ -105,6 +117,8 @@ class Master(Incarnations["ChainReplication"]):
             if m.joining and self.may_join:
                 self.begin_probation()
                 self.begin_sealing()
+            elif m.members[0] == self.replica and m.promised == self.latest:
+                self.check_order(m.members)
             self.begin_period()
 
     @on(Timer("election"))
@@ -117,6 +131,43 @@ class Master(Incarnations["ChainReplication"]):
         if not isolated and not self.outside:
             self.begin_sealing()
         self.begin_period()
+
+    # --- restoring the preferred order ------------------------------------------------------------
+
+    def in_preferred_order(self, members: tuple[str, ...]) -> tuple[str, ...]:
+        return tuple([replica for replica in self.config.members if replica in members])
+
+    def check_order(self, members: tuple[str, ...]) -> None:
+        """Schedule the reordering of the working chain, if it needs one. A new epoch cancels it."""
+        if self.misordered is None and members != self.in_preferred_order(members):
+            self.misordered = Chain(self.latest, members, Map())
+            self.set_timer("reorder", seconds(self.patience * self.params.election_timeout_s[1]))
+
+    @on(Timer("reorder"))
+    def begin_reordering(self) -> None:
+        chain = self.misordered
+        if chain is None:
+            return
+        self.begin_sealing()
+        self.misordered, self.awaited = chain, Set(chain.members)
+        self.patience = min(2 * self.patience, PATIENCE_MAX)
+        self.set_timer("calm", seconds(2 * PATIENCE_MAX * self.params.election_timeout_s[1]))
+
+    @on(Timer("calm"))
+    def reset_patience(self) -> None:
+        self.patience = PATIENCE_MIN
+
+    def may_lead(self, replica: str, sealed: dict[str, Sealed]) -> bool:
+        """Return whether `replica` holds every committed entry, although its log may be shorter.
+
+        It does if it was a member of the misordered chain, and both its log and the highest one end
+        in that chain's epoch. No later epoch has committed anything then, its log covers all
+        earlier ones, and that chain committed only what had passed through it.
+        """
+        chain, reply = self.misordered, sealed[replica]
+        if chain is None or replica not in chain.members or reply.recovering:
+            return False
+        return reply.last[0] == chain.epoch == max([other.last[0] for other in sealed.values()])
 
     # --- reconfiguring ----------------------------------------------------------------------------
 
@@ -186,6 +237,10 @@ class Master(Incarnations["ChainReplication"]):
         wiped = [replica for replica in ranked if sealed[replica].recovering]
         # A wiped replica recovers only as a member, so it goes before a spare.
         members = (*voters[: self.params.length(len(self.config.members)) - len(wiped)], *wiped)
+        preferred = self.in_preferred_order(members)
+        if not wiped and self.may_lead(preferred[0], sealed):
+            members = preferred
+            self.observe("reordered", *members)
         self.broadcast(self.config.members, Configure(Chain(self.seal.epoch, members, self.reborn)))
         self.end_sealing()
         self.begin_period()
