@@ -86,6 +86,15 @@ def reconfigure(node: Node[Any], config: Config) -> None:
             delattr(node, name)
 
 
+def host_regions(protocol: Protocol, topology: Config, regions: Sequence[str]) -> dict[str, str]:
+    """Return the region of each server: those of each role go round robin over `regions`."""
+    return {
+        id: regions[topology.role(role.name).index(id) % len(regions)]
+        for id, role, _ in placement(topology, protocol.roles())
+        if role.place != "client"
+    }
+
+
 def processes(protocol: Protocol, topology: Config, nodes: Iterable[str]) -> dict[str, str]:
     """Return, for each id in `topology`, which of `nodes` runs it.
 

@@ -76,6 +76,9 @@ def serve(
             help="Also stop when standard input closes, as when the parent process dies.",
         ),
     ] = False,
+    listen_peers: Annotated[
+        str | None, typer.Option(hidden=True, help="Overrides listen.peers, for concur up.")
+    ] = None,
     verbose: Annotated[
         bool, typer.Option("--verbose", "-v", help="Log in more detail.", rich_help_panel=OUTPUT)
     ] = False,
@@ -93,6 +96,8 @@ def serve(
         node = replace(node, bootstrap=bootstrap or node.bootstrap)
         if init and group is None and (node.bootstrap or node.join):
             raise BadInput("--init: bootstrap and join create the storage themselves; omit --init")
+        if listen_peers:
+            node = replace(node, listen=replace(node.listen, peers=listen_peers))
         if insecure:
             node = replace(node, security=replace(node.security, insecure=True))
         status = run(node, initialise=init, group=group, verbose=verbose, while_stdin=while_stdin)

@@ -16,6 +16,8 @@ from concur.errors import BadInput, whole
 
 if TYPE_CHECKING:
     from concur.serve.config import NodeConfig
+    from concur.serve.local.delays import Delays
+    from concur.simulate.networks import Network
 
 EXAMPLES = """Examples:
 
@@ -27,11 +29,15 @@ redis-cli -p 6400 set greeting hello
 
 concur up adaptive-log --from-search found.json      # from concur search --json
 
+concur up raft --network wan-3      # with the delays between three regions
+
+concur up craq --network rtt.csv --replica-regions paris,ohio,tokyo --client-regions sydney
+
 concur up raft --dir ./data --new-ports      # the same data, on other ports
 
 concur up raft --machine kv --dir ./data      # for concur.serve.client.Client("./data")"""
 
-CLUSTER = "Nodes"
+CLUSTER, DELAYS = "Nodes", "Delays"
 PORT_MAX = 65_000
 
 
@@ -89,6 +95,42 @@ def up(
             rich_help_panel=CLUSTER,
         ),
     ] = "redis",
+    network: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME|FILE",
+            help="Delay all messages as this network does: a name such as wan-3, or a table of "
+            "round trips. The protocol keeps its own timeouts.",
+            rich_help_panel=DELAYS,
+            show_default=False,
+        ),
+    ] = None,
+    one_way: Annotated[
+        bool,
+        typer.Option(
+            "--one-way",
+            help="The network's table holds one-way delays, not round trips.",
+            rich_help_panel=DELAYS,
+        ),
+    ] = False,
+    replica_regions: Annotated[
+        str | None,
+        typer.Option(
+            metavar="A,B,...",
+            help="The regions of r1, r2 and so on, round robin. Default: the network's, in order.",
+            rich_help_panel=DELAYS,
+            show_default=False,
+        ),
+    ] = None,
+    client_regions: Annotated[
+        str | None,
+        typer.Option(
+            metavar="A,B,...",
+            help="Regions that get an address for delayed clients. Default: those of the replicas.",
+            rich_help_panel=DELAYS,
+            show_default=False,
+        ),
+    ] = None,
     settings: Settings = None,
     from_search: Annotated[
         Path | None,
@@ -125,6 +167,7 @@ def up(
     if port and machine != "redis":
         raise BadInput(f"--port {port}: the {machine} machine has no Redis port; omit --port")
     whole("--spares", spares, 0, REPLICAS_MAX - replicas)
+    where = _placed(network, one_way, replica_regions, client_regions, replicas + spares)
     try:
         from concur.serve import local
         from concur.serve.ops import admin  # noqa: F401 - the nodes need its dependencies
@@ -141,15 +184,53 @@ def up(
     try:
         with local.locked(folder, local.node_names(instance, replicas)):
             configs = local.make(
-                folder, instance, replicas, machine, port, spares, named, new_ports
+                folder, instance, replicas, machine, port, spares, named, new_ports, where is None
             )
-            raise typer.Exit(asyncio.run(_up(configs, folder)))
+            raise typer.Exit(asyncio.run(_up(configs, folder, where)))
     finally:
         if directory is None:
             shutil.rmtree(folder, ignore_errors=True)
 
 
-async def _up(configs: "list[NodeConfig]", folder: Path) -> int:
+def _placed(
+    name: str | None,
+    one_way: bool,
+    replica_regions: str | None,
+    client_regions: str | None,
+    replicas: int,
+) -> "Network | None":
+    """Return the network `name`, with its replicas and clients placed. Raises BadInput."""
+    if name is None:
+        if one_way or replica_regions is not None or client_regions is not None:
+            raise BadInput("--one-way, --replica-regions and --client-regions: expected --network")
+        return None
+    from msgspec.structs import replace
+
+    from concur.simulate.networks import network, with_one_way
+
+    found = network(with_one_way(name, one_way))
+    servers, clients = (
+        () if text is None else tuple(found.region(part.strip()) for part in text.split(","))
+        for text in (replica_regions, client_regions)
+    )
+    if len(servers) > replicas:
+        raise BadInput(f"--replica-regions: {len(servers)} regions, expected at most {replicas}")
+    servers = servers or found.place_replicas(replicas)
+    clients = tuple(dict.fromkeys(clients or found.client_regions or servers))
+    return replace(found, replica_regions=servers, client_regions=clients)
+
+
+def _delays(config: "NodeConfig", network: "Network") -> "Delays":
+    from concur.serve.local.delays import Delays
+    from concur.serve.topology import host_regions, topology_of
+
+    protocol = config.make_protocol()
+    topology = topology_of(protocol, config.founders, config.replicas)
+    regions = host_regions(protocol, topology, network.replica_regions)
+    return Delays(network, regions, {region: region for region in network.regions})
+
+
+async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | None" = None) -> int:
     from concur.histories.formats import plain
     from concur.protocols.adaptive_log import AdaptiveLog
     from concur.serve.local import Cluster
@@ -175,7 +256,15 @@ async def _up(configs: "list[NodeConfig]", folder: Path) -> int:
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         loop.add_signal_handler(number, on_signal, number)
-    cluster = Cluster(configs, report)
+    delays = None if network is None else _delays(configs[0], network)
+    if network and (timeouts := protocol.get_params().get("election_timeout_s")):
+        placed = network.within(tuple(dict.fromkeys(network.replica_regions)), network.name)
+        if (round_trip_s := 2 * max(map(max, placed.one_way_ns)) / 1e9) >= timeouts[0]:
+            report(
+                f"election_timeout_s starts at {timeouts[0]:g} s, but a round trip takes up to "
+                f"{round_trip_s:.2g} s, so leaders may keep changing; raise it"
+            )
+    cluster = Cluster(configs, report, delays)
     try:
         await cluster.start()
         starting = asyncio.create_task(cluster.ready())
@@ -185,7 +274,13 @@ async def _up(configs: "list[NodeConfig]", folder: Path) -> int:
             starting.result()
             for config in configs:
                 redis = f"redis://{config.listen.redis}, " if config.listen.redis else ""
-                console.print(f"concur: {config.node} at {redis}admin http://{config.listen.admin}")
+                node = config.node + (f" in {delays.regions[config.node]}" if delays else "")
+                report(f"{node} at {redis}admin http://{config.listen.admin}")
+            for region in network.client_regions if network else ():
+                how = f"Client({str(folder)!r}, name={region!r})"
+                if delays and configs[0].listen.redis:
+                    how = f"redis://{await delays.redis_address(region)}"
+                report(f"clients in {region}: {how}")
             report(f"data and logs in {folder}")
             first = configs[0].listen
             url = f"redis://{first.redis}" if first.redis else f"http://{first.admin}"

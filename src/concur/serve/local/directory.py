@@ -63,6 +63,7 @@ def make(
     spares: int = 0,
     named: Collection[str] = (),
     new_ports: bool = False,
+    nearby: bool = True,
 ) -> list[NodeConfig]:
     """Create a cluster in `directory`, or load the existing one. Raises BadInput.
 
@@ -70,7 +71,7 @@ def make(
     `spares` nodes have no vote until an operator adds them. The parameters in `named` were set
     explicitly, so `LOCAL_DEFAULTS` does not override them even if they equal the protocol's
     default. An existing cluster moves to `port` if that is not 0; with `new_ports`, all its other
-    ports are chosen afresh.
+    ports are chosen afresh. Unless the nodes are `nearby`, they get no local defaults.
     """
     members = len(universe(protocol, replicas).members)  # some protocols always have one
     if spares and not protocol.tags.membership:
@@ -100,7 +101,8 @@ def make(
     ports = free_ports(2 * len(names) + (0 if port else replicas))
     clients = list(range(port, port + replicas)) if port else ports[2 * len(names) :]
     cluster = f"local-{secrets.token_hex(4)}"
-    thrifty = protocol.allows_thrifty(members) and not spares  # a spare may become a learner
+    # A spare may become a learner.
+    thrifty = nearby and protocol.allows_thrifty(members) and not spares
     configs = []
     for i, name in enumerate(names):
         folder = directory / name
@@ -113,7 +115,7 @@ def make(
             "directory": "storage",
             "members": members,
             "thrifty_s": THRIFTY_S if thrifty else 0.0,
-            "parameters": with_local_defaults(protocol, explicit, members),
+            "parameters": with_local_defaults(protocol, explicit, members) if nearby else explicit,
             "nodes": {n: f"127.0.0.1:{ports[j]}" for j, n in enumerate(names)},
             "listen": {
                 "redis": f"127.0.0.1:{clients[i]}" if machine == "redis" and i < replicas else "",

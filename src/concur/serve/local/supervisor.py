@@ -17,6 +17,7 @@ from typing import Any
 
 from concur.errors import BadInput
 from concur.serve.config import NodeConfig
+from concur.serve.local.delays import Delays
 from concur.serve.local.directory import restore_config
 from concur.serve.local.ports import check_ports_free
 from concur.serve.members.book import removed_in
@@ -32,21 +33,30 @@ LOG_POLL_S = 0.25
 
 
 class Cluster:
-    """Starts, restarts and stops the processes of a local cluster."""
+    """Starts, restarts and stops the processes of a local cluster, and any relays of `delays`."""
 
-    def __init__(self, configs: Iterable[NodeConfig], report: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        configs: Iterable[NodeConfig],
+        report: Callable[[str], None],
+        delays: Delays | None = None,
+    ) -> None:
+        self.delays = delays
         self.configs = tuple(configs)
         self.processes: dict[str, asyncio.subprocess.Process] = {}
         self.failed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._report = report
         self._started = False
         self._stopping = False
+        self._killed: set[str] = set()
         self._tasks: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
         """Start all nodes. Raises BadInput if a port is in use."""
         for config in self.configs:
             check_ports_free(config)
+        if self.delays:
+            await self.delays.start(self.configs)
         for config in self.configs:
             self._tasks.append(asyncio.create_task(self._forward_errors(config)))
             await self._spawn(config)
@@ -56,10 +66,11 @@ class Cluster:
         folder = Path(config.base)
         if not (folder / "node.toml").exists():
             restore_config(folder, {"redis": config.listen.redis, "admin": config.listen.admin})
+        behind = ("--listen-peers", self.delays.behind[config.node]) if self.delays else ()
         with (folder / "log").open("ab") as output:
             self.processes[config.node] = await asyncio.create_subprocess_exec(
                 sys.executable, "-m", "concur.cli", "serve", "--while-stdin",
-                "--config", str(folder / "node.toml"),
+                "--config", str(folder / "node.toml"), *behind,
                 # closes when the supervisor exits, which stops the node
                 stdin=asyncio.subprocess.PIPE,
                 stdout=output, stderr=output,
@@ -88,7 +99,7 @@ class Cluster:
         while True:
             process = self.processes[config.node]
             status = await process.wait()
-            if self._stopping:
+            if self._stopping or config.node in self._killed:
                 return
             if config.node in removed_in([config.path(config.directory)]):
                 self._report(f"{config.node} was removed from the cluster, and has stopped")
@@ -148,6 +159,13 @@ class Cluster:
                 )
                 group.create_task(ready)
 
+    def kill(self, nodes: Iterable[str]) -> None:
+        """Send SIGKILL to `nodes`, and do not restart them."""
+        for node in nodes:
+            self._killed.add(node)
+            with suppress(ProcessLookupError):
+                self.processes[node].kill()
+
     async def stop(self) -> None:
         """Send SIGTERM to all nodes, and SIGKILL to those still running after `STOP_S_MAX`."""
         self._stopping = True
@@ -165,6 +183,8 @@ class Cluster:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        if self.delays:
+            await self.delays.stop()
 
 
 def _last_line(config: NodeConfig) -> str:
