@@ -7,14 +7,18 @@ from pathlib import Path
 from typing import Any
 
 from concur._internal.output import write_whole
-from concur.base import Protocol
 from concur.errors import BadInput
 from concur.machines import all_machines
+from concur.machines.kv import Delete, Get, Put
 from concur.node import Config
 from concur.parts.membership import leader_candidates
-from concur.runtime.addresses import placement, server_hosts
+from concur.protocols.chain_replication import ChainReplication
+from concur.runtime.addresses import server_hosts
+from concur.score.setting import Setting
 from concur.search.results import SearchResult
+from concur.search.space import Deployment
 from concur.serve.config import runs_on_tcp, toml
+from concur.serve.topology import host_regions
 
 PEER_PORT, REDIS_PORT, ADMIN_PORT = 7101, 6401, 8001
 """The first node's ports. Each node has its own, so that all can be tried on one machine."""
@@ -25,6 +29,19 @@ HEADER = """\
 # 1. In every file, replace the hosts in [nodes] with your own, or with 127.0.0.1 to try it locally.
 # 2. Beyond loopback, fill in [security]; see docs/cluster.md.
 # 3. Run concur serve --config {node}.toml, with --init the first time only.
+"""
+PYTHON_CLIENTS = """\
+#
+# The figures are for clients that run the protocol: concur.serve.client.Client, given any of the
+# addresses in [nodes]. A Redis gateway would add a hop that was not simulated, so there is none.
+"""
+REDIS_CLIENTS = """\
+#
+# The figures are for Redis clients, each connected to listen.redis of its nearest running node.
+"""
+CHAIN = """\
+# The chain, from head to tail: {members}.
+# It follows the order of these names, and returns to it after a failure.
 """
 OWN_CODE = "# It imports {names}, which must be found from the directory in which it runs.\n"
 SECURITY = """
@@ -48,48 +65,65 @@ def write_node_files(found: SearchResult, directory: Path) -> list[Path]:
     """Write one file for each server of the recommendation, and return them. Raises BadInput."""
     if found.best is None:
         raise BadInput("there is no recommendation, so no configuration can be written")
-    best = found.best.deployment
+    return write_deployment(found.best.deployment, found.setting, directory)
+
+
+def write_deployment(best: Deployment, setting: Setting, directory: Path) -> list[Path]:
+    """Write the files that run `best` as it is simulated in `setting`. Raises BadInput."""
     protocol, roles = best.protocol, best.protocol.roles()
     runs_on_tcp(protocol)
     check_directory(directory)
     config = Config.of(roles, len(best.regions), 0)
-    region_of = {
-        id: best.regions[config.role(role.name).index(id) % len(best.regions)]
-        for id, role, _ in placement(config, roles)
-    }
-    nodes = server_hosts(config, roles)
-    machine = _machine(found, protocol)
-    own = [name.rpartition(":")[0] for name in (best.name, machine) if ":" in name]
-    imports = OWN_CODE.format(names=" and ".join(own)) if own else ""
+    region_of, nodes = host_regions(protocol, config, best.regions), server_hosts(config, roles)
+    machine, gateway = deployed_machine(setting), setting.costs.gateway is not None
+    protocol.require_served("redis" if gateway else setting.machine.name)
+    notes = REDIS_CLIENTS if gateway else PYTHON_CLIENTS
+    if isinstance(protocol, ChainReplication):
+        chain = config.members[: protocol.length(len(config.members))]
+        notes += CHAIN.format(members=", ".join(f"{name} ({region_of[name]})" for name in chain))
+    if own := [name.rpartition(":")[0] for name in (best.name, machine) if ":" in name]:
+        notes += OWN_CODE.format(names=" and ".join(own))
     directory.mkdir(parents=True, exist_ok=True)
     for i, node in enumerate(nodes):
         values: dict[str, Any] = {"cluster": directory.resolve().name or "concur", "node": node}
         values |= {"protocol": best.name, "machine": machine, "directory": f"{node}-storage"}
         if candidates := leader_candidates(protocol, config):
             values["preferred_leader"] = candidates[0]
+        if setting.costs.thrifty_ns and protocol.allows_thrifty(len(config.members)):
+            values["thrifty_s"] = setting.costs.thrifty_ns / 1e9
         values["parameters"] = best.parameters
         values["nodes"] = {
             name: f"{name}.{_host_label(region_of[name])}.example:{PEER_PORT + j}"
             for j, name in enumerate(nodes)
         }
-        has_redis = machine == "redis" and node in config.members
         values["listen"] = {
-            "redis": f"127.0.0.1:{REDIS_PORT + i}" if has_redis else "",
+            "redis": f"127.0.0.1:{REDIS_PORT + i}" if gateway and node in config.members else "",
             "admin": f"127.0.0.1:{ADMIN_PORT + i}",
         }
-        text = HEADER.format(node=node, region=region_of[node]) + imports + "\n" + toml(values)
+        text = HEADER.format(node=node, region=region_of[node]) + notes + "\n" + toml(values)
         write_whole("configuration", directory / f"{node}.toml", text + SECURITY.format(node=node))
     return [directory / f"{node}.toml" for node in nodes]
 
 
-def _machine(found: SearchResult, protocol: Protocol) -> str:
-    """Return the machine to deploy: the simulated one, except that Redis stands in for kv."""
-    machine = found.setting.machine
-    if machine not in all_machines():
-        return f"{type(machine).__module__}:{type(machine).__qualname__}"
-    sent = {kind.__name__ for kind in found.setting.workload.command_types()}
-    suits = protocol.serves is None or (sent <= {"Get", "Put"} and not protocol.unserved("redis"))
-    return "redis" if machine.name == "kv" and suits else str(machine.name)
+def deployed_machine(setting: Setting) -> str:
+    """Return the machine that serves the workload on the client path that `setting` simulates.
+
+    That is the simulated machine, except that Redis stands in for kv behind a gateway. Raises
+    BadInput if a gateway is simulated, and cannot serve the workload.
+    """
+    machine = setting.machine
+    built_in = machine in all_machines()
+    if setting.costs.gateway is None:
+        kind = type(machine)
+        return str(machine.name) if built_in else f"{kind.__module__}:{kind.__qualname__}"
+    others = [kind for kind in setting.workload.command_types() if kind not in (Get, Put, Delete)]
+    if built_in and (machine.name == "redis" or (machine.name == "kv" and not others)):
+        return "redis"
+    raise BadInput(
+        f"workload {setting.workload.name}: the simulated Redis gateway cannot serve "
+        f"{', '.join(kind.__name__ for kind in others) or 'the commands'} of the {machine.name} "
+        "machine, expected costs without [gateway], for Python clients"
+    )
 
 
 def _host_label(region: str) -> str:
