@@ -1,0 +1,6 @@
+"""Run the node files of a recommendation on this machine, with a network's delays, and measure."""
+
+from concur.rehearsal.figures import Figures, Latency, Rehearsal, side_by_side
+from concur.rehearsal.run import rehearse
+
+__all__ = ["Figures", "Latency", "Rehearsal", "rehearse", "side_by_side"]

@@ -1,0 +1,138 @@
+"""Send a workload's commands through the Python client or a Redis gateway, and record them."""
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from concur.errors import BadInput, CommandRefused, DefiniteError, IndefiniteError
+from concur.machines import kv, redis
+from concur.serve.load.resp import RespWire
+from concur.serve.load.resp import command as encode_request
+from concur.serve.load.wire import MORE, ErrorReply
+from concur.serve.net.addresses import split_address
+from concur.sessions import IN_FLIGHT_MAX
+from concur.simulate.metrics import Samples
+from concur.workloads import Workload
+
+Send = Callable[[Any], Awaitable[Any]]
+FOREVER_NS = 1 << 62
+BACK_OFF_S = 0.01
+"""The pause of a closed loop after a failure, which may be immediate."""
+
+
+def redis_request(command: Any) -> bytes:
+    """Return the Redis request for a command of the kv or the redis machine. Raises BadInput."""
+    words: tuple[Any, ...]
+    match command:
+        case kv.Get() | redis.Get():
+            words = "GET", command.key
+        case kv.Put() | redis.Set():
+            words = "SET", command.key, command.value
+        case kv.Delete():
+            words = "DEL", command.key
+        case redis.Delete():
+            words = "DEL", *command.keys
+        case redis.IncrBy(key, amount):
+            words = "INCRBY", key, amount
+        case redis.Append(key, value):
+            words = "APPEND", key, value
+        case redis.Cas(key, expected, value):
+            words = "SET", key, value, *(("NX",) if expected is None else ("IFEQ", expected))
+        case _:
+            raise BadInput(f"{type(command).__name__}: cannot be rehearsed through a Redis gateway")
+    return encode_request(*(w if isinstance(w, bytes) else str(w).encode() for w in words))
+
+
+class RedisPool:
+    """A Redis client with one connection for each request in flight."""
+
+    def __init__(self, address: str, deadline_s: float) -> None:
+        self._address, self._deadline_s = split_address(address), deadline_s
+        self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
+
+    async def send(self, command: Any) -> Any:
+        """Return the reply to `command`. Raises IndefiniteError if there is none, or an error."""
+        request, wire, answer = redis_request(command), RespWire(), MORE
+        while self._idle and self._idle[-1][0].at_eof():
+            self._idle.pop()[1].close()
+        reader, writer = (
+            self._idle.pop() if self._idle else await asyncio.open_connection(*self._address)
+        )
+        try:
+            writer.write(request)
+            async with asyncio.timeout(self._deadline_s):
+                while answer is MORE and (data := await reader.read(1 << 16)):
+                    answer = wire.receive(data)
+        except OSError as error:
+            raise IndefiniteError(str(error)) from None
+        finally:
+            if answer is MORE:
+                writer.close()
+            else:
+                self._idle.append((reader, writer))
+        if answer is MORE or isinstance(answer, ErrorReply):
+            raise IndefiniteError("the gateway gave no result")
+        return answer
+
+    async def close(self) -> None:
+        for _, writer in self._idle:
+            writer.close()
+
+
+class Region:
+    """The requests of one region's clients. Times are those of `time.monotonic_ns`."""
+
+    def __init__(self) -> None:
+        self.latencies_ns: defaultdict[bool, list[int]] = defaultdict(list)  # True: of reads
+        self.writes = Samples(0, FOREVER_NS)
+        self.served_ns: dict[bool, int] = {}
+        """For reads (True) and writes, if it sends any: when the last one answered was due."""
+        self.failed = 0
+
+    async def run(self, send: Send, workload: Workload, index: int, clients: int) -> None:
+        """Act as client `index` until cancelled. A trace starts again when it ends."""
+        machine, slots = workload.machine(), asyncio.Semaphore(IN_FLIGHT_MAX)
+
+        async def request(command: Any, due_ns: int) -> bytes | None:
+            read = machine.read_only(command)
+            self.served_ns.setdefault(read, 0)
+            if not read:
+                self.writes.add_due(due_ns)
+            try:
+                result = machine.encode_result(await send(command))
+            except CommandRefused:
+                result = None
+            except (DefiniteError, IndefiniteError):
+                self.failed += 1
+                if not read:
+                    self.writes.add_unanswered(due_ns, time.monotonic_ns())
+                await asyncio.sleep(BACK_OFF_S)
+                return None
+            finally:
+                slots.release()
+            now_ns = time.monotonic_ns()
+            self.latencies_ns[read].append(now_ns - due_ns)
+            self.served_ns[read] = max(self.served_ns[read], due_ns)
+            if not read:
+                self.writes.add(due_ns, now_ns)
+            return result
+
+        async with asyncio.TaskGroup() as group:
+            while True:
+                script, result = workload.client(index, clients, seed=0), None
+                began_ns = due_ns = time.monotonic_ns()
+                while step := script.next_command(due_ns - began_ns, result):
+                    due_ns += step[0]
+                    await asyncio.sleep((due_ns - time.monotonic_ns()) / 1e9)
+                    # The timer's own lateness is no part of the latency, but a full client is.
+                    from_ns = due_ns if slots.locked() else time.monotonic_ns()
+                    await slots.acquire()
+                    if workload.open_loop:
+                        group.create_task(request(step[1], from_ns))
+                    else:
+                        result = await request(step[1], from_ns)
+                        due_ns = time.monotonic_ns()
+                period_s = (workload.duration_s() or 0.0) - (time.monotonic_ns() - began_ns) / 1e9
+                await asyncio.sleep(max(period_s, BACK_OFF_S))

@@ -1,0 +1,87 @@
+"""The figures of a rehearsal, and a table of them beside the predicted ones."""
+
+import msgspec
+
+from concur.score.formatting import figure
+
+LATE_MS_MAX = 1.0
+"""If the relays were later than this on average, the machine was too busy to keep the delays."""
+
+
+class Latency(msgspec.Struct, frozen=True):
+    """The median latency of one region's reads and writes in ms; None if it had none."""
+
+    read_ms: float | None = None
+    write_ms: float | None = None
+
+
+class Figures(msgspec.Struct, frozen=True, kw_only=True):
+    """Latency by client region, `before` a region is lost and once the cluster has `settled`.
+
+    `write_outage_s` is that of the client region that waited longest; None if nothing was lost.
+    """
+
+    before: dict[str, Latency]
+    settled: dict[str, Latency] = {}
+    write_outage_s: float | None = None
+
+
+class Rehearsal(Figures, frozen=True, kw_only=True):
+    """Measured `Figures`, and the conditions under which they were measured.
+
+    Attributes
+    ----------
+    lost : str or None
+        The region whose servers were killed.
+    leader : str or None
+        The region of the leader at the end, if a replica knows one.
+    recovered : bool
+        Whether all regions were served again. If not, the outage lasted until the rehearsal ended.
+    failed : int
+        The requests that ended without a result.
+    late_ms : float
+        By how much the delays exceeded the network's, on average.
+    """
+
+    lost: str | None = None
+    leader: str | None = None
+    recovered: bool = True
+    failed: int = 0
+    late_ms: float = 0.0
+
+
+def side_by_side(measured: Rehearsal, predicted: Figures) -> str:
+    """Return a table of each figure as predicted and as measured, and their difference."""
+    rows = [("", "predicted", "measured", "difference")]
+    for when, ours, theirs in (
+        ("", measured.before, predicted.before),
+        (f", without {measured.lost}", measured.settled, predicted.settled),
+    ):
+        for region, latency in ours.items():
+            expected = theirs.get(region, Latency())
+            for kind, pair in (
+                ("read", (expected.read_ms, latency.read_ms)),
+                ("write", (expected.write_ms, latency.write_ms)),
+            ):
+                if pair != (None, None):
+                    rows.append((f"{kind} p50 ms, {region}{when}", *_cells(*pair)))
+    if measured.lost is not None:
+        outage = _cells(predicted.write_outage_s, measured.write_outage_s)
+        rows.append((f"write outage s, losing {measured.lost}", *outage))
+    width = max(len(row[0]) for row in rows)
+    lines = [f"{row[0]:<{width}}" + "".join(f"{cell:>12}" for cell in row[1:]) for row in rows]
+    if not measured.recovered:
+        lines.append(f"The cluster did not recover from the loss of {measured.lost}.")
+    if measured.failed:
+        lines.append(f"Requests that ended without a result: {measured.failed:,}.")
+    if measured.late_ms > LATE_MS_MAX:
+        lines.append(
+            f"This machine was too busy: each message was {measured.late_ms:.1f} ms late on "
+            "average. Rehearse with less load."
+        )
+    return "\n".join(lines)
+
+
+def _cells(predicted: float | None, measured: float | None) -> tuple[str, str, str]:
+    difference = f"{measured / predicted - 1:+.1%}" if predicted and measured is not None else "-"
+    return figure(predicted), figure(measured), difference

@@ -1,0 +1,231 @@
+"""Start a copy of a cluster with a network's delays, load it, and kill the servers of a region."""
+
+import asyncio
+import os
+import statistics
+import tempfile
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from concur.errors import BadInput, between
+from concur.rehearsal.clients import RedisPool, Region, Send
+from concur.rehearsal.figures import Latency, Rehearsal
+from concur.rehearsal.files import localise, region_of
+from concur.score.setting import find_network, load_and_machine
+from concur.serve.client import AsyncClient
+from concur.serve.config import NodeConfig, read
+from concur.serve.local import Cluster
+from concur.serve.local.delays import Delays
+from concur.simulate.networks import Network
+from concur.workloads import Workload
+
+RECORDS_MAX, RECORDS_AT_ONCE = 1000, 100
+"""How many of a workload's records are written before it starts."""
+WAIT_S_MAX = 30.0
+"""How long the preferred leader may take to lead, and the cluster to recover."""
+POLL_S = 0.05
+
+
+def rehearse(
+    files: "Iterable[str | os.PathLike[str]]",
+    network: "str | os.PathLike[str] | Network",
+    workload: "str | os.PathLike[str] | Workload",
+    *,
+    clients: Sequence[str] | None = None,
+    lose: str | None = None,
+    seconds: float = 5.0,
+    settle_s: float | None = None,
+    regions: Mapping[str, str] | None = None,
+    progress: Callable[[str], None] = lambda line: None,
+) -> Rehearsal:
+    """Run a copy of the cluster in `files` on this machine, and measure it.
+
+    The copy has loopback addresses, temporary storage and no TLS. Clients use the Redis gateway if
+    the files have one, and otherwise the Python client. All processes and files are gone when this
+    returns or raises. It runs its own event loop, so call it from a thread that has none.
+
+    Parameters
+    ----------
+    files : iterable of paths
+        The configuration of each node, as `concur search --emit-config` writes it.
+    network, workload
+        As for `concur.compare`. At most 1,000 of the workload's records are loaded first.
+    clients : sequence of str, optional
+        The region of each client. By default, one client in each of the network's client regions.
+    lose : str, optional
+        The region whose servers are killed with SIGKILL. Its clients go on.
+    seconds : float, default 5.0
+        How long latency is measured, before the loss and again after it.
+    settle_s : float, optional
+        Seconds of load before each measurement. By default, one more than three election timeouts.
+    regions : mapping, optional
+        The region of each node. By default, the one in the header of its file.
+    progress : callable, optional
+        Called with one line for each step, and for each error that a node logs.
+
+    Raises
+    ------
+    BadInput
+        If an argument or a file is invalid, or the cluster does not start.
+
+    Examples
+    --------
+    >>> files = Path("nodes").glob("*.toml")  # doctest: +SKIP
+    >>> rehearse(files, "wan-3", "ycsb-a", lose="virginia").write_outage_s  # doctest: +SKIP
+    1.2
+    """
+    where, load = find_network(network), load_and_machine(workload, None)[0]
+    between("seconds", seconds, 0.1, 3600)
+    between("settle_s", settle_s or 0.0, 0, 3600)
+    originals = {Path(file): read(Path(file)) for file in files}
+    if not originals:
+        raise BadInput("node files: none given, expected one for each node")
+    if regions is None:
+        regions = {config.node: region_of(path) for path, config in originals.items()}
+    first = next(iter(originals.values()))
+    if missing := first.nodes.keys() - regions.keys():
+        raise BadInput(f"node {min(missing)}: expected a file and a region for each node")
+    placed = {node: where.region(region) for node, region in regions.items()}
+    if lose is not None and (lose := where.region(lose)) not in placed.values():
+        known = ", ".join(dict.fromkeys(placed.values()))
+        raise BadInput(f"lose {lose}: has no server, expected one of {known}")
+    if settle_s is None:  # long enough for a chain to take its preferred order
+        settle_s = 1 + 3 * first.make_protocol().get_params().get("election_timeout_s", (0,))[-1]
+    homes = map(where.region, clients or where.client_regions or where.regions)
+    delays = Delays(where, placed, {f"client-{i}": home for i, home in enumerate(homes)})
+    with tempfile.TemporaryDirectory(prefix="concur-rehearsal-") as folder:
+        configs = localise(list(originals.values()), Path(folder))
+        try:
+            return asyncio.run(_Run(configs, delays, load, progress).run(lose, seconds, settle_s))
+        except ExceptionGroup as group:  # report a client's error as itself
+            error: Exception = group
+            while isinstance(error, ExceptionGroup):
+                error = error.exceptions[0]
+            raise error from None
+
+
+class _Run:
+    """One rehearsal."""
+
+    def __init__(
+        self,
+        configs: list[NodeConfig],
+        delays: Delays,
+        workload: Workload,
+        progress: Callable[[str], None],
+    ) -> None:
+        self.configs, self.delays = configs, delays
+        self.workload, self.progress = workload, progress
+        self.regions = {region: Region() for region in delays.clients.values()}
+
+    async def run(self, lose: str | None, seconds: float, settle_s: float) -> Rehearsal:
+        cluster, delays = Cluster(self.configs, self.progress, self.delays), self.delays
+        async with AsyncExitStack() as opened:
+            opened.push_async_callback(cluster.stop)
+            opened.callback(lambda: cluster.kill(cluster.processes))
+            self.progress(f"starting {len(self.configs)} nodes")
+            await cluster.start()
+            await cluster.ready()
+            observer = await opened.enter_async_context(await self._connect("observer"))
+            await self._await_preferred_leader(observer)
+            senders = await asyncio.gather(*(self._sender(c, opened) for c in delays.clients))
+            records = islice(self.workload.preload(), RECORDS_MAX)
+            while some := list(islice(records, RECORDS_AT_ONCE)):
+                await asyncio.gather(*map(senders[0], some))
+            async with asyncio.TaskGroup() as group:
+                tasks = [
+                    group.create_task(self.regions[home].run(send, self.workload, i, len(senders)))
+                    for i, (home, send) in enumerate(
+                        zip(delays.clients.values(), senders, strict=True)
+                    )
+                ]
+                delays.chunks, delays.late_s = 0, 0.0
+                before = await self._measure(seconds, settle_s)
+                settled, outage_s, recovered = {}, None, True
+                if lose is not None:
+                    doomed = [node for node, region in delays.regions.items() if region == lose]
+                    self.progress(f"killing {', '.join(doomed)} in {lose}")
+                    killed_ns = time.monotonic_ns()
+                    cluster.kill(doomed)
+                    if recovered := await self._await_answers(killed_ns):
+                        settled = await self._measure(seconds, settle_s)
+                    outage_s = self._write_outage_s(killed_ns)
+                for task in tasks:
+                    task.cancel()
+            return Rehearsal(
+                before=before, settled=settled, write_outage_s=outage_s, lost=lose,
+                leader=delays.regions.get(await self._leader(observer)), recovered=recovered,
+                failed=sum(region.failed for region in self.regions.values()),
+                late_ms=1e3 * delays.late_s / max(delays.chunks, 1),
+            )  # fmt: skip
+
+    async def _connect(self, name: str) -> AsyncClient:
+        first = self.configs[0]
+        return await AsyncClient.connect(first.base, protocol=first.make_protocol(), name=name)
+
+    async def _sender(self, name: str, opened: AsyncExitStack) -> Send:
+        """Connect the client `name`, and return the function with which it sends a command."""
+        if any(config.listen.redis for config in self.configs):
+            address = await self.delays.redis_address(self.delays.clients[name])
+            pool = RedisPool(address, WAIT_S_MAX)
+            opened.push_async_callback(pool.close)
+            return pool.send
+        return partial(_send, await opened.enter_async_context(await self._connect(name)))
+
+    async def _leader(self, observer: AsyncClient) -> str:
+        for replica in observer.replicas:
+            if reply := await observer.local.probe(replica):
+                return reply.leader or ""
+        return ""
+
+    async def _await_preferred_leader(self, observer: AsyncClient) -> None:
+        preferred = self.configs[0].preferred_leader
+        try:
+            async with asyncio.timeout(WAIT_S_MAX):
+                while preferred and await self._leader(observer) != preferred:
+                    await asyncio.sleep(POLL_S)
+        except TimeoutError:
+            self.progress(f"{preferred} is preferred, but does not lead after {WAIT_S_MAX:g} s")
+
+    async def _await_answers(self, since_ns: int) -> bool:
+        """Wait for answers to each region's reads and writes of after `since_ns`, or give up."""
+        served = [region.served_ns for region in self.regions.values()]
+        with suppress(TimeoutError):
+            async with asyncio.timeout(WAIT_S_MAX):
+                while any(ns <= since_ns for kinds in served for ns in kinds.values()):
+                    await asyncio.sleep(POLL_S)
+                return True
+        return False
+
+    async def _measure(self, seconds: float, settle_s: float) -> dict[str, Latency]:
+        """Let the cluster settle, and return the latency of the answers of the next `seconds`."""
+        self.progress(f"settling for {settle_s:.2g} s, then measuring for {seconds:g} s")
+        await asyncio.sleep(settle_s)
+        for region in self.regions.values():
+            region.latencies_ns.clear()
+        await asyncio.sleep(seconds)
+
+        def median_ms(region: Region, read: bool) -> float | None:
+            found = region.latencies_ns[read]
+            return statistics.median(found) / 1e6 if found else None
+
+        regions = self.regions.items()
+        return {name: Latency(median_ms(r, True), median_ms(r, False)) for name, r in regions}
+
+    def _write_outage_s(self, since_ns: int) -> float:
+        """Return the write downtime since `since_ns` of the region that had the most."""
+        totals = []
+        for region in self.regions.values():
+            region.writes.finish(time.monotonic_ns())
+            spans = region.writes.outages
+            totals.append(sum(max(end - max(start, since_ns), 0) for start, end in spans))
+        return max(totals) / 1e9
+
+
+async def _send(client: AsyncClient, command: Any) -> Any:
+    return await (client.read if client.machine.read_only(command) else client.propose)(command)

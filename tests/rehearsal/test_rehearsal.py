@@ -1,0 +1,128 @@
+"""Emitted files, rehearsed on real processes."""
+
+import asyncio
+import time
+import tomllib
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from concur.errors import BadInput
+from concur.protocols import as_protocol
+from concur.rehearsal import Figures, Latency, Rehearsal, rehearse, side_by_side
+from concur.rehearsal.files import localise, region_of
+from concur.score.setting import setting
+from concur.search.node_files import write_deployment
+from concur.search.space import Deployment
+from concur.serve.config import read
+from concur.serve.local import Cluster
+from concur.serve.local.delays import Delays
+from concur.serve.net.addresses import split_address
+from concur.simulate.costs import Costs, Gateway
+from concur.simulate.networks import network
+
+REGIONS = ("virginia", "ireland", "tokyo")
+LOAD = "ycsb-a:rate=20,keys=10"
+
+
+def emit(folder: Path, name: str = "raft", load: str = LOAD, gateway: bool = False) -> list[Path]:
+    costs = Costs(gateway=Gateway()) if gateway else None
+    deployment = Deployment(name, as_protocol(name), REGIONS, (), 0.0, 0.0)
+    given = setting(network="wan-3", workload=load, replicas=3, costs=costs)
+    return write_deployment(deployment, given, folder / "nodes")
+
+
+@pytest.mark.parametrize(("gateway", "machine"), [(False, "kv"), (True, "redis")])
+def test_the_files_have_the_simulated_client_path(tmp_path, gateway, machine):
+    values = tomllib.loads(emit(tmp_path, gateway=gateway)[0].read_text())
+    assert (values["machine"], bool(values["listen"]["redis"])) == (machine, gateway)
+
+
+def test_scans_are_not_sent_to_a_redis_gateway(tmp_path):
+    with pytest.raises(BadInput, match="cannot serve Scan"):
+        emit(tmp_path, load="ycsb-e", gateway=True)
+    assert read(emit(tmp_path, load="ycsb-e")[0]).machine == "kv"
+
+
+def test_the_files_state_the_chain_and_the_regions(tmp_path):
+    files = emit(tmp_path, "craq")
+    assert "r1 (virginia), r2 (ireland), r3 (tokyo)" in files[2].read_text()
+    assert tuple(map(region_of, files)) == REGIONS
+
+
+def test_a_copy_keeps_no_address_path_or_secret(tmp_path):
+    originals = [read(file) for file in emit(tmp_path)]
+    security = replace(originals[0].security, certificate="a.pem", key="a.key", authority="ca.pem")
+    originals[0] = replace(originals[0], security=security, directory=str(tmp_path / "real"))
+    copy = localise(originals, tmp_path)[0]
+    assert {split_address(address)[0] for address in copy.nodes.values()} == {"127.0.0.1"}
+    assert (copy.tls_files(), copy.preferred_leader) == (None, "r1")
+    assert not (tmp_path / "real").exists()
+
+
+def test_bad_arguments_start_nothing(tmp_path):
+    files = emit(tmp_path)
+    with pytest.raises(BadInput, match="node r3"):
+        rehearse(files[:2], "wan-3", LOAD)
+    with pytest.raises(BadInput, match="oregon: has no server"):
+        rehearse(files, "wan-5", LOAD, lose="oregon")
+
+
+def test_a_relay_delays_both_ways_and_keeps_order(tmp_path):
+    configs = localise([read(file) for file in emit(tmp_path, gateway=True)], tmp_path)
+
+    async def echo(reader, writer):
+        writer.write(await reader.read())
+        writer.close()
+
+    async def round_trip() -> tuple[bytes, float]:
+        delays = Delays(network("wan-3"), dict(zip(("r1", "r2", "r3"), REGIONS, strict=True)), {})
+        await delays.start(configs)
+        async with await asyncio.start_server(echo, *split_address(configs[0].listen.redis)):
+            address = await delays.redis_address("tokyo")  # r3 is nearer, but down
+            reader, writer = await asyncio.open_connection(*split_address(address))
+            began = time.monotonic()
+            for byte in range(100):
+                writer.write(bytes([byte]))
+                await asyncio.sleep(0)
+            writer.write_eof()
+            found = await reader.read(), time.monotonic() - began
+            writer.close()
+            await delays.stop()
+            return found
+
+    data, seconds = asyncio.run(round_trip())
+    assert data == bytes(range(100))
+    assert seconds > 2 * network("wan-3").one_way_ns[0][2] / 1e9 - 0.003
+
+
+def test_the_table_has_each_figure_and_its_difference():
+    measured = Rehearsal(
+        before={"tokyo": Latency(None, 110)}, write_outage_s=30, lost="tokyo", recovered=False
+    )
+    lines = side_by_side(measured, Figures(before={"tokyo": Latency(None, 100)})).splitlines()
+    assert lines[1].split() == ["write", "p50", "ms,", "tokyo", "100", "110", "+10.0%"]
+    assert "did not recover" in lines[-1]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("name", "gateway"), [("raft", False), ("craq", True)])
+def test_a_cluster_survives_the_loss_of_its_leaders_region(tmp_path, name, gateway):
+    files = emit(tmp_path, name, gateway=gateway)
+    found = rehearse(files, "wan-3", LOAD, lose="virginia", seconds=1.5)
+    assert found.recovered
+    assert found.leader in ("ireland", "tokyo")
+    assert found.write_outage_s >= 0.5
+    assert found.before["tokyo"].write_ms > 2 * network("wan-3").one_way_ns[0][2] / 1e6
+    assert all(found.settled[region].write_ms for region in REGIONS)
+
+
+@pytest.mark.long
+def test_an_error_leaves_no_process(tmp_path, monkeypatch):
+    clusters, start = [], Cluster.start
+    monkeypatch.setattr(Cluster, "start", lambda self: clusters.append(self) or start(self))
+    with pytest.raises(BadInput, match="Scan"):
+        rehearse(emit(tmp_path, gateway=True), "wan-3", "ycsb-e:keys=10")
+    assert [process.returncode for process in clusters[0].processes.values()] == [-9] * 3
+    assert not Path(clusters[0].configs[0].base).exists()
