@@ -44,3 +44,14 @@ def test_a_member_that_keeps_failing_seldom_gets_its_place_back() -> None:
         table.run(1.5, cut=apart("r2", "m2"))
         table.run(3.0)
     assert 1 <= len(table.saw("reordered")) <= 3
+
+
+@pytest.mark.parametrize("numbers", ["1", "3", "12"])
+def test_spares_make_way_for_members_that_return(numbers: str) -> None:
+    table = started(5, chain_length=3)
+    table.run(3.0, cut=apart(*(role + number for number in numbers for role in "rm")))
+    assert "r4" in chain(table, "r4")
+    table.write(1)
+    table.run(7.0)
+    assert {chain(table, f"r{number}") for number in "12345"} == {"r1 r2 r3"}
+    assert table.read() == 1

@@ -56,7 +56,7 @@ def test_every_disk_can_be_lost_in_turn(length: int) -> None:
         table.wipe(node)
         table.run(1.5)
         assert table.saw("recovered", node)
-        assert chain(table, node).endswith(node)
+        assert (node in chain(table, node)) == (int(node[1]) <= length)
     assert [table.read(key) for key in ("x", "r1", "r2", "r3")] == [0, "r1", "r2", "r3"]
 
 

@@ -19,6 +19,10 @@ member's log is a prefix of its predecessor's, which makes repair simple:
 A master detects failures and chooses each new chain. It is replicated: one runs beside each
 replica, and they agree by Paxos.
 
+**Order.** The preferred chain is r1 (the head), r2 and so on, with any spares last. The cluster
+returns to it after a failure, in whatever order its nodes started. Reordering stops writes for
+about one round trip and one pass through the chain.
+
 **When to use it.** In one datacenter, for throughput with many replicas or large values: no member
 sends a command more than once, however long the chain. A write waits for every member in turn, so
 latency is poor across regions, one slow member slows all writes, and any failure stops them until
@@ -66,7 +70,6 @@ executes commands once they are committed, instead of applying state changes tha
 failures, where the paper tolerates all but one. A shorter chain could lose committed writes with
 fewer disks than that. A replica that is still catching up when another one fails enters the new
 chain at once, and writes wait for it; so they do for a spare. The set of replicas is fixed.
-A spare that has replaced a member stays in the chain when that member returns.
 
 | limit | on | when it is reached |
 | --- | --- | --- |

@@ -11,7 +11,8 @@ next chain even if it answers, and waits longer before each attempt to join agai
 
 The preferred order of a chain is that of `config.members`. A replica returns as the tail, and the
 head's master restores the order once that chain has worked for a while. It waits twice as long each
-time, so a replica that keeps failing seldom gets its place back.
+time, so a replica that keeps failing seldom gets its place back. If a spare has taken that place,
+the replica's own master removes the spare when the replica joins.
 """
 
 from typing import TYPE_CHECKING
@@ -157,6 +158,14 @@ class Master(Incarnations["ChainReplication"]):
     def reset_patience(self) -> None:
         self.patience = PATIENCE_MIN
 
+    def fill(self, places: int, ranked: list[str]) -> list[str]:
+        """Return the first of `ranked`, with this host's replica in place of a spare behind it."""
+        chosen = ranked[:places]
+        if self.replica in ranked[places:]:
+            last = self.in_preferred_order((*chosen[1:], self.replica))[-1]
+            return [replica for replica in (*chosen, self.replica) if replica != last]
+        return chosen
+
     def may_lead(self, replica: str, sealed: dict[str, Sealed]) -> bool:
         """Return whether `replica` holds every committed entry, although its log may be shorter.
 
@@ -236,11 +245,13 @@ class Master(Incarnations["ChainReplication"]):
         voters = [replica for replica in ranked if not sealed[replica].recovering]
         wiped = [replica for replica in ranked if sealed[replica].recovering]
         # A wiped replica recovers only as a member, so it goes before a spare.
-        members = (*voters[: self.params.length(len(self.config.members)) - len(wiped)], *wiped)
+        places = self.params.length(len(self.config.members)) - len(wiped)
+        members = (*self.fill(places, voters), *wiped)
         preferred = self.in_preferred_order(members)
         if not wiped and self.may_lead(preferred[0], sealed):
             members = preferred
             self.observe("reordered", *members)
+        self.misordered = None
         self.broadcast(self.config.members, Configure(Chain(self.seal.epoch, members, self.reborn)))
         self.end_sealing()
         self.begin_period()

@@ -129,9 +129,12 @@ class Replica(
 
     @property
     def spare(self) -> bool:
-        """Whether the chain is complete without this replica."""
-        complete = len(self.chain.members) == self.params.length(len(self.config.members))
-        return complete and self.id not in self.chain.members and not self.recovering
+        """Whether the chain is complete without this replica, and has no stand-in for it."""
+        members, rank = self.chain.members, self.config.members.index
+        complete = len(members) == self.params.length(len(self.config.members))
+        if not complete or self.id in members or self.recovering:
+            return False
+        return all(rank(member) < rank(self.id) for member in members[1:])
 
     def position_at(self, index: int) -> Position:
         log = self.log
