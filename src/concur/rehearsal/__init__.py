@@ -1,6 +1,15 @@
 """Run the node files of a recommendation on this machine, with a network's delays, and measure."""
 
+from concur.rehearsal.deployment import predict, rehearse_deployment
 from concur.rehearsal.figures import Figures, Latency, Rehearsal, side_by_side
 from concur.rehearsal.run import rehearse
 
-__all__ = ["Figures", "Latency", "Rehearsal", "rehearse", "side_by_side"]
+__all__ = [
+    "Figures",
+    "Latency",
+    "Rehearsal",
+    "predict",
+    "rehearse",
+    "rehearse_deployment",
+    "side_by_side",
+]

@@ -17,7 +17,6 @@ from concur.simulate.metrics import Samples
 from concur.workloads import Workload
 
 Send = Callable[[Any], Awaitable[Any]]
-FOREVER_NS = 1 << 62
 BACK_OFF_S = 0.01
 """The pause of a closed loop after a failure, which may be immediate."""
 
@@ -82,11 +81,14 @@ class RedisPool:
 
 
 class Region:
-    """The requests of one region's clients. Times are those of `time.monotonic_ns`."""
+    """The clients of one region, which record their requests in the `samples` of all regions.
 
-    def __init__(self) -> None:
+    Times are those of `time.monotonic_ns`.
+    """
+
+    def __init__(self, samples: Samples) -> None:
         self.latencies_ns: defaultdict[bool, list[int]] = defaultdict(list)  # True: of reads
-        self.writes = Samples(0, FOREVER_NS)
+        self.samples = samples
         self.served_ns: dict[bool, int] = {}
         """For reads (True) and writes, if it sends any: when the last one answered was due."""
         self.failed = 0
@@ -98,25 +100,25 @@ class Region:
         async def request(command: Any, due_ns: int) -> bytes | None:
             read = machine.read_only(command)
             self.served_ns.setdefault(read, 0)
-            if not read:
-                self.writes.add_due(due_ns)
+            self.samples.add_due(due_ns)
             try:
                 result = machine.encode_result(await send(command))
             except CommandRefused:
                 result = None
             except (DefiniteError, IndefiniteError):
                 self.failed += 1
-                if not read:
-                    self.writes.add_unanswered(due_ns, time.monotonic_ns())
+                self.samples.add_unanswered(due_ns, time.monotonic_ns(), index, read)
                 await asyncio.sleep(BACK_OFF_S)
                 return None
+            except asyncio.CancelledError:
+                self.samples.add_open(due_ns, time.monotonic_ns(), index, read)
+                raise
             finally:
                 slots.release()
             now_ns = time.monotonic_ns()
             self.latencies_ns[read].append(now_ns - due_ns)
             self.served_ns[read] = max(self.served_ns[read], due_ns)
-            if not read:
-                self.writes.add(due_ns, now_ns)
+            self.samples.add(due_ns, now_ns, index, read)
             return result
 
         async with asyncio.TaskGroup() as group:

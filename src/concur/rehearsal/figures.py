@@ -49,6 +49,11 @@ class Rehearsal(Figures, frozen=True, kw_only=True):
     failed: int = 0
     late_ms: float = 0.0
 
+    @property
+    def too_busy(self) -> bool:
+        """Whether the machine could not keep the delays, so that the figures say little."""
+        return self.late_ms > LATE_MS_MAX
+
 
 def side_by_side(measured: Rehearsal, predicted: Figures) -> str:
     """Return a table of each figure as predicted and as measured, and their difference."""
@@ -74,10 +79,10 @@ def side_by_side(measured: Rehearsal, predicted: Figures) -> str:
         lines.append(f"The cluster did not recover from the loss of {measured.lost}.")
     if measured.failed:
         lines.append(f"Requests that ended without a result: {measured.failed:,}.")
-    if measured.late_ms > LATE_MS_MAX:
+    if measured.too_busy:
         lines.append(
             f"This machine was too busy: each message was {measured.late_ms:.1f} ms late on "
-            "average. Rehearse with less load."
+            "average, so these figures say little. Stop other programs, or lower the load."
         )
     return "\n".join(lines)
 

@@ -21,7 +21,10 @@ from concur.serve.client import AsyncClient
 from concur.serve.config import NodeConfig, read
 from concur.serve.local import Cluster
 from concur.serve.local.delays import Delays
+from concur.simulate.downtime import Downtime
+from concur.simulate.metrics import OUTAGE_NS, Samples
 from concur.simulate.networks import Network
+from concur.simulate.simulation import OUTAGE_ROUND_TRIPS
 from concur.workloads import Workload
 
 RECORDS_MAX, RECORDS_AT_ONCE = 1000, 100
@@ -29,6 +32,7 @@ RECORDS_MAX, RECORDS_AT_ONCE = 1000, 100
 WAIT_S_MAX = 30.0
 """How long the preferred leader may take to lead, and the cluster to recover."""
 POLL_S = 0.05
+FOREVER_NS = 1 << 62
 
 
 def rehearse(
@@ -121,7 +125,9 @@ class _Run:
     ) -> None:
         self.configs, self.delays = configs, delays
         self.workload, self.progress = workload, progress
-        self.regions = {region: Region() for region in delays.clients.values()}
+        outage_ns = max(OUTAGE_NS, round(OUTAGE_ROUND_TRIPS * delays.round_trip_max_ns()))
+        self.samples = Samples(FOREVER_NS, FOREVER_NS, outage_ns)  # the window opens at the loss
+        self.regions = {region: Region(self.samples) for region in delays.clients.values()}
 
     async def run(self, lose: str | None, seconds: float, settle_s: float) -> Rehearsal:
         cluster, delays = Cluster(self.configs, self.progress, self.delays), self.delays
@@ -146,7 +152,7 @@ class _Run:
                 ]
                 delays.chunks, delays.late_s = 0, 0.0
                 before = await self._measure(seconds, settle_s)
-                settled, outage_s, recovered = {}, None, True
+                settled, killed_ns, recovered = {}, 0, True
                 if lose is not None:
                     doomed = [node for node, region in delays.regions.items() if region == lose]
                     self.progress(f"killing {', '.join(doomed)} in {lose}")
@@ -154,9 +160,9 @@ class _Run:
                     cluster.kill(doomed)
                     if recovered := await self._await_answers(killed_ns):
                         settled = await self._measure(seconds, settle_s)
-                    outage_s = self._write_outage_s(killed_ns)
                 for task in tasks:
                     task.cancel()
+            outage_s = None if lose is None else self._write_outage_s(killed_ns)
             return Rehearsal(
                 before=before, settled=settled, write_outage_s=outage_s, lost=lose,
                 leader=delays.regions.get(await self._leader(observer)), recovered=recovered,
@@ -218,13 +224,16 @@ class _Run:
         return {name: Latency(median_ms(r, True), median_ms(r, False)) for name, r in regions}
 
     def _write_outage_s(self, since_ns: int) -> float:
-        """Return the write downtime since `since_ns` of the region that had the most."""
-        totals = []
-        for region in self.regions.values():
-            region.writes.finish(time.monotonic_ns())
-            spans = region.writes.outages
-            totals.append(sum(max(end - max(start, since_ns), 0) for start, end in spans))
-        return max(totals) / 1e9
+        """Return the write downtime since `since_ns`, as the simulator defines it."""
+        self.samples.from_ns = since_ns
+        self.samples.finish(time.monotonic_ns())
+        replicas, outage_ns = len(self.configs[0].founders), []
+        for path in reversed(self.configs[0].make_protocol().request_paths(replicas)):
+            trips = (replicas + 1) / 2 if path.via == "chain" else path.rounds + 1
+            longest_ns = round(OUTAGE_ROUND_TRIPS / 2 * trips * self.delays.round_trip_max_ns())
+            outage_ns.append(max(self.samples.outage_ns, longest_ns))
+        downtime = Downtime(self.samples, list(self.delays.clients.values()), outage_ns)
+        return downtime.metrics()["write_unavailable_s"]
 
 
 async def _send(client: AsyncClient, command: Any) -> Any:

@@ -68,6 +68,12 @@ class Delays:
         await self._listen(address, partial(self._relay_redis, region))
         return address
 
+    def round_trip_max_ns(self) -> int:
+        """Return the longest round trip between a node and any node or client."""
+        servers = set(self.regions.values())
+        pairs = ((a, b) for a in servers for b in (*servers, *self.clients.values()))
+        return round(1e9 * max(self._delay_s(a, b) + self._delay_s(b, a) for a, b in pairs))
+
     async def stop(self) -> None:
         """Close all listeners and connections."""
         for server in self._servers:

@@ -1,0 +1,62 @@
+"""Rehearse a deployment that was simulated, and predict the same figures."""
+
+import tempfile
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from concur.rehearsal.figures import Figures, Latency, Rehearsal
+from concur.rehearsal.run import rehearse
+from concur.score.losses import Loss
+from concur.score.measurement import Measurement
+from concur.score.phases import ByRegion, around_faults, median_phase
+from concur.score.placement import Placement
+from concur.score.setting import Setting
+from concur.search.node_files import write_deployment
+from concur.search.space import Deployment
+
+
+def rehearse_deployment(
+    deployment: Deployment,
+    given: Setting,
+    lose: str | None = None,
+    *,
+    seconds: float = 5.0,
+    progress: Callable[[str], None] = lambda line: None,
+) -> Rehearsal:
+    """Write the node files of `deployment`, and `rehearse` them under the conditions `given`.
+
+    `lose`, `seconds` and `progress` are those of `rehearse`. Raises BadInput.
+    """
+    with tempfile.TemporaryDirectory(prefix="concur-nodes-") as folder:
+        files = write_deployment(deployment, given, Path(folder, "nodes"))
+        return rehearse(
+            files, given.network, given.workload, clients=given.region_of_clients(), lose=lose,
+            seconds=seconds, progress=progress,
+        )  # fmt: skip
+
+
+def predict(
+    deployment: Deployment, given: Setting, loss: Loss | None = None, seeds: Sequence[int] = (0,)
+) -> Figures:
+    """Return the simulator's figures for a rehearsal, as medians over the `seeds`.
+
+    It simulates the latency without faults. The other figures are those of `loss`.
+    """
+    placement, phases = Placement(deployment.regions, given.region_of_clients()), []
+    for seed in seeds:
+        samples = Measurement(
+            deployment.protocol, replicas=len(placement.replicas), clients=given.clients,
+            network=placement.on(given.network), machine=given.machine, seed=seed,
+            costs=given.costs, check_s_max=given.check_s_max,
+        ).run(given.workload, seconds=given.seconds, warmup_s=given.warmup_s).samples_  # fmt: skip
+        timed = [r for r in samples.requests() if r.timed and r.due_ns >= samples.from_ns]
+        phases += around_faults(timed, placement.clients, [(0, 0)]).values()  # all come after it
+    before = _latencies(median_phase(phases).latency_ms_by_region)
+    if loss is None:
+        return Figures(before=before)
+    settled = _latencies(loss.latency_ms_by_region)
+    return Figures(before=before, settled=settled, write_outage_s=loss.write_outage_s)
+
+
+def _latencies(regions: ByRegion) -> dict[str, Latency]:
+    return {name: Latency(ms.get("read_p50"), ms.get("write_p50")) for name, ms in regions.items()}
