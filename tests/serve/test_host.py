@@ -395,3 +395,22 @@ def test_a_protocol_that_needs_more_than_tcp_is_rejected() -> None:
 
     with pytest.raises(BadInput, match="needs synchronized_clock, which a cluster on TCP does not"):
         runs_on_tcp(Clocked())
+
+
+def test_uptime_stands_still_during_a_step_only(monkeypatch: pytest.MonkeyPatch) -> None:
+    readings: list[int] = []
+
+    class Reader(Node[Any]):
+        @on(Invoke)
+        def read(self, op: int, body: bytes) -> None:
+            readings.extend((self.uptime, self.uptime))
+
+    async def main() -> None:
+        monkeypatch.setattr("concur.serve.host.env.uptime_ns", count().__next__)
+        single = SingleHost(Reader)
+        await single.ask(b"a", b"b")
+        readings.extend((single.slot.node.uptime, single.slot.node.uptime))
+        single.host.stop()
+
+    runs(main)
+    assert readings[0] == readings[1] < readings[2] == readings[3] < readings[4] < readings[5]

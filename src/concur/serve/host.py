@@ -137,6 +137,16 @@ class NodeSlot:
         self.thrifty: ThriftySender | None = None
         self._jitter = Stream(seed, "jitter", self.id)
         self._choices = Stream(seed, "choose", self.id)
+        self._stepping = False
+        self._step_ns: int | None = None
+
+    def step(self, source: str, event: Any, path: str = "") -> list[Effect]:
+        """Deliver one event to the node, and return its effects."""
+        self._stepping = True
+        try:
+            return self.node.deliver(source, event, path)
+        finally:
+            self._stepping, self._step_ns = False, None
 
     # --- inputs of steps (concur.effects.Inputs) ------------------------------------------------
 
@@ -144,7 +154,13 @@ class NodeSlot:
         return env.wall_ns()
 
     def uptime(self) -> int:
-        return env.uptime_ns() - self.host.started_ns
+        """Return one time throughout a step, as the simulator does: that of its first reading."""
+        if self._step_ns is not None:
+            return self._step_ns
+        now_ns = env.uptime_ns() - self.host.started_ns
+        if self._stepping:
+            self._step_ns = now_ns
+        return now_ns
 
     def interval(self) -> tuple[int, int]:
         now, error = env.wall_ns(), self.host.clock_error_ns
@@ -330,22 +346,21 @@ class Host:
                 steps += 1
                 full = steps >= TURN_EVENTS_MAX
                 if source:
-                    effects = slot.node.deliver(source, event, detail)
+                    effects = slot.step(source, event, detail)
                 else:
                     if type(event) is Timer:
                         key = event.path, event.name
                         if slot.timers.get(key) is not detail:
                             continue  # cancelled or replaced while it waited for the turn
                         del slot.timers[key]
-                    effects = slot.node.deliver("", event)
+                    effects = slot.step("", event)
                 if effects:
                     self._apply_effects(slot, effects)
                 if inbox and time.thread_time() > until_s:
                     full = True
             for slot in self.slots.values():
-                node = slot.node
-                if node.needs_turn_end():
-                    self._apply_effects(slot, node.deliver("", TURN_END))
+                if slot.node.needs_turn_end():
+                    self._apply_effects(slot, slot.step("", TURN_END))
             if not inbox or full or self._dirty:
                 self.counters["steps"] += steps
                 return
