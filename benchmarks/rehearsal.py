@@ -20,7 +20,8 @@ from concur.search.space import Deployment
 
 PROTOCOLS = ("raft", "epaxos", "craq")
 NETWORKS = {"wan-3": 3, "wan-5": 5}
-LOAD = "ycsb-a:rate=20,keys=1000,keys_drawn=uniform"
+LOAD = "ycsb-a:rate=5,keys=1000,keys_drawn=uniform"
+"""For each of two clients in a region. It keeps their windows of eight requests from filling."""
 LATENCY_ERROR_MAX, OUTAGE_ERROR_MAX = 0.1, 0.3
 
 
@@ -29,7 +30,9 @@ def compare(
 ) -> tuple[Figures, list[Rehearsal], list[float]]:
     """Return the prediction, each rehearsal, and the simulated outage of each seed."""
     protocol, replicas = as_protocol(name), NETWORKS[network]
-    given = setting(network=network, workload=LOAD, replicas=replicas, clients=replicas, seconds=4)
+    given = setting(
+        network=network, workload=LOAD, replicas=replicas, clients=2 * replicas, seconds=4
+    )
     placement = place(given, replicas, protocol=protocol)
     deployment, lost = (
         Deployment(name, protocol, placement.replicas, (), 0, 0),

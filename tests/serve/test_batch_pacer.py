@@ -39,3 +39,22 @@ def test_a_batch_lingers_only_while_its_group_is_arriving(
             waited_s += after_s
             fire()
     assert (batches, round(waited_s * 1000)) == ([size], waited_ms)
+
+
+@pytest.mark.parametrize(("in_flight_s", "waits"), [(0.001, [0.005]), (0.05, [])])
+def test_a_command_does_not_wait_behind_a_wide_area_batch(
+    in_flight_s: float, waits: list[float]
+) -> None:
+    clock, timers = [100.0], []
+
+    def send() -> None:
+        lane.waiting.clear()
+        lane.pacer.track(lambda outcome: None)
+
+    lane: Lane[int] = Lane(
+        send, lambda go: go(), lambda after_s, _: timers.append(after_s), 4, lambda: clock[0]
+    )
+    lane.join(1)
+    clock[0] += in_flight_s
+    lane.join(2)
+    assert (timers, lane.pacer.in_flight) == (waits, 2 - len(waits))

@@ -3,7 +3,8 @@
 With short round trips, one batch in flight is best: the next batch grows meanwhile, and each sync
 and message is shared by as many commands as possible. With wide-area round trips, a command should
 not wait for another client's batch. A batch that has waited for `GATHER_S` is therefore sent
-anyway, up to a limit on batches in flight.
+anyway, up to a limit on batches in flight. The Python client does not even wait for that if its
+latest batch has been in flight for `FAR_S`, so that its latency is the protocol's own.
 
 Closed-loop clients send their next command as soon as they get a reply. A batch sent for the first
 of them would cost as much as one for all, and would delay the others. The pacer detects such a
@@ -28,9 +29,12 @@ Done = Callable[[Outcome], None]
 Soon = Callable[[Callable[[], None]], object]
 Later = Callable[[float, Callable[[], None]], object]
 """Schedules a callback after a delay in seconds."""
+Clock = Callable[[], float]
 
 GATHER_S = 0.005
 """Longer than a batch takes within one rack, and short relative to a wide-area round trip."""
+FAR_S = 0.02
+"""A batch that takes this long is crossing a wide-area network."""
 LINGER_S = 0.003
 GRACE_S, GRACES_MAX = 0.001, 7
 """After `LINGER_S`, the wait is extended by `GRACE_S` while at least `GROUP_MIN` clients are
@@ -48,8 +52,19 @@ PASS_MAX = IN_FLIGHT_MAX - 2
 class Pacer:
     """Calls `send` when a batch is due. If commands are waiting, `send` must call `track`."""
 
-    def __init__(self, send: Callable[[], None], soon: Soon, later: Later, limit: int) -> None:
-        """Allow `limit` batches in flight. `soon` and `later` schedule callbacks."""
+    def __init__(
+        self,
+        send: Callable[[], None],
+        soon: Soon,
+        later: Later,
+        limit: int,
+        now: Clock | None = None,
+    ) -> None:
+        """Allow `limit` batches in flight. `soon` and `later` schedule callbacks.
+
+        `now` returns seconds. Without it, `FAR_S` does not apply.
+        """
+        self._now, self._sent_s = now, 0.0
         self._in_flight: dict[int, None] = {}  # numbers of the batches in flight, in order
         self._send = send
         self._soon = soon
@@ -72,7 +87,10 @@ class Pacer:
         elif not self._gathering and self._has_room():
             self._gathering = True
             number = self._number
-            self._later(GATHER_S, lambda: self._on_gather_timeout(number))
+            if self._now is not None and self._now() - self._sent_s > FAR_S:
+                self._soon(lambda: self._on_gather_timeout(number))
+            else:
+                self._later(GATHER_S, lambda: self._on_gather_timeout(number))
 
     def linger(self, awaited: int, waiting: Sized) -> None:
         """Hold the next batch until `stop_lingering` is called or the missing clients are late."""
@@ -105,6 +123,8 @@ class Pacer:
         number = self._number = self._number + 1
         self.awaited = 0
         self._in_flight[number] = None
+        if self._now is not None:
+            self._sent_s = self._now()
 
         def on_outcome(outcome: Outcome) -> None:
             del self._in_flight[number]
@@ -134,9 +154,16 @@ class Lane(Generic[W]):
 
     __slots__ = ("_demand", "pacer", "waiting")
 
-    def __init__(self, send: Callable[[], None], soon: Soon, later: Later, limit: int) -> None:
+    def __init__(
+        self,
+        send: Callable[[], None],
+        soon: Soon,
+        later: Later,
+        limit: int,
+        now: Clock | None = None,
+    ) -> None:
         self.waiting: deque[W] = deque()
-        self.pacer = Pacer(send, soon, later, limit)
+        self.pacer = Pacer(send, soon, later, limit, now)
         self._demand: deque[int] = deque(maxlen=WINDOW)
 
     def join(self, client: W) -> None:

@@ -165,9 +165,9 @@ class AsyncClient:
         self._loop = asyncio.get_running_loop()
         self._codec = Codec(self.protocol.messages())
         self._id = f"{name}:{env.token(8)}"  # unique across clients and restarts
-        soon, later = self._loop.call_soon, self._loop.call_later
-        self._writes: Lane[Request] = Lane(self._send_writes, soon, later, WRITES_MAX)
-        self._reads: Lane[Request] = Lane(self._send_reads, soon, later, READS_MAX)
+        soon, later, now = self._loop.call_soon, self._loop.call_later, self._loop.time
+        self._writes: Lane[Request] = Lane(self._send_writes, soon, later, WRITES_MAX, now)
+        self._reads: Lane[Request] = Lane(self._send_reads, soon, later, READS_MAX, now)
         self._closed = False
         self._book: Book | None = None
         self._cluster_id = ""  # the first that a majority of the replicas has reported
