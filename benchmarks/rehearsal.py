@@ -5,6 +5,9 @@ writes from every region. The servers in the region of r1, which leads, are then
 figures are medians over the trials, and predicted ones over the seeds. An outage depends on a
 random election timeout, so its range is shown too.
 
+The simulator has its default costs, with a fast disk. All nodes share the disk of the temporary
+directory, whose sync time is shown; `TMPDIR=/dev/shm` takes it out of the comparison.
+
 The default takes about five minutes, and needs an otherwise idle machine.
 """
 
@@ -83,7 +86,8 @@ def main() -> None:
             print(
                 f"outage: simulated {min(simulated):.2f} to {max(simulated):.2f} s, measured "
                 f"{min(outages):.2f} to {max(outages):.2f} s; messages late by "
-                f"{max(one.late_ms for one in trials):.2f} ms"
+                f"{max(one.late_ms for one in trials):.2f} ms; syncs take "
+                f"{median(one.sync_ms for one in trials):.2f} ms, simulated {predicted.sync_ms:.2f}"
                 + "; THE MACHINE WAS TOO BUSY"
                 * any(one.too_busy for one in trials)
             )

@@ -1,6 +1,10 @@
 """Emitted files, rehearsed on real processes."""
 
 import asyncio
+import os
+import signal
+import subprocess
+import sys
 import time
 import tomllib
 from pathlib import Path
@@ -10,17 +14,21 @@ from msgspec.structs import replace
 
 from concur.errors import BadInput
 from concur.protocols import as_protocol
-from concur.rehearsal import Figures, Latency, Rehearsal, rehearse, side_by_side
+from concur.rehearsal import Figures, Latency, Rehearsal, predict, rehearse, side_by_side
 from concur.rehearsal.files import localise, region_of
+from concur.score.losses import Loss
 from concur.score.setting import setting
 from concur.search.node_files import write_deployment
 from concur.search.space import Deployment
 from concur.serve.config import read
 from concur.serve.local import Cluster
 from concur.serve.local.delays import Delays
+from concur.serve.local.ports import check_ports_free
 from concur.serve.net.addresses import split_address
 from concur.simulate.costs import Costs, Gateway
 from concur.simulate.networks import network
+from tests.cli.test_up import up
+from tests.processes import hear_ctrl_c
 
 REGIONS = ("virginia", "ireland", "tokyo")
 LOAD = "ycsb-a:rate=20,keys=10"
@@ -126,3 +134,91 @@ def test_an_error_leaves_no_process(tmp_path, monkeypatch):
         rehearse(emit(tmp_path, gateway=True), "wan-3", "ycsb-e:keys=10")
     assert [process.returncode for process in clusters[0].processes.values()] == [-9] * 3
     assert not Path(clusters[0].configs[0].base).exists()
+
+
+def test_the_table_names_a_slow_disk_and_a_busy_machine():
+    predicted = Figures(before={}, sync_ms=0.1)
+    assert "\n" not in side_by_side(Rehearsal(before={}, sync_ms=0.2, late_ms=0.1), predicted)
+    table = side_by_side(Rehearsal(before={}, sync_ms=4, late_ms=3), predicted)
+    assert "A disk sync takes 4" in table
+    assert "too busy" in table
+
+
+def test_a_prediction_separates_reads_from_writes():
+    given = setting(network="wan-3", workload="ycsb-a:rate=8", replicas=3, clients=3, seconds=3)
+    loss = Loss("tokyo", True, (), (), write_outage_s=1.5)
+    found = predict(Deployment("craq", as_protocol("craq"), REGIONS, (), 0, 0), given, loss)
+    assert found.before["tokyo"].read_ms < 5 < 150 < found.before["tokyo"].write_ms
+    assert found.write_outage_s == 1.5
+
+
+def test_a_running_event_loop_is_refused():
+    async def main():
+        rehearse([], "wan-3", LOAD)
+
+    with pytest.raises(BadInput, match="to_thread"):
+        asyncio.run(main())
+
+
+RESOLVER = """
+import os, sys
+
+def refuse_all_but_loopback(event, args):
+    if event in ("socket.getaddrinfo", "socket.gethostbyname"):
+        host = args[0]
+    elif event == "socket.connect" and isinstance(args[1], tuple):
+        host = args[1][0]
+    else:
+        return
+    with open(os.environ["HOSTS_LOG"], "a") as log:
+        print(host, file=log)
+    if host != "127.0.0.1":
+        raise OSError("refused by the mock resolver")
+
+sys.addaudithook(refuse_all_but_loopback)
+sys.modules["uvloop"] = None  # it would bypass the hook
+"""
+REHEARSE = """
+import glob
+from concur.rehearsal import rehearse
+rehearse(glob.glob("nodes/*.toml"), "rtt.csv", "ycsb-a:rate=5,keys=10", seconds=600,
+         progress=lambda line: print(line, flush=True))
+"""
+
+
+@pytest.mark.long
+def test_no_site_is_resolved_and_ctrl_c_leaves_nothing(tmp_path):
+    sites = a, b, c = "a.invalid", "b.invalid", "c.invalid"
+    table = tmp_path / "rtt.csv"
+    table.write_text(f"from,{a},{b},{c}\n{a},1,20,30\n{b},20,1,25\n{c},30,25,1\n")
+    given = setting(network=table, workload=LOAD, replicas=3)
+    write_deployment(
+        Deployment("raft", as_protocol("raft"), sites, (), 0, 0), given, tmp_path / "nodes"
+    )
+    (tmp_path / "sitecustomize.py").write_text(RESOLVER)
+    (temporary := tmp_path / "tmp").mkdir()
+    values = {"PYTHONPATH": tmp_path, "TMPDIR": temporary, "HOSTS_LOG": tmp_path / "hosts"}
+    with subprocess.Popen(
+        [sys.executable, "-c", REHEARSE], cwd=tmp_path, env=os.environ | values, text=True,
+        stdout=subprocess.PIPE, stderr=subprocess.PIPE, preexec_fn=hear_ctrl_c,
+    ) as process:  # fmt: skip
+        try:
+            assert any("measuring" in line for line in process.stdout), process.stderr.read()
+            configs = [read(path) for path in temporary.glob("*/*/node.toml")]
+        finally:
+            process.send_signal(signal.SIGINT)
+        assert "KeyboardInterrupt" in process.communicate(timeout=60)[1]
+    assert set((tmp_path / "hosts").read_text().split()) == {"127.0.0.1"}
+    assert (len(configs), list(temporary.iterdir())) == (3, [])
+    for config in configs:
+        check_ports_free(config)
+
+
+@pytest.mark.long
+def test_up_delays_the_clients_of_a_region():
+    with up("raft", "--network", "wan-3", "--client-regions", "tokyo") as cluster:
+        port = int(cluster.wait_for_line("clients in tokyo").rpartition(":")[2])
+        began = time.monotonic()
+        assert cluster.ask("SET", "x", "1", port=port) == b"+OK\r\n"
+        assert time.monotonic() - began > 2 * network("wan-3").one_way_ns[0][2] / 1e9
+        assert cluster.stop()[0] in (0, 130)

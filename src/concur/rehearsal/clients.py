@@ -53,7 +53,8 @@ class RedisPool:
 
     async def send(self, command: Any) -> Any:
         """Return the reply to `command`. Raises IndefiniteError if there is none, or an error."""
-        request, wire, answer = redis_request(command), RespWire(), MORE
+        request, wire = redis_request(command), RespWire()
+        answer: Any = MORE
         while self._idle and self._idle[-1][0].at_eof():
             self._idle.pop()[1].close()
         reader, writer = (

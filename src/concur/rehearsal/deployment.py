@@ -8,7 +8,7 @@ from concur.rehearsal.figures import Figures, Latency, Rehearsal
 from concur.rehearsal.run import rehearse
 from concur.score.losses import Loss
 from concur.score.measurement import Measurement
-from concur.score.phases import ByRegion, around_faults, median_phase
+from concur.score.phases import ByRegion, Phase, around_faults, median_phase
 from concur.score.placement import Placement
 from concur.score.setting import Setting
 from concur.search.node_files import write_deployment
@@ -42,7 +42,8 @@ def predict(
 
     It simulates the latency without faults. The other figures are those of `loss`.
     """
-    placement, phases = Placement(deployment.regions, given.region_of_clients()), []
+    placement = Placement(deployment.regions, given.region_of_clients())
+    phases: list[Phase] = []
     for seed in seeds:
         samples = Measurement(
             deployment.protocol, replicas=len(placement.replicas), clients=given.clients,
@@ -52,10 +53,13 @@ def predict(
         timed = [r for r in samples.requests() if r.timed and r.due_ns >= samples.from_ns]
         phases += around_faults(timed, placement.clients, [(0, 0)]).values()  # all come after it
     before = _latencies(median_phase(phases).latency_ms_by_region)
+    sync_ms = given.costs.disk.sync_ns / 1e6
     if loss is None:
-        return Figures(before=before)
+        return Figures(before=before, sync_ms=sync_ms)
     settled = _latencies(loss.latency_ms_by_region)
-    return Figures(before=before, settled=settled, write_outage_s=loss.write_outage_s)
+    return Figures(
+        before=before, settled=settled, write_outage_s=loss.write_outage_s, sync_ms=sync_ms
+    )
 
 
 def _latencies(regions: ByRegion) -> dict[str, Latency]:

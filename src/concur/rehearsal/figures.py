@@ -5,7 +5,9 @@ import msgspec
 from concur.score.formatting import figure
 
 LATE_MS_MAX = 1.0
-"""If the relays were later than this on average, the machine was too busy to keep the delays."""
+"""If messages were later than this on average, the machine was too busy to keep the delays."""
+SYNC_MS_OVER_MAX = 0.5
+"""The table names the disk if its syncs are slower than the simulated ones by more than this."""
 
 
 class Latency(msgspec.Struct, frozen=True):
@@ -19,11 +21,13 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     """Latency by client region, `before` a region is lost and once the cluster has `settled`.
 
     `write_outage_s` is that of the client region that waited longest; None if nothing was lost.
+    `sync_ms` is the time of a disk sync.
     """
 
     before: dict[str, Latency]
     settled: dict[str, Latency] = {}
     write_outage_s: float | None = None
+    sync_ms: float = 0.0
 
 
 class Rehearsal(Figures, frozen=True, kw_only=True):
@@ -40,7 +44,7 @@ class Rehearsal(Figures, frozen=True, kw_only=True):
     failed : int
         The requests that ended without a result.
     late_ms : float
-        By how much the delays exceeded the network's, on average.
+        By how much a message was late on average, in a relay or while its node waited for a core.
     """
 
     lost: str | None = None
@@ -79,6 +83,12 @@ def side_by_side(measured: Rehearsal, predicted: Figures) -> str:
         lines.append(f"The cluster did not recover from the loss of {measured.lost}.")
     if measured.failed:
         lines.append(f"Requests that ended without a result: {measured.failed:,}.")
+    if predicted.sync_ms and measured.sync_ms > predicted.sync_ms + SYNC_MS_OVER_MAX:
+        here, simulated = figure(measured.sync_ms), figure(predicted.sync_ms)
+        lines.append(
+            f"A disk sync takes {here} ms here, and {simulated} ms in the prediction. Give your "
+            "disks' time in --costs, or set TMPDIR to a faster disk."
+        )
     if measured.too_busy:
         lines.append(
             f"This machine was too busy: each message was {measured.late_ms:.1f} ms late on "

@@ -16,6 +16,7 @@ from concur.errors import BadInput, between
 from concur.rehearsal.clients import RedisPool, Region, Send
 from concur.rehearsal.figures import Latency, Rehearsal
 from concur.rehearsal.files import localise, region_of
+from concur.rehearsal.machine import core_waits, sync_ms
 from concur.score.setting import find_network, load_and_machine
 from concur.serve.client import AsyncClient
 from concur.serve.config import NodeConfig, read
@@ -51,7 +52,7 @@ def rehearse(
 
     The copy has loopback addresses, temporary storage and no TLS. Clients use the Redis gateway if
     the files have one, and otherwise the Python client. All processes and files are gone when this
-    returns or raises. It runs its own event loop, so call it from a thread that has none.
+    returns or raises. It runs its own event loop: in a notebook, use `asyncio.to_thread`.
 
     Parameters
     ----------
@@ -83,6 +84,9 @@ def rehearse(
     >>> rehearse(files, "wan-3", "ycsb-a", lose="virginia").write_outage_s  # doctest: +SKIP
     1.2
     """
+    with suppress(RuntimeError):
+        asyncio.get_running_loop()
+        raise BadInput("rehearse: called in an event loop, expected await asyncio.to_thread(...)")
     where, load = find_network(network), load_and_machine(workload, None)[0]
     between("seconds", seconds, 0.1, 3600)
     between("settle_s", settle_s or 0.0, 0, 3600)
@@ -151,7 +155,10 @@ class _Run:
                     )
                 ]
                 delays.chunks, delays.late_s = 0, 0.0
+                pids = [process.pid for process in cluster.processes.values()]
+                earlier = core_waits(pids)
                 before = await self._measure(seconds, settle_s)
+                waited_ns, turns = (b - a for a, b in zip(earlier, core_waits(pids), strict=True))
                 settled, killed_ns, recovered = {}, 0, True
                 if lose is not None:
                     doomed = [node for node, region in delays.regions.items() if region == lose]
@@ -163,11 +170,13 @@ class _Run:
                 for task in tasks:
                     task.cancel()
             outage_s = None if lose is None else self._write_outage_s(killed_ns)
+            relays_ms = 1e3 * delays.late_s / max(delays.chunks, 1)
             return Rehearsal(
                 before=before, settled=settled, write_outage_s=outage_s, lost=lose,
                 leader=delays.regions.get(await self._leader(observer)), recovered=recovered,
                 failed=sum(region.failed for region in self.regions.values()),
-                late_ms=1e3 * delays.late_s / max(delays.chunks, 1),
+                late_ms=relays_ms + waited_ns / 1e6 / max(turns, 1),
+                sync_ms=sync_ms(),
             )  # fmt: skip
 
     async def _connect(self, name: str) -> AsyncClient:
