@@ -30,7 +30,7 @@ help:
 
 demo: env-plots
 	$(BIN)/concur compare raft multi-paxos epaxos craq abd unreplicated --network wan-5 \
-	  --workload ycsb-a:rate_total=100 --faults leader-crash --seconds 15 --seeds 0:4 --html concur-report.html
+	  --workload ycsb-a:rate_total=60 --faults leader-crash --seconds 12 --seeds 0:4 --html concur-report.html
 
 # Tests that must not run concurrently share @pytest.mark.xdist_group("processes").
 # Many tests start processes, so compile the sources once even if PYTHONDONTWRITEBYTECODE is set.

@@ -6,6 +6,7 @@ import warnings
 import pytest
 
 from concur import compare
+from concur.backends import workers
 from concur.errors import BadInput, InputWarning
 from concur.faults.catalogue import RegionDown
 from concur.faults.schedule import Schedule
@@ -16,6 +17,7 @@ from concur.score.placement import place, round_trip_ns, write_latency_ns
 from concur.score.setting import setting
 from concur.simulate.downtime import Downtime
 from concur.simulate.metrics import Samples
+from concur.verify import verify
 
 MS = 1_000_000
 SMALL = {"network": "wan-3", "replicas": 3, "clients": 3, "workload": "uniform:rate_total=15"}
@@ -124,12 +126,33 @@ def test_bad_options_are_refused(options, message):
         compare("raft", **SMALL | options)
 
 
-@pytest.mark.parametrize("name", ["epaxos", "honu"])
+def test_n_jobs_is_another_name_for_the_number_of_processes():
+    with pytest.raises(BadInput, match="needs one process"):
+        verify("paxos", strategy="depth-first", n_jobs=2)
+    with pytest.raises(BadInput, match="expected only one"):
+        verify("paxos", processes=3, n_jobs=2)
+    with pytest.raises(BadInput, match="jobs: 0"), workers(n_jobs=0):
+        pass
+
+
+def test_compartmentalized_reads_return_to_their_row_and_replica():
+    faults = Schedule((RegionDown(at_s=1.5, for_s=2.0, region="tokyo"),), 3.5)
+    load = {"workload": "uniform:rate_total=30,reads=1,updates=0"}
+    (row,) = compare(
+        "compartmentalized-paxos", faults=faults, seconds=7, jobs=1, **SMALL | load
+    ).rows
+    before, during, after = (p.latency_ms_by_region["tokyo"]["p50"] for p in row.phases.values())
+    assert during > before + 20
+    assert after == pytest.approx(before, rel=0.05)
+
+
+@pytest.mark.parametrize("name", ["epaxos", "honu", "craq"])
 def test_clients_return_to_their_nearest_replica(name):
     faults = Schedule((RegionDown(at_s=1.5, for_s=2.0, region="tokyo"),), 3.5)
     load = {"workload": "uniform:rate_total=30"}
     (row,) = compare(name, faults=faults, seconds=7, jobs=1, **SMALL | load).rows
-    before, during, after = (p.latency_ms_by_region["tokyo"]["p50"] for p in row.phases.values())
+    in_tokyo = (phase.latency_ms_by_region["tokyo"] for phase in row.phases.values())
+    before, during, after = (latency_ms["read_p50"] for latency_ms in in_tokyo)
     assert during > before + 50
     assert after == pytest.approx(before, rel=0.15)
 
@@ -147,9 +170,12 @@ def test_craq_spreads_out_to_its_readers_and_raft_stays_compact():
     assert write_latency_ns(network, raft, raft[0]) < write_latency_ns(network, craq, craq[0])
 
 
-def test_only_regions_with_replicas_count_for_the_election_warning():
+def test_the_election_warning_counts_only_the_votes_that_are_needed():
     name = "raft:heartbeat_s=0.05,election_timeout_s=[0.15,0.3]"
     with warnings.catch_warnings(action="error"):
         prepare(name, network="aws-15", replicas=3, replica_regions="canada,virginia,ohio")
-    with pytest.warns(InputWarning, match="elections may never finish"):
-        prepare(name, network="wan-3", replicas=3, replica_regions="ireland,tokyo,virginia")
+    name = "raft:heartbeat_s=0.02,election_timeout_s=[0.05,0.1]"
+    with warnings.catch_warnings(action="error"):  # a majority does not need Tokyo
+        prepare(name, network="aws-15", replica_regions="canada,virginia,ohio,ohio,tokyo")
+    with pytest.warns(InputWarning, match="elections may never finish"):  # after a crash, it does
+        prepare(name, network="aws-15", replicas=3, replica_regions="virginia,ohio,tokyo")

@@ -10,6 +10,7 @@ from contextlib import ExitStack, contextmanager
 from importlib.util import find_spec
 
 from concur._internal.parallel import unwinding
+from concur.backends.jobs import either_jobs
 from concur.backends.pool import Workers
 from concur.backends.probe import require_cluster
 from concur.errors import BadInput
@@ -28,6 +29,7 @@ def workers(
     jobs: int | None = None,
     address: str | None = None,
     *,
+    n_jobs: int | None = None,
     tasks_max: int = JOBS_MAX,
 ) -> Iterator[Workers]:
     """Start or connect to a pool of workers for the duration of the block.
@@ -38,7 +40,7 @@ def workers(
     ----------
     backend : {"local", "dask", "ray"}, default "local"
         What runs the tasks. One local job runs in this process.
-    jobs : int, optional
+    jobs, n_jobs : int, optional
         How many tasks run at once. Default, or -1: one for each core, or for each worker of the
         cluster at `address`.
     address : str, optional
@@ -57,6 +59,7 @@ def workers(
     ...     list(pool.map(abs, [-1, -2], ordered=True))
     [1, 2]
     """
+    jobs = either_jobs(jobs, n_jobs)
     _check(backend, jobs, address)
     limit = None if jobs == -1 else jobs
     count = min(limit or _cores(), tasks_max)

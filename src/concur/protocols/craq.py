@@ -41,6 +41,7 @@ from concur.exercises import Exercise
 from concur.machines import Batch, Machine
 from concur.messages import Message
 from concur.node import on, seconds
+from concur.parts.client import Reply
 from concur.parts.reads import PendingRead
 from concur.protocols.chain_replication import ChainReplication
 from concur.protocols.chain_replication.client import ChainClient
@@ -186,14 +187,19 @@ class CRAQReplica(Replica):
 
 
 class CRAQClient(ChainClient):
-    """A client that reads at a random member at first, and then at the one that answers first."""
+    """A client that reads at a random member at first, and then at the one that answers first.
 
-    probe_at_ns: int = 0
+    It probes more often while a member that it left is silent, to return as soon as that is back.
+    """
+
+    probed_ns: int | None = None
     probing: bool = False
+    left: str = ""  # an earlier reader that has not answered a probe since
 
     def choose_reader(self) -> str:
-        if self.uptime >= self.probe_at_ns:
-            self.probe_at_ns = self.uptime + seconds(PROBE_RETRIES * self.params.retry_s)
+        wait_s = self.params.retry_s * (0.5 if self.left in self.replicas else PROBE_RETRIES)
+        if self.probed_ns is None or self.uptime >= self.probed_ns + seconds(wait_s):
+            self.probed_ns = self.uptime
             # Clients that probed at the same moment would all move to the same member.
             self.set_timer("probe", self.jitter(0, self.params.heartbeat_s))
         self.reader = self.reader or self.choose(self.initial_chain)
@@ -207,7 +213,15 @@ class CRAQClient(ChainClient):
     @on(ProbeReply)
     def handle_probe_reply(self, source: str, m: ProbeReply) -> None:
         if self.probing and source in self.replicas:
-            self.probing, self.reader = False, source
+            self.probing, self.reader, self.left = False, source, self.left or self.reader
+        if source == self.left:
+            self.left = ""
+
+    def handle_reply(self, source: str, m: Reply) -> None:
+        reader = self.reader
+        super().handle_reply(source, m)
+        if self.reader != reader:
+            self.left = self.left or reader
 
 
 class CRAQ(ChainReplication):

@@ -32,7 +32,7 @@ from concur.score.candidates import (
 from concur.score.comparison import Comparison
 from concur.score.faults import fault_spans, restrict_schedule, shared_schedule, withheld
 from concur.score.losses import loss_task, lost_regions
-from concur.score.placement import Placement, place
+from concur.score.placement import Placement, place, vote_s
 from concur.score.results import ROW_METRICS, SEEDS_TO_RANK, Row, row_of
 from concur.score.run import Run, Task, run
 from concur.score.setting import REPLICAS, Setting, seeds_of, setting
@@ -337,11 +337,10 @@ def prepare(
             losses.append(loss_task(protocol, given, placement, region, index=index))
             if region not in placement.replicas:
                 left_out.append(f"the loss of {region} on {label}: it has no replica there")
-        round_trip_s = given.round_trip_max_s(placement.replicas)
         timeout_s = getattr(protocol, "election_timeout_s", None)
-        if isinstance(timeout_s, tuple) and timeout_s[0] < round_trip_s:
+        if isinstance(timeout_s, tuple) and sum(timeout_s) / 2 < (vote := vote_s(given, placement)):
             notes.append(
-                f"{label}: a round trip and a sync take up to {round_trip_s:.2g} s, so "
+                f"{label}: a majority's votes can take {vote:.2g} s, longer than most timeouts, so "
                 "elections may never finish; raise election_timeout_s"
             )
             warnings.warn(notes[-1], InputWarning, stacklevel=3)

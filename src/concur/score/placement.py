@@ -134,6 +134,20 @@ def _path_ns(
     return trips[client][home] + path.rounds * wait_ns * (path.quorum > 1)
 
 
+def vote_s(given: Setting, placement: Placement) -> float:
+    """Return how long the best candidate waits for a majority, after the worst single crash."""
+    network, majority = given.network, len(placement.replicas) // 2 + 1
+
+    def fastest_ns(crashed: str) -> int:
+        voters = list(placement.replicas)
+        if len(voters) > majority:
+            voters.remove(crashed)
+        trips = (sorted(round_trip_ns(network, a, b) for b in voters) for a in set(voters))
+        return min(each[majority - 1] for each in trips)
+
+    return (max(map(fastest_ns, set(placement.replicas))) + given.costs.disk.sync_ns) / 1e9
+
+
 def read_share(given: Setting) -> float:
     """Return the share of read-only commands in a sample of the workload."""
     kinds: Counter[bool] = Counter()

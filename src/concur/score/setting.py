@@ -80,9 +80,9 @@ class Setting(msgspec.Struct, frozen=True):
             return load.operations() / duration_s if duration_s else None
         return load.rate_total if load.rate is None else load.rate * self.clients
 
-    def round_trip_max_s(self, regions: Iterable[str] = ()) -> float:
-        """Return the longest round trip among `regions` (default: all), with one disk sync."""
-        return _round_trip_max_s(self.network, self.costs, regions)
+    def round_trip_max_s(self) -> float:
+        """Return the longest round trip of the network, with one disk sync."""
+        return _round_trip_max_s(self.network, self.costs)
 
 
 @plain_arguments
@@ -184,9 +184,8 @@ def _regions(where: Network, names: "str | Sequence[str] | None") -> tuple[str, 
     return tuple(map(where.region, _names(names)))
 
 
-def _round_trip_max_s(where: Network, costs: Costs, regions: Iterable[str] = ()) -> float:
-    delay = where.one_way_ns
-    places = set(map(where.regions.index, regions)) or range(len(where.regions))
+def _round_trip_max_s(where: Network, costs: Costs) -> float:
+    delay, places = where.one_way_ns, range(len(where.regions))
     longest_ns = max(delay[a][b] + delay[b][a] for a in places for b in places)
     return (longest_ns + costs.disk.sync_ns) / 1e9
 

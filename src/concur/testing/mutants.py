@@ -29,6 +29,7 @@ from typing import Any
 
 import msgspec
 
+from concur.backends.jobs import or_n_jobs
 from concur.base import Protocol
 from concur.protocols import as_protocol
 from concur.simulate.campaign import campaign
@@ -140,6 +141,7 @@ def hunt(
     first: int = 0,
     *,
     jobs: int = 1,
+    n_jobs: int | None = None,
     progress: Callable[[int], None] | None = None,
 ) -> Catch | None:
     """Simulate a mutant with consecutive seeds until a run violates a property in its `breaks`.
@@ -152,7 +154,7 @@ def hunt(
         The most seeds to try.
     first : int
         The first seed.
-    jobs : int
+    jobs, n_jobs : int
         The number of processes.
     progress : callable, optional
         Called after each unsuccessful batch with the number of runs so far.
@@ -168,6 +170,7 @@ def hunt(
         If the mutant describes an invalid run.
     """
     begun = time.perf_counter()
+    jobs = or_n_jobs("jobs", jobs, n_jobs)
     batch = BATCH * max(jobs, 1)
     for start in range(first, first + runs_max, batch):
         seeds = range(start, min(start + batch, first + runs_max))

@@ -13,6 +13,7 @@ from typing import Any, Literal
 import msgspec
 
 from concur._internal.gc_pause import young_only
+from concur.backends.jobs import or_n_jobs
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.machines import Machine
@@ -153,6 +154,7 @@ def verify(
     skew_max: int | None = None,
     reductions: "Collection[Reduction] | Literal['all', 'none']" = "all",
     processes: int = 1,
+    n_jobs: int | None = None,
     fingerprints: bool = False,
     progress: Callable[[Progress], None] | None = None,
 ) -> Verification:
@@ -169,7 +171,7 @@ def verify(
         The system to check. See `Scenario`.
     faults, timeouts_max, ticks_max, turns, late_is_lost, copies_max, clock_max, skew_max
         The bounds on its runs. See `Scenario`.
-    strategy, seed, reductions, processes, fingerprints, progress
+    strategy, seed, reductions, processes, n_jobs, fingerprints, progress
         How to search. See `verify_scenario`.
     budget_s : float or None
         The time limit in seconds, or None for no limit.
@@ -219,6 +221,7 @@ def verify(
         seed=seed,
         reductions=reductions,
         processes=processes,
+        n_jobs=n_jobs,
         fingerprints=fingerprints,
         progress=progress,
     )
@@ -233,6 +236,7 @@ def verify_scenario(
     seed: int = 0,
     reductions: "Collection[Reduction] | Literal['all', 'none']" = "all",
     processes: int = 1,
+    n_jobs: int | None = None,
     fingerprints: bool = False,
     bug_depth: int = DEPTH,
     progress: Callable[[Progress], None] | None = None,
@@ -257,7 +261,7 @@ def verify_scenario(
     reductions : "all", "none" or collection of str
         The reductions to apply (`concur.verify.reductions`). They need a breadth-first search in
         one process without fingerprints. "saturation" is a separate search that runs before it.
-    processes : int
+    processes, n_jobs : int
         The number of search processes, or -1 for one per core.
     fingerprints : bool
         Whether to continue with 16 bytes for each state when the memory limit is reached.
@@ -277,6 +281,7 @@ def verify_scenario(
     BadInput
         If the scenario is invalid or the options conflict.
     """
+    processes = or_n_jobs("processes", processes, n_jobs)
     chosen = _reductions(reductions, strategy, processes != 1 or fingerprints)
     if processes != 1 and strategy in ("depth-first", "deepening", "priorities"):
         raise BadInput(f"processes: strategy {strategy} needs one process, expected 1")

@@ -14,9 +14,13 @@ if TYPE_CHECKING:
 
 
 class GridClient(Client["CompartmentalizedPaxos"], KnowsGrid):
-    """The shared client, with Paxos quorum reads. `leader` is where it sends writes."""
+    """The shared client, with Paxos quorum reads. `leader` is where it sends writes.
+
+    Reads also go to the row and the replica that it left after a timeout, until those are back.
+    """
 
     row: tuple[str, ...] = ()  # the row that answered the last read first
+    left_row: tuple[str, ...] = ()
     detour: int = 0  # how many replicas it has skipped, starting with its home
     tops: Map[int, Map[str, int]] = Map()  # the responses so far, for each read in its first round
 
@@ -33,11 +37,11 @@ class GridClient(Client["CompartmentalizedPaxos"], KnowsGrid):
         return to or self.leader or (home(self.id, servers) if self.params.batchers else servers[0])
 
     def handle_reply(self, source: str, m: Reply) -> None:
+        if self.detour and source == home(self.id, self.config.members):
+            self.detour = 0
         operation = self._find(m.session, m.seq)
         if operation is None:
             return
-        if self.detour and source == home(self.id, self.config.members):
-            self.detour = 0
         # The sender is a replica or an unbatcher, which accepts no writes.
         super().handle_reply(self.leader if operation.read else operation.to, m)
 
@@ -47,7 +51,7 @@ class GridClient(Client["CompartmentalizedPaxos"], KnowsGrid):
         """Choose a read's replica. After a timeout, avoid the row or replica that was silent."""
         if operation.read:
             if timeouts:
-                self.row = ()
+                self.row, self.left_row = (), self.left_row or self.row
                 if operation.seq not in self.tops and operation.to == self.reader():
                     self.detour = (self.detour + 1) % len(self.config.members)
             to = self.reader()
@@ -62,7 +66,8 @@ class GridClient(Client["CompartmentalizedPaxos"], KnowsGrid):
         """Begin the first round. Without a known row, ask all and keep the fastest."""
         if read.seq not in self.tops:
             self.tops = self.tops.put(read.seq, Map())
-        self.broadcast(self.row or self.acceptors, PreRead(read.session, read.seq))
+        asked = (*self.row, *self.left_row) if self.row else self.acceptors
+        self.broadcast(asked, PreRead(read.session, read.seq))
 
     @on(PreReadAck, paper="CP, leaderless reads; PQR")
     def handle_pre_read_ack(self, source: str, m: PreReadAck) -> None:
@@ -75,8 +80,12 @@ class GridClient(Client["CompartmentalizedPaxos"], KnowsGrid):
             self.tops = self.tops.put(m.seq, tops)
             return
         self.row, self.tops = row, self.tops.remove(m.seq)
-        slot = max([tops[acceptor] for acceptor in row])
-        self.send(operation.to, ReadAt(m.session, m.seq, operation.body, slot))
+        if row == self.left_row:
+            self.left_row = ()
+        read = ReadAt(m.session, m.seq, operation.body, max([tops[acceptor] for acceptor in row]))
+        self.send(operation.to, read)
+        if self.detour and (preferred := home(self.id, self.config.members)) != operation.to:
+            self.send(preferred, read)
 
     def _finish(self, operation: Operation, outcome: Outcome) -> None:
         if operation.read:
