@@ -14,7 +14,7 @@ import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-GUIDES = ("choose.md", "which-protocol.md", "eventual.md")
+GUIDES = ("choose.md", "compare.md", "which-protocol.md", "eventual.md")
 PAGES = (ROOT / "README.md", *(ROOT / "docs" / name for name in GUIDES))
 EXAMPLE = re.compile(
     r"```(?P<kind>python|sh)\n(?P<code>[^`]*?)```\n\n<!-- example:(?P<name>\w+) -->\n"

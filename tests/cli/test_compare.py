@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from concur.cli import app, main
 from concur.cli.comparison_table import print_comparison
-from tests.cli.helpers import TINY, concur, concur_json
+from tests.cli.helpers import TINY, concur, concur_json, refused
 from tests.score.made import comparison, row
 from tests.score.made import run as made_run
 
@@ -22,6 +22,14 @@ ASCII = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0", "PYTHONIO
 def run(*arguments, **environment):
     command = [sys.executable, "-m", "concur", *arguments]
     return subprocess.run(command, env=os.environ | environment, capture_output=True, check=True)
+
+
+def test_table_prints_only_the_metrics_and_the_losses():
+    heading, raft = concur("compare", "raft", *FAR, "--table").stdout.splitlines()
+    assert (heading.split()[0], raft.split()[0]) == ("protocol", "raft")
+    lost = concur("compare", "raft", *FAR, "--table", "--lose", "tokyo", "--lose", "ireland").stdout
+    assert re.findall(r"^raft - (\w+) +0/0 +virginia", lost, re.M) == ["ireland", "tokyo"]
+    assert "expected only one" in refused("compare", "--table", "--json")
 
 
 def test_the_answer_comes_first_and_everything_fits_80_columns():

@@ -131,13 +131,14 @@ def test_a_slow_disk_adds_its_sync_to_every_write():
 
 def test_leadership_returns_after_a_fault_or_the_findings_say_where_it_went():
     result = compare(
-        ["raft", "craq"], network="wan-3", workload=WRITES, replicas=3, leader="tokyo",
-        faults="region-down:tokyo", seconds=20, clients=6, jobs=1,
+        ["raft", "nezha"], network="wan-3", workload=WRITES, replicas=3,
+        leader="tokyo", faults="region-down:tokyo", seconds=20, clients=6, jobs=1,
     )  # fmt: skip
-    raft, craq = (row.runs[0].leader_region_at_end for row in result.rows)
+    raft, other = (row.runs[0].leader_region_at_end for row in result.rows)
     assert raft == "tokyo"
-    assert craq != "tokyo"
-    assert any(line.endswith(f"ended: craq in {craq}.") for line in result.findings())
+    assert other != "tokyo"
+    ended = f"ended: nezha in {other}."
+    assert any(line.endswith(ended) for line in result.findings())
     assert result.stories[0][0].what == "region tokyo down"
 
 

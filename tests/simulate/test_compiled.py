@@ -98,7 +98,8 @@ def test_histories_samples_and_nodes_are_pickled_and_copied() -> None:
     node = run.world_.places["r1"].node.clone()
     for twin in (copy.deepcopy, lambda one: pickle.loads(pickle.dumps(one))):
         assert twin(run.history_).operations() == run.history_.operations() != []
-        assert twin(run.samples_).metrics() == run.metrics_
+        assert twin(run.samples_).metrics() | run.downtime_.metrics() == run.metrics_
+        assert list(twin(run.samples_).requests()) == list(run.samples_.requests()) != []
         assert twin(node).snapshot() == node.snapshot()
 
 

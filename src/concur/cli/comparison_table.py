@@ -91,6 +91,7 @@ def print_table(found: Results) -> None:
     found, legend = numbered(found)
     console = out()
     _metrics(console, found)
+    (_transactions if found.is_transactional else _freshness)(console, found)
     if any(row.losses for row in found.rows):
         print_failures(console, failure_tables(found)[-1])
     for name, changed in legend.items():

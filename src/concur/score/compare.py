@@ -150,9 +150,11 @@ def compare(
     lose : str or list of str, optional
         "each-region", or the names of regions. In further runs without `faults`, each of them
         fails and stays down. A row's `losses` give the outage and the settled latency.
-    jobs, n_jobs : int, optional
+    jobs : int, optional
         How many processes run at once. Default: one for each core, or for each worker of the
         cluster at `address`. It changes no result.
+    n_jobs : int, optional
+        Another name for `jobs`.
     backend : {"local", "dask", "ray"}, default "local"
         What runs the simulations (docs/scale-out.md). The last two need the extras of their names.
     address : str, optional

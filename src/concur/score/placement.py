@@ -135,7 +135,10 @@ def _path_ns(
 
 
 def vote_s(given: Setting, placement: Placement) -> float:
-    """Return how long the best candidate waits for a majority, after the worst single crash."""
+    """Return how long the best candidate waits for a majority, after the worst single crash.
+
+    The candidate syncs before it asks, and each voter before it answers.
+    """
     network, majority = given.network, len(placement.replicas) // 2 + 1
 
     def fastest_ns(crashed: str) -> int:
@@ -145,7 +148,7 @@ def vote_s(given: Setting, placement: Placement) -> float:
         trips = (sorted(round_trip_ns(network, a, b) for b in voters) for a in set(voters))
         return min(each[majority - 1] for each in trips)
 
-    return (max(map(fastest_ns, set(placement.replicas))) + given.costs.disk.sync_ns) / 1e9
+    return (max(map(fastest_ns, set(placement.replicas))) + 2 * given.costs.disk.sync_ns) / 1e9
 
 
 def read_share(given: Setting) -> float:
