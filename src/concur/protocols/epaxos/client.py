@@ -62,7 +62,7 @@ class EPaxosClient(Client["EPaxos"]):
             self.search()
         elif self.silent and now - self.probed_ns > seconds(self.params.retry_s / 2):
             self.probed_ns = now
-            self.broadcast([member for member in self.members if member in self.silent], Ping(now))
+            self.broadcast(tuple([one for one in self.members if one in self.silent]), Ping(now))
 
     def search(self) -> None:
         """Ping all members, to move to the first that answers."""
