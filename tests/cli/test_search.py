@@ -11,12 +11,15 @@ from tests.cli.helpers import concur, concur_json, refused
 from tests.cli.test_process import CONCUR
 from tests.search.helpers import WORDS
 
-SMALL = ("search", "raft", *WORDS, "--replicas", "3", "--placements", "2", "--jobs", "1")
+SMALL = (
+    "search", "raft", *WORDS, "--replicas", "3", "--placements", "2", "--jobs", "1",
+    "--survive", "0",
+)  # fmt: skip
 
 
 def test_json_and_files(tmp_path):
     found = concur_json(
-        *SMALL, "--survive", "region", "--vary", "election_timeout_s=[1,2],[2,3]", "-p",
+        *SMALL, "--vary", "election_timeout_s=[1,2],[2,3]", "-p",
         "reads=lease", "--html", str(tmp_path / "r.html"), "--emit-config", str(tmp_path / "n"),
     )  # fmt: skip
     best = found["best"]
@@ -74,6 +77,10 @@ def test_the_same_command_resumes_after_kill_9(tmp_path):
         ("--minimize machines --maximize throughput", "expected one objective"),
         ("--require unavailable_s=2", "one of < <= > >="),
         ("--require latency_ms_p99<20ms", "without a unit"),
+        ("--require throughput@lan>1", "throughput is not measured by region"),
+        ("--require latency_ms_p99@mars<1", "requirement latency_ms_p99@mars<1: "),
+        ("--network wan-3 --client-regions ireland --require unavailable_s@tokyo<1", "no clients"),
+        ("mu --rehearse", "can be simulated"),
         ("--survive planet", "expected region, or a number"),
         ("--survive region", "the search space is empty"),
         ("raft --survive 2 --replicas 3", "survives the loss of 2"),

@@ -10,7 +10,8 @@ WORDS = ("--network", "wan-3", "--workload", SMALL["workload"], "--clients", "6"
 
 
 def fit(protocols=("raft", "multi-paxos"), conditions=None, **options):
-    options = {"replicas": 3, "placements": 2, "seeds": range(2), "n_jobs": 1} | options
+    small = {"replicas": 3, "placements": 2, "seeds": range(2), "n_jobs": 1, "survive": 0}
+    options = small | options
     return ProtocolSearch(list(protocols), **options).fit(**SMALL | (conditions or {}))
 
 

@@ -108,10 +108,10 @@ def test_what_the_user_asked_for_and_cannot_run_is_named():
 
 
 def test_an_unmet_requirement_is_named_with_its_gap():
-    search = fit(["multi-paxos"], require="write_latency_ms_p50<10", survive="region")
+    search = fit(["multi-paxos"], require="write_latency_ms_p50<10")
     assert search.best_protocol_ is None
     nearest = search.result_.trials[0].row.figures["write_latency_ms_p50"]
-    assert f"write_latency_ms_p50<10 fails by {nearest - 10:.0f} ms" in search.recommendation()
+    assert f"write_latency_ms_p50<10 fails by {nearest - 10:.3g} ms" in search.recommendation()
 
 
 def test_a_requirement_overrides_the_objective():
@@ -124,7 +124,7 @@ def test_a_requirement_overrides_the_objective():
 def test_all_candidates_get_the_same_faults_and_short_timeouts_recover_sooner():
     conditions = {"faults": "leader-crash", "seconds": 8, "workload": "ycsb-b:rate_total=20,keys=5"}
     search = fit(
-        ["multi-paxos"], conditions, minimize="unavailable_s", placements=1, survive="region",
+        ["multi-paxos"], conditions, minimize="unavailable_s", placements=1,
         param_grid={"election_timeout_s": [(0.6, 0.8), (2.0, 2.5)]},
     )  # fmt: skip
     assert search.best_params_["election_timeout_s"] == (0.6, 0.8)
@@ -155,18 +155,18 @@ def test_a_budget_ends_the_search_and_says_so():
     assert len(search.result_.trials) < search.result_.candidates
 
 
-def test_after_ctrl_c_the_same_search_resumes_with_the_same_result(tmp_path, reads):
+def test_after_ctrl_c_the_same_search_resumes_with_the_same_result(tmp_path):
     def interrupt(stage, done, total, best):
         if done == 4:
             raise KeyboardInterrupt
 
-    options = {"minimize": "read_latency_ms_p50", "survive": "region", "store": tmp_path / "s.db"}
+    options = {"store": tmp_path / "s.db"}
     with pytest.raises(SearchStopped) as stopped:
         fit(conditions={"progress": interrupt}, **options)
     assert len(stopped.value.result.trials) == 4
     resumed = fit(**options)
     assert resumed.result_.reused == 4
-    assert resumed.results_ == reads.results_
+    assert resumed.results_ == fit().results_
 
 
 def test_it_follows_the_conventions_of_an_estimator():
@@ -184,8 +184,8 @@ def test_a_recommendation_names_the_only_commands_that_its_protocol_serves():
     assert "abd serves only Get, Put and Delete on the kv machine" in " ".join(text.split())
 
 
-def test_a_winner_that_serves_only_some_commands_says_so_and_still_gets_a_redis_port(tmp_path):
+def test_a_winner_that_serves_only_some_commands_says_so_and_gets_the_simulated_machine(tmp_path):
     search = fit(["abd"], {"leader": "tokyo"}, placements=1)
     assert "serves only Get, Put and Delete" in search.recommendation()
     assert "--leader only puts a replica in tokyo" in search.recommendation()
-    assert read(search.write_config(tmp_path)[0]).listen.redis
+    assert read(search.write_config(tmp_path)[0]).machine == "kv"

@@ -29,6 +29,7 @@ def test_a_key_changes_with_every_input_and_with_nothing_else():
         task(), task(seed=1), task(Raft(batch_max=1)), task(network="wan-3"), task(seconds=1),
         task(workload="ycsb-b"), task(machine="counter"), task(disk_sync_ms=3), task(clients=2),
     ]  # fmt: skip
+    others.append(replace(task(), lost="lan"))
     assert len({key_of(one) for one in others} - {None}) == len(others)
     assert key_of(replace(task(check_s_max=5), index=9)) == key_of(task())
 
@@ -41,6 +42,12 @@ def test_a_key_changes_with_the_code_of_a_users_protocol(tmp_path):
         sys.modules.pop(str(file), None)
         keys.add(key_of(task(as_protocol(f"{file}:Mine"))))
     assert len(keys - {None}) == 2
+
+
+def test_a_run_of_another_version_is_not_reused(monkeypatch):
+    current = key_of(task())
+    monkeypatch.setattr("concur.search.store._own_code", lambda: b"downtime meant less")
+    assert key_of(task()) != current
 
 
 def test_a_protocol_without_a_file_is_not_stored():

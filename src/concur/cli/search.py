@@ -52,11 +52,11 @@ EXAMPLES = """Examples:
 
 concur search --network aws-15 --workload ycsb-b --survive region --minimize latency_ms_p99
 
-concur search --network rtt.csv --workload ops.csv --faults leader-crash --require 'unavailable_s<2' --emit-config nodes
+concur search --network rtt.csv --workload ops.csv --survive region --require 'unavailable_s<2' --emit-config nodes --rehearse
 
 concur search raft epaxos --maximize throughput --vary batch_max=1,16,256 --html report.html
 
-Exit status: 0 with a recommendation, 1 if nothing meets the requirements or a candidate violated its guarantee, 2 for bad input, 3 if a budget ran out before there was a recommendation."""  # noqa: E501
+Exit status: 0 with a recommendation, 1 if nothing meets the requirements, a candidate violated its guarantee or the rehearsed cluster did not recover, 2 for bad input, 3 if a budget ran out before there was a recommendation."""  # noqa: E501
 
 
 def _option(text: str, panel: str, metavar: str | None = None) -> Any:
@@ -86,11 +86,21 @@ def search(
     ] = None,
     require: Annotated[
         list[str] | None,
-        _option("A bound on a metric, such as 'unavailable_s<2'; repeatable.", GOAL, "BOUND"),
+        _option(
+            "A bound on a metric, such as 'unavailable_s<2' or 'latency_ms_p99@tokyo<200'; "
+            "repeatable. Downtime and latency must also hold after each loss of --survive.",
+            GOAL,
+            "BOUND",
+        ),
     ] = None,
     survive: Annotated[
         str,
-        _option("Stay available after the loss of any region, or N machines.", GOAL, "region|N"),
+        _option(
+            "Stay available after the loss of any region, or N machines. These losses are "
+            "simulated for the finalists.",
+            GOAL,
+            "region|N",
+        ),
     ] = "1",
     consistency: Annotated[
         str | None,
@@ -196,6 +206,15 @@ def search(
         Path | None,
         _option("Write the winner's node files for concur serve to a new folder.", OUTPUT, "DIR"),
     ] = None,
+    rehearse: Annotated[
+        bool,
+        typer.Option(
+            "--rehearse",
+            help="Also run the winner's node files on this machine with the network's delays, kill "
+            "the worst region, and print the measured figures beside the predicted ones.",
+            rich_help_panel=RUN,
+        ),
+    ] = False,
     html: Html = None,
     json: Json = False,
 ) -> int:
@@ -209,7 +228,7 @@ def search(
     from concur.simulate.networks import with_one_way
 
     network = with_one_way(network, one_way)
-    _check_outputs(protocols, emit_config, html)
+    _check_outputs(protocols, emit_config, html, rehearse)
     if sweep_max is not None:
         between("--sweep-max", sweep_max, 1.0, 1e9)
     first = seeds_of(seed, seeds)
@@ -226,6 +245,8 @@ def search(
         "disk_sync_ms": disk_sync_ms, "cpu_budget": cpu_budget, "client_regions": client_regions,
         "check_s_max": check_s_max, "seconds": seconds, "warmup_s": warmup, "costs": costs,
     }  # fmt: skip
+    if costs is not None and (emit_config is not None or rehearse):
+        _check_client_path(conditions | {"replica_regions": replica_regions, "leader": leader})
     stopped = False
     try:
         with ticking("searching") as show:
@@ -242,9 +263,8 @@ def search(
             knee = _sweep(found.best, conditions, sweep_max)
         except BadInput as error:  # the recommendation is still worth printing
             warnings.warn(str(error), InputWarning, stacklevel=1)
-    if json:
-        print_json(found.as_json() | ({"sweep": knee} if knee else {}))
-    else:
+    output = found.as_json() | ({"sweep": knee} if knee else {})
+    if not json:
         _print(found, knee)
     if not found.complete:
         why = "stopped" if stopped else f"--budget-s {budget_s:g} ran out"
@@ -252,9 +272,19 @@ def search(
         err().print(
             f"concur: {why} before the search was complete{resume}", style="yellow", soft_wrap=True
         )
-    if stopped:
-        return 130
-    _write_outputs(searcher, emit_config, html)
+    try:
+        if stopped:
+            return 130
+        _write_outputs(searcher, emit_config, html)
+        if rehearse and found.best is None:
+            err().print("concur: no recommendation, so nothing was rehearsed", soft_wrap=True)
+        elif rehearse:
+            output["rehearsal"] = _rehearse(searcher, quiet=json)
+            if not output["rehearsal"]["measured"]["recovered"]:
+                return 1
+    finally:  # the recommendation is worth printing even if a later step fails
+        if json:
+            print_json(output)
     if found.best is not None or found.violations:
         return 1 if found.violations else 0
     return 1 if found.complete and any(trial.misses for trial in found.trials) else 3
@@ -321,6 +351,19 @@ def _sweep(best: "Trial", conditions: dict[str, Any], most: float | None) -> Any
     return found.rows[0].as_json()["sweep"]
 
 
+def _rehearse(searcher: "ProtocolSearch", quiet: bool) -> dict[str, Any]:
+    """Rehearse the recommendation, print its table unless `quiet`, and return it as JSON."""
+    from concur.cli.terminal import err, out, printable
+
+    found = searcher.rehearse(
+        progress=lambda line: err().print(f"concur: rehearsing, {line}", soft_wrap=True)
+    )
+    if not quiet:
+        for line in ("", *str(found).splitlines()):
+            out().print(printable(line, out().encoding), soft_wrap=True)
+    return found.as_json()
+
+
 def _print(found: "SearchResult", sweep: Any) -> None:
     from concur.cli.terminal import out, printable
     from concur.score.formatting import figure
@@ -340,22 +383,35 @@ def _print(found: "SearchResult", sweep: Any) -> None:
         console.print(line, soft_wrap=True)
 
 
-def _check_outputs(protocols: list[str] | None, folder: Path | None, html: Path | None) -> None:
-    """Raise BadInput now if a result could not be written after the search."""
+def _check_outputs(
+    protocols: list[str] | None, folder: Path | None, html: Path | None, rehearse: bool
+) -> None:
+    """Raise BadInput now if a result could not be written or run after the search."""
     if html is not None:
         from concur._internal.output import check_target
         from concur.plot.canvas import require_matplotlib
 
         require_matplotlib()
         check_target("report", html)
-    if folder is not None:
+    if folder is not None or rehearse:
         from concur.score.candidates import candidate
         from concur.search.node_files import check_directory
         from concur.serve.config import runs_on_tcp
 
-        check_directory(folder)
+        if folder is not None:
+            check_directory(folder)
         for name in protocols or ():
             runs_on_tcp(candidate(name).protocol)
+
+
+def _check_client_path(conditions: dict[str, Any]) -> None:
+    """Raise BadInput now if the costs simulate a gateway that cannot serve the workload."""
+    from concur.score.setting import setting
+    from concur.search.node_files import deployed_machine
+
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", InputWarning)  # the search reports them
+        deployed_machine(setting(**conditions))
 
 
 def _write_outputs(searcher: "ProtocolSearch", folder: Path | None, html: Path | None) -> None:

@@ -1,7 +1,6 @@
 """`ProtocolSearch`: plan a search, screen the candidates, and confirm the finalists."""
 
 import dataclasses
-import math
 import os
 import time
 import warnings
@@ -9,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from html import escape
 from pathlib import Path
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 
@@ -24,24 +23,30 @@ from concur.score.comparison import data_frames
 from concur.score.faults import withheld
 from concur.score.setting import Setting, seeds_of, setting
 from concur.search.evaluator import Evaluator
-from concur.search.objective import Objective, objective
+from concur.search.finalists import confirm
+from concur.search.objective import DOWNTIMES, Objective, objective
 from concur.search.recommendation import recommendation
+from concur.search.reproduction import compare_command
 from concur.search.results import Effort, SearchResult, SearchStopped, Trial, ranking
 from concur.search.space import Deployment, Limits, deployments, replica_counts
 from concur.search.store import RunStore
-from concur.search.strategies import FINALISTS, Screening, strategy_named
+from concur.search.strategies import Screening, strategy_named
 from concur.search_hints import two_digits
 from concur.simulate.costs import Costs
 from concur.simulate.networks import Network
 from concur.workloads import Recorded, Workload
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
+
+    from concur.search.rehearsed import Rehearsed
 
 PLACEMENTS = 3
 BUDGET_S_PER_PLACEMENT = 60
 PLACEMENTS_BY_BUDGET_MAX = 30
 SCREENING_SHARE = 0.7
 """The part of a time budget after which screening ends, so that finalists can be confirmed."""
-CONFIRMATIONS_MAX = 3
-"""How often the next best candidates are tried if all finalists fail on the fresh seeds."""
 COMMANDS = 10_000
 ROUND_TRIPS = 20
 """Without faults, a run lasts for this many commands of the fastest candidate, or round trips."""
@@ -62,7 +67,8 @@ class ProtocolSearch:
 
     The constructor says what to search for, and `fit` under which conditions. All candidates run on
     the same seeds and faults, and every history is checked. The finalists are measured again on
-    fresh seeds, and only those figures are recommended.
+    fresh seeds, and only those figures are recommended. They also run with the losses that they
+    must survive, and with pauses, jitter and message loss, which must not cause an election.
 
     Parameters
     ----------
@@ -76,9 +82,12 @@ class ProtocolSearch:
     minimize, maximize : str, optional
         The metric to optimise: one of `compare`, or "machines". Default: minimize "latency_ms_p99".
     require : str or list of str, optional
-        Bounds on the median over the seeds, such as "unavailable_s<2".
+        Bounds on the median over the seeds, such as "unavailable_s<2", or for the clients of one
+        region, "latency_ms_p99@tokyo<200". Those on downtime and on median and p99 latency must
+        also hold after each loss of `survive`.
     survive : int or "region", default 1
         Stay available after the loss of any this many machines, or of any one region.
+        These losses are simulated for the finalists; 0 simulates none.
     consistency : str, optional
         The weakest acceptable model. Default: "linearizable", or any if `protocols` are named.
     replicas : int or list of int, optional
@@ -219,17 +228,19 @@ class ProtocolSearch:
         goal = objective(self.minimize, self.maximize, self.require, self.tradeoff)
         screen, seeds = strategy_named(self.strategy), seeds_of(self.seeds)
         spec = faults if isinstance(faults, str | Schedule) else f"@{os.fspath(faults)}"
-        limits = self._limits(goal, replicas, faults=spec not in ("none", Schedule()))
+        conditions: dict[str, Any] = {
+            "network": network, "workload": workload, "machine": machine, "clients": clients,
+            "seconds": seconds, "warmup_s": warmup_s, "check_s_max": check_s_max, "spares": spares,
+            "leader": leader, "replica_regions": replica_regions, "client_regions": client_regions,
+            "costs": costs, "disk_sync_ms": disk_sync_ms, "cpu_budget": cpu_budget,
+        }  # fmt: skip
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", InputWarning)
-            given = setting(
-                network=network, workload=workload, machine=machine, clients=clients,
-                seconds=seconds, warmup_s=warmup_s, check_s_max=check_s_max, spares=spares,
-                leader=leader, replica_regions=replica_regions, client_regions=client_regions,
-                costs=costs, disk_sync_ms=disk_sync_ms, cpu_budget=cpu_budget,
-            )  # fmt: skip
+            given = setting(**conditions)
         for warning in caught:
             warnings.warn(warning.message, stacklevel=3)
+        goal = goal.located(given)
+        limits = self._limits(goal, replicas, faults=spec not in ("none", Schedule()))
         candidates, skipped = deployments(self.protocols, given, limits)
         timed = seconds is not None or warmup_s is not None
         if not (timed or limits.faults or isinstance(given.workload, Recorded)):
@@ -240,7 +251,7 @@ class ProtocolSearch:
             for name, why in skipped.items()
             if self.protocols is not None or name.startswith("some settings")
         ]
-        notes += _notes(goal, given, candidates, spec, limits.faults)
+        notes += _notes(goal, given, candidates, spec, limits.faults or self.survive != 0)
 
         def report(stage: str, done: int, total: int) -> None:
             if progress is not None:
@@ -248,30 +259,32 @@ class ProtocolSearch:
                 progress(stage, done, total, best if best and best.acceptable else None)
 
         def collect(complete: bool) -> SearchResult:
-            return self._set_results(
-                SearchResult(
-                    objective=goal,
-                    setting=given,
-                    faults=spec.removeprefix("@") if isinstance(spec, str) else "written by hand",
-                    survive=self.survive,
-                    strategy=self.strategy,
-                    trials=ranking(evaluator.trials.values()),
-                    candidates=len(candidates),
-                    complete=complete,
-                    skipped=skipped,
-                    notes=tuple(dict.fromkeys(notes)),
-                    runs=evaluator.runs,
-                    reused=evaluator.reused,
-                    simulated_s=evaluator.simulated_s,
-                )
+            found = SearchResult(
+                objective=goal,
+                setting=given,
+                faults=spec.removeprefix("@") if isinstance(spec, str) else "written by hand",
+                survive=self.survive,
+                strategy=self.strategy,
+                trials=ranking(evaluator.trials.values()),
+                candidates=len(candidates),
+                complete=complete,
+                skipped=skipped,
+                notes=tuple(dict.fromkeys(notes)),
+                runs=evaluator.runs,
+                reused=evaluator.reused,
+                simulated_s=evaluator.simulated_s,
             )
+            if found.best is not None and found.best.effort.final:
+                command = compare_command(found.best, evaluator, conditions)
+                found = msgspec.structs.replace(found, command=command)
+            return self._set_results(found)
 
         with (
             closing(RunStore(self.store)) as store,
             workers(self.backend, self.n_jobs, self.address) as pool,
         ):
             store.prune()
-            evaluator = Evaluator(candidates, given, spec, goal, store, pool, report)
+            evaluator = Evaluator(candidates, given, spec, self.survive, goal, store, pool, report)
             seconds_min = _shortest_s(given, candidates, spec, limits.faults)
             screening = Screening(
                 evaluator, Effort(given.seconds, seeds), seconds_min, self.trials or 30
@@ -310,7 +323,7 @@ class ProtocolSearch:
             survive=self.survive,
             consistency=self.consistency,
             placements=placements,
-            metrics=goal.metrics,
+            metrics=tuple(dict.fromkeys((goal.metric, *(r.subject for r in goal.requirements)))),
             faults=faults,
         )
 
@@ -319,7 +332,7 @@ class ProtocolSearch:
     ) -> bool:
         """Screen and confirm within the budget, and return whether both steps finished."""
         evaluator, finished = screening.evaluator, 0
-        for step, share in ((screen, SCREENING_SHARE), (_confirm, 1.0)):
+        for step, share in ((screen, SCREENING_SHARE), (confirm, 1.0)):
             if self.budget_s is not None:
                 evaluator.deadline_s = started_s + share * self.budget_s
             with suppress(TimeoutError):
@@ -357,6 +370,50 @@ class ProtocolSearch:
 
         return write_node_files(self._fitted(), Path(directory))
 
+    def plot_pareto(self, ax: "Axes | None" = None) -> "Figure":
+        """Draw the Pareto front as a new figure, or into the axes `ax`, and return the figure.
+
+        Raises BadInput without matplotlib, or if no candidate meets the requirements.
+        """
+        from concur.search.report import pareto_figure
+
+        return pareto_figure(self._fitted(), ax)
+
+    @plain_arguments
+    def rehearse(
+        self, seconds: float = 5.0, *, progress: Callable[[str], None] | None = None
+    ) -> "Rehearsed":
+        """Run the recommendation as real processes on this machine, with the network's delays.
+
+        The files of `write_config` run on loopback under the workload. Then the servers of the
+        region whose loss is predicted to cost most are killed, if the placement can survive that.
+
+        Parameters
+        ----------
+        seconds : float, default 5.0
+            How long latency is measured, before the loss and again after it.
+        progress : callable, optional
+            Called with one line for each step.
+
+        Returns
+        -------
+        Rehearsed
+            The `measured` and the `predicted` figures; `str` gives a table of both.
+
+        Raises
+        ------
+        BadInput
+            If there is no recommendation, it can only be simulated, or it does not start.
+
+        Examples
+        --------
+        >>> search = ProtocolSearch(["raft"], survive="region")
+        >>> print(search.fit(network="wan-3").rehearse())  # doctest: +SKIP
+        """
+        from concur.search.rehearsed import rehearse_best
+
+        return rehearse_best(self._fitted(), seconds, progress or (lambda line: None))
+
     def _fitted(self) -> SearchResult:
         if not hasattr(self, "result_"):
             raise BadInput("the search has not run: call fit() first")
@@ -373,26 +430,6 @@ class ProtocolSearch:
     def _repr_html_(self) -> str:
         text = self.recommendation() if hasattr(self, "result_") else repr(self)
         return f'<pre style="white-space: pre-wrap">{escape(text)}</pre>'
-
-
-def _confirm(screening: Screening) -> None:
-    """Measure the finalists on fresh seeds: the best few, and the best with another protocol."""
-    evaluator, full = screening.evaluator, screening.full
-    first = max(full.seeds) + 1
-    fresh = Effort(full.seconds, tuple(range(first, first + max(len(full.seeds), 4))), final=True)
-    for attempt in range(CONFIRMATIONS_MAX):
-        trials = [trial for trial in ranking(evaluator.trials.values()) if not trial.effort.final]
-        # A short run may have missed a requirement by chance, so the nearest misses get one try.
-        trials = [t for t in trials if t.acceptable or (not attempt and t.shortfall < math.inf)]
-        finalists = trials[:FINALISTS]
-        if len({trial.row.protocol for trial in finalists}) == 1:
-            others = (
-                t for t in trials if t.acceptable and t.row.protocol != trials[0].row.protocol
-            )
-            finalists += [other] if (other := next(others, None)) else []
-        confirmed = evaluator.evaluate([trial.index for trial in finalists], fresh, "finalists")
-        if not confirmed or confirmed[0].acceptable:
-            return
 
 
 def _long_enough(given: Setting, candidates: Sequence[Deployment]) -> Setting:
@@ -425,12 +462,11 @@ def _notes(
 ) -> list[str]:
     """Return warnings about conditions under which the objective says little."""
     notes = []
-    if "unavailable_s" in goal.metrics and not faults:
-        notes.append("Without faults nothing is ever unavailable; add --faults leader-crash.")
-    elif "unavailable_s" in goal.metrics:
+    if DOWNTIMES.keys() & goal.metrics:
         notes.append(
-            "unavailable_s counts only gaps of at least 0.5 s in which nothing is answered. To "
-            "catch shorter ones, or stalled writes beside served reads, bound latency_ms_p999."
+            "Downtime counts only gaps of at least 0.5 s, so 0 s can mean a shorter outage."
+            if faults
+            else "Without faults nothing is ever unavailable; add --survive 1 or --faults."
         )
     if given.spares:
         notes.append("Spares take part in the runs, but are not in the recommendation.")

@@ -2,7 +2,7 @@
 
 import math
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
 
 import msgspec
@@ -14,12 +14,12 @@ from concur.score.placement import Placement
 from concur.score.results import row_of
 from concur.score.run import Run, Task, run
 from concur.score.setting import Setting
+from concur.search.failures import Noise, loss_tasks, noise_tasks, shortened
 from concur.search.objective import Miss, Objective
 from concur.search.results import Effort, Trial
 from concur.search.space import Deployment
 from concur.search.store import RunStore, key_of
 from concur.simulate.liveness import PROPERTY as LIVENESS
-from concur.workloads import Recorded
 
 
 class Evaluator:
@@ -27,6 +27,10 @@ class Evaluator:
 
     Attributes
     ----------
+    candidates : list of Deployment
+        The search space. `replace` changes it.
+    noise : dict
+        The runs with noise of the candidates that had them, by index.
     trials : dict
         The latest trial of each candidate, by its index.
     runs, reused : int
@@ -39,9 +43,10 @@ class Evaluator:
 
     def __init__(
         self,
-        candidates: Sequence[Deployment],
+        candidates: list[Deployment],
         given: Setting,
         faults: "str | Schedule",
+        survive: int | str,
         objective: Objective,
         store: RunStore,
         workers: Workers,
@@ -49,52 +54,96 @@ class Evaluator:
     ) -> None:
         self.candidates, self.given, self.faults = candidates, given, faults
         self.objective, self.store, self.workers, self.report = objective, store, workers, report
+        self.survive = survive
+        self.noise: dict[int, Noise] = {}
         self.trials: dict[int, Trial] = {}
         self.runs = self.reused = 0
         self.simulated_s = 0.0
         self.deadline_s: float | None = None
         self._finished: dict[tuple[int, float, int], Run] = {}
+        self._losses: dict[int, tuple[Run, ...]] = {}
+        self._seen: set[str] = set()
         self._unsafe: set[str] = set()
         self._schedules: dict[tuple[int, float, int], Schedule] = {}
 
     def evaluate(self, indices: Sequence[int], effort: Effort, stage: str) -> list[Trial]:
         """Return a trial for each candidate in `indices`, best first. `stage` is for `report`."""
         given = shortened(self.given, effort.seconds)
-        wanted = [(index, effort.seconds, seed) for index in indices for seed in effort.seeds]
         tasks = [
-            self.task(i, given, seed) for i, s, seed in wanted if (i, s, seed) not in self._finished
+            self.task(index, given, seed)
+            for index in indices
+            for seed in effort.seeds
+            if (index, effort.seconds, seed) not in self._finished
         ]
-        keys = {(task.index, task.seed): key_of(task) for task in tasks}
-        done = len(wanted) - len(tasks)
 
-        def add(result: Run) -> None:
-            nonlocal done
-            done += 1
-            self.runs += 1
-            self.simulated_s += effort.seconds
+        def add(_: int, result: Run) -> None:
             self._finished[result.index, effort.seconds, result.seed] = result
             self._record(result.index, effort)
-            self.report(stage, done, len(wanted))
 
-        missing = []
-        for task in tasks:
-            key = keys[task.index, task.seed]
+        self._run(tasks, stage, add)
+        for index in indices:
+            self._record(index, effort)
+        return sorted((self.trials[index] for index in indices), key=lambda trial: trial.order)
+
+    def replace(self, index: int, one: Deployment) -> None:
+        """Put `one` in the place of a candidate. The old trial stands until it is evaluated."""
+        self.candidates[index] = one
+        self._finished = {key: done for key, done in self._finished.items() if key[0] != index}
+
+    def lose(self, indices: Sequence[int], effort: Effort, stage: str) -> None:
+        """Simulate the losses that the candidates must survive. Their next trials include them."""
+        given = shortened(self.given, effort.seconds)
+        tasks = [
+            msgspec.structs.replace(task, index=index)
+            for index in indices
+            for seed in effort.seeds
+            for task in loss_tasks(self.candidates[index], given, self.survive, seed)
+        ]
+        runs = self.run_all(tasks, stage)
+        for index in indices:
+            self._losses[index] = tuple(one for one in runs if one.index == index)
+
+    def with_noise(self, candidates: Sequence[Deployment], seed: int) -> list[Noise]:
+        """Return the runs with and without noise of each of `candidates`."""
+        tasks = [task for one in candidates for task in noise_tasks(one, self.given, seed)]
+        runs = self.run_all(tasks, "pauses, jitter and loss")
+        return list(map(Noise, runs[::2], runs[1::2]))
+
+    def run_all(self, tasks: Sequence[Task], stage: str) -> list[Run]:
+        """Return the result of each task, in order."""
+        runs: dict[int, Run] = {}
+        self._run(tasks, stage, runs.__setitem__)
+        return [runs[position] for position in range(len(tasks))]
+
+    def _run(self, tasks: Sequence[Task], stage: str, add: Callable[[int, Run], None]) -> None:
+        """Call `add` with the position of each task and its result, as soon as that is known."""
+        with closing(self._results(tasks)) as results:
+            for done, result in enumerate(results, 1):
+                task = tasks[result.index]
+                self.runs += 1
+                self.simulated_s += task.setting.seconds
+                add(result.index, msgspec.structs.replace(result, index=task.index))
+                self.report(stage, done, len(tasks))
+
+    def _results(self, tasks: Sequence[Task]) -> Generator[Run, None, None]:
+        """Yield the stored runs and then the new ones, each with its task's position as index."""
+        keys, missing = list(map(key_of, tasks)), []
+        for position, (task, key) in enumerate(zip(tasks, keys, strict=True)):
             if key is not None and (stored := self.store.get(key)) is not None:
-                self.reused += 1
-                add(msgspec.structs.replace(stored, index=task.index))
+                self.reused += key not in self._seen
+                self._seen.add(key)
+                yield msgspec.structs.replace(stored, index=position)
             else:
-                missing.append(task)
+                missing.append(msgspec.structs.replace(task, index=position))
         if missing and self.deadline_s is not None and time.monotonic() >= self.deadline_s:
             raise TimeoutError
         with closing(self.workers.map(run, missing, deadline_s=self.deadline_s)) as results:
             for result in results:
-                key = keys[result.index, result.seed]
+                key = keys[result.index]
                 if key is not None and result.valid != "unknown":  # a longer check may decide
                     self.store.put(key, result)
-                add(result)
-        for index in indices:
-            self._record(index, effort)
-        return sorted((self.trials[index] for index in indices), key=lambda trial: trial.order)
+                    self._seen.add(key)
+                yield result
 
     def task(self, index: int, given: Setting, seed: int) -> Task:
         """Return one run of a candidate."""
@@ -120,10 +169,17 @@ class Evaluator:
         if len(finished) < len(runs) and all(one.valid is not False for one in finished):
             return
         one = self.candidates[index]
-        row = row_of(one.protocol.label, one.protocol, finished, one.regions)
-        misses = self.objective.misses(row) if row.valid is not False else ()
-        self.trials[index] = Trial(index, one, effort, row, misses, self.objective.loss(row))
-        if any(map(_is_unsafe, finished)):
+        lost, noise = self._losses.get(index, ()), self.noise.get(index)
+        further = (noise.noisy, noise.calm) if noise else ()
+        row = row_of(one.protocol.label, one.protocol, finished, one.regions, None, further, lost)
+        if noise and row.reason:  # `row_of` takes further runs for the steps of a sweep
+            reason = row.reason.replace(" of the sweep:", " of the test with noise:", 1)
+            row = msgspec.structs.replace(row, reason=reason)
+        calm = noise.calm_ms_by_region if noise else None
+        misses = self.objective.misses(row, calm) if row.valid is not False else ()
+        loss = self.objective.loss(row)
+        self.trials[index] = Trial(index, one, effort, row, misses, loss, noise)
+        if any(map(_is_unsafe, (*finished, *lost, *further))):
             self._unsafe.add(one.family)
         if one.family in self._unsafe:
             self._disqualify(one.family)
@@ -139,15 +195,3 @@ class Evaluator:
 def _is_unsafe(result: Run) -> bool:
     """Return whether a run broke more than liveness, which poor timeouts can explain."""
     return result.verdict.valid is False or any(v.property != LIVENESS for v in result.violations)
-
-
-def shortened(given: Setting, seconds: float) -> Setting:
-    """Return the setting with a load of `seconds`. A trace is cut to its first requests."""
-    share, load = seconds / given.seconds, given.workload
-    if share >= 1:
-        return given
-    if isinstance(load, Recorded) and given.whole_trace:
-        load = msgspec.structs.replace(load, first=math.ceil(load.operations() * share), digest="")
-        seconds = max(load.duration_s() or seconds, 0.001)
-    warmup_s = given.warmup_s * seconds / given.seconds
-    return msgspec.structs.replace(given, workload=load, seconds=seconds, warmup_s=warmup_s)

@@ -10,7 +10,11 @@ import msgspec
 from concur.errors import BadInput
 from concur.score.findings import FAILED_SHARE_MAX
 from concur.score.formatting import figure
+from concur.score.losses import OUTAGES
+from concur.score.phases import ByRegion
+from concur.score.placement import requests_by_region
 from concur.score.results import ROW_METRICS, Row
+from concur.score.setting import Setting
 from concur.simulate.named_metrics import METRICS
 
 NAMES = (*ROW_METRICS, "machines")
@@ -19,11 +23,53 @@ COSTS = (
     "machines", "cpu_us_per_command", "commands_per_cpu_s", "messages_per_command",
     "bytes_per_command",
 )  # fmt: skip
+DOWNTIMES = {metric: field for field, metric in OUTAGES.items()}
+LATENCIES = {
+    "latency_ms_p50": "p50",
+    "latency_ms_p99": "p99",
+    "read_latency_ms_p50": "read_p50",
+    "write_latency_ms_p50": "write_p50",
+}
+BY_REGION = (*LATENCIES, *DOWNTIMES)
+"""The metrics that are also measured for each client region, and after each loss."""
 
 
 def value_of(row: Row, name: str) -> float | None:
-    """Return a metric of a row, or None if its runs did not produce it."""
+    """Return a metric of a row, or None if unknown. Downtime is the worst with any loss."""
+    if name in DOWNTIMES:
+        return max(measured(row, name).values(), default=None)
     return row.machines if name == "machines" else row.figures.get(name)
+
+
+def measured(
+    row: Row, name: str, region: str | None = None, calm: ByRegion | None = None
+) -> dict[str, float]:
+    """Return a metric by what was lost, with "" for nothing; for the clients of `region` if given.
+
+    `calm` has the latency of reads and writes by region, which the row itself lacks.
+    """
+
+    def pick(latency_ms: ByRegion, down_s: ByRegion) -> float | None:
+        if name in LATENCIES:
+            return latency_ms.get(region or "", {}).get(LATENCIES[name])
+        kinds = down_s.get(region or "", {}).items()
+        return max((s for kind, s in kinds if name.startswith((kind, "unavailable"))), default=None)
+
+    found: dict[str, float | None] = {}
+    if region is None:
+        found[""] = row.machines if name == "machines" else row.figures.get(name)
+    else:
+        own = row.latency_ms_by_region
+        found[""] = pick({region: (calm or {}).get(region, {}) | own.get(region, {})},
+                         row.unavailable_s_by_region)  # fmt: skip
+    for loss in row.losses if name in BY_REGION else ():
+        if region is not None:
+            found[loss.region] = pick(loss.latency_ms_by_region, loss.outage_s_by_region)
+        elif name in LATENCIES:
+            found[loss.region] = loss.latency_ms.get(LATENCIES[name])
+        else:
+            found[loss.region] = getattr(loss, DOWNTIMES[name])
+    return {lost: value for lost, value in found.items() if value is not None}
 
 
 def shown(name: str, value: float | None) -> str:
@@ -45,24 +91,33 @@ class Miss(msgspec.Struct, frozen=True):
 
 
 class Requirement(msgspec.Struct, frozen=True):
-    """A bound on a metric, such as `unavailable_s<2`."""
+    """A bound on a metric, such as `unavailable_s<2`, or `latency_ms_p99@tokyo<200`."""
 
     metric: str
     comparison: str
     bound: float
+    region: str | None = None
+
+    @property
+    def subject(self) -> str:
+        return self.metric if self.region is None else f"{self.metric}@{self.region}"
 
     def __str__(self) -> str:
-        return f"{self.metric}{self.comparison}{self.bound:.10g}"
+        return f"{self.subject}{self.comparison}{self.bound:.10g}"
 
-    def miss(self, row: Row) -> Miss | None:
-        value = value_of(row, self.metric)
-        if value is None:
-            return Miss(f"{self} cannot be judged: no run measured {self.metric}", math.inf)
-        if COMPARISONS[self.comparison](value, self.bound):
+    def miss(self, row: Row, calm: ByRegion | None = None) -> Miss | None:
+        """Return the worst miss, with or without a loss. `measured` documents `calm`."""
+        values = measured(row, self.metric, self.region, calm)
+        if not values and (self.region is None or calm is not None):  # screening may not have it
+            return Miss(f"{self} cannot be judged: no run measured {self.subject}", math.inf)
+        holds = COMPARISONS[self.comparison]
+        gaps = {lost: abs(v - self.bound) for lost, v in values.items() if not holds(v, self.bound)}
+        if not gaps:
             return None
-        gap = abs(value - self.bound)
-        text = f"{self} fails by {shown(self.metric, gap)} (it is {shown(self.metric, value)})"
-        return Miss(text, gap / (abs(self.bound) or 1.0))
+        lost = max(gaps, key=gaps.__getitem__)
+        value = shown(self.metric, values[lost]) + (f" after the loss of {lost}" if lost else "")
+        text = f"{self} fails by {shown(self.metric, gaps[lost])} (it is {value})"
+        return Miss(text, gaps[lost] / (abs(self.bound) or 1.0))
 
 
 class Objective(msgspec.Struct, frozen=True):
@@ -81,6 +136,29 @@ class Objective(msgspec.Struct, frozen=True):
         """The objective's metric, followed by those of the requirements."""
         return tuple(dict.fromkeys((self.metric, *(one.metric for one in self.requirements))))
 
+    @property
+    def depends_on_losses(self) -> bool:
+        """Whether the runs with losses can change a candidate's rank or fail a requirement."""
+        return self.metric in DOWNTIMES or any(r.metric in BY_REGION for r in self.requirements)
+
+    def located(self, given: Setting) -> "Objective":
+        """Return it with the network's names for regions. Raises BadInput if one has no client."""
+        requirements = []
+        for one in self.requirements:
+            if one.region is not None:
+                try:
+                    region = given.network.region(one.region)
+                except BadInput as error:
+                    raise BadInput(f"requirement {one}: {error}") from None
+                if region not in (homes := +requests_by_region(given, given.region_of_clients())):
+                    raise BadInput(
+                        f"requirement {one}: {region} has no clients, expected one of "
+                        f"{', '.join(homes)}"
+                    )
+                one = msgspec.structs.replace(one, region=region)
+            requirements.append(one)
+        return msgspec.structs.replace(self, requirements=tuple(requirements))
+
     def loss(self, row: Row, name: str | None = None) -> float:
         """Return a metric, by default the objective's, with a sign that makes lower better."""
         name = name or self.metric
@@ -89,16 +167,18 @@ class Objective(msgspec.Struct, frozen=True):
             return math.inf
         return -value if higher_is_better(name) else value
 
-    def misses(self, row: Row) -> tuple[Miss, ...]:
+    def misses(self, row: Row, calm: ByRegion | None = None) -> tuple[Miss, ...]:
         """Return what keeps a correct candidate from being recommended.
 
-        Besides the requirements, it must carry the load: failed requests end early, so they would
-        flatter its latency and its cost.
+        Besides the requirements, it must survive its losses and carry the load: failed requests
+        end early, so they would flatter its latency and its cost. `measured` documents `calm`.
         """
         commands, failed = row.figures["commands"] or 0.0, row.figures["unanswered"] or 0.0
         if not commands:
             return (Miss("it answers no command", math.inf),)
-        found = [miss for one in self.requirements if (miss := one.miss(row))]
+        found = [miss for one in self.requirements if (miss := one.miss(row, calm))]
+        if fatal := [loss.region for loss in row.losses if not loss.survived]:
+            found.append(Miss(f"it does not recover from the loss of {' or '.join(fatal)}", 10.0))
         if value_of(row, self.metric) is None:
             found.append(Miss(f"no run measured {self.metric}", math.inf))
         if self.metric not in ("throughput", "commands", "unanswered", "rejected"):
@@ -141,14 +221,19 @@ def _known(name: str | None) -> str:
 
 
 def _requirement(text: str) -> Requirement:
-    match = re.fullmatch(r"\s*(\w+)\s*([<>]=?)\s*(\S+)\s*", str(text))
+    match = re.fullmatch(r"\s*(\w+)\s*(?:@\s*([^<>]*[^<>\s]))?\s*([<>]=?)\s*(\S+)\s*", str(text))
     try:
-        bound = float(match[3]) if match else math.nan
+        bound = float(match[4]) if match else math.nan
     except ValueError:
         bound = math.nan
     if match is None or not math.isfinite(bound):
         raise BadInput(
             f"requirement {text!r}: expected a metric, one of < <= > >=, and a number without a "
-            "unit, as in 'unavailable_s<2'"
+            "unit, as in 'unavailable_s<2' or 'latency_ms_p99@tokyo<200'"
         )
-    return Requirement(_known(match[1]), match[2], bound)
+    if _known(match[1]) not in BY_REGION and match[2]:
+        raise BadInput(
+            f"requirement {text!r}: {match[1]} is not measured by region, expected one of "
+            f"{', '.join(BY_REGION)}"
+        )
+    return Requirement(match[1], match[3], bound, match[2])

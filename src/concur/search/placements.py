@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from itertools import combinations_with_replacement, islice, pairwise, zip_longest
 
-from concur.score.placement import requests_by_region, round_trip_ns
+from concur.score.placement import read_share, requests_by_region, round_trip_ns
 from concur.score.setting import Setting
 from concur.search_hints import RequestPath
 
@@ -23,7 +23,6 @@ Paths = tuple[RequestPath, RequestPath]
 ENUMERATED_MAX = 2000
 BEAM = 12
 """The search ends when no single move improves on any of this many best placements."""
-SAMPLED_COMMANDS = 400
 QUANTILES = {"latency_ms_p50": 0.5, "latency_ms_p99": 0.99, "latency_ms_p999": 0.999}
 MEAN = "latency_ms_mean"
 
@@ -39,7 +38,7 @@ class Arithmetic:
             for a in network.regions
         }
         self.clients = requests_by_region(given, given.region_of_clients())
-        self.read_share = _read_share(given)
+        self.read_share = read_share(given)
         self._sync_ms = given.costs.disk.sync_ns / 1e6
         self._open_loop = given.workload.open_loop
 
@@ -86,11 +85,18 @@ class Arithmetic:
         return self.given.offered() or 1e3 * sum(s[0] for s in self._samples(paths, regions))
 
     def estimate_ms(self, paths: Paths, regions: Regions, metric: str) -> tuple[float, float]:
-        """Return a latency metric and the mean latency. Any other metric gives the mean twice."""
+        """Return a latency metric and the mean latency. Any other metric gives the mean twice.
+
+        `METRIC@REGION` gives the metric for the clients of that region.
+        """
         samples, share = self._samples(paths, regions), self.read_share
+        metric, _, region = metric.partition("@")
         reads = [(read, rate * share) for rate, read, _ in samples]
         writes = [(write, rate * (1 - share)) for rate, _, write in samples]
         mean = sum(ms * rate for ms, rate in reads + writes) / sum(s[0] for s in samples)
+        if region:
+            at = list(self.clients).index(region)
+            reads, writes = [reads[at]], [writes[at]]
         if metric in QUANTILES:
             return _quantile(reads + writes, QUANTILES[metric]), mean
         if metric in ("read_latency_ms_p50", "write_latency_ms_p50"):
@@ -152,10 +158,12 @@ class Arithmetic:
         return list(distinct.values())
 
     def _canonical(self, regions: Regions, keep_first: bool) -> Regions:
-        """Order the followers nearest first, as `compare` does."""
+        """Order the replicas as `compare` does: round robin over their regions, nearest first."""
         home = regions[0] if keep_first else min(regions)
         trip = self.round_trip_ms[home]
-        return tuple(sorted(regions, key=lambda region: (region != home, trip[region], region)))
+        turns = ((turn, region) for region, n in Counter(regions).items() for turn in range(n))
+        ordered = sorted((turn, r != home, trip[r], r) for turn, r in turns)
+        return tuple(region for *_, region in ordered)
 
     def _moves(self, regions: Regions) -> Iterator[Regions]:
         """Yield the placements that differ in one replica, one region's replicas, or the leader."""
@@ -174,16 +182,3 @@ def _quantile(weighted: list[tuple[float, float]], share: float) -> float:
         if left <= 0 < weight:
             return value
     return max(weighted)[0]
-
-
-def _read_share(given: Setting) -> float:
-    """Return the share of read-only commands in a sample of the workload."""
-    kinds: Counter[bool] = Counter()
-    clients = range(0, given.clients, max(given.clients // 20, 1))
-    for index in clients:
-        script = given.workload.client(index, given.clients, 0)
-        for _ in range(SAMPLED_COMMANDS // len(clients)):
-            if (drawn := script.next_command(0, None)) is None:
-                break
-            kinds[given.machine.read_only(drawn[1])] += 1
-    return kinds[True] / max(kinds.total(), 1)

@@ -2,20 +2,24 @@
 
 import shlex
 from collections import Counter
-from collections.abc import Iterator
-
-import msgspec
+from collections.abc import Iterator, Sequence
 
 from concur.node import Config
 from concur.parts.membership import leader_candidates
+from concur.protocols.chain_replication import ChainReplication
+from concur.score.failure_tables import Table, loss_table
 from concur.score.formatting import counted, figure, listed
 from concur.score.results import separated
-from concur.search.objective import shown, value_of
+from concur.search.failures import NOISE, failure_setting, worst_loss
+from concur.search.objective import DOWNTIMES, shown, value_of
+from concur.search.reproduction import parameter_text, specification
 from concur.search.results import SearchResult, Trial, latency_by_region
 from concur.search.space import overloaded_servers, undeployable
+from concur.workloads import Recorded
 
 VIOLATIONS_MAX = 3
 """The most violations that are described; the rest are only counted."""
+COMMANDS_MIN = 100
 
 
 def recommendation(found: SearchResult) -> list[str]:
@@ -25,18 +29,10 @@ def recommendation(found: SearchResult) -> list[str]:
     if best is None:
         lines += nothing_found(found)
     else:
-        lines += [*summary(found, best), "", *_latency_table(best), "", *rivals(found, best)]
+        latency = _aligned([("clients in", "p50 ms", "p99 ms"), *latency_cells(best)])
+        lines += [*summary(found, best), "", *latency, "", *_loss_lines(found, best)]
+        lines += [*failures(found, best), *rivals(found, best), *reproduction(found)]
     return [*lines, "", effort(found), *found.notes]
-
-
-def specification(trial: Trial) -> str:
-    """Return the protocol with its parameters, as `concur compare` and `concur up` accept it."""
-    values = ",".join(f"{k}={_text(v)}" for k, v in trial.deployment.parameters.items())
-    return trial.deployment.name + (f":{values}" if values else "")
-
-
-def _text(value: object) -> str:
-    return value if isinstance(value, str) else msgspec.json.encode(value).decode()
 
 
 def placement(trial: Trial) -> str:
@@ -58,7 +54,7 @@ def name(trial: Trial, other: Trial | None = None) -> str:
     if other is not None and other.row.protocol == text:
         theirs = other.deployment.protocol.get_params()
         own = trial.deployment.protocol.get_params().items()
-        changed = ", ".join(f"{k}={_text(v)}" for k, v in own if v != theirs.get(k))
+        changed = ", ".join(f"{k}={parameter_text(v)}" for k, v in own if v != theirs.get(k))
         text += f" ({changed})" if changed else ""
     return f"{text} on {placement(trial)}"
 
@@ -75,6 +71,8 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
     yield f"Expect {listed([_with_range(best, metric) for metric in metrics])}: {basis}."
     if not best.effort.final:
         yield "It has not been measured on fresh seeds, so these figures may be optimistic."
+    if found.survive and not best.row.losses:
+        yield "Its losses have not been simulated: what it survives is only counted."
     lost = counted(protocol.crash_tolerance(len(regions)), "replica")
     if not protocol.crash_tolerance(len(regions)):
         survives = "It tolerates no failure"
@@ -85,8 +83,16 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
     else:
         survives = f"It survives the loss of {lost}"
     yield f"{survives}. Every history was {best.row.consistency}."
+    if worst := worst_loss(best.row.losses):
+        outage = f"{figure(worst.outage_s)} s" if worst.outage_s else "less than 0.5 s"
+        yield f"The worst simulated loss is that of {worst.region}, with an outage of {outage}."
+    if found.setting.costs.gateway is not None:
+        yield "The figures are for Redis clients, each at the gateway of its nearest server."
+    elif not undeployable(protocol):
+        yield "The figures are for clients that run the protocol, as Concur's Python client does."
     config = Config.of(protocol.roles(), len(regions), 0)
-    if best.row.leader_region and len(set(regions)) > 1 and not leader_candidates(protocol, config):
+    returns = leader_candidates(protocol, config) or isinstance(protocol, ChainReplication)
+    if best.row.leader_region and len(set(regions)) > 1 and not returns:
         yield f"After a failure, the leader of {protocol.label} does not return to its region."
     parameters = protocol.get_params()
     if parameters.get("reads") == "lease" and (drift := parameters.get("clock_drift_ppm_max")):
@@ -102,6 +108,8 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
 def _with_range(trial: Trial, metric: str) -> str:
     low, high = map(figure, trial.row.spread.get(metric, (0.0, 0.0)))
     text = f"{metric} {shown(metric, value_of(trial.row, metric))}"
+    if metric in DOWNTIMES and trial.row.losses:
+        return f"{text} (at worst)"
     return text + (f" ({low} to {high})" if low != high else "")
 
 
@@ -117,11 +125,60 @@ def latency_cells(trial: Trial) -> list[tuple[str, str, str]]:
     ]
 
 
-def _latency_table(trial: Trial) -> Iterator[str]:
-    rows = [("clients in", "p50 ms", "p99 ms"), *latency_cells(trial)]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for region, p50, p99 in rows:
-        yield f"  {region:<{widths[0]}}  {p50:>{widths[1]}}  {p99:>{widths[2]}}"
+def _aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
+    for label, *cells in rows:
+        yield "  ".join(["", label.ljust(first), *map(str.rjust, cells, widths)])
+
+
+def losses(found: SearchResult, trial: Trial) -> Table:
+    """Return the table of `compare --lose` for the losses of a finalist."""
+    table = loss_table({trial.row.protocol: trial.row.losses})
+    if found.survive == "region":
+        return table
+    caption = table.caption.partition(". ")[0] + "."
+    return table._replace(title=f"Loss of {counted(int(found.survive), 'server')}", caption=caption)
+
+
+def _loss_lines(found: SearchResult, trial: Trial) -> Iterator[str]:
+    """Yield the table of losses with a column for each, since there are more client regions."""
+    if trial.row.losses:
+        table = losses(found, trial)
+        names = ["lost", *(loss.region for loss in trial.row.losses)]
+        columns = list(zip(table.headings, *table.lines, strict=True))[1:]
+        yield from (f"{table.title}. {table.caption}", *_aligned([names, *columns]), "")
+
+
+def failures(found: SearchResult, best: Trial) -> Iterator[str]:
+    """Yield what noise does to the recommendation, and the load of the runs with failures."""
+    if any(len(set(loss.leaders)) > 1 for loss in best.row.losses):
+        yield "Where seeds elected different leaders, a median can lie between their latencies."
+    if best.noise is None:
+        return
+    p99 = shown("latency_ms_p99", best.noise.noisy.metrics.get("latency_ms_p99"))
+    text = f"With {NOISE}, its p99 latency is {p99}"
+    if best.disturbed:
+        elections = counted(best.noise.elections, "needless election")
+        yield f"{text}. Warning: that caused {elections}, so raise election_timeout_s."
+    else:
+        yield text + (", and the leader stays." if best.row.leader_region else ".")
+    if (hasty_s := best.deployment.hasty_s) is not None:
+        yield f"With an election timeout of {hasty_s:g} s it did not, so that was lengthened."
+    load = failure_setting(best.deployment, found.setting).workload
+    if load != found.setting.workload:
+        rate = figure(best.noise.calm.metrics.get("throughput"))
+        why = "slowed to last long enough" if isinstance(load, Recorded) else "to keep them quick"
+        yield f"The runs with noise or losses had a load of {rate} commands/s, {why}."
+    runs = [run for loss in best.row.losses for run in loss.runs]
+    if runs and min(run.metrics["commands"] for run in runs) < COMMANDS_MIN:
+        yield f"Warning: with under {COMMANDS_MIN} commands in a run, an outage may go unnoticed."
+
+
+def reproduction(found: SearchResult) -> Iterator[str]:
+    """Yield the command that reproduces the recommendation."""
+    if found.command is not None:
+        yield "To reproduce its figures:"
+        yield f"  {found.command}"
 
 
 def rivals(found: SearchResult, best: Trial) -> Iterator[str]:
@@ -143,8 +200,11 @@ def _difference(found: SearchResult, other: Trial, best: Trial) -> str:
         return f"{text} too."
     share = f" ({abs(gap / best.loss):.1%})" if abs(gap) < abs(best.loss) else ""
     text += f", {shown(metric, abs(gap))}{share} {'worse' if gap > 0 else 'better'}"
-    if metric != "machines" and not separated(best.row, other.row, metric):
+    exact = metric == "machines" or (metric in DOWNTIMES and best.row.losses)
+    if not exact and not separated(best.row, other.row, metric):
         text += ", which is too close to rank"
+    if other.disturbed and not best.disturbed:
+        return f"{text}, and a pause replaces its leader."
     return text + (", and it needs more machines." if gap < 0 else ".")
 
 
@@ -155,6 +215,8 @@ def nothing_found(found: SearchResult) -> Iterator[str]:
     if missing:
         verdict = "meets the requirements" if found.complete else "has met the requirements so far"
         yield f"No candidate {verdict}. The nearest is {name(missing[0])}: {missing[0].reason}."
+        if untested := sum(trial.acceptable and trial.noise is None for trial in found.trials):
+            yield f"{counted(untested, 'lower-ranked candidate')} ran only without losses."
     elif undecided:
         yield f"No history could be checked ({undecided[0].reason}). Raise --check-s-max."
     elif not found.trials:

@@ -2,14 +2,29 @@
 
 from collections.abc import Iterable, Sequence
 from html import escape
+from typing import TYPE_CHECKING
 
 from concur._internal.drawing.palette import INK, MUTED, looks
-from concur.plot.canvas import WIDE_IN, Chart, canvas, plain_numbers, short, svg
+from concur.errors import BadInput
+from concur.plot.canvas import (
+    WIDE_IN,
+    WITH_PYPLOT,
+    Chart,
+    canvas,
+    plain_numbers,
+    require_matplotlib,
+    short,
+    svg,
+)
 from concur.score.formatting import figure
-from concur.score.report.page import document, reproduce
+from concur.score.report.page import document, reproduce, section
 from concur.search import recommendation as words
 from concur.search.objective import shown, value_of
 from concur.search.results import SearchResult, Trial
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
 
 ROWS_MAX = 200
 
@@ -31,7 +46,12 @@ def html(found: SearchResult, *, command: str = "") -> str:
     if best is None:
         lines += words.nothing_found(found)
     else:
-        lines += [*words.summary(found, best), *words.rivals(found, best)]
+        lines += [
+            *words.summary(found, best),
+            *words.failures(found, best),
+            *words.rivals(found, best),
+        ]
+        lines += words.reproduction(found)
     kind = "verdict" if best and not found.violations else "verdict bad"
     parts = [
         f'<header><p class="kicker">PROTOCOL SEARCH</p><h1>{escape(title)}</h1>'
@@ -50,6 +70,8 @@ def html(found: SearchResult, *, command: str = "") -> str:
     if best is not None:
         rows = (map(_text, cells) for cells in words.latency_cells(best))
         parts.append(_section("Expected latency", _table(("clients in", "p50 ms", "p99 ms"), rows)))
+        if best.row.losses:
+            parts.append(section(words.losses(found, best)))
     more = f"Only the best {ROWS_MAX} are listed." if len(found.trials) > ROWS_MAX else ""
     parts.append(_section("Candidates", _list([more]) + _trials(found, found.trials[:ROWS_MAX])))
     skipped = [f"Left out: {name} {why}." for name, why in found.skipped.items()]
@@ -57,7 +79,23 @@ def html(found: SearchResult, *, command: str = "") -> str:
     return document(title, [*parts, reproduce(command), "</main>"])
 
 
-def pareto(found: SearchResult) -> Chart:
+def pareto_figure(found: SearchResult, ax: "Axes | None") -> "Figure":
+    """Return the chart of `pareto` as a pyplot figure, or in `ax`. Raises BadInput."""
+    require_matplotlib()
+    from matplotlib.axes import Axes
+
+    if ax is not None and not isinstance(ax, Axes):
+        raise BadInput(f"plot_pareto: ax is {ax!r:.60}, expected one matplotlib Axes")
+    if not found.pareto:
+        raise BadInput("plot_pareto: no candidate meets the requirements, expected at least one")
+    token = WITH_PYPLOT.set(True)
+    try:
+        return pareto(found, ax).figure
+    finally:
+        WITH_PYPLOT.reset(token)
+
+
+def pareto(found: SearchResult, ax: "Axes | None" = None) -> Chart:
     """Draw the acceptable candidates by objective and trade-off, and join the Pareto front."""
     goal = found.objective
 
@@ -66,8 +104,8 @@ def pareto(found: SearchResult) -> Chart:
 
     trials = [trial for trial in found.trials if trial.acceptable]
     protocols = list(dict.fromkeys(trial.row.protocol for trial in trials))
-    with canvas(WIDE_IN, 4.2) as (drawn, height):
-        axes = drawn.subplots()
+    with canvas(WIDE_IN, 4.2, ax) as (drawn, height):
+        axes = drawn.subplots() if ax is None else ax
         axes.plot(*zip(*sorted(map(point, found.pareto)), strict=True), color=MUTED, linewidth=1.2)
         for protocol, look in zip(protocols, looks([False] * len(protocols)), strict=True):
             own = [trial for trial in trials if trial.row.protocol == protocol]
@@ -91,8 +129,11 @@ def pareto(found: SearchResult) -> Chart:
         axes.set_xlabel(goal.tradeoff)
         axes.set_ylabel(goal.metric)
         axes.grid(True)
-        axes.legend(loc="upper left", bbox_to_anchor=(1.01, 1), frameon=False)
-        drawn.subplots_adjust(left=0.08, right=0.74, top=0.97, bottom=0.5 / height)
+        if ax is None:
+            axes.legend(loc="upper left", bbox_to_anchor=(1.01, 1), frameon=False)
+            drawn.subplots_adjust(left=0.08, right=0.74, top=0.97, bottom=0.5 / height)
+        else:
+            axes.legend()
         described = "; ".join(
             f"{words.name(trial)}: {shown(goal.metric, point(trial)[1])}" for trial in found.pareto
         )

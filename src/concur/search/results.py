@@ -9,7 +9,8 @@ import msgspec
 import concur
 from concur.score.results import ROW_METRICS, Row
 from concur.score.setting import Setting
-from concur.search.objective import Miss, Objective, value_of
+from concur.search.failures import Noise
+from concur.search.objective import BY_REGION, NAMES, Miss, Objective, measured, value_of
 from concur.search.space import Deployment
 
 TIE = 0.01
@@ -34,6 +35,9 @@ class Effort(msgspec.Struct, frozen=True):
 class Trial(msgspec.Struct, frozen=True):
     """The measurement of one candidate.
 
+    Each metric is also an attribute, such as `trial.latency_ms_p99`; it is None if it is unknown.
+    Downtime is the worst with any of the losses, and `row` has it without them.
+
     Attributes
     ----------
     deployment : Deployment
@@ -41,9 +45,11 @@ class Trial(msgspec.Struct, frozen=True):
     effort : Effort
         The `seconds` and `seeds` of the measurement, and whether it is `final`.
     row : Row
-        The metrics and the verdict, as in a comparison.
+        The metrics and the verdict, as in a comparison. A finalist has its `losses` there.
     misses : tuple of Miss
         The requirements that the candidate fails.
+    noise : Noise or None
+        A finalist's run with pauses, late messages and loss, and the `elections` that they caused.
     """
 
     index: int
@@ -52,6 +58,22 @@ class Trial(msgspec.Struct, frozen=True):
     row: Row
     misses: tuple[Miss, ...]
     loss: float
+    noise: Noise | None = None
+
+    def __getattr__(self, name: str) -> float | None:
+        if name not in NAMES:
+            raise AttributeError(
+                f"a trial has no attribute or metric {name!r}", name=name, obj=self
+            )
+        return value_of(self.row, name)
+
+    def __dir__(self) -> list[str]:
+        return [*object.__dir__(self), *NAMES]
+
+    @property
+    def disturbed(self) -> bool:
+        """Whether mere noise caused an election."""
+        return self.noise is not None and self.noise.elections > 0
 
     @property
     def acceptable(self) -> bool:
@@ -67,7 +89,7 @@ class Trial(msgspec.Struct, frozen=True):
         """The sort key. A longer measurement outranks a shorter one, which may have been lucky."""
         effort = -self.effort.final, -self.effort.total_s
         tail_ms = self.row.figures.get("latency_ms_p99") or math.inf
-        quality = self.shortfall, self.loss, self.row.machines, tail_ms, self.index
+        quality = self.shortfall, self.disturbed, self.loss, self.row.machines, tail_ms, self.index
         return self.row.valid is not True, not self.acceptable, *effort, *quality
 
     @property
@@ -95,6 +117,9 @@ class Trial(msgspec.Struct, frozen=True):
             "metrics": {name: row.figures.get(name) for name in ROW_METRICS},
             "spread": row.spread,
             "latency_ms_by_region": latency_by_region(row),
+            "losses": [loss.as_json() for loss in row.losses],
+            "worst": {name: max(measured(row, name).values(), default=None) for name in BY_REGION},
+            "noise": self.noise and self.noise.as_json(),
             "guarantee": row.guarantee,
             "status": self.status,
             "reason": self.reason,
@@ -123,7 +148,7 @@ def ranking(trials: Iterable[Trial]) -> tuple[Trial, ...]:
         trial
         for trial in ranked
         if trial.acceptable
-        and trial.effort == ranked[0].effort
+        and (trial.effort, trial.disturbed) == (ranked[0].effort, ranked[0].disturbed)
         and trial.loss - ranked[0].loss <= TIE * abs(ranked[0].loss)
     ]
     return (*sorted(tied, key=lambda trial: trial.row.machines), *ranked[len(tied) :])
@@ -146,6 +171,8 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
         How many runs the search needed, and how many of those it found in the store.
     simulated_s : float
         The total length of those runs.
+    command : str or None
+        The `concur compare` command that gives the figures of the recommendation.
     """
 
     objective: Objective
@@ -161,6 +188,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     runs: int
     reused: int
     simulated_s: float
+    command: str | None = None
 
     @property
     def best(self) -> Trial | None:
@@ -195,6 +223,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
         for rank, trial in enumerate(self.trials, 1):
             plain = trial.as_json()
             record = {k: v for k, v in plain.items() if not isinstance(v, dict | list)}
+            record.pop("noise", None)
             record |= {"rank": rank, "pareto": trial.index in front, "seeds": len(plain["seeds"])}
             record["replica_regions"] = ",".join(trial.deployment.regions)
             record["estimate_ms"] = trial.deployment.estimate_ms
@@ -213,6 +242,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
         given, best = self.setting, self.best
         return {
             "best": best and best.as_json(),
+            "command": self.command,
             "pareto": [trial.as_json() for trial in self.pareto],
             "evaluated": len(self.trials),
             "complete": self.complete,

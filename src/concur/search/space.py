@@ -28,6 +28,7 @@ class Deployment(msgspec.Struct, frozen=True):
 
     `name` selects the protocol on a command line. `choices` are the decisions that led here, each
     as a name and a value, and `estimate_ms` is the objective's latency by round-trip arithmetic.
+    `tuned` names the parameters that the protocol proposed and the user did not.
     """
 
     name: str
@@ -36,6 +37,9 @@ class Deployment(msgspec.Struct, frozen=True):
     choices: tuple[tuple[str, str], ...]
     estimate_ms: float
     commands_per_s: float
+    tuned: tuple[str, ...] = ()
+    hasty_s: float | None = None
+    """A shorter election timeout that was tried first, and that mere noise triggered."""
 
     @property
     def family(self) -> str:
@@ -224,6 +228,7 @@ class _Space:
             raise BadInput(
                 f"leader region {leader}: expected one of {', '.join(arithmetic.regions)}"
             )
+        asked = _own(self.limits.param_grid, one.protocol)
         shapes = {
             _shape(protocol, replicas): protocol
             for protocol, _ in self._settings(want, replicas, arithmetic.regions, arithmetic)
@@ -249,7 +254,8 @@ class _Space:
                         own = {"replicas": count, "placement": rank, **varied}
                         choices = [(f"{label}.{key}", str(value)) for key, value in own.items()]
                         chosen = (("protocol", label), *choices)
-                        yield Deployment(name, protocol, regions, chosen, estimate_ms, rate)
+                        tuned = tuple(key for key in varied if key not in asked)
+                        yield Deployment(name, protocol, regions, chosen, estimate_ms, rate, tuned)
 
     def _settings(
         self, want: _Wanted, replicas: int, regions: Regions, arithmetic: Arithmetic

@@ -2,7 +2,8 @@
 
 A run is a function of its inputs and the code, so it is stored under a hash of both. Any search
 that needs the same run reuses it, and a change to Concur or to the user's protocol makes old runs
-unreachable. Runs that are `KEEP_DAYS` old are deleted.
+unreachable, so a metric whose meaning has changed is never reused. Runs that are `KEEP_DAYS` old
+are deleted.
 """
 
 import hashlib
@@ -108,7 +109,7 @@ def key_of(task: Task) -> str | None:
     given = msgspec.structs.replace(task.setting, check_s_max=0.0)
     trace = given.workload.recording().digest if isinstance(given.workload, Recorded) else ""
     try:
-        inputs = (trace, task.protocol, task.seed, task.schedule, given, task.placement)
+        inputs = (trace, task.protocol, task.seed, task.schedule, given, task.placement, task.lost)
         text = msgspec.json.encode((inputs, _code(type(given.workload))), enc_hook=_described)
     except (OSError, TypeError):
         return None

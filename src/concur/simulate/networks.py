@@ -238,9 +238,16 @@ def network(
 
 def with_one_way(spec: str, one_way: bool) -> str:
     """Return a network's name or path with the parameter that `--one-way` stands for."""
-    if not one_way:
-        return spec
-    return f"{spec}{':' if _split(spec)[1] is None else ','}one_way=true"
+    return _with(spec, "one_way=true") if one_way else spec
+
+
+def with_regions(spec: str, regions: Sequence[str]) -> str:
+    """Return a network's name or path with the parameter that keeps only `regions`."""
+    return _with(spec, f"regions={'+'.join(regions)}")
+
+
+def _with(spec: str, parameter: str) -> str:
+    return f"{spec}{':' if _split(spec)[1] is None else ','}{parameter}"
 
 
 def _split(spec: str) -> tuple[str, str | None]:

@@ -1,0 +1,117 @@
+"""Write the `concur compare` command that measures a finalist exactly as the search did."""
+
+import os
+import shlex
+import warnings
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from concur.errors import BadInput, InputWarning
+from concur.score.faults import shared_schedule
+from concur.score.losses import EACH_REGION
+from concur.score.setting import Setting
+from concur.search.evaluator import Evaluator
+from concur.search.failures import failure_setting
+from concur.search.results import Trial
+from concur.search.space import Deployment
+from concur.simulate.networks import network, with_regions
+from concur.workloads import Recorded
+
+PASSED_ON = (
+    "workload", "machine", "clients", "client_regions", "costs", "disk_sync_ms", "cpu_budget",
+)  # fmt: skip
+
+
+def specification(trial: Trial) -> str:
+    """Return the protocol with its parameters, as `concur compare` and `concur up` accept it."""
+    return _specification(trial.deployment)
+
+
+def _specification(one: Deployment) -> str:
+    values = ",".join(f"{name}={parameter_text(value)}" for name, value in one.parameters.items())
+    return one.name + (f":{values}" if values else "")
+
+
+def parameter_text(value: object) -> str:
+    """Return the value of a parameter as it is written on a command line."""
+    return value if isinstance(value, str) else msgspec.json.encode(value).decode()
+
+
+def compare_command(trial: Trial, evaluator: Evaluator, conditions: Mapping[str, Any]) -> str:
+    """Return the command for a finalist; `conditions` are the arguments of `fit`.
+
+    An argument that is a Python object, such as a data frame, appears as `WORKLOAD_FILE` or alike.
+    """
+    one, given, seeds = trial.deployment, evaluator.given, trial.effort.seeds
+    options: dict[str, Any] = {"network": _network(conditions["network"], given)}
+    options |= {name: conditions[name] for name in PASSED_ON}
+    if isinstance(given.workload, Recorded):
+        options |= {"seconds": conditions["seconds"], "warmup": conditions["warmup_s"]}
+    else:
+        options |= {"seconds": given.seconds, "warmup": given.warmup_s}
+    options |= {"seeds": f"{seeds[0]}:{seeds[-1] + 1}", "replicas": len(one.regions)}
+    if len(given.network.regions) > 1:
+        options |= {"replica_regions": one.regions, "leader": one.regions[0]}
+    if evaluator.faults != "none":
+        options["faults"] = evaluator.faults
+    if one.protocol.tags.membership:
+        options["spares"] = given.spares
+    if one.protocol.tags.consistency != "linearizable":
+        options["consistency"] = one.protocol.tags.consistency
+    if evaluator.survive == "region" and failure_setting(one, given) == given:
+        options["lose"] = EACH_REGION
+    words = ["concur", "compare", *map(_specification, _sharing_faults(trial, evaluator))]
+    for name, value in options.items():
+        if value is not None:
+            words += [f"--{name.replace('_', '-')}", _word(name, value)]
+    return shlex.join(words)
+
+
+def _word(name: str, value: Any) -> str:
+    if isinstance(value, os.PathLike):
+        return str(os.fspath(value))
+    if isinstance(value, str | int | float):
+        return str(value).removesuffix(".0") if isinstance(value, float) else str(value)
+    return ",".join(value) if name.endswith("regions") else f"{name.upper()}_FILE"
+
+
+def _network(source: Any, given: Setting) -> Any:
+    """Return the network's name, with its regions if the search used only some of a table's."""
+    if not isinstance(source, str | os.PathLike):
+        return source
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", InputWarning)  # the search has reported them
+        try:
+            network(source)
+        except BadInput:
+            return with_regions(os.fspath(source), given.network.regions)
+    return source
+
+
+def _sharing_faults(trial: Trial, evaluator: Evaluator) -> list[Deployment]:
+    """Return the finalist, and those rivals without which it would be given other faults."""
+    one, given = trial.deployment, evaluator.given
+
+    def schedules(group: Sequence[Deployment]) -> list[Any]:
+        return [
+            shared_schedule(
+                evaluator.faults, [each.protocol for each in group], seed=seed,
+                seconds=given.seconds, network=given.network, replicas=len(one.regions),
+                clients=given.clients, spares=given.spares,
+            ).faults
+            for seed in trial.effort.seeds
+        ]  # fmt: skip
+
+    rivals = [c for c in evaluator.candidates if len(c.regions) == len(one.regions)]
+    wanted = schedules(rivals)
+    if schedules([one]) == wanted:
+        return [one]
+    kinds = {(c.name, c.protocol.crash_tolerance(len(c.regions))): c for c in reversed(rivals)}
+    group = list({c.protocol: c for c in (*reversed(kinds.values()), one)}.values())
+    for other in list(group):
+        fewer = [c for c in group if c is not other]
+        if other is not one and schedules(fewer) == wanted:
+            group = fewer
+    return group

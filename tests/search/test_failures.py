@@ -1,0 +1,173 @@
+"""A recommendation holds after its losses and under noise, and `compare` reproduces it."""
+
+import asyncio
+import json
+import shlex
+
+import pytest
+
+from concur import Raft
+from concur.score.setting import setting
+from concur.search import report
+from concur.search.failures import failure_setting, loss_tasks
+from concur.search.space import Deployment
+from tests.cli.helpers import concur, concur_json
+from tests.search.helpers import fit
+
+LIGHT = {"workload": "ycsb-a:rate_total=15,keys=5", "clients": 3}
+NEAR = LIGHT | {"network": "aws-15:regions=virginia+ohio+canada"}
+
+
+def one(protocol="raft:reads=lease", conditions=NEAR, **options):
+    return fit([protocol], conditions, **{"placements": 1, "seeds": 0} | options)
+
+
+@pytest.fixture(scope="module")
+def regional():
+    return one(survive="region")
+
+
+def reproduced(search):
+    done = concur(*shlex.split(search.result_.command)[1:], "--jobs", "1", "--json")
+    assert done.exit_code == 0, done.stderr
+    best = json.loads(json.dumps(search.best_.as_json()))
+    rows = json.loads(done.stdout)["rows"]
+    (row,) = (row for row in rows if row["protocol"].split(":")[0] == best["protocol"])
+    counts = {name: round(best["metrics"][name]) for name in ("commands", "rejected")}
+    assert {name: row[name] for name in best["metrics"]} == best["metrics"] | counts
+    return row, best, done.stderr
+
+
+def test_each_region_is_lost_and_the_worst_outage_is_the_downtime(regional):
+    best = regional.best_
+    outages = {loss.region: loss.outage_s for loss in best.row.losses}
+    assert sorted(outages) == sorted(best.deployment.regions)
+    assert best.unavailable_s == outages[best.row.leader_region] > best.row.unavailable_s == 0
+    assert f"worst simulated loss is that of {best.row.leader_region}" in regional.recommendation()
+    assert "Loss of a region" in regional.recommendation()
+    assert "Loss of a region" in report.html(regional.result_)
+
+
+def test_the_printed_command_gives_the_same_figures_and_no_warning(regional):
+    row, best, warnings = reproduced(regional)
+    assert regional.result_.command in regional.recommendation()
+    assert row["losses"] == best["losses"]
+    assert warnings == ""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("protocols", "conditions", "options"),
+    [
+        (["craq"], {}, {"replicas": 5, "survive": "region"}),
+        (["epaxos"], {"client_regions": ["tokyo", "ireland"]}, {"survive": 1}),
+        (["raft", "zab", "abd"], {"faults": "all", "seconds": 8}, {}),
+        (["raft"], {"workload": "examples/requests.csv", "seconds": None, "clients": None,
+                    "network": "three sites"}, {"survive": "region"}),
+        (["dynamo"], {"network": "lan", "disk_sync_ms": 2}, {}),
+    ],
+)  # fmt: skip
+def test_the_command_reproduces_other_searches(protocols, conditions, options, tmp_path):
+    if conditions.get("network") == "three sites":
+        (tmp_path / "rtt.csv").write_text(
+            "Frankfurt,Dublin,25\nFrankfurt,Virginia,90\nDublin,Virginia,68"
+        )
+        conditions = conditions | {"network": tmp_path / "rtt.csv"}
+    row, best, warnings = reproduced(fit(protocols, conditions, placements=1, **options))
+    assert row["replica_regions"] == best["replica_regions"]
+    assert warnings == ""
+
+
+def test_the_command_names_the_sites_of_a_large_table(tmp_path):
+    pairs = (f"s{a},s{b},{5 + b - a}" for b in range(70) for a in range(b + 1))
+    (tmp_path / "all.csv").write_text("\n".join(["from,to,rtt_ms", *pairs]))
+    sites = {"network": tmp_path / "all.csv", "replica_regions": "s1,s5,s9,s60"}
+    with pytest.warns(UserWarning, match="only the named regions"):
+        search = one(conditions=LIGHT | sites)
+    assert reproduced(search)[2] == ""
+
+
+def test_a_requirement_must_hold_for_a_region_after_each_loss(regional):
+    home = regional.best_.row.leader_region
+    assert regional.best_.row.latency_ms_by_region[home]["p50"] < 20
+    search = one(survive="region", require=f"read_latency_ms_p50@{home.upper()}<5")
+    assert search.best_ is None
+    assert f"read_latency_ms_p50@{home}<5 fails by" in search.recommendation()
+    assert f"after the loss of {home})" in search.recommendation()
+
+
+@pytest.mark.long
+def test_a_bound_on_downtime_finds_a_protocol_without_failover():
+    search = fit(["raft", "abd"], LIGHT, survive="region", require="unavailable_s<0.5")
+    assert search.best_.row.protocol == "abd"
+
+
+def test_a_timeout_that_a_pause_triggers_is_lengthened(regional):
+    assert regional.best_.deployment.hasty_s >= 0.15
+    assert regional.best_protocol_.election_timeout_s[0] >= 0.3
+    assert regional.best_.noise.elections == 0
+
+
+def test_a_timeout_that_the_user_fixed_is_kept_with_a_warning():
+    search = one("raft:reads=lease,election_timeout_s=[0.12,0.15]")
+    assert search.best_params_["election_timeout_s"] == (0.12, 0.15)
+    assert "needless election" in search.recommendation()
+
+
+def test_losses_of_servers_include_the_leader_and_its_nearest_followers():
+    regions = "virginia", "ireland", "tokyo", "virginia", "ireland"
+    candidate = Deployment("raft", Raft(), regions, (), 0.0, 10.0)
+    tasks = loss_tasks(candidate, setting(network="wan-3"), 2, seed=0)
+    lost = [[fault.host for fault in task.schedule.faults] for task in tasks]
+    assert lost == [["r1", "r2"], ["r2", "r3"], ["r3", "r4"], ["r4", "r5"]]
+
+
+def test_by_default_the_loss_of_the_leader_is_simulated():
+    search = one(conditions=LIGHT | {"network": "lan"}, survive=1)
+    assert [(x.region, x.outage_s > 0) for x in search.best_.row.losses][1:] == [("r2", False)]
+    assert search.best_.row.losses[0].leaders == ("lan",) * 4
+
+
+@pytest.mark.parametrize("header", ["time_s", "value_bytes"])
+def test_a_short_trace_is_slowed_until_the_cluster_can_settle(header, tmp_path):
+    rows = (f"{i},get,k" for i in range(1, 3))
+    (tmp_path / "ops.csv").write_text("\n".join([f"{header},f,key", *rows]))
+    given = setting(network="wan-3", workload=tmp_path / "ops.csv")
+    candidate = Deployment("raft", Raft(), given.network.regions, (), 0.0, 10.0)
+    assert failure_setting(candidate, given).seconds > 6
+    assert len(loss_tasks(candidate, given, "region", 0)) == 3
+
+
+def test_the_pareto_front_is_drawn_into_given_axes(regional):
+    from matplotlib.figure import Figure
+
+    figure = Figure()
+    left, right = figure.subplots(1, 2)
+    assert regional.plot_pareto(ax=right) is figure
+    assert (bool(left.collections), right.get_ylabel()) == (False, "latency_ms_p99")
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("processes")
+def test_a_notebook_rehearses_the_loss_of_the_worst_region(regional):
+    async def cell():
+        return regional.rehearse(seconds=1)
+
+    found = asyncio.run(cell())
+    assert (found.measured.lost, found.measured.recovered) == (
+        regional.best_.row.leader_region,
+        True,
+    )
+    assert found.measured.before.keys() == found.predicted.before.keys()
+    assert "write outage s" in str(found)
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("processes")
+def test_a_rehearsal_on_one_site_kills_nothing():
+    found = concur_json(
+        "search", "raft", "--replicas", "3", "--workload", LIGHT["workload"], "--clients", "2",
+        "--seconds", "2", "--jobs", "1", "--rehearse",
+    )["rehearsal"]  # fmt: skip
+    assert found["measured"]["lost"] is None
+    assert found["measured"]["before"]["lan"]["write_ms"] > 0
