@@ -3,7 +3,8 @@
 Each protocol runs with five replicas on wan-5 and three on wan-3, under an even mix of reads and
 writes from every region. The servers in the region of r1, which leads, are then killed. Measured
 figures are medians over the trials, and predicted ones over the seeds. An outage depends on a
-random election timeout, so its range is shown too.
+random election timeout, so its range is shown too. The settled latency depends on who wins the
+election, so it comes from the trials and seeds with the first trial's winner.
 
 The simulator has its default costs, with a fast disk. All nodes share the disk of the temporary
 directory, whose sync time is shown; `TMPDIR=/dev/shm` takes it out of the comparison.
@@ -46,7 +47,8 @@ def compare(
         rehearse_deployment(deployment, given, lost, seconds=seconds) for _ in range(trials)
     ]
     outages = [run.metrics["write_unavailable_s"] for run in loss.runs]
-    return predict(deployment, given, loss, range(seeds)), rehearsals, outages
+    predicted = predict(deployment, given, loss, range(seeds), leader=rehearsals[0].leader)
+    return predicted, rehearsals, outages
 
 
 def error(predicted: float, measured: float) -> float:
@@ -70,11 +72,15 @@ def main() -> None:
             predicted, trials, simulated = compare(
                 name, network, options.trials, options.seeds, options.seconds
             )
-            print(f"\n{name} on {network}, losing {trials[0].lost}")
+            led = f"; then led from {trials[0].leader}, simulated {predicted.leader}"
+            print(f"\n{name} on {network}, losing {trials[0].lost}" + led * bool(predicted.leader))
+            alike = [
+                one for one in trials if not predicted.leader or one.leader == trials[0].leader
+            ]
             table.heading()
-            for phase in ("before", "settled"):
+            for phase, counted in (("before", trials), ("settled", alike)):
                 for region, expected in getattr(predicted, phase).items():
-                    found = [getattr(one, phase).get(region) for one in trials]
+                    found = [getattr(one, phase).get(region) for one in counted]
                     for kind in ("read_ms", "write_ms"):
                         ours = median([getattr(one, kind, None) or float("inf") for one in found])
                         theirs = getattr(expected, kind)

@@ -16,7 +16,8 @@ from concur.errors import BadInput
 from concur.protocols import as_protocol
 from concur.rehearsal import Figures, Latency, Rehearsal, predict, rehearse, side_by_side
 from concur.rehearsal.files import localise, region_of
-from concur.score.losses import Loss
+from concur.score.losses import Loss, lose_regions
+from concur.score.placement import Placement
 from concur.score.setting import setting
 from concur.search.node_files import write_deployment
 from concur.search.space import Deployment
@@ -222,3 +223,15 @@ def test_up_delays_the_clients_of_a_region():
         assert cluster.ask("SET", "x", "1", port=port) == b"+OK\r\n"
         assert time.monotonic() - began > 2 * network("wan-3").one_way_ns[0][2] / 1e9
         assert cluster.stop()[0] in (0, 130)
+
+
+@pytest.mark.long
+def test_the_settled_prediction_is_for_the_leader_that_won():
+    given = setting(network="wan-3", workload="ycsb-a:rate=4", replicas=3, clients=3, seconds=2)
+    deployment = Deployment("raft", as_protocol("raft"), REGIONS, (), 0, 0)
+    (loss,) = lose_regions(deployment.protocol, given, Placement(REGIONS, REGIONS), lose="virginia")
+    for leader, other in (REGIONS[1:], REGIONS[:0:-1]):
+        found = predict(deployment, given, loss, leader=leader)
+        assert found.leader == leader
+        assert found.settled[leader].write_ms < found.settled[other].write_ms
+        assert "won the election" in side_by_side(Rehearsal(before={}, leader=other), found)

@@ -2,17 +2,21 @@
 
 import tempfile
 from collections.abc import Callable, Sequence
+from itertools import islice
 from pathlib import Path
 
 from concur.rehearsal.figures import Figures, Latency, Rehearsal
 from concur.rehearsal.run import rehearse
-from concur.score.losses import Loss
+from concur.score.losses import Loss, loss_task, losses_of
 from concur.score.measurement import Measurement
 from concur.score.phases import ByRegion, Phase, around_faults, median_phase
 from concur.score.placement import Placement
+from concur.score.run import run
 from concur.score.setting import Setting
 from concur.search.node_files import write_deployment
 from concur.search.space import Deployment
+
+FIRST_EXTRA_SEED, EXTRA_SEEDS = 1000, 12
 
 
 def rehearse_deployment(
@@ -36,11 +40,18 @@ def rehearse_deployment(
 
 
 def predict(
-    deployment: Deployment, given: Setting, loss: Loss | None = None, seeds: Sequence[int] = (0,)
+    deployment: Deployment,
+    given: Setting,
+    loss: Loss | None = None,
+    seeds: Sequence[int] = (0,),
+    *,
+    leader: str | None = None,
 ) -> Figures:
     """Return the simulator's figures for a rehearsal, as medians over the `seeds`.
 
-    It simulates the latency without faults. The other figures are those of `loss`.
+    It simulates the latency without faults. The other figures are those of `loss`. The settled
+    latency depends on who wins the election, so pass the rehearsal's `leader`: it then comes from
+    the seeds with a leader in that region, and up to `EXTRA_SEEDS` more are simulated to find one.
     """
     placement = Placement(deployment.regions, given.region_of_clients())
     phases: list[Phase] = []
@@ -56,10 +67,20 @@ def predict(
     sync_ms = given.costs.disk.sync_ns / 1e6
     if loss is None:
         return Figures(before=before, sync_ms=sync_ms)
-    settled = _latencies(loss.latency_ms_by_region)
+    like = loss
+    if leader is not None and loss.survived and any(loss.leaders):
+        more = (
+            run(loss_task(deployment.protocol, given, placement, loss.region, seed))
+            for seed in range(FIRST_EXTRA_SEED, FIRST_EXTRA_SEED + EXTRA_SEEDS)
+        )
+        same = [one for one in loss.runs if one.leader_region_at_end == leader]
+        same = same or list(islice((one for one in more if one.leader_region_at_end == leader), 1))
+        like = losses_of(same)[0] if same else loss
     return Figures(
-        before=before, settled=settled, write_outage_s=loss.write_outage_s, sync_ms=sync_ms
-    )
+        before=before, settled=_latencies(like.latency_ms_by_region), sync_ms=sync_ms,
+        write_outage_s=loss.write_outage_s,
+        leader=" or ".join(sorted(set(filter(None, like.leaders)))) or None,
+    )  # fmt: skip
 
 
 def _latencies(regions: ByRegion) -> dict[str, Latency]:

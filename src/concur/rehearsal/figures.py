@@ -21,12 +21,13 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     """Latency by client region, `before` a region is lost and once the cluster has `settled`.
 
     `write_outage_s` is that of the client region that waited longest; None if nothing was lost.
-    `sync_ms` is the time of a disk sync.
+    `leader` is the region of the leader at the end, if any, and `sync_ms` the time of a disk sync.
     """
 
     before: dict[str, Latency]
     settled: dict[str, Latency] = {}
     write_outage_s: float | None = None
+    leader: str | None = None
     sync_ms: float = 0.0
 
 
@@ -37,8 +38,6 @@ class Rehearsal(Figures, frozen=True, kw_only=True):
     ----------
     lost : str or None
         The region whose servers were killed.
-    leader : str or None
-        The region of the leader at the end, if a replica knows one.
     recovered : bool
         Whether all regions were served again. If not, the outage lasted until the rehearsal ended.
     failed : int
@@ -48,7 +47,6 @@ class Rehearsal(Figures, frozen=True, kw_only=True):
     """
 
     lost: str | None = None
-    leader: str | None = None
     recovered: bool = True
     failed: int = 0
     late_ms: float = 0.0
@@ -81,6 +79,11 @@ def side_by_side(measured: Rehearsal, predicted: Figures) -> str:
     lines = [f"{row[0]:<{width}}" + "".join(f"{cell:>12}" for cell in row[1:]) for row in rows]
     if not measured.recovered:
         lines.append(f"The cluster did not recover from the loss of {measured.lost}.")
+    if measured.leader and predicted.leader and measured.leader != predicted.leader:
+        lines.append(
+            f"A replica in {measured.leader} won the election. The prediction without "
+            f"{measured.lost} is for a leader in {predicted.leader}."
+        )
     if measured.failed:
         lines.append(f"Requests that ended without a result: {measured.failed:,}.")
     if predicted.sync_ms and measured.sync_ms > predicted.sync_ms + SYNC_MS_OVER_MAX:
