@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.cli.helpers import concur_json
 from tests.scale import LONG
 from tests.tidy.repository import ROOT
@@ -15,31 +17,42 @@ def blocks(page, language):
     return re.findall(rf"```{language}\n(.*?)```", (ROOT / "docs" / page).read_text("utf-8"), re.S)
 
 
-def shortened(block):
-    """In the short suite, replay only the start of the trace, in one process."""
-    if LONG or not block.startswith("concur compare"):
-        return block
-    return f"{block.rstrip()} --seconds 4 --jobs 1"
-
-
-def test_the_guide_to_choosing_a_protocol_reaches_its_decision(tmp_path):
-    (tmp_path / "examples").symlink_to(ROOT / "examples")
+def run_guide(steps, folder):
+    """Run shell blocks in `folder`, and return the words that each printed."""
+    (folder / "examples").symlink_to(ROOT / "examples")
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-    _, protocols, settings, region = (
+    return [
         " ".join(
             subprocess.run(
-                ["sh", "-ec", shortened(block)], cwd=tmp_path, env=os.environ | {"PATH": path},
+                ["sh", "-ec", block], cwd=folder, env=os.environ | {"PATH": path},
                 capture_output=True, text=True, check=True,
             ).stdout.split()
         )
-        for block in blocks("choose.md", "sh")
-    )  # fmt: skip
+        for block in steps
+    ]  # fmt: skip
+
+
+def test_the_guide_to_choosing_a_protocol_compares_and_loses_regions(tmp_path):
+    table, protocols, region, _ = blocks("choose.md", "sh")
+    if not LONG:  # replay only the start of the trace, in one process
+        protocols = f"{protocols.rstrip()} --seconds 4 --jobs 1"
+        region = f"{region.rstrip()} --seconds 8 --seeds 0:1 --jobs 1"
+    _, protocols, region = run_guide([table, protocols, region], tmp_path)
     assert "Leader in Frankfurt (best for these clients)" in protocols
-    assert re.match(r"- Median latency: [^-]* too close to rank", protocols)
-    assert re.match(r"- Lowest median latency: raft:reads=lease[^-]* lower than raft\.", settings)
-    assert "Least CPU per command (modelled): raft:reads=lease, " in region
-    assert "Every history is linearizable" in region
-    assert "region Frankfurt down" in (tmp_path / "report.html").read_text("utf-8")
+    assert re.match(r"- Lowest median latency: raft:reads=lease", protocols)
+    outages = dict(re.findall(r"raft:reads=lease - (\w+) (\S+)", region))
+    assert outages["Dublin"] == outages["Virginia"] == "0/0" != outages["Frankfurt"]
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("processes")
+def test_the_guide_to_choosing_a_protocol_ends_with_a_rehearsed_cluster(tmp_path):
+    table, *_, search = blocks("choose.md", "sh")
+    _, found = run_guide([table, search], tmp_path)
+    assert found.startswith("Run raft on 3 replicas")
+    assert "write outage s, losing Frankfurt" in found
+    assert len(list((tmp_path / "nodes").glob("*.toml"))) == 3
+    assert "Loss of a region" in (tmp_path / "report.html").read_text("utf-8")
 
 
 def test_the_documented_fault_schedule_runs(tmp_path):

@@ -5,11 +5,15 @@ import json
 import shlex
 
 import pytest
+from msgspec.structs import replace
 
 from concur import Raft
+from concur.score.losses import losses_of
+from concur.score.phases import Phase
 from concur.score.setting import setting
 from concur.search import report
 from concur.search.failures import failure_setting, loss_tasks
+from concur.search.objective import Requirement
 from concur.search.space import Deployment
 from tests.cli.helpers import concur, concur_json
 from tests.search.helpers import fit
@@ -70,7 +74,7 @@ def test_the_printed_command_gives_the_same_figures_and_no_warning(regional):
 def test_the_command_reproduces_other_searches(protocols, conditions, options, tmp_path):
     if conditions.get("network") == "three sites":
         (tmp_path / "rtt.csv").write_text(
-            "Frankfurt,Dublin,25\nFrankfurt,Virginia,90\nDublin,Virginia,68"
+            "from,Frankfurt,Dublin,Virginia\nFrankfurt,1,25,90\nDublin,,1,68\nVirginia,,,1"
         )
         conditions = conditions | {"network": tmp_path / "rtt.csv"}
     row, best, warnings = reproduced(fit(protocols, conditions, placements=1, **options))
@@ -93,7 +97,17 @@ def test_a_requirement_must_hold_for_a_region_after_each_loss(regional):
     search = one(survive="region", require=f"read_latency_ms_p50@{home.upper()}<5")
     assert search.best_ is None
     assert f"read_latency_ms_p50@{home}<5 fails by" in search.recommendation()
-    assert f"after the loss of {home})" in search.recommendation()
+    assert f"after the loss of {home}" in search.recommendation()
+
+
+def test_a_bound_on_latency_must_hold_for_each_leader_that_may_take_over(regional):
+    row = regional.best_.row
+    quick, slow = (
+        replace(row.losses[0].runs[0], leader_region_at_end=leader, phases={"settled": phase})
+        for leader, phase in (("a", Phase({"p50": 1}, {})), ("b", Phase({"p50": 900}, {})))
+    )
+    row = replace(row, losses=losses_of([quick, quick, slow]))
+    assert "if b takes over" in Requirement("latency_ms_p50", "<", 500).miss(row).text
 
 
 @pytest.mark.long
@@ -122,6 +136,7 @@ def test_losses_of_servers_include_the_leader_and_its_nearest_followers():
     assert lost == [["r1", "r2"], ["r2", "r3"], ["r3", "r4"], ["r4", "r5"]]
 
 
+@pytest.mark.long
 def test_by_default_the_loss_of_the_leader_is_simulated():
     search = one(conditions=LIGHT | {"network": "lan"}, survive=1)
     assert [(x.region, x.outage_s > 0) for x in search.best_.row.losses][1:] == [("r2", False)]

@@ -3,14 +3,14 @@
 import math
 import operator
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
 from concur.errors import BadInput
 from concur.score.findings import FAILED_SHARE_MAX
 from concur.score.formatting import figure
-from concur.score.losses import OUTAGES
+from concur.score.losses import OUTAGES, Loss, losses_of
 from concur.score.phases import ByRegion
 from concur.score.placement import requests_by_region
 from concur.score.results import ROW_METRICS, Row
@@ -62,7 +62,8 @@ def measured(
         own = row.latency_ms_by_region
         found[""] = pick({region: (calm or {}).get(region, {}) | own.get(region, {})},
                          row.unavailable_s_by_region)  # fmt: skip
-    for loss in row.losses if name in BY_REGION else ():
+    losses = row.losses if name in BY_REGION else ()
+    for loss in _by_leader(losses) if name in LATENCIES else losses:
         if region is not None:
             found[loss.region] = pick(loss.latency_ms_by_region, loss.outage_s_by_region)
         elif name in LATENCIES:
@@ -70,6 +71,18 @@ def measured(
         else:
             found[loss.region] = getattr(loss, DOWNTIMES[name])
     return {lost: value for lost, value in found.items() if value is not None}
+
+
+def _by_leader(losses: Iterable[Loss]) -> Iterator[Loss]:
+    """Split each loss by the leader that took over. Any of them may win in a real cluster."""
+    for loss in losses:
+        if len(leaders := dict.fromkeys(loss.leaders)) == 1:
+            yield loss
+            continue
+        for leader in leaders:
+            (part,) = losses_of(run for run in loss.runs if run.leader_region_at_end == leader)
+            suffix = f", if {leader} takes over" if leader else ""
+            yield msgspec.structs.replace(part, region=loss.region + suffix)
 
 
 def shown(name: str, value: float | None) -> str:
