@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from concur import Raft
+from concur.rehearsal.recommendation import rehearse_search
 from concur.score.losses import losses_of
 from concur.score.phases import Phase
 from concur.score.setting import setting
@@ -68,6 +69,7 @@ def test_the_printed_command_gives_the_same_figures_and_no_warning(regional):
         (["raft", "zab", "abd"], {"faults": "all", "seconds": 8}, {}),
         (["raft"], {"workload": "examples/requests.csv", "seconds": None, "clients": None,
                     "network": "three sites"}, {"survive": "region"}),
+        ([Raft()], {"network": "lan", "workload": None, "clients": None, "seconds": None}, {}),
         (["dynamo"], {"network": "lan", "disk_sync_ms": 2}, {}),
     ],
 )  # fmt: skip
@@ -166,7 +168,7 @@ def test_the_pareto_front_is_drawn_into_given_axes(regional):
 @pytest.mark.xdist_group("processes")
 def test_a_notebook_rehearses_the_loss_of_the_worst_region(regional):
     async def cell():
-        return regional.rehearse(seconds=1)
+        return rehearse_search(regional, seconds=1)
 
     found = asyncio.run(cell())
     assert (found.measured.lost, found.measured.recovered) == (

@@ -354,9 +354,10 @@ def _sweep(best: "Trial", conditions: dict[str, Any], most: float | None) -> Any
 def _rehearse(searcher: "ProtocolSearch", quiet: bool) -> dict[str, Any]:
     """Rehearse the recommendation, print its table unless `quiet`, and return it as JSON."""
     from concur.cli.terminal import err, out, printable
+    from concur.rehearsal.recommendation import rehearse_search
 
-    found = searcher.rehearse(
-        progress=lambda line: err().print(f"concur: rehearsing, {line}", soft_wrap=True)
+    found = rehearse_search(
+        searcher, progress=lambda line: err().print(f"concur: rehearsing, {line}", soft_wrap=True)
     )
     if not quiet:
         for line in ("", *str(found).splitlines()):

@@ -40,8 +40,6 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
     from matplotlib.figure import Figure
 
-    from concur.search.rehearsed import Rehearsed
-
 PLACEMENTS = 3
 BUDGET_S_PER_PLACEMENT = 60
 PLACEMENTS_BY_BUDGET_MAX = 30
@@ -50,6 +48,8 @@ SCREENING_SHARE = 0.7
 COMMANDS = 10_000
 ROUND_TRIPS = 20
 """Without faults, a run lasts for this many commands of the fastest candidate, or round trips."""
+SECONDS_MIN = 0.1
+"""The shortest run that `compare` accepts, and can therefore reproduce."""
 WARMUP_SHARE = 0.3
 """Such runs are short, and some protocols first adapt to the network."""
 SHORTEST_COMMANDS = 150
@@ -379,41 +379,6 @@ class ProtocolSearch:
 
         return pareto_figure(self._fitted(), ax)
 
-    @plain_arguments
-    def rehearse(
-        self, seconds: float = 5.0, *, progress: Callable[[str], None] | None = None
-    ) -> "Rehearsed":
-        """Run the recommendation as real processes on this machine, with the network's delays.
-
-        The files of `write_config` run on loopback under the workload. Then the servers of the
-        region whose loss is predicted to cost most are killed, if the placement can survive that.
-
-        Parameters
-        ----------
-        seconds : float, default 5.0
-            How long latency is measured, before the loss and again after it.
-        progress : callable, optional
-            Called with one line for each step.
-
-        Returns
-        -------
-        Rehearsed
-            The `measured` and the `predicted` figures; `str` gives a table of both.
-
-        Raises
-        ------
-        BadInput
-            If there is no recommendation, it can only be simulated, or it does not start.
-
-        Examples
-        --------
-        >>> search = ProtocolSearch(["raft"], survive="region")
-        >>> print(search.fit(network="wan-3").rehearse())  # doctest: +SKIP
-        """
-        from concur.search.rehearsed import rehearse_best
-
-        return rehearse_best(self._fitted(), seconds, progress or (lambda line: None))
-
     def _fitted(self) -> SearchResult:
         if not hasattr(self, "result_"):
             raise BadInput("the search has not run: call fit() first")
@@ -436,7 +401,7 @@ def _long_enough(given: Setting, candidates: Sequence[Deployment]) -> Setting:
     """Return the setting with the default length of a run without faults."""
     fastest = min(max(one.commands_per_s for one in candidates), COMMANDS_PER_S_MAX)
     needed_s = max(COMMANDS / fastest, ROUND_TRIPS * given.round_trip_max_s())
-    seconds = min(two_digits(needed_s), given.seconds)
+    seconds = min(two_digits(max(needed_s, SECONDS_MIN)), given.seconds)
     return msgspec.structs.replace(
         given, seconds=seconds, warmup_s=two_digits(WARMUP_SHARE * seconds)
     )

@@ -83,9 +83,11 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
     else:
         survives = f"It survives the loss of {lost}"
     yield f"{survives}. Every history was {best.row.consistency}."
-    if worst := worst_loss(best.row.losses):
-        outage = f"{figure(worst.outage_s)} s" if worst.outage_s else "less than 0.5 s"
+    if (worst := worst_loss(best.row.losses)) and worst.outage_s:
+        outage = f"{figure(worst.outage_s)} s"
         yield f"The worst simulated loss is that of {worst.region}, with an outage of {outage}."
+    elif worst:
+        yield "No simulated loss caused a gap in service that was long enough to count as downtime."
     if found.setting.costs.gateway is not None:
         yield "The figures are for Redis clients, each at the gateway of its nearest server."
     elif not undeployable(protocol):

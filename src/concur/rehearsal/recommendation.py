@@ -8,11 +8,14 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.notebook import plain_arguments
 from concur.errors import BadInput, between
-from concur.rehearsal import Figures, Rehearsal, predict, rehearse_deployment, side_by_side
+from concur.rehearsal.deployment import predict, rehearse_deployment
+from concur.rehearsal.figures import Figures, Rehearsal, side_by_side
 from concur.score.losses import Loss, losses_of
 from concur.score.run import run
-from concur.search.failures import failure_setting, loss_tasks, noise_tasks, worst_loss
+from concur.search import ProtocolSearch
+from concur.search.failures import failure_setting, loss_tasks, worst_loss
 from concur.search.results import SearchResult, Trial
 from concur.search.space import overloaded_servers
 from concur.serve.config import runs_on_tcp
@@ -36,13 +39,46 @@ class Rehearsed(msgspec.Struct, frozen=True):
         return dict(msgspec.to_builtins(self))
 
 
-def rehearse_best(
-    found: SearchResult, seconds: float, progress: Callable[[str], None]
+@plain_arguments
+def rehearse_search(
+    search: ProtocolSearch,
+    seconds: float = 5.0,
+    *,
+    progress: Callable[[str], None] = lambda line: None,
 ) -> Rehearsed:
-    """Do the work of `ProtocolSearch.rehearse`, which documents it."""
+    """Run a search's recommendation as real processes on this machine, with the network's delays.
+
+    The files of `write_config` run on loopback under the workload. Then the servers of the
+    region whose loss is predicted to cost most are killed, if the placement can survive that.
+
+    Parameters
+    ----------
+    search : ProtocolSearch
+        A search that has been fitted.
+    seconds : float, default 5.0
+        How long latency is measured, before the loss and again after it.
+    progress : callable, optional
+        Called with one line for each step.
+
+    Returns
+    -------
+    Rehearsed
+        The `measured` and the `predicted` figures; `str` gives a table of both.
+
+    Raises
+    ------
+    BadInput
+        If there is no recommendation, it can only be simulated, or it does not start.
+
+    Examples
+    --------
+    >>> search = ProtocolSearch(["raft"], survive="region")
+    >>> print(rehearse_search(search.fit(network="wan-3")))  # doctest: +SKIP
+    """
     between("seconds", seconds, 0.1, 3600)
-    if (best := found.best) is None:
-        raise BadInput("there is no recommendation, so nothing can be rehearsed")
+    found: SearchResult | None = getattr(search, "result_", None)
+    if found is None or (best := found.best) is None:
+        raise BadInput("there is no recommendation to rehearse, expected a search that found one")
     one, notes = best.deployment, []
     runs_on_tcp(one.protocol)
     given, worst = failure_setting(one, found.setting), _worst_region(found, best)
@@ -52,17 +88,11 @@ def rehearse_best(
     )
     if worst is None:
         notes.append("No region was killed: this placement cannot survive the loss of each.")
-    elif worst.leaders[0] is not None and set(worst.leaders) != {measured.leader}:
-        # Latency depends on which replica wins the election, so compare like with like.
-        if alike := [r for r in worst.runs if r.leader_region_at_end == measured.leader]:
-            (worst,) = losses_of(alike)
-            notes.append(f"The prediction is from the seeds in which {measured.leader} took over.")
-        else:
-            notes.append(f"The new leader was in {measured.leader}, unlike in any simulated run.")
     if given.workload != found.setting.workload:
         notes.append("Both columns are for the lighter load of the runs with losses.")
-        given = noise_tasks(one, found.setting, 0)[0].setting
-    return Rehearsed(measured, predict(one, given, worst, best.effort.seeds), tuple(notes))
+        given = loss_tasks(one, found.setting, 1, 0)[0].setting  # long enough at that load
+    predicted = predict(one, given, worst, best.effort.seeds, leader=measured.leader)
+    return Rehearsed(measured, predicted, tuple(notes))
 
 
 def _worst_region(found: SearchResult, best: Trial) -> Loss | None:
