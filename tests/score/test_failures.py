@@ -96,6 +96,14 @@ def test_a_loss_that_is_not_survived_has_no_figures(lost):
     assert "no recovery" in lost._repr_html_()
 
 
+def test_a_loss_names_the_new_leader_although_the_run_ends_before_it_heals(tmp_path):
+    trace = tmp_path / "trace.csv"
+    trace.write_text("time_s,f,key,value\n" + "".join(f"{i / 4},put,k,v{i}\n" for i in range(80)))
+    (row,) = compare("raft", lose="virginia", n_jobs=1, **SMALL | {"workload": trace}).rows
+    (loss,) = row.losses
+    assert loss.leaders in (("ireland",), ("tokyo",))
+
+
 def test_a_row_has_its_metrics_as_attributes(lost):
     row = lost.rows[0]
     assert row.latency_ms_p50 == row.figures["latency_ms_p50"] > 0

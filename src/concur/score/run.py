@@ -139,7 +139,7 @@ def run(task: Task) -> Run:
         latencies=_histogram(samples.latencies),
         latency_ms_by_region=_by_region(samples, task.placement.clients),
         leader_region=done.leader_,
-        leader_region_at_end=done.leader_before_healing_ if task.lost else done.leader_region(),
+        leader_region_at_end=(task.lost and done.leader_before_healing_) or done.leader_region(),
         leader_at_faults=tuple(done.leader_at_faults_),
         slow_paths=None if slow is None else {path: n / writes for path, n in slow.items()},
         queued_share=samples.queued / max(len(samples.due), 1),
