@@ -6,6 +6,7 @@ text block behind that line is replaced by what it printed. Run it after a chang
     python docs/readme.py [PAGE ...]
 """
 
+import argparse
 import os
 import re
 import subprocess
@@ -20,7 +21,7 @@ EXAMPLE = re.compile(
     r"```(?P<kind>python|sh)\n(?P<code>[^`]*?)```\n\n<!-- example:(?P<name>\w+) -->\n"
     r"```text\n(?P<output>[^`]*?)```"
 )
-LINES_MAX = 48
+LINES_MAX = 64
 FILE = re.compile(r"cat > (\S+) <<'END'\n(.*?\n)END", re.S)
 HEADER = "from concur import MultiPaxos, Simulation\n"
 
@@ -40,6 +41,9 @@ def output(kind: str, code: str, folder: str) -> str:
 
 
 def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("pages", nargs="*", type=Path, default=PAGES, metavar="PAGE")
+    pages = parser.parse_args().pages
     with tempfile.TemporaryDirectory() as folder:
 
         def run(found: re.Match[str]) -> str:
@@ -49,7 +53,7 @@ def main() -> None:
             return f"{head}{text}\n```"
 
         Path(folder, "examples").symlink_to(ROOT / "examples")
-        for page in map(Path, sys.argv[1:] or PAGES):
+        for page in pages:
             for name, content in FILE.findall(page.read_text()):
                 Path(folder, name).write_text(content)
             page.write_text(EXAMPLE.sub(run, page.read_text()))

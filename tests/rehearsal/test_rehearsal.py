@@ -13,8 +13,10 @@ import pytest
 from msgspec.structs import replace
 
 from concur.errors import BadInput
+from concur.machines import kv, redis
 from concur.protocols import as_protocol
 from concur.rehearsal import Figures, Latency, Rehearsal, predict, rehearse, side_by_side
+from concur.rehearsal.clients import as_redis
 from concur.rehearsal.files import localise, region_of
 from concur.score.losses import Loss, lose_regions
 from concur.score.placement import Placement
@@ -42,10 +44,27 @@ def emit(folder: Path, name: str = "raft", load: str = LOAD, gateway: bool = Fal
     return write_deployment(deployment, given, folder / "nodes")
 
 
-@pytest.mark.parametrize(("gateway", "machine"), [(False, "kv"), (True, "redis")])
-def test_the_files_have_the_simulated_client_path(tmp_path, gateway, machine):
-    values = tomllib.loads(emit(tmp_path, gateway=gateway)[0].read_text())
-    assert (values["machine"], bool(values["listen"]["redis"])) == (machine, gateway)
+@pytest.mark.parametrize("load", [LOAD, "ycsb-f"])
+@pytest.mark.parametrize(("gateway", "clients"), [(False, "the Python"), (True, "Redis")])
+def test_the_files_have_a_gateway_and_name_the_clients_of_the_figures(
+    tmp_path, load, gateway, clients
+):
+    text = emit(tmp_path, load=load, gateway=gateway)[0].read_text()
+    values = tomllib.loads(text)
+    assert (values["machine"], values["listen"]["redis"]) == ("redis", "127.0.0.1:6401")
+    assert f"are for {clients} client" in text
+
+
+def test_kv_commands_have_the_same_effect_on_the_redis_machine():
+    machine = redis.Redis()
+    state = machine.initial()
+    for command, expected in [
+        (kv.Put("k", 1), b"1"), (kv.Append("k", "a"), b"1a"), (kv.Cas("k", b"1a", "b"), b"b"),
+        (kv.Put("k", None), None), (kv.Cas("k", None, "c"), b"c"), (kv.Delete("k"), None),
+    ]:  # fmt: skip
+        state, _ = machine.run(state, machine.encode(as_redis(command)))
+        _, result = machine.run(state, machine.encode(as_redis(kv.Get("k"))))
+        assert machine.decode_result(result) == expected
 
 
 def test_scans_are_not_sent_to_a_redis_gateway(tmp_path):
@@ -76,6 +95,8 @@ def test_bad_arguments_start_nothing(tmp_path):
         rehearse(files[:2], "wan-3", LOAD)
     with pytest.raises(BadInput, match="oregon: has no server"):
         rehearse(files, "wan-5", LOAD, lose="oregon")
+    with pytest.raises(BadInput, match="gateway: the node files have none"):
+        rehearse(emit(tmp_path / "scans", load="ycsb-e"), "wan-3", LOAD, gateway=True)
 
 
 def test_a_relay_delays_both_ways_and_keeps_order(tmp_path):
@@ -119,7 +140,7 @@ def test_the_table_has_each_figure_and_its_difference():
 @pytest.mark.parametrize(("name", "gateway"), [("raft", False), ("craq", True)])
 def test_a_cluster_survives_the_loss_of_its_leaders_region(tmp_path, name, gateway):
     files = emit(tmp_path, name, gateway=gateway)
-    found = rehearse(files, "wan-3", LOAD, lose="virginia", seconds=1.5)
+    found = rehearse(files, "wan-3", LOAD, lose="virginia", gateway=gateway, seconds=1.5)
     assert found.recovered
     assert found.leader in ("ireland", "tokyo")
     assert found.write_outage_s >= 0.5

@@ -1,12 +1,14 @@
 """`ProtocolSearch`: what it recommends, on which evidence, and what it rejects."""
 
 import tomllib
+import warnings
 import xml.etree.ElementTree as ET
 
 import pytest
 
 from concur import ProtocolSearch, Raft, compare
 from concur.errors import BadInput
+from concur.score.compare import prepare
 from concur.search import SearchStopped, report
 from concur.search.recommendation import specification
 from concur.serve.config import read
@@ -184,8 +186,41 @@ def test_a_recommendation_names_the_only_commands_that_its_protocol_serves():
     assert "abd serves only Get, Put and Delete on the kv machine" in " ".join(text.split())
 
 
-def test_a_winner_that_serves_only_some_commands_says_so_and_gets_the_simulated_machine(tmp_path):
+def test_a_winner_that_serves_only_some_commands_says_so_and_still_gets_a_redis_port(tmp_path):
     search = fit(["abd"], {"leader": "tokyo"}, placements=1)
     assert "serves only Get, Put and Delete" in search.recommendation()
     assert "--leader only puts a replica in tokyo" in search.recommendation()
-    assert read(search.write_config(tmp_path)[0]).machine == "kv"
+    assert read(search.write_config(tmp_path)[0]).listen.redis
+
+
+def test_the_gateway_of_the_files_is_simulated_and_held_to_the_requirements(tmp_path):
+    def abd(gateway=False, **options):
+        where = {"replica_regions": "virginia,ireland,oregon", "client_regions": "tokyo"}
+        return fit(
+            ["abd"], where | {"network": "wan-5", "gateway": gateway}, placements=1, **options
+        )
+
+    found = abd().result_
+    python_ms, redis_ms = found.best.latency_ms_p50, found.gateway.latency_ms_p50
+    assert redis_ms > python_ms + 1
+    bound = f"latency_ms_p50<{(python_ms + redis_ms) / 2:.1f}"
+    search = abd(require=bound)
+    header = " ".join(search.write_config(tmp_path)[0].read_text().replace("#", "").split())
+    for text in (search.recommendation(), header):
+        assert "requirements are for the Python client" in text
+        assert f"median latency of {redis_ms:.0f} ms" in text
+        assert f"Warning: through the gateway, {bound} fails" in text
+    searched = abd(gateway=True).result_
+    assert (searched.best.latency_ms_p50, searched.gateway) == (redis_ms, None)
+    assert searched.command.endswith(" --gateway")
+
+
+def test_a_search_for_redis_clients_refuses_scans():
+    with pytest.raises(BadInput, match="cannot serve Scan"):
+        fit(["raft"], {"workload": "ycsb-e", "gateway": True})
+
+
+def test_the_proposed_timeouts_outlast_a_vote_on_slow_disks():
+    search = fit(["raft"], {"disk_sync_ms": 90, "network": "lan", "seconds": 1}, placements=1)
+    with warnings.catch_warnings(action="error"):
+        prepare(search.best_protocol_, network="lan", replicas=3, disk_sync_ms=90)

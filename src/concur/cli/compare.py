@@ -13,6 +13,7 @@ from concur.cli.comparison_options import (
     Clients,
     CpuBudget,
     DiskSyncMs,
+    Gateway,
     Html,
     Jobs,
     Leader,
@@ -86,6 +87,7 @@ def compare(
     costs: CostsFile = None,
     disk_sync_ms: DiskSyncMs = None,
     cpu_budget: CpuBudget = None,
+    gateway: Gateway = False,
     leader: Leader = None,
     replica_regions: Annotated[
         str | None,
@@ -179,6 +181,7 @@ def compare(
         costs=costs,
         disk_sync_ms=disk_sync_ms,
         cpu_budget=cpu_budget,
+        gateway=gateway,
         consistency=consistency,
         sweep=sweep,
         sweep_max=sweep_max,

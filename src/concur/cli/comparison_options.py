@@ -34,6 +34,15 @@ CpuBudget = Annotated[
         metavar="CORES",
     ),
 ]
+Gateway = Annotated[
+    bool,
+    typer.Option(
+        "--gateway",
+        help="Simulate Redis clients, which connect to the nearest replica's gateway. Default: "
+        "clients that run the protocol, unless --costs has a gateway.",
+        rich_help_panel=WORLD,
+    ),
+]
 Leader = Annotated[
     str | None,
     typer.Option(

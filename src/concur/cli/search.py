@@ -17,6 +17,7 @@ from concur.cli.comparison_options import (
     Clients,
     CpuBudget,
     DiskSyncMs,
+    Gateway,
     Html,
     Jobs,
     Leader,
@@ -132,6 +133,7 @@ def search(
     costs: CostsFile = None,
     disk_sync_ms: DiskSyncMs = None,
     cpu_budget: CpuBudget = None,
+    gateway: Gateway = False,
     machine: Machine = None,
     settings: Settings = None,
     leader: Leader = None,
@@ -244,6 +246,7 @@ def search(
         "network": network, "workload": workload, "clients": clients, "machine": machine,
         "disk_sync_ms": disk_sync_ms, "cpu_budget": cpu_budget, "client_regions": client_regions,
         "check_s_max": check_s_max, "seconds": seconds, "warmup_s": warmup, "costs": costs,
+        "gateway": gateway,
     }  # fmt: skip
     if costs is not None and (emit_config is not None or rehearse):
         _check_client_path(conditions | {"replica_regions": replica_regions, "leader": leader})
@@ -408,11 +411,11 @@ def _check_outputs(
 def _check_client_path(conditions: dict[str, Any]) -> None:
     """Raise BadInput now if the costs simulate a gateway that cannot serve the workload."""
     from concur.score.setting import setting
-    from concur.search.node_files import deployed_machine
+    from concur.search.gateway import check_gateway
 
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", InputWarning)  # the search reports them
-        deployed_machine(setting(**conditions))
+        check_gateway(setting(**conditions))
 
 
 def _write_outputs(searcher: "ProtocolSearch", folder: Path | None, html: Path | None) -> None:

@@ -21,16 +21,36 @@ BACK_OFF_S = 0.01
 """The pause of a closed loop after a failure, which may be immediate."""
 
 
+def as_redis(command: Any) -> Any:
+    """Return the Redis machine's counterpart of a kv command. Raises BadInput if it has none."""
+    match command:
+        case kv.Get(key):
+            return redis.Get(key.encode())
+        case kv.Delete(key) | kv.Put(key, None):
+            return redis.Delete((key.encode(),))
+        case kv.Put(key, value):
+            return redis.Set(key.encode(), _bytes(value))
+        case kv.Append(key, value):
+            return redis.Append(key.encode(), _bytes(value))
+        case kv.Cas(key, old, new):
+            return redis.Cas(key.encode(), *(None if v is None else _bytes(v) for v in (old, new)))
+        case kv.Scan():
+            raise BadInput("Scan: cannot be rehearsed on the redis machine")
+    return command
+
+
+def _bytes(value: Any) -> bytes:
+    return value if isinstance(value, bytes) else str(value).encode()
+
+
 def redis_request(command: Any) -> bytes:
-    """Return the Redis request for a command of the kv or the redis machine. Raises BadInput."""
+    """Return the Redis request for a command of the redis machine. Raises BadInput."""
     words: tuple[Any, ...]
     match command:
-        case kv.Get() | redis.Get():
+        case redis.Get():
             words = "GET", command.key
-        case kv.Put() | redis.Set():
+        case redis.Set():
             words = "SET", command.key, command.value
-        case kv.Delete():
-            words = "DEL", command.key
         case redis.Delete():
             words = "DEL", *command.keys
         case redis.IncrBy(key, amount):
@@ -41,7 +61,7 @@ def redis_request(command: Any) -> bytes:
             words = "SET", key, value, *(("NX",) if expected is None else ("IFEQ", expected))
         case _:
             raise BadInput(f"{type(command).__name__}: cannot be rehearsed through a Redis gateway")
-    return encode_request(*(w if isinstance(w, bytes) else str(w).encode() for w in words))
+    return encode_request(*map(_bytes, words))
 
 
 class RedisPool:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from concur.rehearsal.figures import Figures, Latency, Rehearsal
 from concur.rehearsal.run import rehearse
-from concur.score.losses import Loss, loss_task, losses_of
+from concur.score.losses import Loss, led_from, loss_task, losses_of
 from concur.score.measurement import Measurement
 from concur.score.phases import ByRegion, Phase, around_faults, median_phase
 from concur.score.placement import Placement
@@ -29,13 +29,14 @@ def rehearse_deployment(
 ) -> Rehearsal:
     """Write the node files of `deployment`, and `rehearse` them under the conditions `given`.
 
-    `lose`, `seconds` and `progress` are those of `rehearse`. Raises BadInput.
+    Clients take the path that `given` simulates. `lose`, `seconds` and `progress` are those of
+    `rehearse`. Raises BadInput.
     """
     with tempfile.TemporaryDirectory(prefix="concur-nodes-") as folder:
         files = write_deployment(deployment, given, Path(folder, "nodes"))
         return rehearse(
             files, given.network, given.workload, clients=given.region_of_clients(), lose=lose,
-            seconds=seconds, progress=progress,
+            gateway=given.costs.gateway is not None, seconds=seconds, progress=progress,
         )  # fmt: skip
 
 
@@ -62,7 +63,7 @@ def predict(
             costs=given.costs, check_s_max=given.check_s_max,
         ).run(given.workload, seconds=given.seconds, warmup_s=given.warmup_s).samples_  # fmt: skip
         timed = [r for r in samples.requests() if r.timed and r.due_ns >= samples.from_ns]
-        phases += around_faults(timed, placement.clients, [(0, 0)]).values()  # all come after it
+        phases += around_faults(timed, placement.clients, ()).values()
     before = _latencies(median_phase(phases).latency_ms_by_region)
     sync_ms = given.costs.disk.sync_ns / 1e6
     if loss is None:
@@ -73,8 +74,7 @@ def predict(
             run(loss_task(deployment.protocol, given, placement, loss.region, seed))
             for seed in range(FIRST_EXTRA_SEED, FIRST_EXTRA_SEED + EXTRA_SEEDS)
         )
-        same = [one for one in loss.runs if one.leader_region_at_end == leader]
-        same = same or list(islice((one for one in more if one.leader_region_at_end == leader), 1))
+        same = list(led_from(leader, loss.runs)) or list(islice(led_from(leader, more), 1))
         like = losses_of(same)[0] if same else loss
     return Figures(
         before=before, settled=_latencies(like.latency_ms_by_region), sync_ms=sync_ms,

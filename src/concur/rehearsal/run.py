@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from concur.errors import BadInput, between
-from concur.rehearsal.clients import RedisPool, Region, Send
+from concur.rehearsal.clients import RedisPool, Region, Send, as_redis
 from concur.rehearsal.figures import Latency, Rehearsal
 from concur.rehearsal.files import localise, region_of
 from concur.rehearsal.machine import core_waits, sync_ms
@@ -22,10 +22,9 @@ from concur.serve.client import AsyncClient
 from concur.serve.config import NodeConfig, read
 from concur.serve.local import Cluster
 from concur.serve.local.delays import Delays
-from concur.simulate.downtime import Downtime
-from concur.simulate.metrics import OUTAGE_NS, Samples
+from concur.simulate.downtime import Downtime, shortest_outage_ns, shortest_outages_ns
+from concur.simulate.metrics import Samples
 from concur.simulate.networks import Network
-from concur.simulate.simulation import OUTAGE_ROUND_TRIPS
 from concur.workloads import Workload
 
 RECORDS_MAX, RECORDS_AT_ONCE = 1000, 100
@@ -43,6 +42,7 @@ def rehearse(
     *,
     clients: Sequence[str] | None = None,
     lose: str | None = None,
+    gateway: bool = False,
     seconds: float = 5.0,
     settle_s: float | None = None,
     regions: Mapping[str, str] | None = None,
@@ -50,9 +50,9 @@ def rehearse(
 ) -> Rehearsal:
     """Run a copy of the cluster in `files` on this machine, and measure it.
 
-    The copy has loopback addresses, temporary storage and no TLS. Clients use the Redis gateway if
-    the files have one, and otherwise the Python client. All processes and files are gone when this
-    returns or raises. It runs its own event loop: in a notebook, use `asyncio.to_thread`.
+    The copy has loopback addresses, temporary storage and no TLS. The Redis machine gets the
+    counterparts of kv commands. All processes and files are gone when this returns or raises. It
+    runs its own event loop: in a notebook, use `asyncio.to_thread`.
 
     Parameters
     ----------
@@ -64,6 +64,8 @@ def rehearse(
         The region of each client. By default, one client in each of the network's client regions.
     lose : str, optional
         The region whose servers are killed with SIGKILL. Its clients go on.
+    gateway : bool, default False
+        Whether clients use the nearest Redis gateway instead of the Python client.
     seconds : float, default 5.0
         How long latency is measured, before the loss and again after it.
     settle_s : float, optional
@@ -98,6 +100,8 @@ def rehearse(
     first = next(iter(originals.values()))
     if missing := first.nodes.keys() - regions.keys():
         raise BadInput(f"node {min(missing)}: expected a file and a region for each node")
+    if gateway and not any(config.listen.redis for config in originals.values()):
+        raise BadInput("gateway: the node files have none, expected listen.redis in them")
     placed = {node: where.region(region) for node, region in regions.items()}
     if lose is not None and (lose := where.region(lose)) not in placed.values():
         known = ", ".join(dict.fromkeys(placed.values()))
@@ -109,7 +113,8 @@ def rehearse(
     with tempfile.TemporaryDirectory(prefix="concur-rehearsal-") as folder:
         configs = localise(list(originals.values()), Path(folder))
         try:
-            return asyncio.run(_Run(configs, delays, load, progress).run(lose, seconds, settle_s))
+            rehearsal = _Run(configs, delays, load, gateway, progress)
+            return asyncio.run(rehearsal.run(lose, seconds, settle_s))
         except ExceptionGroup as group:  # report a client's error as itself
             error: Exception = group
             while isinstance(error, ExceptionGroup):
@@ -125,11 +130,12 @@ class _Run:
         configs: list[NodeConfig],
         delays: Delays,
         workload: Workload,
+        gateway: bool,
         progress: Callable[[str], None],
     ) -> None:
-        self.configs, self.delays = configs, delays
+        self.configs, self.delays, self.gateway = configs, delays, gateway
         self.workload, self.progress = workload, progress
-        outage_ns = max(OUTAGE_NS, round(OUTAGE_ROUND_TRIPS * delays.round_trip_max_ns()))
+        outage_ns = shortest_outage_ns(delays.round_trip_max_ns())
         self.samples = Samples(FOREVER_NS, FOREVER_NS, outage_ns)  # the window opens at the loss
         self.regions = {region: Region(self.samples) for region in delays.clients.values()}
 
@@ -185,11 +191,11 @@ class _Run:
 
     async def _sender(self, name: str, opened: AsyncExitStack) -> Send:
         """Connect the client `name`, and return the function with which it sends a command."""
-        if any(config.listen.redis for config in self.configs):
+        if self.gateway:
             address = await self.delays.redis_address(self.delays.clients[name])
             pool = RedisPool(address, WAIT_S_MAX)
             opened.push_async_callback(pool.close)
-            return pool.send
+            return lambda command: pool.send(as_redis(command))
         return partial(_send, await opened.enter_async_context(await self._connect(name)))
 
     async def _leader(self, observer: AsyncClient) -> str:
@@ -236,14 +242,14 @@ class _Run:
         """Return the write downtime since `since_ns`, as the simulator defines it."""
         self.samples.from_ns = since_ns
         self.samples.finish(time.monotonic_ns())
-        replicas, outage_ns = len(self.configs[0].founders), []
-        for path in reversed(self.configs[0].make_protocol().request_paths(replicas)):
-            trips = (replicas + 1) / 2 if path.via == "chain" else path.rounds + 1
-            longest_ns = round(OUTAGE_ROUND_TRIPS / 2 * trips * self.delays.round_trip_max_ns())
-            outage_ns.append(max(self.samples.outage_ns, longest_ns))
+        paths = self.configs[0].make_protocol().request_paths
+        replicas = len(self.configs[0].founders)
+        outage_ns = shortest_outages_ns(paths(replicas), replicas, self.delays.round_trip_max_ns())
         downtime = Downtime(self.samples, list(self.delays.clients.values()), outage_ns)
         return downtime.metrics()["write_unavailable_s"]
 
 
 async def _send(client: AsyncClient, command: Any) -> Any:
+    if client.machine.name == "redis":
+        command = as_redis(command)
     return await (client.read if client.machine.read_only(command) else client.propose)(command)

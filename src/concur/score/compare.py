@@ -77,6 +77,7 @@ def compare(
     costs: "str | os.PathLike[str] | Costs | None" = None,
     disk_sync_ms: float | None = None,
     cpu_budget: int | None = None,
+    gateway: bool = False,
     consistency: str = "linearizable",
     sweep: bool = False,
     sweep_max: float | None = None,
@@ -139,6 +140,9 @@ def compare(
     cpu_budget : int, optional
         The number of cores that all servers of a protocol share, so that every protocol has the
         same resources. Default: as `costs` says, or one core for each server.
+    gateway : bool, default False
+        Whether clients connect to the nearest replica's gateway, as Redis clients do, instead of
+        running the protocol. Costs that have a gateway imply it.
     consistency : str, default "linearizable"
         The weakest acceptable model (docs/consistency.md). The protocols that guarantee it are
         ranked together. A weaker one runs only if it is named, and is not ranked against them.
@@ -200,6 +204,7 @@ def compare(
         costs=costs,
         disk_sync_ms=disk_sync_ms,
         cpu_budget=cpu_budget,
+        gateway=gateway,
         consistency=consistency,
         sweep=sweep,
         sweep_max=sweep_max,

@@ -8,7 +8,7 @@ when their nearest data center fails.
 """
 
 import statistics
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 import msgspec
@@ -143,6 +143,11 @@ def loss_task(
     whole_trace = given.whole_trace and given.workload.open_loop
     given = msgspec.structs.replace(given, seconds=seconds, whole_trace=whole_trace)
     return Task(index, protocol, seed, schedule, given, placement, lost=region)
+
+
+def led_from(leader: str | None, runs: Iterable[Run]) -> Iterator[Run]:
+    """Return the runs that settled with their leader in the region `leader`."""
+    return (one for one in runs if one.leader_region_at_end == leader)
 
 
 def losses_of(runs: Iterable[Run]) -> tuple[Loss, ...]:

@@ -3,6 +3,7 @@
 A request counts as during a fault if it was waiting at any time of that fault.
 """
 
+import math
 import statistics
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -31,7 +32,7 @@ def around_faults(
     requests: Sequence[Request], regions: Sequence[str], faults: Sequence[Span]
 ) -> dict[str, Phase]:
     """Return those of `PHASES` that had requests. The time between two faults counts as after."""
-    first_ns = min(start for start, _ in faults)
+    first_ns = min((start for start, _ in faults), default=math.inf)
     groups: dict[str, list[Request]] = {name: [] for name in PHASES}
     for request in requests:
         during = any(start <= request.end_ns and request.due_ns < end for start, end in faults)

@@ -41,6 +41,8 @@ class Task(msgspec.Struct, frozen=True):
     """Measure visibility latency even if the protocol is linearizable, which slows the run."""
     lost: str | None = None
     """The region that the schedule's first fault keeps down (`concur.score.losses`)."""
+    calm_phase: bool = False
+    """Report a run without faults as the phase "before", which has reads and writes apart."""
 
 
 class Run(msgspec.Struct, frozen=True):
@@ -149,7 +151,7 @@ def run(task: Task) -> Run:
         seconds=span_ns / 1e9,
         preloaded=sum(1 for _ in given.workload.preload()) if done.preloaded_ else 0,
         unavailable_s_by_region=done.downtime_.by_region(),
-        phases=_phases(task, done) if task.schedule.faults else {},
+        phases=_phases(task, done) if task.schedule.faults or task.calm_phase else {},
         lost=task.lost,
     )
 

@@ -15,7 +15,7 @@ from concur.errors import BadInput, InputWarning, between, whole
 from concur.machines import Machine, machine
 from concur.sessions import IN_FLIGHT_MAX
 from concur.simulate.cost_file import read_costs, with_cpu_budget
-from concur.simulate.costs import Costs
+from concur.simulate.costs import Costs, Gateway
 from concur.simulate.networks import Network, network
 from concur.simulate.simulation import CLIENTS_MAX, SECONDS_MAX
 from concur.workloads import Mix, Recorded, Workload, default_workload, workload
@@ -103,6 +103,7 @@ def setting(
     costs: "str | os.PathLike[str] | Costs | None" = None,
     disk_sync_ms: float | None = None,
     cpu_budget: int | None = None,
+    gateway: bool = False,
 ) -> Setting:
     """Look up names and files, and fill in defaults. `compare` documents the parameters.
 
@@ -123,6 +124,8 @@ def setting(
         whole("spares", spares, 0, 1000)
     between("check_s_max", check_s_max, 0.0, math.inf)
     costs = _costs(costs, where, disk_sync_ms, cpu_budget)
+    if gateway and costs.gateway is None:
+        costs = msgspec.structs.replace(costs, gateway=Gateway())
     round_trip_s = _round_trip_max_s(where, costs)
     count = _default_clients(load, round_trip_s) if clients is None else clients
     whole("clients", count, 1, CLIENTS_MAX)

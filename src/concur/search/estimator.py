@@ -24,6 +24,7 @@ from concur.score.faults import withheld
 from concur.score.setting import Setting, seeds_of, setting
 from concur.search.evaluator import Evaluator
 from concur.search.finalists import confirm
+from concur.search.gateway import check_gateway, through_gateway
 from concur.search.objective import DOWNTIMES, Objective, objective
 from concur.search.recommendation import recommendation
 from concur.search.reproduction import compare_command
@@ -192,6 +193,7 @@ class ProtocolSearch:
         costs: "str | os.PathLike[str] | Costs | None" = None,
         disk_sync_ms: float | None = None,
         cpu_budget: int | None = None,
+        gateway: bool = False,
         check_s_max: float = 60.0,
         progress: Progress | None = None,
     ) -> Self:
@@ -201,7 +203,7 @@ class ProtocolSearch:
         ----------
         network, workload, faults, clients, warmup_s, machine, spares, client_regions
             As for `compare`.
-        costs, disk_sync_ms, cpu_budget, check_s_max
+        costs, disk_sync_ms, cpu_budget, gateway, check_s_max
             As for `compare`.
         replicas : int or list of int, optional
             The replica counts to try, if the constructor does not give them.
@@ -233,12 +235,15 @@ class ProtocolSearch:
             "seconds": seconds, "warmup_s": warmup_s, "check_s_max": check_s_max, "spares": spares,
             "leader": leader, "replica_regions": replica_regions, "client_regions": client_regions,
             "costs": costs, "disk_sync_ms": disk_sync_ms, "cpu_budget": cpu_budget,
+            "gateway": gateway,
         }  # fmt: skip
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", InputWarning)
             given = setting(**conditions)
         for warning in caught:
             warnings.warn(warning.message, stacklevel=3)
+        if gateway:
+            check_gateway(given)
         goal = goal.located(given)
         limits = self._limits(goal, replicas, faults=spec not in ("none", Schedule()))
         candidates, skipped = deployments(self.protocols, given, limits)
@@ -258,7 +263,7 @@ class ProtocolSearch:
                 best = min(evaluator.trials.values(), key=lambda trial: trial.order, default=None)
                 progress(stage, done, total, best if best and best.acceptable else None)
 
-        def collect(complete: bool) -> SearchResult:
+        def collect(complete: bool, behind: Trial | None = None) -> SearchResult:
             found = SearchResult(
                 objective=goal,
                 setting=given,
@@ -273,6 +278,7 @@ class ProtocolSearch:
                 runs=evaluator.runs,
                 reused=evaluator.reused,
                 simulated_s=evaluator.simulated_s,
+                gateway=behind,
             )
             if found.best is not None and found.best.effort.final:
                 command = compare_command(found.best, evaluator, conditions)
@@ -290,7 +296,9 @@ class ProtocolSearch:
                 evaluator, Effort(given.seconds, seeds), seconds_min, self.trials or 30
             )
             try:
-                collect(self._run(screen, screening, started_s))
+                complete = self._run(screen, screening, started_s)
+                if (best := collect(complete).best) is not None:
+                    collect(complete, through_gateway(evaluator, best))
             except KeyboardInterrupt:
                 raise SearchStopped(collect(False)) from None
         return self
@@ -363,6 +371,7 @@ class ProtocolSearch:
     def write_config(self, directory: "str | os.PathLike[str]") -> list[Path]:
         """Write a file for `concur serve` for each node of the recommendation into `directory`.
 
+        They select the Redis machine, with a gateway, if that can serve the workload.
         Return the paths. Raises BadInput if there is no recommendation, its protocol can only be
         simulated, or the directory is not new or empty.
         """

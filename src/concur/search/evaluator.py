@@ -66,6 +66,15 @@ class Evaluator:
         self._unsafe: set[str] = set()
         self._schedules: dict[tuple[int, float, int], Schedule] = {}
 
+    def under(self, given: Setting) -> "Evaluator":
+        """Return a new evaluator of the same candidates under other conditions."""
+        other = Evaluator(
+            self.candidates, given, self.faults, self.survive, self.objective, self.store,
+            self.workers, self.report,
+        )  # fmt: skip
+        other.deadline_s = self.deadline_s
+        return other
+
     def evaluate(self, indices: Sequence[int], effort: Effort, stage: str) -> list[Trial]:
         """Return a trial for each candidate in `indices`, best first. `stage` is for `report`."""
         given = shortened(self.given, effort.seconds)

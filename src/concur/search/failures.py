@@ -167,12 +167,10 @@ def noise_tasks(one: Deployment, given: Setting, seed: int) -> tuple[Task, Task]
         catalogue.Reordering(at_s=given.warmup_s, rate=LATE_RATE, late_s=LATE_S),
         *pauses,
     )
-    # A fault without an effect at the very end, so that the run reports the phase before it.
-    calm = (catalogue.Loss(at_s=given.seconds, rate=0.0),)
-    task, heal_s = replace(task, setting=given, lost=None), given.seconds + PAUSE_S
+    task = replace(task, setting=given, lost=None)
     return (
-        replace(task, schedule=Schedule(noisy, heal_s)),
-        replace(task, schedule=Schedule(calm, heal_s)),
+        replace(task, schedule=Schedule(noisy, given.seconds + PAUSE_S)),
+        replace(task, schedule=Schedule(), calm_phase=True),
     )
 
 

@@ -2,20 +2,22 @@
 
 import os
 import re
+import textwrap
 import unicodedata
 from pathlib import Path
 from typing import Any
 
 from concur._internal.output import write_whole
 from concur.errors import BadInput
-from concur.machines import all_machines
-from concur.machines.kv import Delete, Get, Put
+from concur.machines import Machine, all_machines
 from concur.node import Config
 from concur.parts.membership import leader_candidates
 from concur.protocols.chain_replication import ChainReplication
 from concur.runtime.addresses import server_hosts
 from concur.score.setting import Setting
-from concur.search.results import SearchResult
+from concur.search.gateway import check_gateway, has_gateway
+from concur.search.recommendation import client_paths
+from concur.search.results import SearchResult, Trial
 from concur.search.space import Deployment
 from concur.serve.config import runs_on_tcp, toml
 from concur.serve.topology import host_regions
@@ -30,15 +32,7 @@ HEADER = """\
 # 2. Beyond loopback, fill in [security]; see docs/cluster.md.
 # 3. Run concur serve --config {node}.toml, with --init the first time only.
 """
-PYTHON_CLIENTS = """\
-#
-# The figures are for clients that run the protocol: concur.serve.client.Client, given any of the
-# addresses in [nodes]. A Redis gateway would add a hop that was not simulated, so there is none.
-"""
-REDIS_CLIENTS = """\
-#
-# The figures are for Redis clients, each connected to listen.redis of its nearest running node.
-"""
+CLIENTS = "The Python client is concur.serve.client.Client, given any of the addresses in [nodes]."
 CHAIN = """\
 # The chain, from head to tail: {members}.
 # It follows the order of these names, and returns to it after a failure.
@@ -65,19 +59,28 @@ def write_node_files(found: SearchResult, directory: Path) -> list[Path]:
     """Write one file for each server of the recommendation, and return them. Raises BadInput."""
     if found.best is None:
         raise BadInput("there is no recommendation, so no configuration can be written")
-    return write_deployment(found.best.deployment, found.setting, directory)
+    return write_deployment(found.best.deployment, found.setting, directory, found.gateway)
 
 
-def write_deployment(best: Deployment, setting: Setting, directory: Path) -> list[Path]:
-    """Write the files that run `best` as it is simulated in `setting`. Raises BadInput."""
+def write_deployment(
+    best: Deployment, setting: Setting, directory: Path, behind: Trial | None = None
+) -> list[Path]:
+    """Write the files that run `best` in `setting`. Raises BadInput.
+
+    `behind` is its measurement through the gateway, for the header.
+    """
     protocol, roles = best.protocol, best.protocol.roles()
     runs_on_tcp(protocol)
     check_directory(directory)
     config = Config.of(roles, len(best.regions), 0)
     region_of, nodes = host_regions(protocol, config, best.regions), server_hosts(config, roles)
-    machine, gateway = deployed_machine(setting), setting.costs.gateway is not None
-    protocol.require_served("redis" if gateway else setting.machine.name)
-    notes = REDIS_CLIENTS if gateway else PYTHON_CLIENTS
+    check_gateway(setting)
+    if setting.costs.gateway is not None:
+        protocol.require_served("redis")
+    gateway = has_gateway(protocol, setting)
+    machine = "redis" if gateway else _name(setting.machine)
+    paths = " ".join((*client_paths(protocol, setting, behind), CLIENTS))
+    notes = "#\n" + "".join(f"# {line}\n" for line in textwrap.wrap(paths, 98))
     if isinstance(protocol, ChainReplication):
         chain = config.members[: protocol.length(len(config.members))]
         notes += CHAIN.format(members=", ".join(f"{name} ({region_of[name]})" for name in chain))
@@ -105,25 +108,9 @@ def write_deployment(best: Deployment, setting: Setting, directory: Path) -> lis
     return [directory / f"{node}.toml" for node in nodes]
 
 
-def deployed_machine(setting: Setting) -> str:
-    """Return the machine that serves the workload on the client path that `setting` simulates.
-
-    That is the simulated machine, except that Redis stands in for kv behind a gateway. Raises
-    BadInput if a gateway is simulated, and cannot serve the workload.
-    """
-    machine = setting.machine
-    built_in = machine in all_machines()
-    if setting.costs.gateway is None:
-        kind = type(machine)
-        return str(machine.name) if built_in else f"{kind.__module__}:{kind.__qualname__}"
-    others = [kind for kind in setting.workload.command_types() if kind not in (Get, Put, Delete)]
-    if built_in and (machine.name == "redis" or (machine.name == "kv" and not others)):
-        return "redis"
-    raise BadInput(
-        f"workload {setting.workload.name}: the simulated Redis gateway cannot serve "
-        f"{', '.join(kind.__name__ for kind in others) or 'the commands'} of the {machine.name} "
-        "machine, expected costs without [gateway], for Python clients"
-    )
+def _name(machine: Machine[Any, Any]) -> str:
+    kind = type(machine)
+    return machine.name if machine in all_machines() else f"{kind.__module__}:{kind.__qualname__}"
 
 
 def _host_label(region: str) -> str:

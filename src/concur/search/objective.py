@@ -10,7 +10,7 @@ import msgspec
 from concur.errors import BadInput
 from concur.score.findings import FAILED_SHARE_MAX
 from concur.score.formatting import figure
-from concur.score.losses import OUTAGES, Loss, losses_of
+from concur.score.losses import OUTAGES, Loss, led_from, losses_of
 from concur.score.phases import ByRegion
 from concur.score.placement import requests_by_region
 from concur.score.results import ROW_METRICS, Row
@@ -80,7 +80,7 @@ def _by_leader(losses: Iterable[Loss]) -> Iterator[Loss]:
             yield loss
             continue
         for leader in leaders:
-            (part,) = losses_of(run for run in loss.runs if run.leader_region_at_end == leader)
+            (part,) = losses_of(led_from(leader, loss.runs))
             suffix = f", if {leader} takes over" if leader else ""
             yield msgspec.structs.replace(part, region=loss.region + suffix)
 

@@ -4,13 +4,16 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from concur.base import Protocol
 from concur.node import Config
 from concur.parts.membership import leader_candidates
 from concur.protocols.chain_replication import ChainReplication
 from concur.score.failure_tables import Table, loss_table
 from concur.score.formatting import counted, figure, listed
 from concur.score.results import separated
+from concur.score.setting import Setting
 from concur.search.failures import NOISE, failure_setting, worst_loss
+from concur.search.gateway import has_gateway
 from concur.search.objective import DOWNTIMES, shown, value_of
 from concur.search.reproduction import parameter_text, specification
 from concur.search.results import SearchResult, Trial, latency_by_region
@@ -29,7 +32,7 @@ def recommendation(found: SearchResult) -> list[str]:
     if best is None:
         lines += nothing_found(found)
     else:
-        latency = _aligned([("clients in", "p50 ms", "p99 ms"), *latency_cells(best)])
+        latency = _aligned(_latency_table(best, found.gateway))
         lines += [*summary(found, best), "", *latency, "", *_loss_lines(found, best)]
         lines += [*failures(found, best), *rivals(found, best), *reproduction(found)]
     return [*lines, "", effort(found), *found.notes]
@@ -88,10 +91,7 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
         yield f"The worst simulated loss is that of {worst.region}, with an outage of {outage}."
     elif worst:
         yield "No simulated loss caused a gap in service that was long enough to count as downtime."
-    if found.setting.costs.gateway is not None:
-        yield "The figures are for Redis clients, each at the gateway of its nearest server."
-    elif not undeployable(protocol):
-        yield "The figures are for clients that run the protocol, as Concur's Python client does."
+    yield from client_paths(protocol, found.setting, found.gateway)
     config = Config.of(protocol.roles(), len(regions), 0)
     returns = leader_candidates(protocol, config) or isinstance(protocol, ChainReplication)
     if best.row.leader_region and len(set(regions)) > 1 and not returns:
@@ -105,6 +105,27 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
         machine = found.setting.machine.name
         served = listed(protocol.serves[machine])
         yield f"Note that {protocol.label} serves only {served} on the {machine} machine."
+
+
+def client_paths(protocol: Protocol, given: Setting, gateway: Trial | None) -> Iterator[str]:
+    """Yield which clients the figures are for, and what the `gateway` costs Redis clients."""
+    subject = "The figures and requirements are for"
+    if given.costs.gateway is not None:
+        yield f"{subject} Redis clients, each at the gateway of its nearest server."
+    elif has_gateway(protocol, given):
+        yield f"{subject} the Python client, which runs the protocol."
+        if gateway is None:
+            cost = "which was not simulated"
+        elif gateway.row.valid is not True:
+            cost = f"whose runs could not be confirmed ({gateway.reason})"
+        else:
+            p50, p99 = figure(gateway.latency_ms_p50), figure(gateway.latency_ms_p99)
+            cost = f"with a median latency of {p50} ms and a p99 of {p99} ms"
+        yield f"Redis clients use the nearest gateway, {cost}. To search for them, add --gateway."
+        if gateway is not None and gateway.misses:
+            yield f"Warning: through the gateway, {gateway.reason}."
+    elif not undeployable(protocol):
+        yield f"{subject} the Python client; a Redis gateway could not serve this workload."
 
 
 def _with_range(trial: Trial, metric: str) -> str:
@@ -124,6 +145,17 @@ def latency_cells(trial: Trial) -> list[tuple[str, str, str]]:
     return [
         (region, cell(ms["p50"], ms["p50_range"]), cell(ms["p99"], ms["p99_range"]))
         for region, ms in latency_by_region(trial.row).items()
+    ]
+
+
+def _latency_table(best: Trial, gateway: Trial | None) -> list[tuple[str, ...]]:
+    rows: list[tuple[str, ...]] = [("clients in", "p50 ms", "p99 ms"), *latency_cells(best)]
+    if gateway is None or gateway.row.valid is not True:
+        return rows
+    regions = gateway.row.latency_ms_by_region
+    return [
+        (*rows[0], "gateway p50", "gateway p99"),
+        *((*r, *(figure(regions.get(r[0], {}).get(p)) for p in ("p50", "p99"))) for r in rows[1:]),
     ]
 
 

@@ -66,7 +66,7 @@ def compare_command(trial: Trial, evaluator: Evaluator, conditions: Mapping[str,
     for name, value in options.items():
         if value is not None:
             words += [f"--{name.replace('_', '-')}", _word(name, value)]
-    return shlex.join(words)
+    return shlex.join([*words, "--gateway"] if conditions["gateway"] else words)
 
 
 def _word(name: str, value: Any) -> str:

@@ -173,6 +173,9 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
         The total length of those runs.
     command : str or None
         The `concur compare` command that gives the figures of the recommendation.
+    gateway : Trial or None
+        The recommendation as measured through the Redis gateway of its node files. None if they
+        have no gateway, or if all trials are for that path.
     """
 
     objective: Objective
@@ -189,6 +192,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     reused: int
     simulated_s: float
     command: str | None = None
+    gateway: Trial | None = None
 
     @property
     def best(self) -> Trial | None:
@@ -243,6 +247,8 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
         return {
             "best": best and best.as_json(),
             "command": self.command,
+            "client_path": "python" if given.costs.gateway is None else "gateway",
+            "gateway": self.gateway and self.gateway.as_json(),
             "pareto": [trial.as_json() for trial in self.pareto],
             "evaluated": len(self.trials),
             "complete": self.complete,

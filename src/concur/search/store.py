@@ -109,7 +109,7 @@ def key_of(task: Task) -> str | None:
     given = msgspec.structs.replace(task.setting, check_s_max=0.0)
     trace = given.workload.recording().digest if isinstance(given.workload, Recorded) else ""
     try:
-        inputs = (trace, task.protocol, task.seed, task.schedule, given, task.placement, task.lost)
+        inputs = trace, msgspec.structs.replace(task, index=0, setting=given)
         text = msgspec.json.encode((inputs, _code(type(given.workload))), enc_hook=_described)
     except (OSError, TypeError):
         return None

@@ -12,12 +12,31 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
-from concur.simulate.metrics import Samples
+from concur.search_hints import RequestPath
+from concur.simulate.metrics import OUTAGE_NS, Samples
 from concur.simulate.request import Request
 
 Span = tuple[int, int]
 KINDS = ("write", "read")
 """Indexed by `Request.read`."""
+OUTAGE_ROUND_TRIPS = 2.25
+"""The shortest outage, in the longest round trips. A write without faults may take two."""
+
+
+def shortest_outage_ns(round_trip_ns: int, trips: float = 2) -> int:
+    """Return the shortest outage of requests that take `trips` of the longest round trips."""
+    return max(OUTAGE_NS, round(OUTAGE_ROUND_TRIPS / 2 * max(trips, 2) * round_trip_ns))
+
+
+def shortest_outages_ns(
+    paths: Sequence[RequestPath], replicas: int, round_trip_ns: int
+) -> list[int]:
+    """Return the shortest outage of each of `KINDS`, given the `paths` of a read and a write.
+
+    A request that only follows a long path is no outage.
+    """
+    trips = ((replicas + 1) / 2 if p.via == "chain" else p.rounds + 1 for p in reversed(paths))
+    return [shortest_outage_ns(round_trip_ns, count) for count in trips]
 
 
 class Downtime:

@@ -26,10 +26,10 @@ from concur.protocols import as_protocol
 from concur.runtime.tolerance import tiers_of
 from concur.simulate.convergence import check_convergence
 from concur.simulate.costs import Costs
-from concur.simulate.downtime import Downtime
+from concur.simulate.downtime import Downtime, shortest_outage_ns, shortest_outages_ns
 from concur.simulate.liveness import PROPERTY, Liveness
 from concur.simulate.load import Load
-from concur.simulate.metrics import OUTAGE_NS, Samples
+from concur.simulate.metrics import Samples
 from concur.simulate.monitor import Monitor
 from concur.simulate.named_metrics import FRESHNESS, TRANSACTIONAL, metric
 from concur.simulate.networks import Network, network
@@ -49,8 +49,6 @@ SECONDS_MAX = 1_000_000.0
 LIVENESS_S = 15.0
 SETTLE_FAILOVERS = 5
 """How long lasting faults are in force, at least, before a last write and a last read are sent."""
-OUTAGE_ROUND_TRIPS = 2.25
-"""The shortest outage, in the longest round trips. A write without faults may take two."""
 
 
 class Failed(ConcurError):
@@ -262,7 +260,7 @@ class Simulation:
         end_ns = origin_ns + round(seconds * SECOND)
         faults = self.schedule_.delayed(origin_ns / SECOND)
         world.apply(faults)
-        outage_ns = max(OUTAGE_NS, round(OUTAGE_ROUND_TRIPS * round_trip_ns))
+        outage_ns = shortest_outage_ns(round_trip_ns)
         self.samples_ = Samples(origin_ns + round(warmup_s * SECOND), end_ns, outage_ns)
         healed_ns, bound_ns = round(faults.heal_at_s * SECOND), round(self.liveness_s * SECOND)
         load = Load(
@@ -301,12 +299,9 @@ class Simulation:
         return self
 
     def _downtime(self, world: World) -> Downtime:
-        """Return the outages. A request that only follows a long path is not one."""
-        replicas, outage_ns = len(world.config.members), []
-        for path in reversed(self.protocol.request_paths(replicas)):
-            trips = (replicas + 1) / 2 if path.via == "chain" else path.rounds + 1
-            longest_ns = round(OUTAGE_ROUND_TRIPS / 2 * trips * world.round_trip_max_ns())
-            outage_ns.append(max(self.samples_.outage_ns, longest_ns))
+        replicas = len(world.config.members)
+        paths = self.protocol.request_paths(replicas)
+        outage_ns = shortest_outages_ns(paths, replicas, world.round_trip_max_ns())
         regions = [world.region_of(client) for client in world.config.role("client")]
         return Downtime(self.samples_, regions, outage_ns)
 

@@ -67,13 +67,18 @@ class Inputs:
 
     def __init__(self) -> None:
         self.rng = random.Random(env.random_bytes(16))
-        self._started_s = env.monotonic()
+        self._started_s, self._uptime_ns = env.monotonic(), 0
+
+    def begin_step(self, table: Table) -> None:
+        """Set the step's transaction, and its uptime, which stays constant until the next."""
+        self.current = table
+        self._uptime_ns = int((env.monotonic() - self._started_s) * SECOND)
 
     def now(self) -> int:
         return env.wall_ns()
 
     def uptime(self) -> int:
-        return int((env.monotonic() - self._started_s) * SECOND)
+        return self._uptime_ns
 
     def jitter(self, low_ns: int, high_ns: int) -> int:
         return self.rng.randint(low_ns, high_ns)
@@ -243,7 +248,7 @@ class Core:
 
     def _step(self, node: Site, event: Event) -> None:
         def work(table: Table) -> list[Effect]:
-            self._inputs.current = table
+            self._inputs.begin_step(table)
             effects = node.step(event, self._inputs)  # type: ignore[arg-type]  # it needs no others
             if any(isinstance(effect, Persist) for effect in effects):
                 save_members(table, node.own, tuple(node.roster.values()))

@@ -66,9 +66,9 @@ class EPaxosClient(Client["EPaxos"]):
 
     def search(self) -> None:
         """Ping all members, to move to the first that answers."""
-        self.pinged_ns = self.probed_ns = self.uptime
+        self.pinged_ns = self.probed_ns = now = self.uptime
         self.nearest_ns, self.silent = -1, self.members
-        self.broadcast(self.members, Ping(self.uptime))
+        self.broadcast(self.members, Ping(now))
 
     @on(Pong)
     def handle_pong(self, source: str, m: Pong) -> None:

@@ -1,0 +1,70 @@
+"""Decide whether a recommendation gets a Redis gateway, and simulate the path through it."""
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from concur.base import Protocol
+from concur.errors import BadInput
+from concur.machines import all_machines, kv
+from concur.score.setting import Setting
+from concur.search.evaluator import Evaluator
+from concur.search.results import Trial
+from concur.simulate.costs import Gateway
+
+REDIS_SERVES = (kv.Get, kv.Put, kv.Delete, kv.Append, kv.Cas)
+"""The commands of the kv machine that have a counterpart in Redis."""
+
+
+def check_gateway(given: Setting) -> None:
+    """Raise BadInput if `given` simulates a gateway that cannot serve its workload."""
+    if given.costs.gateway is not None and (commands := _beyond_redis(given)):
+        raise BadInput(
+            f"workload {given.workload.name}: a Redis gateway cannot serve {commands} of the "
+            f"{given.machine.name} machine, expected neither --gateway nor costs with [gateway]"
+        )
+
+
+def has_gateway(protocol: Protocol, given: Setting) -> bool:
+    """Return whether the node files select the Redis machine, and enable its gateway."""
+    from concur.serve.config import runs_on_tcp
+
+    try:
+        runs_on_tcp(protocol)
+    except BadInput:
+        return False
+    if _beyond_redis(given):
+        return False
+    if protocol.serves is None or given.machine.name == "redis":
+        return True
+    plain = set(given.workload.command_types()) <= {kv.Get, kv.Put}
+    return (plain or given.costs.gateway is not None) and not protocol.unserved("redis")
+
+
+def through_gateway(evaluator: Evaluator, best: Trial) -> Trial | None:
+    """Measure `best` again on the same seeds, with its clients behind the gateways of its files.
+
+    Returns None if it has no gateway, was already measured that way, or the budget runs out.
+    """
+    given, goal, one = evaluator.given, evaluator.objective, best.deployment
+    if given.costs.gateway is not None or not has_gateway(one.protocol, given):
+        return None
+    behind = evaluator.under(replace(given, costs=replace(given.costs, gateway=Gateway())))
+    with suppress(TimeoutError):
+        if goal.depends_on_losses:
+            behind.lose([best.index], best.effort, "losses through the gateway")
+        if any(requirement.region for requirement in goal.requirements):  # for the calm run
+            (behind.noise[best.index],) = behind.with_noise([one], best.effort.seeds[0])
+        behind.evaluate([best.index], best.effort, "through the gateway")
+    evaluator.runs += behind.runs
+    evaluator.reused += behind.reused
+    evaluator.simulated_s += behind.simulated_s
+    return behind.trials.get(best.index)
+
+
+def _beyond_redis(given: Setting) -> str:
+    """Return the workload's commands that the Redis machine cannot serve, or ""."""
+    if given.machine not in all_machines() or given.machine.name not in ("kv", "redis"):
+        return "the commands"
+    sent = given.workload.command_types() if given.machine.name == "kv" else ()
+    return ", ".join(sorted(kind.__name__ for kind in sent if kind not in REDIS_SERVES))
