@@ -191,8 +191,11 @@ def test_a_winner_that_serves_only_some_commands_says_so_and_still_gets_a_redis_
     assert "serves only Get, Put and Delete" in search.recommendation()
     assert "--leader only puts a replica in tokyo" in search.recommendation()
     assert read(search.write_config(tmp_path)[0]).listen.redis
+    assert search.result_.gateway.row.valid is True
+    assert "gateway p50" in search.recommendation()
 
 
+@pytest.mark.long
 def test_the_gateway_of_the_files_is_simulated_and_held_to_the_requirements(tmp_path):
     def abd(gateway=False, **options):
         where = {"replica_regions": "virginia,ireland,oregon", "client_regions": "tokyo"}
