@@ -5,7 +5,7 @@ reconcile. The two nodes run in this process, and every message passes through t
 the CPU time of both nodes together: they include neither a network nor syncs.
 
 A full copy of a million keys takes minutes. With --clone the second store is instead a copy of the
-first one's file under another id, and the tree is built in large steps.
+first one's pairs under another id, and the tree is built in large steps.
 """
 
 import tempfile
@@ -60,7 +60,13 @@ class Site:
             self.engine.commit()
         settings = Records(other.engine.begin()).settings
         other.engine.commit()
-        self.engine.connection.backup(other.engine.connection)
+        start = b""
+        while pairs := self.engine.scan(start, None, BATCH):
+            table = other.engine.begin()
+            for key, value in pairs:
+                table.put(key, value)
+            other.engine.commit()
+            start = pairs[-1][0] + b"\0"
         records = Records(other.engine.begin())
         members = ((settings.replica, other.node.id),)
         records.save(replace(records.state.with_members(members, ()), known=records.known()))
@@ -157,7 +163,7 @@ def main() -> None:
     parser = Parser(__doc__)
     parser.number("--keys", 1_000_000, "keys in the larger run; the other has a tenth", 1000)
     parser.number("--differing", 100, "keys in which the stores differ", 1)
-    parser.flag("--clone", "copy the first store's file instead of replicating it")
+    parser.flag("--clone", "copy the first store's pairs instead of replicating it")
     given = parser.parse_args()
     if given.differing > given.keys // 10:
         parser.error("--differing: expected at most a tenth of --keys")
