@@ -149,6 +149,16 @@ def test_a_cluster_survives_the_loss_of_its_leaders_region(tmp_path, name, gatew
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("gateway", [False, True])
+def test_both_client_paths_serve_a_read_modify_write(tmp_path, gateway):
+    load = "ycsb-f:keys=10"
+    files = emit(tmp_path, load=load)
+    found = rehearse(files, "wan-3", load, gateway=gateway, seconds=2, settle_s=0)
+    assert found.failed == 0
+    assert found.before["virginia"].write_ms
+
+
+@pytest.mark.long
 def test_an_error_leaves_no_process(tmp_path, monkeypatch):
     clusters, start = [], Cluster.start
     monkeypatch.setattr(Cluster, "start", lambda self: clusters.append(self) or start(self))

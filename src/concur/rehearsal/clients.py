@@ -57,8 +57,14 @@ def redis_request(command: Any) -> bytes:
             words = "INCRBY", key, amount
         case redis.Append(key, value):
             words = "APPEND", key, value
-        case redis.Cas(key, expected, value):
-            words = "SET", key, value, *(("NX",) if expected is None else ("IFEQ", expected))
+        case redis.Cas(key, None, None):
+            words = "EXISTS", key
+        case redis.Cas(key, None, new):
+            words = "SET", key, new, "NX"
+        case redis.Cas(key, old, None):
+            words = "CAD", key, old
+        case redis.Cas(key, old, new):
+            words = "CAS", key, old, new
         case _:
             raise BadInput(f"{type(command).__name__}: cannot be rehearsed through a Redis gateway")
     return encode_request(*map(_bytes, words))
