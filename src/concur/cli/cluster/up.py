@@ -4,6 +4,7 @@ import asyncio
 import shutil
 import signal
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -208,11 +209,12 @@ def _placed(
 
     from concur.simulate.networks import network, with_one_way
 
-    found = network(with_one_way(name, one_way))
-    servers, clients = (
-        () if text is None else tuple(found.region(part.strip()) for part in text.split(","))
+    named = [
+        [] if text is None else [part.strip() for part in text.split(",")]
         for text in (replica_regions, client_regions)
-    )
+    ]
+    found = network(with_one_way(name, one_way), needed=named[0] + named[1])
+    servers, clients = (tuple(map(found.region, names)) for names in named)
     if len(servers) > replicas:
         raise BadInput(f"--replica-regions: {len(servers)} regions, expected at most {replicas}")
     servers = servers or found.place_replicas(replicas)
@@ -220,20 +222,36 @@ def _placed(
     return replace(found, replica_regions=servers, client_regions=clients)
 
 
-def _delays(config: "NodeConfig", network: "Network") -> "Delays":
-    from concur.serve.local.delays import Delays
+def _delays(config: "NodeConfig", network: "Network", report: Callable[[str], None]) -> "Delays":
+    from concur.serve.local.delays import Delays, client_name
     from concur.serve.topology import host_regions, topology_of
 
     protocol = config.make_protocol()
     topology = topology_of(protocol, config.founders, config.replicas)
     regions = host_regions(protocol, topology, network.replica_regions)
-    return Delays(network, regions, {region: region for region in network.regions})
+    return Delays(network, regions, {client_name(r): r for r in network.regions}, report)
+
+
+def _election_warnings(config: "NodeConfig", network: "Network") -> list[str]:
+    from concur.score.placement import Placement, vote_s
+    from concur.score.setting import setting
+
+    timeout_s = getattr(config.make_protocol(), "election_timeout_s", None)
+    voters = Placement(network.place_replicas(len(config.founders)), ())
+    vote = vote_s(setting(network=network), voters)
+    if not isinstance(timeout_s, tuple) or sum(timeout_s) / 2 >= vote:
+        return []
+    return [
+        f"a majority's votes can take {vote:.2g} s, longer than most timeouts, so elections may "
+        "never finish; raise election_timeout_s"
+    ]
 
 
 async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | None" = None) -> int:
     from concur.histories.formats import plain
     from concur.protocols.adaptive_log import AdaptiveLog
     from concur.serve.local import Cluster
+    from concur.serve.local.delays import client_name
     from concur.serve.preflight import protocol_warnings
 
     console = err()
@@ -256,14 +274,9 @@ async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | Non
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         loop.add_signal_handler(number, on_signal, number)
-    delays = None if network is None else _delays(configs[0], network)
-    if network and (timeouts := protocol.get_params().get("election_timeout_s")):
-        placed = network.within(tuple(dict.fromkeys(network.replica_regions)), network.name)
-        if (round_trip_s := 2 * max(map(max, placed.one_way_ns)) / 1e9) >= timeouts[0]:
-            report(
-                f"election_timeout_s starts at {timeouts[0]:g} s, but a round trip takes up to "
-                f"{round_trip_s:.2g} s, so leaders may keep changing; raise it"
-            )
+    delays = None if network is None else _delays(configs[0], network, report)
+    for line in _election_warnings(configs[0], network) if network else ():
+        report(line)
     cluster = Cluster(configs, report, delays)
     try:
         await cluster.start()
@@ -277,7 +290,7 @@ async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | Non
                 node = config.node + (f" in {delays.regions[config.node]}" if delays else "")
                 report(f"{node} at {redis}admin http://{config.listen.admin}")
             for region in network.client_regions if network else ():
-                how = f"Client({str(folder)!r}, name={region!r})"
+                how = f"Client({str(folder)!r}, name={client_name(region)!r})"
                 if delays and configs[0].listen.redis:
                     how = f"redis://{await delays.redis_address(region)}"
                 report(f"clients in {region}: {how}")

@@ -28,25 +28,38 @@ CHUNKS_MAX = 1024
 """With this many chunks under way in one direction, the relay stops reading."""
 EARLY_S = 0.0006
 """The event loop rounds each timer up to a millisecond, so a chunk is scheduled this much early."""
+UNPLACED_MAX = 100
+"""The most names that are reported as having no region."""
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+def client_name(region: str) -> str:
+    """Return the `name` of a Python client in `region`, which cannot contain ":" or "/"."""
+    return region.replace("%", "%25").replace(":", "%3A").replace("/", "%2F")
 
 
 class Delays:
     """The relays of one cluster.
 
     `regions` has the region of each node. `clients` has the region for each `name` of a Python
-    client; other clients are not delayed.
+    client. Other clients are not delayed, and `report` is told once for each name.
     """
 
     def __init__(
-        self, network: "Network", regions: Mapping[str, str], clients: Mapping[str, str]
+        self,
+        network: "Network",
+        regions: Mapping[str, str],
+        clients: Mapping[str, str],
+        report: Callable[[str], None] | None = None,
     ) -> None:
         self.network, self.regions, self.clients = network, regions, clients
         self.behind: dict[str, str] = {}
         """The address at which each node must listen for peers."""
         self.chunks, self.late_s = 0, 0.0
         """How many chunks were delayed, and by how much too long in total."""
+        self._report = report
+        self._unplaced: set[str] = set()
         self._gateways: dict[str, str] = {}
         self._servers: list[asyncio.Server] = []
         self._tasks: set[asyncio.Task[None]] = set()
@@ -106,9 +119,18 @@ class Delays:
             first = next((decode_control(body) for _, body in frames.feed(chunk)), None)
         ids = first.hosted if isinstance(first, Hello) else ()
         known = (self.regions.get(id) or self.clients.get(id.partition(":")[0]) for id in ids)
+        region = next(filter(None, known), None)
+        if region is None and ids:
+            self._report_unplaced(ids[0].partition(":")[0])
         far = await asyncio.open_connection(*split_address(self.behind[node]))
         far[1].write(received)
-        await self._join(near, next(filter(None, known), None), far, self.regions[node])
+        await self._join(near, region, far, self.regions[node])
+
+    def _report_unplaced(self, name: str) -> None:
+        if self._report and name not in self._unplaced and len(self._unplaced) < UNPLACED_MAX:
+            self._unplaced.add(name)
+            names = ", ".join(map(repr, self.clients))
+            self._report(f"{name!r:.80} is in no region and gets no delay; name a client {names}")
 
     async def _relay_redis(self, region: str, near: Streams) -> None:
         def round_trip_s(node: str) -> float:
