@@ -50,6 +50,19 @@ SHAPES = {
     "statistics": {
         a: {b: {"p_50": v, "p_99": 99} for b, v in r.items()} for a, r in NESTED.items()
     },
+    "unit in the key": {"rtt_s": {"a": {"b": 0.04, "c": 0.07}, "b": {"c": 0.055}}},
+    "one way in the key": {"oneWayMs": {"data": {"a": {"b": 20, "c": 35}, "b": {"c": 27.5}}}},
+    "key of a statistic": {
+        "one_way_us": {a: {b: {"p50": v * 500} for b, v in r.items()} for a, r in NESTED.items()}
+    },
+    "key of records": {"us": [{"src": a, "dst": b, "latency": ms * 1000} for a, b, ms in PAIRS]},
+    "plural key": {"latencies": NESTED},
+    "capital unit": {
+        "about": {"Unit": "S"},
+        "data": {"a": {"b": 0.04, "c": 0.07}, "b": {"c": 0.055}},
+    },
+    "fenced": f"Our sites:\n```json\n{json.dumps(NESTED, indent=1)}\n```\nMeasured in May.\n",
+    "commented": '// RTT in seconds\n{"a": {"b": 0.04, "c": 0.07}, "b": {"c": 0.055}}',
     "records": [{"src": a, "dst": b, "latency": ms} for a, b, ms in PAIRS],
     "lists": [
         {"region": a, "averages": [{"regionTo": b, "average": ms} for b, ms in row.items()]}
@@ -75,6 +88,11 @@ def test_a_folder_of_short_summaries_is_read(tmp_path):
     [
         (rows("probe,anchor,hops,lag", "{},{},7,{}"), "'hops', 'lag', expected a column named rtt"),
         ({"p50": NESTED, "p99": NESTED}, "tables under 'p50', 'p99'"),
+        ({"bandwidth_mbps": NESTED}, "no round trip in 'bandwidth_mbps'"),
+        ({"unit": "s", "about": {"Units": "ms"}, "data": NESTED}, "the units 'ms', 's'"),
+        ('{"a": {"b": 5, "b": 500}, "b": {"a": 5}}', "the key 'b' twice"),
+        (",York,Paris\nNew York,0,5\nParis TX,5,0\n", "a row for 'New York'"),
+        (",us-1,eu-1\nus-1-bos,0,5\neu-1-ham,5,0\n", "a row for 'us-1-bos'"),
         ({"message": "Forbidden"}, "JSON without round trips"),
         ({"a": {"b": "slow"}, "b": {"a": 1}}, "'a' to 'b': 'slow'"),
     ],
@@ -146,3 +164,24 @@ def test_a_table_over_the_size_limit_is_refused(tmp_path):
         file.truncate(FILE_BYTES_MAX + 1)
     with pytest.raises(BadInput, match="too large, expected at most 64 MiB"):
         network(path)
+
+
+@pytest.mark.parametrize(
+    ("content", "regions", "note"),
+    [
+        ({"about": {"type": "one-way latency"}, "data": NESTED}, None, "mentions one-way delays"),
+        (SHAPES["longer rows"], None, "read the rows 'Virginia us-east-1', "),
+        ("West Virginia,Ohio,9\n", "virginia+OHIO", "read 'virginia' as 'West Virginia'"),
+    ],
+)
+def test_a_doubtful_reading_is_noted_once(write, content, regions, note):
+    with pytest.warns(InputWarning) as caught:
+        network(write(content), regions=regions)
+    notes = [str(warning.message) for warning in caught]
+    assert sum(note in line for line in notes) == 1
+    assert not any("'OHIO'" in line for line in notes)
+
+
+def test_one_way_is_a_boolean(write):
+    with pytest.raises(BadInput, match="one_way='false', expected True or False"):
+        network(write(NESTED), one_way="false")

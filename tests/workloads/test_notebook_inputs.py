@@ -59,3 +59,25 @@ def test_a_log_without_values_writes_a_default_size(tmp_path):
 def test_the_core_workload_has_a_short_name(tmp_path):
     (path := tmp_path / "workloadb").write_text("workload=core\nrecordcount=70\n")
     assert workload(path).keys == 70
+
+
+def test_reordered_rows_are_matched_by_their_index_or_refused():
+    frame = pytest.importorskip("pandas").DataFrame
+    cells = [[0, 50, 60], [50, 0, 20], [60, 20, 0]]
+    numbered = frame(cells, index=[10, 20, 30], columns=["10", "20", "30"])
+    assert network(numbered.iloc[[2, 0, 1]]) == network(numbered)
+    with pytest.raises(BadInput, match="reordered and have no names"):
+        network(frame(cells, columns=list("abc")).iloc[[2, 0, 1]])
+    pairs = frame({"from": [1, 1, 2], "to": [2, 3, 3], "rtt": [50, 60, 20]}).sort_values("rtt")
+    assert network(pairs, regions="1+2+3").one_way_ns == network(numbered).one_way_ns
+
+
+def test_a_trace_keeps_the_times_of_its_index_and_its_integers():
+    pd = pytest.importorskip("pandas")
+    requests = {"f": ["put", "get", "put"], "key": [7, 7, 7], "value": [1, None, 2.5]}
+    offsets = pd.to_timedelta([0, 0.5, 9], unit="s")
+    for index in (offsets, pd.Timestamp("2020-01-01") + offsets):
+        frame = pd.DataFrame(requests, index=index)
+        assert workload(frame).duration_s() == 9
+        assert [row.value for row in workload(frame).recording().rows] == ["1", None, "2.5"]
+        assert workload(frame.assign(time_s=[0, 1, 2])).duration_s() == 2

@@ -22,13 +22,29 @@ def is_frame(value: object) -> TypeGuard[Frame]:
     return hasattr(value, "columns") and (hasattr(value, "to_csv") or hasattr(value, "write_csv"))
 
 
-def csv_of(frame: Any) -> str:
-    """Return a data frame as CSV. An index that only numbers the rows is left out."""
+def csv_of(frame: Any, time_heading: str | None = None) -> str:
+    """Return a data frame as CSV. An index that only numbers the rows is left out.
+
+    An unnamed index of times or durations is headed `time_heading`.
+    Whole numbers have no fraction, because pandas stores integers with gaps as floats.
+    """
     if not hasattr(frame, "index"):
         return str(frame.write_csv())
+    if frame.index.name is None and frame.index.dtype.kind in "mM":
+        frame = frame.rename_axis(time_heading)
     index = frame.index
-    labels = any(index.names) or index.dtype.kind not in "iu" or index.equals(frame.columns)
-    return str(frame.to_csv(index=labels, lineterminator="\n"))
+    names_columns = len(index) == len(frame.columns) and {*map(str, index)} == {*map(str, frame)}
+    labels = any(index.names) or index.dtype.kind not in "iu" or names_columns
+    return str(frame.to_csv(index=labels, lineterminator="\n", float_format=_without_fraction))
+
+
+def _without_fraction(number: float) -> str:
+    return str(number).removesuffix(".0")
+
+
+def is_reordered(frame: Any) -> bool:
+    """Return whether the index of a data frame shows that its rows were moved."""
+    return hasattr(frame, "index") and not frame.index.is_monotonic_increasing
 
 
 def plain(value: Any) -> Any:

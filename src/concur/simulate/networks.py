@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-from concur._internal.notebook import Frame, csv_of, is_frame, plain, plain_fields
+from concur._internal.notebook import Frame, csv_of, is_frame, is_reordered, plain, plain_fields
 from concur._internal.specs import parse_parameters, split_spec
 from concur.errors import BadInput
 from concur.simulate import network_files
@@ -35,7 +35,7 @@ from concur.simulate.network_files.checks import (
 )
 from concur.simulate.network_files.selection import Selection, match_region
 from concur.simulate.quantiles import NORMAL_MILLIONTHS
-from concur.tables.cells import listed, one_line, shown
+from concur.tables.cells import fold, listed, one_line, shown
 from concur.tables.text import warn
 
 TABLE_SIZE = 1024
@@ -128,9 +128,13 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
         """Return this network's spelling of a region: "São Paulo" finds `sao_paulo`.
 
         Letter case and accents are ignored, and spaces match `_` and `-`. Failing that, `us-east-1`
-        finds "Virginia (us-east-1)". Raises BadInput unless exactly one region matches.
+        finds "Virginia (us-east-1)", with an `InputWarning`. Raises BadInput unless exactly one
+        region matches.
         """
-        return match_region(f"network {self.name}", name, self.regions)
+        found = match_region(f"network {self.name}", name, self.regions)
+        if fold(found) != fold(name):
+            warn([f"network {self.name}: read {shown(name)} as {shown(found)}"])
+        return found
 
     def within(self, regions: tuple[str, ...], name: str) -> "Network":
         """Return this network restricted to `regions`, in that order, under a new name."""
@@ -206,7 +210,7 @@ def network(
     Warns
     -----
     InputWarning
-        For whatever is ignored or filled in with a default.
+        For whatever is ignored or filled in with a default, and for a name that matches in part.
 
     Examples
     --------
@@ -220,7 +224,7 @@ def network(
         if rest is not None and re.search(r",[^=,]*(?:,|$)", rest):
             reject(f"network {one_line(source)}", shown(rest), "regions joined by +, as in A+B+C")
         given = parse_parameters(f"network {one_line(source)}", rest)
-    selection = _selection(given, plain(regions), bool(one_way))
+    selection = _selection(given, plain(regions), plain(one_way))
     try:
         found, notes = _load(source, selection)
     except NeedsSelection as error:
@@ -255,10 +259,12 @@ def _split(spec: str) -> tuple[str, str | None]:
     return (name, rest) if rest and "=" in rest else (spec, None)
 
 
-def _selection(given: dict[str, str], regions: Any, one_way: bool) -> Selection:
+def _selection(given: dict[str, str], regions: Any, one_way: object) -> Selection:
     """Combine the parameters after the colon with the arguments, which take precedence."""
     for name in sorted(given.keys() - {"regions", "one_way"}):
         reject("network", f"unknown parameter {shown(name)}", "regions or one_way")
+    if not isinstance(one_way, bool):
+        reject("network", f"one_way={shown(one_way)}", "True or False")
     if (flag := given.get("one_way", "false").lower()) not in ("true", "false"):
         reject("network", f"one_way={shown(flag)}", "true or false")
     regions = given.get("regions") if regions is None else regions
@@ -276,6 +282,7 @@ def _load(source: object, selection: Selection) -> tuple[Network, list[str]]:
         return found, []
     if is_frame(source):
         name, where = "data-frame", "network data frame"
+        selection = selection._replace(reordered=is_reordered(source))
         fields, notes = network_files.parse(csv_of(source).encode(), where, selection=selection)
     elif isinstance(source, str):
         path = Path(source)

@@ -24,6 +24,7 @@ from concur.workloads.kv import HotKey, Mix, Mixed
 from concur.workloads.others import CounterMix, Drawn, LockCycle, QueueMix, RegisterMix
 from concur.workloads.recorded import ENDINGS, Recorded, RecordedFrame
 from concur.workloads.redis import RedisMix
+from concur.workloads.traces.columns import field_of
 from concur.workloads.transactions import TransactionMix
 from concur.workloads.ycsb import is_ycsb, read_ycsb
 
@@ -148,7 +149,9 @@ def workload(
         fields = _convert("data frame", Recorded, overrides, ("file", "digest"))
         if on is not None:
             fields["of"] = on.name if on in all_machines() else on
-        trace = RecordedFrame(name="data frame", file="", csv=csv_of(name_or_path), **fields)
+        timed = any(field_of(str(name)) == "time" for name in name_or_path.columns)
+        csv = csv_of(name_or_path, None if timed else "time")
+        trace = RecordedFrame(name="data frame", file="", csv=csv, **fields)
         warn(trace.recording().notes)
         return trace
     if not isinstance(name_or_path, str | os.PathLike):

@@ -8,9 +8,9 @@ import re
 from pathlib import Path
 from typing import Any
 
-from concur._internal.inputs import BYTES_MAX, parse_json, parse_toml, read_bytes
+from concur._internal.inputs import BYTES_MAX, parse_toml, read_bytes
 from concur.simulate.network_files.checks import reject
-from concur.simulate.network_files.nested import pairs_csv
+from concur.simulate.network_files.nested import JSON_START, pairs_csv
 from concur.simulate.network_files.ping import read_ping_folder
 from concur.simulate.network_files.selection import Selection
 from concur.simulate.network_files.table import read_table
@@ -23,7 +23,6 @@ FILE_BYTES_MAX = 64 << 20
 ALL = Selection()
 
 _TOML = re.compile(r"\s*(regions|rtt_ms)\s*=")
-_JSON = re.compile(r'\s*(?:\[\s*)?\{\s*["}]')
 
 
 def read(path: Path, where: str, selection: Selection = ALL) -> tuple[dict[str, Any], list[str]]:
@@ -47,12 +46,12 @@ def parse(
                 reject(where, "TOML of over 1 MiB", "a smaller file, or a table")
             source = "".join(text).replace("\r\n", "\n").replace("\r", "\n")
             return read_fields(parse_toml(source, where), where, text.note), text.notes
-        if not _JSON.match("".join(text.head)):
+        if not JSON_START.search("".join(text.head)):
             return read_table(text, selection), text.notes
-        pairs = pairs_csv(parse_json("".join(text), where), where)
-    with open_text(io.BytesIO(pairs.encode()), where) as text:
-        text.unit = ""
-        return read_table(text, selection), text.notes
+        pairs, title = pairs_csv("".join(text), where, text.note)
+    with open_text(io.BytesIO(pairs.encode()), where) as table:
+        table.unit = ""
+        return read_table(table, selection, title), text.notes + table.notes
 
 
 def require_round_trips(where: str, selection: Selection) -> None:

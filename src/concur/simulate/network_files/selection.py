@@ -10,7 +10,7 @@ from concur.simulate.network_files.round_trips import find_region
 from concur.tables.cells import fold, listed, shown
 
 
-def containing(name: str, regions: Sequence[str]) -> list[str]:
+def _containing(name: str, regions: Sequence[str]) -> list[str]:
     """Return the regions that contain `name` as whole words.
 
     A number that follows makes another name: `us-east` is not in `us-east-1`, nor `10.1` in
@@ -24,7 +24,7 @@ def match_region(where: str, name: str, regions: Sequence[str]) -> str:
     """Return the region that is `name`, or else the only one that contains it. Raises BadInput."""
     if (same := find_region(name, regions)) is not None:
         return same
-    longer = containing(name, regions)
+    longer = _containing(name, regions)
     if len(longer) > 1:
         reject(where, f"{shown(name)} matches {listed(longer)}", "the full name of one")
     if not longer:
@@ -38,6 +38,8 @@ class Selection(NamedTuple):
 
     regions: tuple[str, ...] = ()
     one_way: bool = False
+    reordered: bool = False
+    """The rows are not in their original order, so their positions identify no regions."""
 
     def of(self, where: str, regions: Sequence[str]) -> list[str]:
         """Return those of a table's `regions` that are to be read. Raises BadInput."""

@@ -1,0 +1,145 @@
+"""Recognise the header of a latency table, and whether it starts a matrix or a list of pairs."""
+
+import re
+from collections.abc import Sequence
+
+from concur.tables.cells import (
+    NS_PER_UNIT,
+    fold,
+    heading,
+    is_missing,
+    is_number,
+)
+
+_PLACE = "(?:region|site|host|node|dc|datacenter|zone|city|location|name)"
+_FROM = "(?:from|source|src|origin|sender|sending)"
+_TO = "(?:to|target|dst|dest|destination|receiver|receiving)"
+PAIR_COLUMNS = (
+    re.compile(rf"(?:{_PLACE}_)?{_FROM}(?:_{_PLACE})?|{_PLACE}_?[a1]"),
+    re.compile(rf"(?:{_PLACE}_)?{_TO}(?:_{_PLACE})?|{_PLACE}_?[b2]"),
+)
+DELAY = (
+    "(?:rtts?|round_?trip(?:_time)?s?|(?:one_?way_)?(?:latency|latencies|delays?)|pings?|one_?way)"
+)
+DELAY_COLUMNS = (  # by preference
+    re.compile("rtt|round_?trip(?:_time)?"),
+    re.compile(rf"(?:{DELAY}_?)?(?:avg|average|mean)(?:_?{DELAY})?"),
+    re.compile(DELAY),
+    re.compile(rf"(?:{DELAY}_?)?(?:median|p_?50)(?:_?{DELAY})?"),
+)
+_UNIT_AFTER_REGION = re.compile(r"(.+?) *[(\[]([mµμn]s|us|s)[)\]]")
+
+_UNLABELLED, _UNNAMED_PAIRS, _MATRIX, _OTHER_PAIRS, _PAIRS = 100, 200, 300, 1900, 2000
+"""Scores of a candidate header row. A row that could only start a malformed matrix scores less."""
+
+
+def holds_pairs(header: list[str], rows: Sequence[list[str]]) -> bool:
+    """Return whether each row holds one pair of regions."""
+    return score(header, rows) in (_UNNAMED_PAIRS, _OTHER_PAIRS, _PAIRS)
+
+
+def score(header: list[str], below: Sequence[list[str]]) -> int:
+    """Rate a row as the header of the rows `below`: 0 if it is none, higher if likelier."""
+    if len(header) < 2:
+        return 0
+    matches = label_column(header, below)[1]
+    if matches < 2 and not is_pair(header) and below and header[1:] and not is_number(header[1]):
+        matches = max(matches, len(renamed(header[1:], [row[0] for row in below[:3]])))
+    if matches >= 2 and not all(map(is_number, header)) and not is_pair(header):
+        return _MATRIX + matches
+    headings = [heading(cell)[0] for cell in header if cell]
+    if len(headings) > 2 and all(any(map(names.fullmatch, headings)) for names in PAIR_COLUMNS):
+        return _PAIRS
+    if len(header) == 3 and all(header) and is_pair(below[0] if below else header):
+        return _UNNAMED_PAIRS if all(map(is_pair, below)) else 1
+    if len(header) > 3 and end_columns(header, below):
+        return _OTHER_PAIRS
+    if is_unlabelled(header, below) or is_bare(header, below):
+        return _UNLABELLED
+    return 1 + matches
+
+
+def label_column(header: list[str], rows: Sequence[list[str]]) -> tuple[int, int]:
+    """Return the index of the column whose cells match the most headings, and that count."""
+    names = {fold(without_unit(cell)[0]) for cell in header if cell}
+    counts = {}
+    for at in (0, 1, len(header) - 1):  # first, after an index, or last
+        found = names & {fold(row[at]) for row in rows if at < len(row)}
+        counts[at] = sum(at == 0 or not is_number(name) for name in found - {"_"})
+    return max(counts.items(), key=lambda item: item[1])
+
+
+def renamed(columns: list[str], labels: list[str]) -> dict[str, str]:
+    """Return the column of each row where one name is short for the other, and for no third."""
+    full: dict[str, list[str]] = {}
+    same: dict[str, list[str]] = {}
+    for column in columns:
+        same.setdefault(fold(column), []).append(column)
+        for short in _short_names(column):
+            full.setdefault(short, []).append(column)
+    found = {}
+    for label in labels:
+        alike = [column for short in _short_names(label) for column in same.get(short, ())]
+        alike += full.get(fold(label), ())
+        if len(set(alike)) == 1:
+            found[label] = alike[0]
+    return found
+
+
+def _short_names(name: str) -> set[str]:
+    """Return the folded parts of "Ohio (US) us-east-2" that name the same place on their own.
+
+    These are set off by brackets, or are codes with a digit. Other words are not: York is not
+    New York.
+    """
+    codes = [word for word in re.split(r"[\s,:/()\[\]]", name) if re.search(r"\d", word)]
+    parts = [*re.split(r"[()\[\]]", name), *codes]
+    return {fold(part) for part in parts if not is_number(part) and not is_missing(part)}
+
+
+def end_columns(header: list[str], rows: Sequence[list[str]]) -> list[int]:
+    """Return the only two columns of names that share a name, whatever their headings; or []."""
+    if any(map(is_number, header)) or any(len(row) != len(header) for row in rows):
+        return []
+    names = {
+        at: {row[at] for row in rows}
+        for at in range(len(header))
+        if not any(is_number(row[at]) or is_missing(row[at]) for row in rows)
+    }
+    shared = [a for a in names if any(a != b and names[a] & names[b] for b in names)]
+    named = len(shared) == 2 and not any(header[at] in names[at] for at in shared)
+    return shared if named and any(row[shared[0]] != row[shared[1]] for row in rows) else []
+
+
+def is_bare(first: list[str], rows: Sequence[list[str]]) -> bool:
+    """Return whether the rows start a square without any names, which has zeros on its diagonal."""
+    return (
+        2 <= len(rows) < len(first)
+        and all(map(is_number, first))
+        and all(
+            len(row) == len(first) and re.fullmatch(r"0[.,]?0*", row[at])
+            for at, row in enumerate((first, *rows))
+        )
+    )
+
+
+def is_pair(cells: list[str]) -> bool:
+    """Return whether the cells are two names and a number."""
+    named = not any(is_number(cell) or is_missing(cell) for cell in cells[:2])
+    return len(cells) == 3 and named and (is_number(cells[2]) or is_missing(cells[2]))
+
+
+def is_unlabelled(header: list[str], rows: Sequence[list[str]]) -> bool:
+    """Return whether the rows are a square of numbers, without a column of names."""
+    return (
+        len(rows) == len(header)
+        and not any(is_number(cell) or not cell for cell in header)
+        and all(len(row) == len(header) for row in rows)
+        and all(is_number(cell) or is_missing(cell) for row in rows for cell in row)
+    )
+
+
+def without_unit(name: str) -> tuple[str, int | None]:
+    """Split "Lima (ms)" into the region and the unit in nanoseconds."""
+    match = _UNIT_AFTER_REGION.fullmatch(name) if len(name) < 100 else None
+    return (match[1], NS_PER_UNIT[fold(match[2])]) if match else (name, None)
