@@ -17,8 +17,9 @@ from statistics import median
 from benchmarks.common import Parser, Table, print_calibration
 from concur.protocols import as_protocol
 from concur.rehearsal import Figures, Rehearsal, predict, rehearse_deployment
-from concur.score.losses import lose_regions
+from concur.score.losses import loss_task, losses_of
 from concur.score.placement import place
+from concur.score.run import run
 from concur.score.setting import setting
 from concur.search.space import Deployment
 
@@ -42,11 +43,11 @@ def compare(
         Deployment(name, protocol, placement.replicas, (), 0, 0),
         placement.replicas[0],
     )
-    (loss,) = lose_regions(protocol, given, placement, lose=lost, seeds=range(seeds))
+    (loss,) = losses_of(run(loss_task(protocol, given, placement, lost, s)) for s in range(seeds))
     rehearsals = [
         rehearse_deployment(deployment, given, lost, seconds=seconds) for _ in range(trials)
     ]
-    outages = [run.metrics["write_unavailable_s"] for run in loss.runs]
+    outages = [one.metrics["write_unavailable_s"] for one in loss.runs]
     predicted = predict(deployment, given, loss, range(seeds), leader=rehearsals[0].leader)
     return predicted, rehearsals, outages
 

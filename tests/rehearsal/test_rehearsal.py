@@ -18,8 +18,9 @@ from concur.protocols import as_protocol
 from concur.rehearsal import Figures, Latency, Rehearsal, predict, rehearse, side_by_side
 from concur.rehearsal.clients import as_redis
 from concur.rehearsal.files import localise, region_of
-from concur.score.losses import Loss, lose_regions
+from concur.score.losses import Loss, loss_task, losses_of
 from concur.score.placement import Placement
+from concur.score.run import run as simulate
 from concur.score.setting import setting
 from concur.search.node_files import write_deployment
 from concur.search.space import Deployment
@@ -260,7 +261,8 @@ def test_up_delays_the_clients_of_a_region():
 def test_the_settled_prediction_is_for_the_leader_that_won():
     given = setting(network="wan-3", workload="ycsb-a:rate=4", replicas=3, clients=3, seconds=2)
     deployment = Deployment("raft", as_protocol("raft"), REGIONS, (), 0, 0)
-    (loss,) = lose_regions(deployment.protocol, given, Placement(REGIONS, REGIONS), lose="virginia")
+    task = loss_task(deployment.protocol, given, Placement(REGIONS, REGIONS), "virginia")
+    (loss,) = losses_of([simulate(task)])
     for leader, other in (REGIONS[1:], REGIONS[:0:-1]):
         found = predict(deployment, given, loss, leader=leader)
         assert found.leader == leader

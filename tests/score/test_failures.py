@@ -10,13 +10,13 @@ from concur.backends import workers
 from concur.errors import BadInput, InputWarning
 from concur.faults.catalogue import RegionDown
 from concur.faults.schedule import Schedule
-from concur.protocols import as_protocol
 from concur.score.compare import prepare
-from concur.score.losses import lose_regions
+from concur.score.phases import recovered
 from concur.score.placement import place, round_trip_ns, write_latency_ns
 from concur.score.setting import setting
 from concur.simulate.downtime import Downtime
 from concur.simulate.metrics import Samples
+from concur.simulate.request import Request
 from concur.verify import verify
 
 MS = 1_000_000
@@ -24,7 +24,7 @@ SMALL = {"network": "wan-3", "replicas": 3, "clients": 3, "workload": "uniform:r
 LONG = pytest.mark.long
 
 
-def downtime(requests, client_changes=()):
+def downtime(requests, client_changes=(), open_loop=True):
     """Return the downtime of (due ms, end ms, client, read), beside steady reads in the east."""
     samples = Samples(0, 10_000 * MS)
     samples.client_changes[1] = [(ms * MS, up) for ms, up in client_changes]
@@ -36,7 +36,7 @@ def downtime(requests, client_changes=()):
             samples.add(due * MS, ms * MS, client, read)
         else:
             samples.add_due(ms * MS)
-    return Downtime(samples, ("east", "west"), (500 * MS, 500 * MS))
+    return Downtime(samples, ("east", "west"), (500 * MS, 500 * MS), open_loop)
 
 
 def test_stalled_writes_are_an_outage_although_reads_are_answered():
@@ -65,9 +65,10 @@ def test_waiting_for_a_crashed_client_is_no_outage():
 @pytest.mark.parametrize("name", ["raft", "multi-paxos"])
 @pytest.mark.parametrize("lose", ["virginia", pytest.param("each-region", marks=LONG)])
 def test_settled_writes_take_the_round_trips_of_the_new_leader(name, lose):
-    given = setting(network="wan-5", workload="uniform:rate_total=50", clients=5, seconds=8)
+    conditions = {"network": "wan-5", "workload": "uniform:rate_total=50", "clients": 5}
+    given = setting(**conditions)
     placement = place(given, 5)
-    losses = lose_regions(as_protocol(name), given, placement, lose=lose)
+    losses = compare(name, lose=lose, seconds=8, jobs=1, **conditions).rows[0].losses
     assert len(losses) == (5 if lose == "each-region" else 1)
     for loss in losses:
         (leader,) = loss.leaders
@@ -187,3 +188,73 @@ def test_the_election_warning_counts_only_the_votes_that_are_needed():
         prepare(name, network="aws-15", replica_regions="canada,virginia,ohio,ohio,tokyo")
     with pytest.warns(InputWarning, match="elections may never finish"):  # after a crash, it does
         prepare(name, network="aws-15", replicas=3, replica_regions="virginia,ohio,tokyo")
+
+
+def test_a_blocked_client_of_a_closed_loop_is_down_for_both_kinds():
+    requests = [(0, 100, 1, False), (1000, 4000, 1, True)]
+    assert downtime(requests).by_region()["west"] == {"read": 3, "write": 0}
+    assert downtime(requests, open_loop=False).by_region()["west"] == {"read": 3, "write": 3}
+    served = [(ms, ms + 50, 1, False) for ms in range(1000, 4000, 200)]
+    assert downtime(requests + served, open_loop=False).by_region()["west"]["write"] == 0
+
+
+def test_an_outage_of_the_whole_cluster_counts_for_a_group_that_sent_nothing_in_it():
+    samples = Samples(0, 10_000 * MS)
+    for due, end, client, read in ((0, 100, 1, False), (1000, 4000, 0, True)):
+        samples.add_due(due * MS)
+        samples.add(due * MS, end * MS, client, read)
+    found = Downtime(samples, ("east", "west"), (500 * MS, 500 * MS), open_loop=True)
+    assert found.by_region() == {"east": {"read": 3}, "west": {"write": 3}}
+
+
+@pytest.mark.parametrize(
+    ("requests", "expected"),
+    [
+        ([], None),
+        ([(60, 61, 0, True, True)], None),  # no write, and nothing from the west
+        ([(60, 61, 0, True, True), (20, 21, 1, False, True)], True),
+        ([(11, 12, 0, True, True), (11, 12, 1, False, True)], None),  # a lease may still be valid
+        ([(9, 120, 1, False, True)], False),  # answered only when the region is back
+        ([(60, 61, 0, True, True), (20, 30, 1, False, False)], False),
+    ],
+)
+def test_recovery_needs_requests_that_show_it(requests, expected):
+    before = [(1, 2, 0, True, True), (1, 2, 1, False, True)]
+    every = [Request(*fields, True) for fields in before + requests]
+    assert recovered(every, ("east", "west"), (10, 100), 110) is expected
+
+
+def test_a_loss_that_no_request_follows_is_not_measured():
+    sparse = {"workload": "ycsb-a:rate_total=0.001", "replica_regions": "virginia"}
+    found = compare("raft", lose="virginia", seconds=2, jobs=1, **SMALL | sparse)
+    assert found.rows[0].losses[0].survived is None
+    assert any("not measured, as too few requests" in line for line in found.findings())
+
+
+def test_a_short_outage_after_a_loss_is_measured():
+    near = {"network": "aws-15:regions=virginia+ohio+canada", "workload": "uniform:rate_total=100"}
+    name = "raft:heartbeat_s=0.03,retry_s=0.1,election_timeout_s=[0.1,0.2]"
+    (row,) = compare(
+        name, leader="ohio", lose="ohio,canada", seconds=2, jobs=1, **SMALL | near
+    ).rows
+    follower, leader = row.losses
+    assert follower.outage_s == 0
+    assert 0.1 < leader.outage_s < 0.5
+
+
+def test_the_real_threshold_of_downtime_is_stated():
+    far = {"network": "wan-5", "replicas": 5, "clients": 5, "faults": "leader-crash"}
+    found = compare("craq", seconds=3, jobs=1, **SMALL | far)
+    shortest_s = found.rows[0].runs[0].shortest_outage_s["write"]
+    assert f"Downtime leaves out gaps shorter than {shortest_s:.2f} s." in found.findings()
+
+
+@pytest.mark.parametrize("name", ["chain-replication", "craq"])
+def test_a_chain_keeps_the_listed_order(name):
+    listed = "tokyo", "tokyo", "sao_paulo", "oregon", "ireland"
+
+    def placed(**options):
+        return prepare(name, network="wan-5", replica_regions=listed, **options).placements[0]
+
+    assert placed().replicas == listed
+    assert placed(leader="oregon").replicas == ("oregon", *listed[:3], "ireland")

@@ -13,8 +13,9 @@ from concur.score.losses import losses_of
 from concur.score.phases import Phase
 from concur.score.setting import setting
 from concur.search import report
-from concur.search.failures import failure_setting, loss_tasks
+from concur.search.failures import failure_setting, loss_tasks, worst_loss
 from concur.search.objective import Requirement
+from concur.search.recommendation import recommendation
 from concur.search.space import Deployment
 from tests.cli.helpers import concur, concur_json
 from tests.search.helpers import fit
@@ -85,9 +86,12 @@ def test_the_command_reproduces_other_searches(protocols, conditions, options, t
 
 
 def test_the_command_names_the_sites_of_a_large_table(tmp_path):
-    pairs = (f"s{a},s{b},{5 + b - a}" for b in range(70) for a in range(b + 1))
+    pairs = (f'"s{a}, X+Y","s{b}, X+Y",{5 + b - a}' for b in range(70) for a in range(b + 1))
     (tmp_path / "all.csv").write_text("\n".join(["from,to,rtt_ms", *pairs]))
-    sites = {"network": tmp_path / "all.csv", "replica_regions": "s1,s5,s9,s60"}
+    sites = {
+        "network": tmp_path / "all.csv",
+        "replica_regions": [f"s{n}, X+Y" for n in (1, 5, 9, 60)],
+    }
     with pytest.warns(UserWarning, match="only the named regions"):
         search = one(conditions=LIGHT | sites)
     assert reproduced(search)[2] == ""
@@ -118,8 +122,44 @@ def test_a_bound_on_downtime_finds_a_protocol_without_failover():
     assert search.best_.row.protocol == "abd"
 
 
+def test_a_bound_on_downtime_must_hold_in_the_worst_seed(regional):
+    row = regional.best_.row
+    run = row.losses[0].runs[0]
+    runs = [replace(run, metrics=run.metrics | {"unavailable_s": s}) for s in (0, 0, 0.6, 3)]
+    row = replace(row, losses=losses_of(runs))
+    assert "it is 3.00 s after the loss" in Requirement("unavailable_s", "<", 2).miss(row).text
+
+
+def test_a_bound_on_the_far_tail_must_hold_after_each_loss(regional):
+    bound = Requirement("latency_ms_p999", "<", regional.best_.latency_ms_p999 + 1)
+    assert "after the loss of" in bound.miss(regional.best_.row).text
+
+
+def test_a_loss_that_is_not_measured_or_not_survived_is_the_worst_and_fails(regional):
+    row, goal = regional.best_.row, regional.result_.objective
+    for recovered, reason in ((None, "is not measured"), (False, "does not recover")):
+        (loss,) = losses_of(replace(run, recovered=recovered) for run in row.losses[0].runs)
+        assert worst_loss([*row.losses, loss]) is loss
+        assert reason in goal.misses(replace(row, losses=(loss,)))[0].text
+    (loss,) = losses_of(replace(r, phases={"settled": Phase({}, {})}) for r in row.losses[0].runs)
+    miss = Requirement("latency_ms_p99", "<", 1e6).miss(replace(row, losses=(loss,)))
+    assert "is not measured after the loss" in miss.text
+
+
+def test_a_recommendation_says_what_it_did_not_check(regional):
+    bounds = Requirement("throughput", ">", 1), Requirement("unavailable_s", "<", 0.01)
+    found = regional.result_
+    goal = replace(found.objective, requirements=bounds)
+    found = replace(found, objective=goal, survive=1, command="concur compare raft")
+    text = "\n".join(recommendation(found))
+    assert "Judged only without the losses: throughput>1." in text
+    assert "could break unavailable_s<0.01 unnoticed" in text
+    assert "The loss of a region was not simulated" in text
+    assert "To reproduce its figures without the losses" in text
+
+
 def test_a_timeout_that_a_pause_triggers_is_lengthened(regional):
-    assert regional.best_.deployment.hasty_s >= 0.15
+    assert regional.best_.deployment.rejected_timeout_s >= 0.15
     assert regional.best_protocol_.election_timeout_s[0] >= 0.3
     assert regional.best_.noise.elections == 0
 

@@ -6,6 +6,8 @@ from functools import partial
 import pytest
 
 from concur import Raft, all_protocols, compare
+from concur.protocols import as_protocol
+from concur.score.placement import place
 from concur.score.setting import setting
 from concur.search import placements
 from concur.search.placements import Arithmetic
@@ -83,3 +85,19 @@ def test_declared_request_paths_predict_the_simulated_latency(kind):
     paths = kind().request_paths(len(row.replica_regions))
     _, mean_ms = arithmetic.estimate_ms(paths, row.replica_regions, "latency_ms_mean")
     assert row.runs[0].metrics["latency_ms_mean"] == pytest.approx(mean_ms, rel=0.3)
+
+
+def test_a_chain_is_tried_in_an_order_at_least_as_good_as_that_of_compare():
+    given = setting(network="aws-15", workload="ycsb-b:rate_total=50")
+    craq, arithmetic = as_protocol("craq"), Arithmetic(given)
+    paths = craq.request_paths(5)
+    found = arithmetic.ranked(paths, 5, "latency_ms_mean", lambda regions: 0)[0]
+    estimate = partial(arithmetic.estimate_ms, paths, metric="latency_ms_mean")
+    assert estimate(found) <= estimate(place(given, 5, protocol=craq).replicas)
+
+
+def test_a_chain_may_have_neighbours_in_one_region():
+    arithmetic = Arithmetic(setting(network="wan-3"))
+    paths = as_protocol("craq").request_paths(3)
+    orders = arithmetic.ranked(paths, 3, "latency_ms_mean", lambda regions: 0)
+    assert any(a == b != c for a, b, c in orders)

@@ -1,20 +1,19 @@
 """Accept scikit-learn's `n_jobs` wherever there is `jobs`."""
 
+from typing import TypeVar
+
 from concur.errors import BadInput
 
-
-def either_jobs(jobs: int | None, n_jobs: int | None) -> int | None:
-    """Return the one that is given. Raises BadInput if both are, and differ."""
-    if jobs is not None and n_jobs is not None and jobs != n_jobs:
-        raise BadInput(f"jobs={jobs!r} and n_jobs={n_jobs!r} mean the same, expected only one")
-    return n_jobs if jobs is None else jobs
+T = TypeVar("T", bound=int | None)
 
 
-def or_n_jobs(name: str, value: int, n_jobs: int | None) -> int:
-    """Return `n_jobs` if it is given, or else `value` of the parameter `name`, whose default is 1.
+def either_jobs(
+    value: T, n_jobs: int | None, name: str = "jobs", default: object = None
+) -> T | int:
+    """Return `n_jobs` if it is given, or else the `value` of the parameter `name`.
 
-    Raises BadInput if both are given, and differ.
+    Raises BadInput if that is neither its `default` nor the same.
     """
-    if n_jobs is not None and value not in (1, n_jobs):
+    if n_jobs is not None and value not in (default, n_jobs):
         raise BadInput(f"{name}={value!r} and n_jobs={n_jobs!r} mean the same, expected only one")
     return value if n_jobs is None else n_jobs

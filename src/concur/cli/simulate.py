@@ -220,10 +220,10 @@ def _check(case: "Case") -> None:
     from concur.base import REPLICAS_MAX
     from concur.errors import between, whole
     from concur.score.faults import impossible
-    from concur.score.setting import find_network
     from concur.simulate.cost_file import read_costs
+    from concur.simulate.networks import network
 
-    where = find_network(case.network)
+    where = network(case.network)
     if isinstance(case.costs, str):
         read_costs(case.costs, where)
     whole("clients", case.clients, 1, 100_000)

@@ -4,6 +4,7 @@ import tempfile
 from collections.abc import Callable, Sequence
 from itertools import islice
 from pathlib import Path
+from statistics import median_high
 
 from concur.rehearsal.figures import Figures, Latency, Rehearsal
 from concur.rehearsal.run import rehearse
@@ -76,9 +77,10 @@ def predict(
         )
         same = list(led_from(leader, loss.runs)) or list(islice(led_from(leader, more), 1))
         like = losses_of(same)[0] if same else loss
+    outages_s = [one.metrics["write_unavailable_s"] for one in loss.runs]
     return Figures(
         before=before, settled=_latencies(like.latency_ms_by_region), sync_ms=sync_ms,
-        write_outage_s=loss.write_outage_s,
+        write_outage_s=median_high(outages_s) if loss.survived else None,
         leader=" or ".join(sorted(set(filter(None, like.leaders)))) or None,
     )  # fmt: skip
 

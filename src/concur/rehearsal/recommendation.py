@@ -87,7 +87,9 @@ def rehearse_search(
         partial(rehearse_deployment, one, given, lose, seconds=seconds, progress=progress)
     )
     if worst is None:
-        notes.append("No region was killed: this placement cannot survive the loss of each.")
+        notes.append("No region was killed: some region holds too many servers to be lost.")
+    elif not worst.survived:
+        notes.append(f"In the simulator, the loss of {worst.region} gave: {worst.status}.")
     if given.workload != found.setting.workload:
         notes.append("Both columns are for the lighter load of the runs with losses.")
         given = loss_tasks(one, found.setting, 1, 0)[0].setting  # long enough at that load
@@ -96,7 +98,7 @@ def rehearse_search(
 
 
 def _worst_region(found: SearchResult, best: Trial) -> Loss | None:
-    """Return the worst loss of a region, or None if the placement does not survive every one."""
+    """Return the worst loss of a region, or None if some region holds too many servers."""
     one = best.deployment
     if found.survive == "region" and best.row.losses:
         return worst_loss(best.row.losses)

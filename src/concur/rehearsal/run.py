@@ -17,12 +17,18 @@ from concur.rehearsal.clients import RedisPool, Region, Send, as_redis
 from concur.rehearsal.figures import Latency, Rehearsal
 from concur.rehearsal.files import localise, region_of
 from concur.rehearsal.machine import core_waits, sync_ms
-from concur.score.setting import find_network, load_and_machine
+from concur.score.setting import load_and_machine
 from concur.serve.client import AsyncClient
 from concur.serve.config import NodeConfig, read
 from concur.serve.local import Cluster
 from concur.serve.local.delays import Delays
-from concur.simulate.downtime import Downtime, shortest_outage_ns, shortest_outages_ns
+from concur.simulate import networks
+from concur.simulate.downtime import (
+    Downtime,
+    lowered_after_loss,
+    shortest_outage_ns,
+    shortest_outages_ns,
+)
 from concur.simulate.metrics import Samples
 from concur.simulate.networks import Network
 from concur.workloads import Workload
@@ -89,7 +95,7 @@ def rehearse(
     with suppress(RuntimeError):
         asyncio.get_running_loop()
         raise BadInput("rehearse: called in an event loop, expected await asyncio.to_thread(...)")
-    where, load = find_network(network), load_and_machine(workload, None)[0]
+    load = load_and_machine(workload, None)[0]
     between("seconds", seconds, 0.1, 3600)
     between("settle_s", settle_s or 0.0, 0, 3600)
     originals = {Path(file): read(Path(file)) for file in files}
@@ -102,6 +108,7 @@ def rehearse(
         raise BadInput(f"node {min(missing)}: expected a file and a region for each node")
     if gateway and not any(config.listen.redis for config in originals.values()):
         raise BadInput("gateway: the node files have none, expected listen.redis in them")
+    where = networks.network(network, needed=[*regions.values(), *(clients or ())])
     placed = {node: where.region(region) for node, region in regions.items()}
     if lose is not None and (lose := where.region(lose)) not in placed.values():
         known = ", ".join(dict.fromkeys(placed.values()))
@@ -167,15 +174,15 @@ class _Run:
                 waited_ns, turns = (b - a for a, b in zip(earlier, core_waits(pids), strict=True))
                 settled, killed_ns, recovered = {}, 0, True
                 if lose is not None:
-                    doomed = [node for node, region in delays.regions.items() if region == lose]
-                    self.progress(f"killing {', '.join(doomed)} in {lose}")
+                    victims = [node for node, region in delays.regions.items() if region == lose]
+                    self.progress(f"killing {', '.join(victims)} in {lose}")
                     killed_ns = time.monotonic_ns()
-                    cluster.kill(doomed)
+                    cluster.kill(victims)
                     if recovered := await self._await_answers(killed_ns):
                         settled = await self._measure(seconds, settle_s)
                 for task in tasks:
                     task.cancel()
-            outage_s = None if lose is None else self._write_outage_s(killed_ns)
+            outage_s = None if lose is None else self._write_outage_s(killed_ns, seconds)
             relays_ms = 1e3 * delays.late_s / max(delays.chunks, 1)
             return Rehearsal(
                 before=before, settled=settled, write_outage_s=outage_s, lost=lose,
@@ -214,7 +221,7 @@ class _Run:
             self.progress(f"{preferred} is preferred, but does not lead after {WAIT_S_MAX:g} s")
 
     async def _await_answers(self, since_ns: int) -> bool:
-        """Wait for answers to each region's reads and writes of after `since_ns`, or give up."""
+        """Return whether each region gets answers to reads and writes sent after `since_ns`."""
         served = [region.served_ns for region in self.regions.values()]
         with suppress(TimeoutError):
             async with asyncio.timeout(WAIT_S_MAX):
@@ -238,14 +245,21 @@ class _Run:
         regions = self.regions.items()
         return {name: Latency(median_ms(r, True), median_ms(r, False)) for name, r in regions}
 
-    def _write_outage_s(self, since_ns: int) -> float:
-        """Return the write downtime since `since_ns`, as the simulator defines it."""
+    def _write_outage_s(self, since_ns: int, seconds: float) -> float:
+        """Return the write downtime since `since_ns`, as the simulator defines it.
+
+        The `seconds` before that time, and the last ones, show the latency without an outage.
+        """
+        now_ns, span_ns = time.monotonic_ns(), round(seconds * 1e9)
         self.samples.from_ns = since_ns
-        self.samples.finish(time.monotonic_ns())
+        self.samples.finish(now_ns)
         paths = self.configs[0].make_protocol().request_paths
         replicas = len(self.configs[0].founders)
         outage_ns = shortest_outages_ns(paths(replicas), replicas, self.delays.round_trip_max_ns())
-        downtime = Downtime(self.samples, list(self.delays.clients.values()), outage_ns)
+        calm = (since_ns - span_ns, since_ns), (now_ns - span_ns, now_ns)
+        outage_ns = lowered_after_loss(outage_ns, self.samples, *calm)
+        regions = list(self.delays.clients.values())
+        downtime = Downtime(self.samples, regions, outage_ns, self.workload.open_loop)
         return downtime.metrics()["write_unavailable_s"]
 
 

@@ -130,6 +130,7 @@ def compare(
     replica_regions : list of str, optional
         Where replicas go, round robin. Default: as the network says, or else the leader's region
         and the others, nearest first; they are spread out if that serves the protocol better.
+        A chain keeps the listed order, and `leader` moves a region to its head.
     client_regions : list of str, optional
         Where clients go, round robin. Default: as the trace or the network says, or else all.
     costs : str, path or Costs, optional

@@ -47,12 +47,12 @@ def loss_table(losses: Mapping[str, Sequence[Loss]]) -> Table:
         for loss in each:
             leaders = "/".join(sorted(set(filter(None, loss.leaders)))) if loss.survived else ""
             outages = loss.read_outage_s, loss.write_outage_s
-            down = "/".join(map(figure, outages)) if loss.survived else "no recovery"
+            down = "/".join(map(figure, outages)) if loss.survived else loss.status
             latencies = (_pair(loss.latency_ms_by_region.get(r, {}), "_p50") for r in regions)
             lines.append([f"{label} - {loss.region}", down, leaders or figure(None), *latencies])
     caption = (
-        "The outage, then the settled median ms by client region, as reads/writes. A lost region's "
-        "clients keep running."
+        "The worst seed's outage, then the settled median ms by client region, as reads/writes. "
+        "A lost region's clients keep running."
     )
     headings = ["protocol - lost", "down s", "leader", *regions]
     return Table("Loss of a region", caption, headings, lines)

@@ -7,8 +7,11 @@ from collections import Counter
 from concur.faults.lasting import LASTING
 from concur.histories.verdict import NOTHING_COMPLETED
 from concur.score.formatting import counted, figure, listed, names, satisfies, undecided_advice
+from concur.score.losses import TOO_FEW_REQUESTS
 from concur.score.results import SEEDS_TO_RANK, Results, Row, rank_groups
+from concur.score.run import shortest_outage_s
 from concur.sessions import IN_FLIGHT_MAX
+from concur.simulate.metrics import OUTAGE_NS
 from concur.simulate.named_metrics import METRICS
 
 RANKED = (
@@ -46,6 +49,7 @@ def findings(found: Results) -> list[str]:
         *_knees(measured),
         *_ranking(found, ranked),
         *(line for rows in weaker for line in _weaker(found, rows)),
+        *_short_gaps(measured),
         *_staleness(measured),
         *_machines(found, contenders),
         *_leaders(measured),
@@ -150,17 +154,39 @@ def _lost_quorums(rows: list[Row]) -> list[str]:
 def _losses(rows: list[Row]) -> list[str]:
     lines = []
     for row in rows:
-        if fatal := [loss.region for loss in row.losses if not loss.survived]:
+        if fatal := [loss.region for loss in row.losses if loss.survived is False]:
             lines.append(f"{row.protocol} does not recover from the loss of {' or '.join(fatal)}.")
+        elif unknown := [loss.region for loss in row.losses if loss.survived is None]:
+            which = " or ".join(unknown)
+            lines.append(
+                f"{row.protocol}: the loss of {which} is not measured, as {TOO_FEW_REQUESTS}."
+            )
         elif row.losses:
             worst = max(row.losses, key=lambda loss: loss.outage_s or 0.0)
             which = listed([loss.region for loss in row.losses])
-            cost = f"an outage of {figure(worst.outage_s)} s" if worst.outage_s else "no outage"
-            if worst.outage_s and len(row.losses) > 1:
-                cost += f" at worst ({worst.region})"
+            shortest_s = shortest_outage_s(run for loss in row.losses for run in loss.runs)
+            cost = f"no outage of {figure(shortest_s)} s or more"
+            if worst.outage_s:
+                cost = f"an outage of {figure(worst.outage_s)} s"
+                cost += " at worst" * (len(row.losses) > 1 or len(worst.runs) > 1)
+                cost += f" ({worst.region})" * (len(row.losses) > 1)
             each = "each of " * (len(row.losses) > 1)
             lines.append(f"{row.protocol} survives the loss of {each}{which}, with {cost}.")
     return lines
+
+
+def _short_gaps(rows: list[Row]) -> list[str]:
+    """State the shortest outage in the runs with faults, unless it is the usual one for all."""
+    groups: dict[float, list[Row]] = {}
+    for row in rows:
+        if row.phases:
+            groups.setdefault(round(shortest_outage_s(row.runs), 2), []).append(row)
+    if max(groups, default=0.0) <= OUTAGE_NS / 1e9:
+        return []
+    each = (
+        f"{figure(s)} s" + f" for {names(groups[s])}" * (len(groups) > 1) for s in sorted(groups)
+    )
+    return [f"Downtime leaves out gaps shorter than {'; '.join(each)}."]
 
 
 def _stalls(every: tuple[Row, ...]) -> list[str]:

@@ -1,13 +1,11 @@
 """Keep one region down for the rest of a run, and measure the outage and the settled latency.
 
-`lose_regions` does so for one protocol and placement. To use workers or a store of runs, pass each
-`loss_task` to `concur.score.run.run`, and the results to `losses_of`.
+Pass each `loss_task` to `concur.score.run.run`, and the results to `losses_of`.
 
 All servers of the region stop. Its clients keep running and count in every figure, as users do
 when their nearest data center fails.
 """
 
-import statistics
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
@@ -19,15 +17,18 @@ from concur.faults.base import Fault
 from concur.faults.catalogue import RegionDown
 from concur.faults.episodes import failover_s
 from concur.faults.schedule import Schedule
-from concur.score.phases import ByRegion, median_phase, medians_by_region
+from concur.score.phases import ByRegion, median_phase
 from concur.score.placement import Placement
-from concur.score.run import Run, Task, run
+from concur.score.run import Run, Task
 from concur.score.setting import Setting
 from concur.workloads import Recorded
 
 EACH_REGION = "each-region"
 SETTLE_FAILOVERS, SETTLE_ROUND_TRIPS = 3, 4
 """A cluster gets at least their sum to settle, and is then measured for as long again."""
+LOSS_AFTER_S_MAX = 1.0
+"""The region fails this long after the warm-up, or after a tenth of a shorter run."""
+TOO_FEW_REQUESTS = "too few requests followed it; use a higher rate, or a longer run or trace"
 OUTAGES = {
     "outage_s": "unavailable_s",
     "read_outage_s": "read_unavailable_s",
@@ -36,21 +37,22 @@ OUTAGES = {
 
 
 class Loss(msgspec.Struct, frozen=True):
-    """What the loss of one region costs. Each figure is the median over the seeds.
+    """What the loss of one region costs. Outages are the worst seed's, latencies the median.
 
     Attributes
     ----------
     region : str
         The region that was lost.
-    survived : bool
-        Whether, in every seed, all clients' reads and writes were served again without the region,
-        and nothing was violated. If not, the outages are None and the other figures are empty.
+    survived : bool or None
+        False if, in some seed, reads or writes were not served again or something was violated.
+        None if no seed had enough requests after the loss to tell. Unless it is True, the outages
+        are None and the other figures are empty.
     outage_s, read_outage_s, write_outage_s : float or None
         The downtime of the worst client region: in all, of its reads, and of its writes.
     outage_s_by_region : dict
         `{client region: {"read": seconds, "write": seconds}}`.
     latency_ms, latency_ms_by_region : dict
-        The settled `p50`, `p99`, `read_p50` and `write_p50`, in all and by client region.
+        The settled `p50`, `p99`, `p999`, `read_p50` and `write_p50`, in all and by client region.
     leaders : tuple
         The region of the leader that took over, in each seed; None without a leader.
     runs : tuple of Run
@@ -58,7 +60,7 @@ class Loss(msgspec.Struct, frozen=True):
     """
 
     region: str
-    survived: bool
+    survived: bool | None
     leaders: tuple[str | None, ...]
     runs: tuple[Run, ...]
     outage_s: float | None = None
@@ -73,23 +75,19 @@ class Loss(msgspec.Struct, frozen=True):
         fields = msgspec.structs.asdict(self) | {"leaders": list(self.leaders)}
         return {name: value for name, value in fields.items() if name != "runs"}
 
+    @property
+    def status(self) -> str:
+        """One of "survived", "no recovery" and "not measured"."""
+        return {True: "survived", False: "no recovery", None: "not measured"}[self.survived]
+
     def __repr__(self) -> str:
-        cost = f"outage {self.outage_s:.3g} s" if self.survived else "not survived"
+        cost = f"outage {self.outage_s:.3g} s" if self.survived else self.status
         return f"<Loss of {self.region}: {cost}>"
 
 
-def lose_regions(
-    protocol: Protocol,
-    given: Setting,
-    placement: Placement,
-    *,
-    lose: "str | Sequence[str]" = EACH_REGION,
-    seeds: Sequence[int] = (0,),
-) -> tuple[Loss, ...]:
-    """Simulate the loss of each region of `lose` in this process. Raises BadInput."""
-    regions = lost_regions(lose, protocol, given, placement)
-    tasks = [loss_task(protocol, given, placement, r, seed) for r in regions for seed in seeds]
-    return losses_of(map(run, tasks))
+def settling_s(protocol: Protocol, given: Setting) -> float:
+    """Return the time that a cluster gets to settle after a loss."""
+    return SETTLE_FAILOVERS * failover_s(protocol) + SETTLE_ROUND_TRIPS * given.round_trip_max_s()
 
 
 def lost_regions(
@@ -129,9 +127,8 @@ def loss_task(
     A generated load is extended if the protocol needs longer to settle. Raises BadInput for a
     trace that is too short.
     """
-    round_trip_s = given.round_trip_max_s()
-    at_s = given.warmup_s + min(1.0, given.seconds / 10)
-    settle_s = SETTLE_FAILOVERS * failover_s(protocol) + SETTLE_ROUND_TRIPS * round_trip_s
+    at_s = given.warmup_s + min(LOSS_AFTER_S_MAX, given.seconds / 10)
+    settle_s = settling_s(protocol, given)
     seconds = max(given.seconds, at_s + 2 * settle_s)
     if isinstance(given.workload, Recorded) and seconds > given.seconds:
         raise BadInput(
@@ -160,12 +157,17 @@ def losses_of(runs: Iterable[Run]) -> tuple[Loss, ...]:
 
 def _loss(region: str, runs: tuple[Run, ...]) -> Loss:
     leaders = tuple(one.leader_region_at_end for one in runs)
-    if any(one.valid is False or "settled" not in one.phases for one in runs):
+    if any(one.valid is False or one.recovered is False for one in runs):
         return Loss(region, False, leaders, runs)
+    if not (phases := [one.phases["settled"] for one in runs if one.recovered]):
+        return Loss(region, None, leaders, runs)
     outages: dict[str, Any] = {
-        name: statistics.median(one.metrics[metric] for one in runs)
-        for name, metric in OUTAGES.items()
+        name: max(one.metrics[metric] for one in runs) for name, metric in OUTAGES.items()
     }
-    outages["outage_s_by_region"] = medians_by_region([r.unavailable_s_by_region for r in runs])
-    latency = msgspec.structs.asdict(median_phase([one.phases["settled"] for one in runs]))
-    return Loss(region, True, leaders, runs, **outages, **latency)
+    worst: ByRegion = {}
+    for one in runs:
+        for clients, kinds in one.unavailable_s_by_region.items():
+            own = worst.setdefault(clients, {})
+            own |= {kind: max(seconds, own.get(kind, 0.0)) for kind, seconds in kinds.items()}
+    latency = msgspec.structs.asdict(median_phase(phases))
+    return Loss(region, True, leaders, runs, outage_s_by_region=worst, **outages, **latency)

@@ -21,7 +21,8 @@ ByRegion = dict[str, dict[str, float]]
 class Phase(msgspec.Struct, frozen=True):
     """The latency in a part of a run, for all clients and for those of each region.
 
-    The keys are `p50` and `p99`, and `read_p50` and `write_p50` if there were such requests.
+    The keys are `p50`, `p99` and `p999`, and `read_p50` and `write_p50` if there were such
+    requests.
     """
 
     latency_ms: dict[str, float]
@@ -41,26 +42,37 @@ def around_faults(
     return {name: _phase(group, regions) for name, group in groups.items() if group}
 
 
-def settled(
-    requests: Sequence[Request],
-    regions: Sequence[str],
-    lost: Span,
-    healed_ns: int,
-    downtime: Downtime,
-) -> Phase | None:
-    """Return the second half of the time `lost`, from the end of any outage that reaches into it.
+def recovered(
+    requests: Sequence[Request], regions: Sequence[str], lost: Span, healed_ns: int
+) -> bool | None:
+    """Return whether service resumed in the time `lost`; None if the requests cannot show it.
 
-    Returns None if the reads or the writes of some region are not served before `healed_ns`.
+    It did not if the reads or the writes of some region wait in vain until `healed_ns`. It did if
+    each region and each kind is served after the loss, and a request in the second half of `lost`.
     """
     middle_ns = sum(lost) // 2
-    late = [r for r in requests if r.due_ns >= middle_ns]
-    served = {(regions[r.client], r.read) for r in late if r.answered and r.end_ns < healed_ns}
-    if any((regions[r.client], r.read) not in served for r in late):
-        return None
+    served = [r for r in requests if r.answered and r.due_ns >= lost[0] and r.end_ns < healed_ns]
+    late = {(regions[r.client], r.read) for r in served if r.due_ns >= middle_ns}
+    late_kinds = {read for _, read in late}
+    for r in requests:
+        failed = r.end_ns >= (healed_ns if r.answered else lost[0])
+        lasting = r.end_ns >= middle_ns or r.read not in late_kinds
+        if failed and lasting and (regions[r.client], r.read) not in late:
+            return False
+    wanted, seen = (
+        {key for r in some for key in (regions[r.client], r.read)} for some in (requests, served)
+    )
+    return True if late and wanted == seen else None
+
+
+def settled(
+    requests: Sequence[Request], regions: Sequence[str], middle_ns: int, downtime: Downtime
+) -> Phase | None:
+    """Return the latency from `middle_ns`, or the end of an outage at that time; None if idle."""
     ends = (end for spans in downtime.outages.values() for start, end in spans if start < middle_ns)
     from_ns = max((middle_ns, *ends))
-    late = [r for r in late if r.due_ns >= from_ns and r.timed]
-    return _phase(late, regions) if late or from_ns == middle_ns else None
+    late = [r for r in requests if r.due_ns >= from_ns and r.timed]
+    return _phase(late, regions) if late else None
 
 
 def _phase(requests: list[Request], regions: Sequence[str]) -> Phase:
@@ -73,7 +85,8 @@ def _phase(requests: list[Request], regions: Sequence[str]) -> Phase:
 def _latency_ms(requests: list[Request]) -> dict[str, float]:
     reads, writes = ([r.end_ns - r.due_ns for r in requests if r.read == k] for k in (True, False))
     wanted = {"p50": (reads + writes, 0.5), "p99": (reads + writes, 0.99)}
-    wanted |= {"read_p50": (reads, 0.5), "write_p50": (writes, 0.5)}
+    wanted |= {"p999": (reads + writes, 0.999), "read_p50": (reads, 0.5)}
+    wanted |= {"write_p50": (writes, 0.5)}
     return {name: percentile_ns(sorted(ns), at) / 1e6 for name, (ns, at) in wanted.items() if ns}
 
 

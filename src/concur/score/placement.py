@@ -7,10 +7,11 @@ nothing depends on the order in which a file lists its regions.
 
 Followers are best near their leader. If requests take another path (`Protocol.request_paths`), as
 in a chain or without a leader, replicas then move one at a time while that lowers the mean latency.
+A chain whose regions are listed keeps their order, as a real cluster does.
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import combinations, pairwise
 
 import msgspec
@@ -53,6 +54,15 @@ def place(
     the others, nearest first, and then move to suit `protocol`.
     Raises BadInput if `leader` has no replica.
     """
+    replicated = protocol is not None and protocol.tags.crash_tolerant
+    paths = protocol.request_paths(replicas) if protocol and replicated else ()
+    return place_for_paths(given, replicas, leader, paths)
+
+
+def place_for_paths(
+    given: Setting, replicas: int, leader: str | None, paths: Sequence[RequestPath]
+) -> Placement:
+    """Do as `place` does for a protocol with these `paths` of a read and a write."""
     network, clients = given.network, given.region_of_clients()
     listed = [
         given.replica_regions[i % len(given.replica_regions)]
@@ -63,6 +73,10 @@ def place(
             f"leader region {leader}: has no replica, expected one of "
             f"{', '.join(dict.fromkeys(listed))}"
         )
+
+    if listed and is_chain(paths):
+        head = listed.pop(listed.index(leader) if leader else 0)
+        return Placement((head, *listed), clients)
 
     def around(home: str) -> tuple[str, ...]:
         nearest = sorted(
@@ -81,17 +95,26 @@ def place(
     homes = sorted(set(listed or network.regions)) if leader is None else [leader]
     regions = min(map(around, homes), key=total_latency_ns)
     movable = not listed and len(network.regions) > 1 and replicas <= MOVED_REPLICAS_MAX
-    if protocol is not None and protocol.tags.crash_tolerant and movable:
-        paths = protocol.request_paths(replicas)
-        if any(path.via != "leader" for path in paths):
-            regions = _suited(given, regions, paths, weights, fixed=int(leader is not None))
+    if movable and any(path.via != "leader" for path in paths):
+        regions = _local_search(given, regions, paths, weights, fixed=int(leader is not None))
     return Placement(regions, clients)
 
 
-def _suited(
+def is_chain(paths: Sequence[RequestPath]) -> bool:
+    """Return whether requests pass through the replicas in order, so that the order matters."""
+    return any(path.via == "chain" for path in paths)
+
+
+def reversals(regions: tuple[str, ...], fixed: int = 0) -> Iterator[tuple[str, ...]]:
+    """Yield the orders in which one stretch behind the first `fixed` replicas is reversed."""
+    for i, j in combinations(range(fixed, len(regions) + 1), 2):
+        yield *regions[:i], *reversed(regions[i:j]), *regions[j:]
+
+
+def _local_search(
     given: Setting,
     regions: tuple[str, ...],
-    paths: tuple[RequestPath, RequestPath],
+    paths: Sequence[RequestPath],
     weights: Counter[str],
     fixed: int,
 ) -> tuple[str, ...]:
@@ -99,11 +122,13 @@ def _suited(
     network, reads = given.network, round(100 * read_share(given))
     trips = {a: {b: round_trip_ns(network, a, b) for b in network.regions} for a in network.regions}
 
-    def total_latency_ns(regions: tuple[str, ...]) -> int:
+    def total_latency_ns(regions: tuple[str, ...]) -> float:
         return sum(
-            n * share * _path_ns(trips, path, regions, client)
-            for client, n in weights.items()
+            n * share * ns
             for path, share in zip(paths, (reads, 100 - reads), strict=True)
+            for n, ns in zip(
+                weights.values(), latencies(trips, path, regions, weights), strict=True
+            )
         )
 
     def moves(regions: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
@@ -112,26 +137,32 @@ def _suited(
             for new in sorted(network.regions):
                 if regions.count(new) < regions.count(regions[i]):  # as evenly spread as before
                     yield *regions[:i], new, *regions[i + 1 :]
-        for i, j in combinations(range(fixed, len(regions) + 1), 2):
-            yield *regions[:i], *reversed(regions[i:j]), *regions[j:]
+        yield from reversals(regions, fixed)
 
     while (best := min(moves(regions), key=total_latency_ns)) != regions:
         regions = best
     return regions
 
 
-def _path_ns(
-    trips: dict[str, dict[str, int]], path: RequestPath, regions: tuple[str, ...], client: str
-) -> int:
-    """Return the latency of `path` for a client, given the round trips between regions."""
-    if path.via == "chain":
-        return sum(trips[a][b] for a, b in pairwise((client, *regions, client))) // 2
-    nearest = min(sorted(regions), key=trips[client].__getitem__)
-    home = {"leader": regions[0], "tail": regions[-1], "nearest": nearest}.get(path.via, client)
-    wait_ns = max(sorted(trips[home][region] for region in regions)[: path.quorum], default=0)
+def latencies(
+    trips: Mapping[str, Mapping[str, float]],
+    path: RequestPath,
+    regions: tuple[str, ...],
+    clients: Iterable[str],
+) -> list[float]:
+    """Return the latency of `path` from each of `clients`, in the unit of the round `trips`."""
+
+    def quorum(home: str) -> float:
+        return path.rounds * sorted([trips[home][r] for r in regions])[: path.quorum][-1]
+
     if path.via == "client":
-        return path.rounds * wait_ns
-    return trips[client][home] + path.rounds * wait_ns * (path.quorum > 1)
+        return list(map(quorum, clients))
+    if path.via == "chain":
+        hops = sum(trips[a][b] for a, b in pairwise(regions))
+        return [(trips[c][regions[0]] + hops + trips[regions[-1]][c]) / 2 for c in clients]
+    homes = {"leader": regions[:1], "tail": regions[-1:]}.get(path.via) or sorted(set(regions))
+    waits = {home: quorum(home) if path.quorum > 1 else 0.0 for home in homes}
+    return [trips[c][home := min(homes, key=trips[c].__getitem__)] + waits[home] for c in clients]
 
 
 def vote_s(given: Setting, placement: Placement) -> float:

@@ -13,10 +13,11 @@ from concur.histories import Verdict
 from concur.properties import Violation
 from concur.score.faults import fault_spans, spares_in
 from concur.score.measurement import Measurement
-from concur.score.phases import ByRegion, Phase, around_faults, settled
+from concur.score.phases import ByRegion, Phase, around_faults, recovered, settled
 from concur.score.placement import Placement
 from concur.score.setting import Setting
 from concur.score.transactions import transaction_metrics
+from concur.simulate.downtime import Downtime, lowered_after_loss
 from concur.simulate.metrics import Samples, percentile_ns
 from concur.simulate.simulation import SECONDS_MAX
 
@@ -79,6 +80,10 @@ class Run(msgspec.Struct, frozen=True):
     phases: dict[str, Phase] = {}
     """The latency around the faults; after the loss of a region, "settled" if it did settle."""
     lost: str | None = None
+    recovered: bool | None = None
+    """Whether service resumed after that loss; None if the requests were too few to show it."""
+    shortest_outage_s: dict[str, float] = {}
+    """The shortest gap that counts as downtime, for "read" and "write"."""
 
     @property
     def operations(self) -> int:
@@ -99,6 +104,12 @@ class Run(msgspec.Struct, frozen=True):
             broken = self.violations[0]
             return f"{broken.property}: {broken.reason}"
         return "" if self.verdict.valid is True else self.verdict.reason
+
+
+def shortest_outage_s(runs: Iterable[Run], metric: str = "unavailable_s") -> float:
+    """Return the length from which a gap counts for a `metric` of downtime in all of `runs`."""
+    each = (pair for one in runs for pair in one.shortest_outage_s.items())
+    return max((s for kind, s in each if metric.startswith((kind, "unavailable"))), default=0.0)
 
 
 def run(task: Task) -> Run:
@@ -130,10 +141,12 @@ def run(task: Task) -> Run:
     unloaded_ns = 2 * done.world_.round_trip_max_ns()
     healed_ns = origin_ns + round(task.schedule.heal_at_s * 1e9) + unloaded_ns
     requests = max(len(samples.latencies), 1)
+    downtime, phases, resumed = _around_faults(task, done)
+    metrics = done.metrics_ | downtime.metrics() | done.freshness()
     return Run(
         index=task.index,
         seed=task.seed,
-        metrics=done.metrics_ | done.freshness() | transaction_metrics(samples.observed),
+        metrics=metrics | transaction_metrics(samples.observed),
         verdict=done.verdict_,
         violations=done.violations_,
         coverage=done.coverage_,
@@ -150,26 +163,38 @@ def run(task: Task) -> Run:
         and (sum(samples.latencies) - samples.queued_ns) / requests <= unloaded_ns,
         seconds=span_ns / 1e9,
         preloaded=sum(1 for _ in given.workload.preload()) if done.preloaded_ else 0,
-        unavailable_s_by_region=done.downtime_.by_region(),
-        phases=_phases(task, done) if task.schedule.faults or task.calm_phase else {},
+        unavailable_s_by_region=downtime.by_region(),
+        phases=phases,
         lost=task.lost,
+        recovered=resumed,
+        shortest_outage_s=downtime.shortest_s(),
     )
 
 
-def _phases(task: Task, done: Measurement) -> dict[str, Phase]:
+def _around_faults(task: Task, done: Measurement) -> tuple[Downtime, dict[str, Phase], bool | None]:
+    """Return the downtime of a run, its phases, and whether it recovered from its loss."""
+    if not (task.schedule.faults or task.calm_phase):
+        return done.downtime_, {}, None
     samples, origin_ns, regions = done.samples_, done.origin_ns_, task.placement.clients
     measured = [r for r in samples.requests() if samples.from_ns <= r.due_ns <= samples.to_ns]
 
     def at_ns(seconds: float) -> int:
         return origin_ns + round(seconds * 1e9)
 
-    if task.lost:
-        span = at_ns(task.schedule.faults[0].at_s), at_ns(task.setting.seconds)
-        phase = settled(measured, regions, span, at_ns(task.schedule.heal_at_s), done.downtime_)
-        return {} if phase is None else {"settled": phase}
-    spans = fault_spans(task.schedule, seconds=(samples.to_ns - origin_ns) / 1e9)
-    faults = [(at_ns(span.from_s), at_ns(span.to_s)) for span in spans]
-    return around_faults([r for r in measured if r.timed], regions, faults)
+    if not task.lost:
+        spans = fault_spans(task.schedule, seconds=(samples.to_ns - origin_ns) / 1e9)
+        faults = [(at_ns(span.from_s), at_ns(span.to_s)) for span in spans]
+        timed = [r for r in measured if r.timed]
+        return done.downtime_, around_faults(timed, regions, faults), None
+    lost = at_ns(task.schedule.faults[0].at_s), at_ns(task.setting.seconds)
+    middle_ns, healed_ns = sum(lost) // 2, at_ns(task.schedule.heal_at_s)
+    calm = (samples.from_ns, lost[0]), (middle_ns, healed_ns)
+    outage_ns = lowered_after_loss(done.downtime_.outage_ns, samples, *calm)
+    downtime = Downtime(samples, regions, outage_ns, task.setting.workload.open_loop)
+    if not (resumed := recovered(measured, regions, lost, healed_ns)):
+        return downtime, {}, resumed
+    phase = settled(measured, regions, middle_ns, downtime)
+    return (downtime, {}, None) if phase is None else (downtime, {"settled": phase}, True)
 
 
 def _saturation(samples: Samples, healed_ns: int) -> float | None:

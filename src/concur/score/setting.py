@@ -14,9 +14,10 @@ from concur._internal.notebook import Frame, plain, plain_arguments
 from concur.errors import BadInput, InputWarning, between, whole
 from concur.machines import Machine, machine
 from concur.sessions import IN_FLIGHT_MAX
+from concur.simulate import networks
 from concur.simulate.cost_file import read_costs, with_cpu_budget
 from concur.simulate.costs import Costs, Gateway
-from concur.simulate.networks import Network, network
+from concur.simulate.networks import Network
 from concur.simulate.simulation import CLIENTS_MAX, SECONDS_MAX
 from concur.workloads import Mix, Recorded, Workload, default_workload, workload
 
@@ -112,7 +113,7 @@ def setting(
     load, state = load_and_machine(workload, machine)
     named = [*_names(replica_regions), *_names(client_regions)]
     named += load.recording().regions if isinstance(load, Recorded) else ()
-    where = find_network(network, [*named, leader] if named and leader else named)
+    where = networks.network(network, needed=[*named, leader] if named and leader else named)
     if isinstance(load, Mix) and load.written_first:  # load the records before measurement
         load = msgspec.structs.replace(load, written_first=False)
     if seconds is not None:
@@ -247,13 +248,6 @@ def _trace_length(
 
 def _note(message: str) -> None:
     warnings.warn(message, InputWarning, stacklevel=2)
-
-
-def find_network(
-    name: "str | os.PathLike[str] | Network | Frame", needed: Sequence[str] = ()
-) -> Network:
-    """Return a network by name or file; `network` documents `needed`. Raises BadInput."""
-    return network(name, needed=needed)
 
 
 def load_and_machine(

@@ -84,8 +84,8 @@ class ProtocolSearch:
         The metric to optimise: one of `compare`, or "machines". Default: minimize "latency_ms_p99".
     require : str or list of str, optional
         Bounds on the median over the seeds, such as "unavailable_s<2", or for the clients of one
-        region, "latency_ms_p99@tokyo<200". Those on downtime and on median and p99 latency must
-        also hold after each loss of `survive`.
+        region, "latency_ms_p99@tokyo<200". Those on percentiles of latency must also hold after
+        each loss of `survive`, and those on downtime in every seed of each loss.
     survive : int or "region", default 1
         Stay available after the loss of any this many machines, or of any one region.
         These losses are simulated for the finalists; 0 simulates none.
@@ -436,12 +436,8 @@ def _notes(
 ) -> list[str]:
     """Return warnings about conditions under which the objective says little."""
     notes = []
-    if DOWNTIMES.keys() & goal.metrics:
-        notes.append(
-            "Downtime counts only gaps of at least 0.5 s, so 0 s can mean a shorter outage."
-            if faults
-            else "Without faults nothing is ever unavailable; add --survive 1 or --faults."
-        )
+    if DOWNTIMES.keys() & goal.metrics and not faults:
+        notes.append("Without faults nothing is ever unavailable; add --survive 1 or --faults.")
     if given.spares:
         notes.append("Spares take part in the runs, but are not in the recommendation.")
     leaderless = {one.protocol.label for one in candidates if not one.protocol.tags.leader}

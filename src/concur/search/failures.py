@@ -12,20 +12,19 @@ from msgspec.structs import replace
 
 from concur.errors import BadInput
 from concur.faults import catalogue
-from concur.faults.episodes import failover_s
 from concur.faults.schedule import Schedule
 from concur.node import Config
 from concur.runtime.tolerance import tiers_of
 from concur.score.losses import (
     EACH_REGION,
-    SETTLE_FAILOVERS,
-    SETTLE_ROUND_TRIPS,
+    LOSS_AFTER_S_MAX,
     Loss,
     loss_task,
     lost_regions,
+    settling_s,
 )
 from concur.score.phases import ByRegion
-from concur.score.placement import Placement
+from concur.score.placement import Placement, is_chain
 from concur.score.run import Run, Task
 from concur.score.setting import Setting
 from concur.search.space import Deployment
@@ -75,9 +74,8 @@ def failure_setting(one: Deployment, given: Setting) -> Setting:
     A short trace is replayed more slowly. A load that would take long to simulate gets a low rate.
     """
     load = given.workload
-    settle_s = SETTLE_FAILOVERS * failover_s(one.protocol)
-    settle_s += SETTLE_ROUND_TRIPS * given.round_trip_max_s()
-    seconds = given.warmup_s + 1.1 + 2 * settle_s
+    # A tenth of a second more keeps a slowed trace long enough although its times are rounded.
+    seconds = given.warmup_s + LOSS_AFTER_S_MAX + 2 * settling_s(one.protocol, given) + 0.1
     if isinstance(load, Recorded):
         if not (duration_s := load.duration_s()):
             longest = max(map(len, load.recording().split(given.clients)))
@@ -114,12 +112,13 @@ def loss_tasks(one: Deployment, given: Setting, survive: int | str, seed: int) -
 
 
 def worst_loss(losses: Iterable[Loss]) -> Loss | None:
-    """Return the survived loss with the longest outage, or else the slowest cluster after it."""
-    return max(
-        (loss for loss in losses if loss.survived),
-        key=lambda loss: (loss.outage_s or 0.0, loss.latency_ms.get("p99", 0.0)),
-        default=None,
-    )
+    """Return a loss that is not survived, or else the longest outage, or the slowest cluster."""
+
+    def cost(loss: Loss) -> tuple[float, ...]:
+        fatal, unknown = loss.survived is False, loss.survived is None
+        return fatal, unknown, loss.outage_s or 0.0, loss.latency_ms.get("p99", 0.0)
+
+    return max(losses, key=cost, default=None)
 
 
 def _first_region_task(one: Deployment, given: Setting, seed: int) -> Task:
@@ -130,12 +129,12 @@ def _first_region_task(one: Deployment, given: Setting, seed: int) -> Task:
 def _worst_hosts(one: Deployment, count: int) -> Iterator[dict[str, str]]:
     """Yield sets of `count` servers with their regions: each run of neighbours in the placement.
 
-    Replicas are ordered by distance from the leader. So the sets include the leader with its
-    nearest successors, the followers of its fastest quorum, and the tail of a chain. Of sets that
-    look alike, only the first is used.
+    Replicas are in the order of their chain, or by distance from the leader. So the sets include
+    the leader with its nearest successors, the followers of its fastest quorum, and the tail of a
+    chain. Of sets that look alike, only the first is used.
     """
     config = Config.of(one.protocol.roles(), len(one.regions), 0)
-    chain = any(path.via == "chain" for path in one.protocol.request_paths(len(one.regions)))
+    chain = is_chain(one.protocol.request_paths(len(one.regions)))
     for tier in (config.members, *(tier.hosts for tier in tiers_of(one.protocol, config))):
         seen, last = set(), max(len(tier) - count, 0)
         for first in range(last + 1) if count else ():

@@ -43,7 +43,7 @@ def confirm(screening: Screening) -> None:
             )
             finalists += [other] if (other := next(others, None)) else []
         left = [trial for trial in trials if trial not in finalists]
-        indices = list(_steadied(screening, finalists))
+        indices = list(_tested_with_noise(screening, finalists))
         evaluator.lose(indices, fresh, "losses of the finalists")
         confirmed = evaluator.evaluate(indices, fresh, "finalists")
         if not confirmed or confirmed[0].acceptable:
@@ -65,7 +65,7 @@ def _probed(screening: Screening, ranked: list[Trial]) -> list[Trial]:
     batch = waiting[:PROBED_AT_ONCE]
     while batch and len(probed) < PROBED_MAX:
         waiting = [trial for trial in waiting if trial not in batch]
-        steady = {i: t for i, t in _steadied(screening, batch).items() if i not in probed}
+        steady = {i: t for i, t in _tested_with_noise(screening, batch).items() if i not in probed}
         evaluator.lose(list(steady), brief, "losses")
         for index, screened in steady.items():
             rank[index] = min(rank.get(index, len(ranked)), rank[screened.index])
@@ -83,7 +83,7 @@ def _probed(screening: Screening, ranked: list[Trial]) -> list[Trial]:
     )
 
 
-def _steadied(screening: Screening, trials: Sequence[Trial]) -> dict[int, Trial]:
+def _tested_with_noise(screening: Screening, trials: Sequence[Trial]) -> dict[int, Trial]:
     """Run the trials' candidates with noise, and return the index of the one that stands for each.
 
     That is the candidate itself, unless the noise causes an election and a longer timeout does not.
@@ -104,15 +104,15 @@ def _steadied(screening: Screening, trials: Sequence[Trial]) -> dict[int, Trial]
                 del tried[origin]
             else:
                 tried[origin] = longer
-    steadied: dict[int, Trial] = {}
+    tested: dict[int, Trial] = {}
     for trial in trials:
         index = chosen[trial.index]
         if index != trial.index:
             noise = evaluator.noise[trial.index]
             evaluator.trials[trial.index] = msgspec.structs.replace(trial, noise=noise)
         if not (index in evaluator.trials and evaluator.trials[index].effort.final):
-            steadied.setdefault(index, trial)
-    return steadied
+            tested.setdefault(index, trial)
+    return tested
 
 
 def _with_longer_timeout(one: Deployment, candidates: Sequence[Deployment]) -> Deployment | None:
@@ -139,4 +139,4 @@ def _with_longer_timeout(one: Deployment, candidates: Sequence[Deployment]) -> D
         protocol.validate(len(one.regions))
     except BadInput:
         return None
-    return msgspec.structs.replace(one, protocol=protocol, hasty_s=timeout_s[0])
+    return msgspec.structs.replace(one, protocol=protocol, rejected_timeout_s=timeout_s[0])

@@ -10,7 +10,7 @@ import msgspec
 from concur.errors import BadInput
 from concur.score.findings import FAILED_SHARE_MAX
 from concur.score.formatting import figure
-from concur.score.losses import OUTAGES, Loss, led_from, losses_of
+from concur.score.losses import OUTAGES, TOO_FEW_REQUESTS, Loss, led_from, losses_of
 from concur.score.phases import ByRegion
 from concur.score.placement import requests_by_region
 from concur.score.results import ROW_METRICS, Row
@@ -27,6 +27,7 @@ DOWNTIMES = {metric: field for field, metric in OUTAGES.items()}
 LATENCIES = {
     "latency_ms_p50": "p50",
     "latency_ms_p99": "p99",
+    "latency_ms_p999": "p999",
     "read_latency_ms_p50": "read_p50",
     "write_latency_ms_p50": "write_p50",
 }
@@ -35,7 +36,7 @@ BY_REGION = (*LATENCIES, *DOWNTIMES)
 
 
 def value_of(row: Row, name: str) -> float | None:
-    """Return a metric of a row, or None if unknown. Downtime is the worst with any loss."""
+    """Return a metric of a row, or None if unknown. Downtime is the worst seed of any loss."""
     if name in DOWNTIMES:
         return max(measured(row, name).values(), default=None)
     return row.machines if name == "machines" else row.figures.get(name)
@@ -126,6 +127,11 @@ class Requirement(msgspec.Struct, frozen=True):
         holds = COMPARISONS[self.comparison]
         gaps = {lost: abs(v - self.bound) for lost, v in values.items() if not holds(v, self.bound)}
         if not gaps:
+            for loss in row.losses if self.metric in BY_REGION else ():
+                alone = msgspec.structs.replace(row, losses=(loss,))
+                if loss.survived and not any(measured(alone, self.metric, self.region)):
+                    why = f"after the loss of {loss.region}, as {TOO_FEW_REQUESTS}"
+                    return Miss(f"{self} is not measured {why}", 1.0)
             return None
         lost = max(gaps, key=gaps.__getitem__)
         value = shown(self.metric, values[lost]) + (f" after the loss of {lost}" if lost else "")
@@ -190,8 +196,11 @@ class Objective(msgspec.Struct, frozen=True):
         if not commands:
             return (Miss("it answers no command", math.inf),)
         found = [miss for one in self.requirements if (miss := one.miss(row, calm))]
-        if fatal := [loss.region for loss in row.losses if not loss.survived]:
+        if fatal := [loss.region for loss in row.losses if loss.survived is False]:
             found.append(Miss(f"it does not recover from the loss of {' or '.join(fatal)}", 10.0))
+        if unknown := [loss.region for loss in row.losses if loss.survived is None]:
+            which = " or ".join(unknown)
+            found.append(Miss(f"the loss of {which} is not measured, as {TOO_FEW_REQUESTS}", 1.0))
         if value_of(row, self.metric) is None:
             found.append(Miss(f"no run measured {self.metric}", math.inf))
         if self.metric not in ("throughput", "commands", "unanswered", "rejected"):

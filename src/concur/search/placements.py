@@ -2,16 +2,25 @@
 
 A protocol declares the route of its reads and writes (`Protocol.request_paths`). That gives the
 latency of each client region for any placement, without faults, queueing or conflicts. Small
-problems are enumerated. For larger ones, a best-first search moves one replica at a time.
+problems are enumerated. For larger ones, a best-first search moves one replica at a time. For a
+chain, whose order matters, that search always runs and also reverses stretches of the chain.
 """
 
 import heapq
 import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from itertools import combinations_with_replacement, islice, pairwise, zip_longest
+from itertools import combinations_with_replacement, islice, zip_longest
 
-from concur.score.placement import read_share, requests_by_region, round_trip_ns
+from concur.score.placement import (
+    is_chain,
+    latencies,
+    place_for_paths,
+    read_share,
+    requests_by_region,
+    reversals,
+    round_trip_ns,
+)
 from concur.score.setting import Setting
 from concur.search_hints import RequestPath
 
@@ -42,36 +51,9 @@ class Arithmetic:
         self._sync_ms = given.costs.disk.sync_ns / 1e6
         self._open_loop = given.workload.open_loop
 
-    def latencies_ms(self, path: RequestPath, regions: Regions) -> list[float]:
-        """Return the latency of `path` for the clients of each region in `clients`."""
-        trip = self.round_trip_ms
-        if path.via == "client":
-            return [
-                path.rounds * sorted([trip[client][r] for r in regions])[path.quorum - 1]
-                for client in self.clients
-            ]
-        if path.via == "chain":
-            hops = sum(trip[a][b] for a, b in pairwise(regions))
-            return [(trip[c][regions[0]] + hops + trip[regions[-1]][c]) / 2 for c in self.clients]
-
-        def quorum_ms(home: str) -> float:
-            if path.quorum == 1:
-                return 0.0
-            return path.rounds * sorted([trip[home][r] for r in regions])[path.quorum - 1]
-
-        if path.via == "nearest":
-            waits = {region: quorum_ms(region) for region in set(regions)}
-            homes = [min(regions, key=trip[client].__getitem__) for client in self.clients]
-            return [
-                trip[c][home] + waits[home] for c, home in zip(self.clients, homes, strict=True)
-            ]
-        home = regions[0 if path.via == "leader" else -1]
-        wait = quorum_ms(home)
-        return [trip[client][home] + wait for client in self.clients]
-
     def _samples(self, paths: Paths, regions: Regions) -> list[tuple[float, float, float]]:
         """Return the rate of commands per ms, and the latency of reads and writes, by region."""
-        reads, writes = (self.latencies_ms(path, regions) for path in paths)
+        reads, writes = (latencies(self.round_trip_ms, p, regions, self.clients) for p in paths)
         share, think_ms = self.read_share, self.given.workload.think_s * 1e3
         samples = []
         for count, read, write in zip(self.clients.values(), reads, writes, strict=True):
@@ -115,8 +97,8 @@ class Arithmetic:
 
         A placement is allowed only if its `excess` is 0; lower values guide the search there.
         """
-        latencies = [metric for metric in metrics if "latency" in metric]
-        rankings = [self.ranked(paths, replicas, metric, excess) for metric in (*latencies, MEAN)]
+        wanted = [metric for metric in metrics if "latency" in metric]
+        rankings = [self.ranked(paths, replicas, metric, excess) for metric in (*wanted, MEAN)]
         merged = (one for row in zip_longest(*rankings) for one in row if one is not None)
         return list(islice(dict.fromkeys(merged), count))
 
@@ -129,15 +111,19 @@ class Arithmetic:
         has_leader = any(path.via not in ("nearest", "client") for path in paths)
         scores: dict[Regions, tuple[float, ...]] = {}
 
+        chain = is_chain(paths)
+
         def score(regions: Regions) -> None:
-            regions = self._canonical(regions, has_leader or self.given.leader is not None)
+            if not chain:
+                regions = self._canonical(regions, has_leader or self.given.leader is not None)
             if regions not in scores and self.given.leader in (None, regions[0]):
                 estimates = (round(ms, 6) for ms in self.estimate_ms(paths, regions, metric))
                 extent = sum(self.round_trip_ms[regions[0]][region] for region in regions)
                 scores[regions] = (excess(regions), *estimates, extent)
 
         homes = [self.given.leader] if self.given.leader else self.regions
-        if len(homes) * math.comb(len(self.regions) + replicas - 2, replicas - 1) <= ENUMERATED_MAX:
+        count = len(homes) * math.comb(len(self.regions) + replicas - 2, replicas - 1)
+        if count <= ENUMERATED_MAX:
             for home in homes:
                 for rest in combinations_with_replacement(self.regions, replicas - 1):
                     score((home, *rest))
@@ -145,11 +131,17 @@ class Arithmetic:
             for home in homes:
                 nearest = sorted(self.regions, key=self.round_trip_ms[home].__getitem__)
                 score((home, *(nearest[i % len(nearest)] for i in range(1, replicas))))
+        if chain and not self.given.replica_regions:  # the default of `compare`
+            score(place_for_paths(self.given, replicas, self.given.leader, paths).replicas)
+        if chain or count > ENUMERATED_MAX:
             expanded: set[Regions] = set()
             while fresh := set(heapq.nsmallest(BEAM, scores, key=scores.__getitem__)) - expanded:
                 expanded |= fresh
                 for regions in sorted(fresh):
-                    for neighbour in self._moves(regions):
+                    for neighbour in (
+                        *self._moves(regions),
+                        *(reversals(regions) if chain else ()),
+                    ):
                         score(neighbour)
         distinct: dict[tuple[float, ...], Regions] = {}
         for key, regions in sorted((key, regions) for regions, key in scores.items()):

@@ -11,10 +11,11 @@ from concur.protocols.chain_replication import ChainReplication
 from concur.score.failure_tables import Table, loss_table
 from concur.score.formatting import counted, figure, listed
 from concur.score.results import separated
+from concur.score.run import shortest_outage_s
 from concur.score.setting import Setting
 from concur.search.failures import NOISE, failure_setting, worst_loss
 from concur.search.gateway import has_gateway
-from concur.search.objective import DOWNTIMES, shown, value_of
+from concur.search.objective import BY_REGION, DOWNTIMES, shown, value_of
 from concur.search.reproduction import parameter_text, specification
 from concur.search.results import SearchResult, Trial, latency_by_region
 from concur.search.space import overloaded_servers, undeployable
@@ -74,8 +75,7 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
     yield f"Expect {listed([_with_range(best, metric) for metric in metrics])}: {basis}."
     if not best.effort.final:
         yield "It has not been measured on fresh seeds, so these figures may be optimistic."
-    if found.survive and not best.row.losses:
-        yield "Its losses have not been simulated: what it survives is only counted."
+    yield from _limits_of_requirements(found, best)
     lost = counted(protocol.crash_tolerance(len(regions)), "replica")
     if not protocol.crash_tolerance(len(regions)):
         survives = "It tolerates no failure"
@@ -86,11 +86,16 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
     else:
         survives = f"It survives the loss of {lost}"
     yield f"{survives}. Every history was {best.row.consistency}."
+    if protocol.crash_tolerance(len(regions)) and not best.row.losses:
+        yield "That follows from the size of its quorums; no loss was simulated."
+    elif found.survive != "region" and survives.endswith("any one region"):
+        yield "The loss of a region was not simulated; add --survive region to test it."
     if (worst := worst_loss(best.row.losses)) and worst.outage_s:
-        outage = f"{figure(worst.outage_s)} s"
+        outage = f"up to {figure(worst.outage_s)} s"
         yield f"The worst simulated loss is that of {worst.region}, with an outage of {outage}."
     elif worst:
-        yield "No simulated loss caused a gap in service that was long enough to count as downtime."
+        shortest_s = shortest_outage_s(run for loss in best.row.losses for run in loss.runs)
+        yield f"No simulated loss caused an outage of {figure(shortest_s)} s or more."
     yield from client_paths(protocol, found.setting, found.gateway)
     config = Config.of(protocol.roles(), len(regions), 0)
     returns = leader_candidates(protocol, config) or isinstance(protocol, ChainReplication)
@@ -105,6 +110,22 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
         machine = found.setting.machine.name
         served = listed(protocol.serves[machine])
         yield f"Note that {protocol.label} serves only {served} on the {machine} machine."
+
+
+def _limits_of_requirements(found: SearchResult, best: Trial) -> Iterator[str]:
+    """Yield the requirements that ignore the losses, and the outages that are too short to see."""
+    goal, losses = found.objective, best.row.losses
+    unchecked = [str(r) for r in goal.requirements if r.metric not in (*BY_REGION, "machines")]
+    if losses and unchecked:
+        yield f"Judged only without the losses: {listed(unchecked)}."
+    runs = [run for loss in losses for run in loss.runs]
+    runs += best.row.runs if best.row.phases else ()  # those have faults
+    if not (runs and DOWNTIMES.keys() & goal.metrics):
+        return
+    yield f"Downtime leaves out gaps shorter than {figure(shortest_outage_s(runs))} s."
+    for one in goal.requirements:
+        if one.metric in DOWNTIMES and one.bound < shortest_outage_s(runs, one.metric):
+            yield f"Warning: such a gap could break {one} unnoticed."
 
 
 def client_paths(protocol: Protocol, given: Setting, gateway: Trial | None) -> Iterator[str]:
@@ -129,10 +150,13 @@ def client_paths(protocol: Protocol, given: Setting, gateway: Trial | None) -> I
 
 
 def _with_range(trial: Trial, metric: str) -> str:
+    value = value_of(trial.row, metric)
+    text = f"{metric} {shown(metric, value)}"
+    for loss in trial.row.losses if metric in DOWNTIMES and value else ():
+        if getattr(loss, DOWNTIMES[metric]) == value:
+            least = figure(min(run.metrics[metric] for run in loss.runs))
+            return f"{text} (the worst seed of the worst loss; its best had {least})"
     low, high = map(figure, trial.row.spread.get(metric, (0.0, 0.0)))
-    text = f"{metric} {shown(metric, value_of(trial.row, metric))}"
-    if metric in DOWNTIMES and trial.row.losses:
-        return f"{text} (at worst)"
     return text + (f" ({low} to {high})" if low != high else "")
 
 
@@ -196,8 +220,8 @@ def failures(found: SearchResult, best: Trial) -> Iterator[str]:
         yield f"{text}. Warning: that caused {elections}, so raise election_timeout_s."
     else:
         yield text + (", and the leader stays." if best.row.leader_region else ".")
-    if (hasty_s := best.deployment.hasty_s) is not None:
-        yield f"With an election timeout of {hasty_s:g} s it did not, so that was lengthened."
+    if (timeout_s := best.deployment.rejected_timeout_s) is not None:
+        yield f"An election timeout of {timeout_s:g} s was rejected: this noise caused an election."
     load = failure_setting(best.deployment, found.setting).workload
     if load != found.setting.workload:
         rate = figure(best.noise.calm.metrics.get("throughput"))
@@ -211,7 +235,10 @@ def failures(found: SearchResult, best: Trial) -> Iterator[str]:
 def reproduction(found: SearchResult) -> Iterator[str]:
     """Yield the command that reproduces the recommendation."""
     if found.command is not None:
-        yield "To reproduce its figures:"
+        if found.best and found.best.row.losses and "--lose" not in shlex.split(found.command):
+            yield "To reproduce its figures without the losses, and so without their downtime:"
+        else:
+            yield "To reproduce its figures:"
         yield f"  {found.command}"
 
 

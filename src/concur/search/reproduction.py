@@ -22,6 +22,8 @@ from concur.workloads import Recorded
 PASSED_ON = (
     "workload", "machine", "clients", "client_regions", "costs", "disk_sync_ms", "cpu_budget",
 )  # fmt: skip
+WIDE = str.maketrans(",+", "\N{FULLWIDTH COMMA}\N{FULLWIDTH PLUS SIGN}")
+"""These characters separate regions in a list. Within a name, their wide forms match them."""
 
 
 def specification(trial: Trial) -> str:
@@ -74,7 +76,9 @@ def _word(name: str, value: Any) -> str:
         return str(os.fspath(value))
     if isinstance(value, str | int | float):
         return str(value).removesuffix(".0") if isinstance(value, float) else str(value)
-    return ",".join(value) if name.endswith("regions") else f"{name.upper()}_FILE"
+    if name.endswith("regions"):
+        return ",".join(region.translate(WIDE) for region in value)
+    return f"{name.upper()}_FILE"
 
 
 def _network(source: Any, given: Setting) -> Any:
@@ -86,7 +90,8 @@ def _network(source: Any, given: Setting) -> Any:
         try:
             network(source)
         except BadInput:
-            return with_regions(os.fspath(source), given.network.regions)
+            names = [region.translate(WIDE) for region in given.network.regions]
+            return with_regions(os.fspath(source), names)
     return source
 
 

@@ -36,7 +36,7 @@ class Trial(msgspec.Struct, frozen=True):
     """The measurement of one candidate.
 
     Each metric is also an attribute, such as `trial.latency_ms_p99`; it is None if it is unknown.
-    Downtime is the worst with any of the losses, and `row` has it without them.
+    Downtime is the worst seed of any loss, and `row` has it without them.
 
     Attributes
     ----------

@@ -38,7 +38,7 @@ class Deployment(msgspec.Struct, frozen=True):
     estimate_ms: float
     commands_per_s: float
     tuned: tuple[str, ...] = ()
-    hasty_s: float | None = None
+    rejected_timeout_s: float | None = None
     """A shorter election timeout that was tried first, and that mere noise triggered."""
 
     @property

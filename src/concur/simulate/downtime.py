@@ -4,13 +4,16 @@ A group of requests is down while one of them waits and none of them is answered
 threshold. Time without a waiting request is no outage, and neither is the time for which a request
 waits for its own client to restart.
 
-A small group notices an outage only with its next request. So if it waits during an outage of a
-larger group (all reads, all writes or all requests), the whole of that outage counts for it.
+A small group notices an outage only with its next request. So an outage of the whole cluster counts
+for every group, and one of all reads or all writes counts in full for a group that waits during it.
+In a closed loop, a client that waits for a read cannot send a write, nor the reverse. So its region
+is down for both kinds, except where the other kind is answered.
 """
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from itertools import chain
 
 from concur.search_hints import RequestPath
 from concur.simulate.metrics import OUTAGE_NS, Samples
@@ -21,6 +24,9 @@ KINDS = ("write", "read")
 """Indexed by `Request.read`."""
 OUTAGE_ROUND_TRIPS = 2.25
 """The shortest outage, in the longest round trips. A write without faults may take two."""
+LOSS_MARGIN, LOSS_OUTAGE_NS = 1.25, 50_000_000
+"""After a loss, the shortest outage is this multiple of the slowest calm request, or this time."""
+CALM_REQUESTS_MIN = 10
 
 
 def shortest_outage_ns(round_trip_ns: int, trips: float = 2) -> int:
@@ -39,6 +45,25 @@ def shortest_outages_ns(
     return [shortest_outage_ns(round_trip_ns, count) for count in trips]
 
 
+def lowered_after_loss(
+    outage_ns: Sequence[int], samples: Samples, before: Span, settled: Span
+) -> list[int]:
+    """Lower the shortest outages to just above the latencies `before` a loss and once `settled`.
+
+    A kind with too few settled requests to show its latency keeps its own.
+    """
+    early, late = (
+        [r for r in samples.requests() if r.answered and start <= r.due_ns and r.end_ns < end]
+        for start, end in (before, settled)
+    )
+    slowest_ns = max((r.end_ns - r.due_ns for r in (*early, *late)), default=0)
+    lowered_ns = max(round(LOSS_MARGIN * slowest_ns), LOSS_OUTAGE_NS)
+    return [
+        min(ns, lowered_ns) if sum(r.read == read for r in late) >= CALM_REQUESTS_MIN else ns
+        for read, ns in enumerate(outage_ns)
+    ]
+
+
 class Downtime:
     """The outages of a finished run.
 
@@ -46,9 +71,12 @@ class Downtime:
     reads. `outages` maps a region and a kind, if it had requests, to spans in nanoseconds.
     """
 
-    def __init__(self, samples: Samples, regions: Sequence[str], outage_ns: Sequence[int]) -> None:
+    def __init__(
+        self, samples: Samples, regions: Sequence[str], outage_ns: Sequence[int], open_loop: bool
+    ) -> None:
+        self.outage_ns = outage_ns
         self._samples = samples
-        groups: defaultdict[int, defaultdict[str, list[Request]]]
+        groups: defaultdict[int, dict[str, list[Request]]]
         groups = defaultdict(lambda: defaultdict(list))
         for request in samples.requests():
             changes = samples.client_changes.get(request.client, ())
@@ -59,20 +87,28 @@ class Downtime:
                 request = request._replace(due_ns=changes[later][0])
             groups[request.read][regions[request.client]].append(request)
         self.outages: dict[tuple[str, str], list[Span]] = {}
+        of_kind = {read: list(chain(*by_region.values())) for read, by_region in groups.items()}
+        longest_ns = max((outage_ns[read] for read in groups), default=0)
+        total = [*samples.outages, *_stalls(list(chain(*of_kind.values())), longest_ns)]
         for read, by_region in groups.items():
-            every = [request for requests in by_region.values() for request in requests]
-            wider = [*samples.outages, *_stalls(every, outage_ns[read])]
+            wider = _stalls(of_kind[read], outage_ns[read])
             for region, requests in by_region.items():
-                felt = [
+                noticed = [
                     (start, end)
                     for start, end in wider
                     if any(r.due_ns < end and r.end_ns > start for r in requests)
                 ]
+                others = [] if open_loop else groups.get(not read, {}).get(region, [])
+                own = _stalls(requests, outage_ns[read], _stalls(others, outage_ns[not read]))
                 self.outages[region, KINDS[read]] = [
                     (max(start, samples.from_ns), min(end, samples.to_ns))
-                    for start, end in _merged([*felt, *_stalls(requests, outage_ns[read])])
+                    for start, end in _merged([*total, *noticed, *own])
                     if start < samples.to_ns and end > samples.from_ns
                 ]
+
+    def shortest_s(self) -> dict[str, float]:
+        """Return the shortest outage that counts, for each kind that had requests."""
+        return {kind: self.outage_ns[KINDS.index(kind)] / 1e9 for _, kind in sorted(self.outages)}
 
     def by_region(self) -> dict[str, dict[str, float]]:
         """Return `{region: {"read": seconds, "write": seconds}}`."""
@@ -91,13 +127,16 @@ class Downtime:
         return worst | {"unavailable_s": max(self._samples.unavailable_ns() / 1e9, *worst.values())}
 
 
-def _stalls(requests: list[Request], outage_ns: int) -> list[Span]:
-    """Return the spans of at least `outage_ns` with a waiting request and without an answer."""
-    if all(r.answered and r.end_ns - r.due_ns < outage_ns for r in requests):
+def _stalls(requests: list[Request], outage_ns: int, blocked: Sequence[Span] = ()) -> list[Span]:
+    """Return the spans of at least `outage_ns` with a waiting request and without an answer.
+
+    The times in which clients are `blocked` from sending such requests count as waiting.
+    """
+    if not blocked and all(r.answered and r.end_ns - r.due_ns < outage_ns for r in requests):
         return []
     answers = sorted(r.end_ns for r in requests if r.answered)
     stalls = []
-    for start, end in _merged((r.due_ns, r.end_ns) for r in requests):
+    for start, end in _merged([*blocked, *((r.due_ns, r.end_ns) for r in requests)]):
         for cut in (*answers[bisect_right(answers, start) : bisect_left(answers, end)], end):
             if cut - start >= outage_ns:
                 stalls.append((start, cut))

@@ -62,7 +62,8 @@ METRICS: dict[str, Metric] = {
         Metric(
             "unavailable_s", "down s", "s", "lower",
             "time in which the reads or the writes of one client region waited and none was "
-            "answered, in gaps of at least 0.5 s; the worst kind and region",
+            "answered, for the worst kind and region; a gap counts from 0.5 s, or from more if "
+            "round trips or request paths are long",
         ),
         Metric("read_unavailable_s", "read down s", "s", "lower", "downtime of reads alone"),
         Metric("write_unavailable_s", "write down s", "s", "lower", "downtime of writes alone"),

@@ -292,18 +292,18 @@ class Simulation:
                 converged, operations=self.verdict_.operations, completed=self.verdict_.completed
             )
         self.coverage_ = load.coverage() | dict(world.count)
-        self.downtime_ = self._downtime(world)
+        self.downtime_ = self._downtime(world, requests.open_loop)
         self.metrics_ = self.samples_.metrics() | self.downtime_.metrics()
         if recorder is not None:
             recorder.end(self)
         return self
 
-    def _downtime(self, world: World) -> Downtime:
+    def _downtime(self, world: World, open_loop: bool) -> Downtime:
         replicas = len(world.config.members)
         paths = self.protocol.request_paths(replicas)
         outage_ns = shortest_outages_ns(paths, replicas, world.round_trip_max_ns())
         regions = [world.region_of(client) for client in world.config.role("client")]
-        return Downtime(self.samples_, regions, outage_ns)
+        return Downtime(self.samples_, regions, outage_ns, open_loop)
 
     def _with_liveness_phase(self, drawn: Schedule, world: World) -> Schedule:
         topology = topology_of(world, self.protocol.tags)

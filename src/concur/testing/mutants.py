@@ -29,7 +29,7 @@ from typing import Any
 
 import msgspec
 
-from concur.backends.jobs import or_n_jobs
+from concur.backends.jobs import either_jobs
 from concur.base import Protocol
 from concur.protocols import as_protocol
 from concur.simulate.campaign import campaign
@@ -170,7 +170,7 @@ def hunt(
         If the mutant describes an invalid run.
     """
     begun = time.perf_counter()
-    jobs = or_n_jobs("jobs", jobs, n_jobs)
+    jobs = either_jobs(jobs, n_jobs, default=1)
     batch = BATCH * max(jobs, 1)
     for start in range(first, first + runs_max, batch):
         seeds = range(start, min(start + batch, first + runs_max))

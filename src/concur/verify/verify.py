@@ -13,7 +13,7 @@ from typing import Any, Literal
 import msgspec
 
 from concur._internal.gc_pause import young_only
-from concur.backends.jobs import or_n_jobs
+from concur.backends.jobs import either_jobs
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.machines import Machine
@@ -281,7 +281,7 @@ def verify_scenario(
     BadInput
         If the scenario is invalid or the options conflict.
     """
-    processes = or_n_jobs("processes", processes, n_jobs)
+    processes = either_jobs(processes, n_jobs, "processes", default=1)
     chosen = _reductions(reductions, strategy, processes != 1 or fingerprints)
     if processes != 1 and strategy in ("depth-first", "deepening", "priorities"):
         raise BadInput(f"processes: strategy {strategy} needs one process, expected 1")

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 PROBATION_MAX = 32
 """The longest wait between two attempts of a replica to join, in election timeouts."""
 
-PATIENCE_MIN, PATIENCE_MAX = 2, 64
+REORDER_WAIT_MIN, REORDER_WAIT_MAX = 2, 64
 """How long a chain must work before it is put in the preferred order, in election timeouts."""
 
 
@@ -52,7 +52,7 @@ class Master(Incarnations["ChainReplication"]):
     probation: int = 1  # the next wait between two attempts to join, in election timeouts
     may_join: bool = True
     misordered: Chain | None = None  # the working chain that this master is about to reorder
-    patience: int = PATIENCE_MIN
+    reorder_wait: int = REORDER_WAIT_MIN
 
     # Since the election timer was set: who answered at all, and who did so in the current epoch.
     heard: Set[str] = Set()
@@ -142,7 +142,9 @@ class Master(Incarnations["ChainReplication"]):
         """Schedule the reordering of the working chain, if it needs one. A new epoch cancels it."""
         if self.misordered is None and members != self.in_preferred_order(members):
             self.misordered = Chain(self.latest, members, Map())
-            self.set_timer("reorder", seconds(self.patience * self.params.election_timeout_s[1]))
+            self.set_timer(
+                "reorder", seconds(self.reorder_wait * self.params.election_timeout_s[1])
+            )
 
     @on(Timer("reorder"))
     def begin_reordering(self) -> None:
@@ -151,12 +153,13 @@ class Master(Incarnations["ChainReplication"]):
             return
         self.begin_sealing()
         self.misordered, self.awaited = chain, Set(chain.members)
-        self.patience = min(2 * self.patience, PATIENCE_MAX)
-        self.set_timer("calm", seconds(2 * PATIENCE_MAX * self.params.election_timeout_s[1]))
+        self.reorder_wait = min(2 * self.reorder_wait, REORDER_WAIT_MAX)
+        stable_s = 2 * REORDER_WAIT_MAX * self.params.election_timeout_s[1]
+        self.set_timer("reset_reorder_wait", seconds(stable_s))
 
-    @on(Timer("calm"))
-    def reset_patience(self) -> None:
-        self.patience = PATIENCE_MIN
+    @on(Timer("reset_reorder_wait"))
+    def reset_reorder_wait(self) -> None:
+        self.reorder_wait = REORDER_WAIT_MIN
 
     def fill(self, places: int, ranked: list[str]) -> list[str]:
         """Return the first of `ranked`, with this host's replica in place of a spare behind it."""

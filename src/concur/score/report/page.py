@@ -313,7 +313,7 @@ BARS = (
     (
         "unavailable_s",
         "Downtime",
-        "Gaps of 0.5 s or more without an answer, for the reads or writes of the worst region.",
+        "Time without an answer, for the reads or writes of the worst region, except short gaps.",
         "seconds",
     ),
     (
