@@ -50,18 +50,19 @@ def lowered_after_loss(
 ) -> list[int]:
     """Lower the shortest outages to just above the latencies `before` a loss and once `settled`.
 
-    A kind with too few settled requests to show its latency keeps its own.
+    A read may wait for a write, so its threshold is above both. A kind with too few settled
+    requests to show its latency keeps its threshold.
     """
     early, late = (
         [r for r in samples.requests() if r.answered and start <= r.due_ns and r.end_ns < end]
         for start, end in (before, settled)
     )
-    slowest_ns = max((r.end_ns - r.due_ns for r in (*early, *late)), default=0)
-    lowered_ns = max(round(LOSS_MARGIN * slowest_ns), LOSS_OUTAGE_NS)
-    return [
-        min(ns, lowered_ns) if sum(r.read == read for r in late) >= CALM_REQUESTS_MIN else ns
-        for read, ns in enumerate(outage_ns)
-    ]
+    lowered = list(outage_ns)
+    for read, usual_ns in enumerate(outage_ns):
+        if sum(r.read == read for r in late) >= CALM_REQUESTS_MIN:
+            slowest_ns = max(r.end_ns - r.due_ns for r in (*early, *late) if read or not r.read)
+            lowered[read] = min(usual_ns, max(round(LOSS_MARGIN * slowest_ns), LOSS_OUTAGE_NS))
+    return lowered
 
 
 class Downtime:
