@@ -8,6 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from concur import Raft
+from concur.errors import BadInput
+from concur.rehearsal import rehearse
 from concur.rehearsal.recommendation import rehearse_search
 from concur.score.losses import losses_of
 from concur.score.phases import Phase
@@ -228,3 +230,15 @@ def test_a_rehearsal_on_one_site_kills_nothing():
     )["rehearsal"]  # fmt: skip
     assert found["measured"]["lost"] is None
     assert found["measured"]["before"]["lan"]["write_ms"] > 0
+
+
+def test_a_rehearsal_reads_the_sites_it_needs_from_a_large_table(regional, tmp_path):
+    sites = ["virginia", "ohio", "canada", *(f"s{n}" for n in range(70))]
+    pairs = (f"{a},{b},9" for i, b in enumerate(sites) for a in sites[: i + 1])
+    (tmp_path / "all.csv").write_text("\n".join(["from,to,rtt_ms", *pairs]))
+    files = regional.write_config(tmp_path / "nodes")
+    with (
+        pytest.warns(UserWarning, match="only the named regions"),
+        pytest.raises(BadInput, match="lose s1: has no server"),
+    ):
+        rehearse(files, tmp_path / "all.csv", "ycsb-a", clients=["s1"], lose="s1")

@@ -77,10 +77,10 @@ def predict(
         )
         same = list(led_from(leader, loss.runs)) or list(islice(led_from(leader, more), 1))
         like = losses_of(same)[0] if same else loss
-    outages_s = [one.metrics["write_unavailable_s"] for one in loss.runs]
+    outages_s = [one.metrics["write_unavailable_s"] for one in loss.runs if loss.survived]
     return Figures(
         before=before, settled=_latencies(like.latency_ms_by_region), sync_ms=sync_ms,
-        write_outage_s=median_high(outages_s) if loss.survived else None,
+        write_outage_s=median_high(outages_s) if outages_s else loss.write_outage_s,
         leader=" or ".join(sorted(set(filter(None, like.leaders)))) or None,
     )  # fmt: skip
 
