@@ -75,7 +75,7 @@ def test_rows_have_their_own_replicas_and_the_new_keys(result):
     assert three["protocol"] == "raft:reads=lease,replicas=3"
     assert (three["leader_region"], three["rejected"]) == ("virginia", 0)
     assert three["latency_ms_by_region"].keys() == {"ireland", "tokyo", "virginia"}
-    assert three["latency_ms_by_region"]["tokyo"].keys() == {"p50", "p99"}
+    assert three["latency_ms_by_region"]["tokyo"].keys() >= {"p50", "p99", "read_p50"}
 
 
 def test_the_reprs_are_short_and_the_html_is_well_formed(result):

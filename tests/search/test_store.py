@@ -21,7 +21,7 @@ from concur.search.store import RunStore, key_of
 
 def task(protocol=None, seed=0, **conditions):
     given = setting(**conditions)
-    return Task(0, protocol or Raft(), seed, Schedule(), given, place(given, 3))
+    return Task(0, protocol or Raft(), seed, Schedule(), given, place(given, 3).replicas)
 
 
 def test_a_key_changes_with_every_input_and_with_nothing_else():

@@ -264,14 +264,16 @@ class Plan(msgspec.Struct, frozen=True):
                     clients=given.clients,
                     spares=given.spares,
                 )
-                yield Task(index, protocol, seed, faults, given, placement, visibility=weak)
+                yield Task(
+                    index, protocol, seed, faults, given, placement.replicas, visibility=weak
+                )
             yield from (msgspec.structs.replace(task, seed=seed) for task in self.losses)
 
     def sweep_task(self, index: int, rate: float) -> Task:
         """Return one step of a protocol's sweep; it keeps the placement of the replicas."""
         given = at_rate(self.setting, rate)
-        placement = Placement(self.placements[index].replicas, given.region_of_clients())
-        return Task(index, self.protocols[index], self.seeds[0], Schedule(), given, placement)
+        regions = self.placements[index].replicas
+        return Task(index, self.protocols[index], self.seeds[0], Schedule(), given, regions)
 
 
 def prepare(

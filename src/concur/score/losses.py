@@ -139,7 +139,7 @@ def loss_task(
     schedule = Schedule((RegionDown(at_s=at_s, region=region), *faults), seconds + settle_s / 2)
     whole_trace = given.whole_trace and given.workload.open_loop
     given = msgspec.structs.replace(given, seconds=seconds, whole_trace=whole_trace)
-    return Task(index, protocol, seed, schedule, given, placement, lost=region)
+    return Task(index, protocol, seed, schedule, given, placement.replicas, lost=region)
 
 
 def led_from(leader: str | None, runs: Iterable[Run]) -> Iterator[Run]:

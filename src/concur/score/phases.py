@@ -39,7 +39,7 @@ def around_faults(
         during = any(start <= request.end_ns and request.due_ns < end for start, end in faults)
         name = "during" if during else "before" if request.due_ns < first_ns else "after"
         groups[name].append(request)
-    return {name: _phase(group, regions) for name, group in groups.items() if group}
+    return {name: phase_of(group, regions) for name, group in groups.items() if group}
 
 
 def recovered(
@@ -72,10 +72,11 @@ def settled(
     ends = (end for spans in downtime.outages.values() for start, end in spans if start < middle_ns)
     from_ns = max((middle_ns, *ends))
     late = [r for r in requests if r.due_ns >= from_ns and r.timed]
-    return _phase(late, regions) if late else None
+    return phase_of(late, regions) if late else None
 
 
-def _phase(requests: list[Request], regions: Sequence[str]) -> Phase:
+def phase_of(requests: list[Request], regions: Sequence[str]) -> Phase:
+    """Return the latency of `requests`. `regions` holds the region of each client."""
     groups: defaultdict[str, list[Request]] = defaultdict(list)
     for request in requests:
         groups[regions[request.client]].append(request)

@@ -127,7 +127,7 @@ class Row(msgspec.Struct, frozen=True):
 
     @property
     def latency_ms_by_region(self) -> dict[str, dict[str, float]]:
-        """`{region: {"p50": ms, "p99": ms}}` for the regions whose clients sent requests."""
+        """The latency of each region whose clients sent requests, with the keys of a `Phase`."""
         each = [run.latency_ms_by_region for run in self.runs if self.figures.get("commands")]
         return medians_by_region(each)
 

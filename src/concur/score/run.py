@@ -2,7 +2,7 @@
 
 import math
 from bisect import bisect_right
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable
 
 import msgspec
@@ -13,12 +13,12 @@ from concur.histories import Verdict
 from concur.properties import Violation
 from concur.score.faults import fault_spans, spares_in
 from concur.score.measurement import Measurement
-from concur.score.phases import ByRegion, Phase, around_faults, recovered, settled
+from concur.score.phases import ByRegion, Phase, around_faults, phase_of, recovered, settled
 from concur.score.placement import Placement
 from concur.score.setting import Setting
 from concur.score.transactions import transaction_metrics
 from concur.simulate.downtime import Downtime, lowered_after_loss
-from concur.simulate.metrics import Samples, percentile_ns
+from concur.simulate.metrics import Samples
 from concur.simulate.simulation import SECONDS_MAX
 
 BINS = 150
@@ -37,13 +37,16 @@ class Task(msgspec.Struct, frozen=True):
     seed: int
     schedule: Schedule
     setting: Setting
-    placement: Placement
+    replica_regions: tuple[str, ...]
     visibility: bool = False
     """Measure visibility latency even if the protocol is linearizable, which slows the run."""
     lost: str | None = None
     """The region that the schedule's first fault keeps down (`concur.score.losses`)."""
-    calm_phase: bool = False
-    """Report a run without faults as the phase "before", which has reads and writes apart."""
+
+    @property
+    def placement(self) -> Placement:
+        """Where replicas and clients are. Cutting a trace moves clients, so it is never stored."""
+        return Placement(self.replica_regions, self.setting.region_of_clients())
 
 
 class Run(msgspec.Struct, frozen=True):
@@ -114,11 +117,11 @@ def shortest_outage_s(runs: Iterable[Run], metric: str = "unavailable_s") -> flo
 
 def run(task: Task) -> Run:
     """Simulate, check and summarise one run."""
-    given = task.setting
+    given, placement = task.setting, task.placement
     seconds = given.seconds
     if given.whole_trace:  # a request that is due at the very end still counts
         seconds = seconds + 0.002 if given.workload.open_loop else SECONDS_MAX
-    replicas, spares = len(task.placement.replicas), given.spares
+    replicas, spares = len(placement.replicas), given.spares
     if spares is None:
         spares = spares_in(task.schedule, replicas)
     done = Measurement(
@@ -126,7 +129,7 @@ def run(task: Task) -> Run:
         replicas=replicas,
         clients=given.clients,
         spares=spares if task.protocol.tags.membership else None,
-        network=task.placement.on(given.network),
+        network=placement.on(given.network),
         machine=given.machine,
         seed=task.seed,
         costs=given.costs,
@@ -152,7 +155,7 @@ def run(task: Task) -> Run:
         coverage=done.coverage_,
         timeline=_timeline((end - origin_ns for end in samples.ends), span_ns),
         latencies=_histogram(samples.latencies),
-        latency_ms_by_region=_by_region(samples, task.placement.clients),
+        latency_ms_by_region=_by_region(samples, placement.clients),
         leader_region=done.leader_,
         leader_region_at_end=(task.lost and done.leader_before_healing_) or done.leader_region(),
         leader_at_faults=tuple(done.leader_at_faults_),
@@ -173,7 +176,7 @@ def run(task: Task) -> Run:
 
 def _around_faults(task: Task, done: Measurement) -> tuple[Downtime, dict[str, Phase], bool | None]:
     """Return the downtime of a run, its phases, and whether it recovered from its loss."""
-    if not (task.schedule.faults or task.calm_phase):
+    if not task.schedule.faults:
         return done.downtime_, {}, None
     samples, origin_ns, regions = done.samples_, done.origin_ns_, task.placement.clients
     measured = [r for r in samples.requests() if samples.from_ns <= r.due_ns <= samples.to_ns]
@@ -222,15 +225,11 @@ def _saturation(samples: Samples, healed_ns: int) -> float | None:
     return (answered[2] - answered[0]) * 1e9 / (end - start)
 
 
-def _by_region(samples: Samples, regions: tuple[str, ...]) -> dict[str, dict[str, float]]:
-    latencies: defaultdict[str, list[int]] = defaultdict(list)
-    for client, latency_ns in zip(samples.clients, samples.latencies, strict=True):
-        latencies[regions[client]].append(latency_ns)
-    return {
-        region: {"p50": percentile_ns(ns, 0.5) / 1e6, "p99": percentile_ns(ns, 0.99) / 1e6}
-        for region in sorted(latencies)
-        if (ns := sorted(latencies[region]))
-    }
+def _by_region(samples: Samples, regions: tuple[str, ...]) -> ByRegion:
+    timed = [
+        r for r in samples.requests() if r.timed and samples.from_ns <= r.due_ns <= samples.to_ns
+    ]
+    return phase_of(timed, regions).latency_ms_by_region
 
 
 def latency_ms(step: int) -> float:

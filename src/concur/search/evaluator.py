@@ -10,7 +10,6 @@ import msgspec
 from concur.backends import Workers
 from concur.faults.schedule import Schedule
 from concur.score.faults import restrict_schedule, shared_schedule
-from concur.score.placement import Placement
 from concur.score.results import row_of
 from concur.score.run import Run, Task, run
 from concur.score.setting import Setting
@@ -168,8 +167,7 @@ class Evaluator:
         faults = restrict_schedule(
             self._schedules[key], one.protocol, replicas=replicas, clients=clients, spares=spares
         )
-        placement = Placement(one.regions, given.region_of_clients())
-        return Task(index, one.protocol, seed, faults, given, placement)
+        return Task(index, one.protocol, seed, faults, given, one.regions)
 
     def _record(self, index: int, effort: Effort) -> None:
         """Make a candidate's trial once all its runs are finished. A violation counts at once."""
@@ -184,8 +182,7 @@ class Evaluator:
         if noise and row.reason:  # `row_of` takes further runs for the steps of a sweep
             reason = row.reason.replace(" of the sweep:", " of the test with noise:", 1)
             row = msgspec.structs.replace(row, reason=reason)
-        calm = noise.calm_ms_by_region if noise else None
-        misses = self.objective.misses(row, calm) if row.valid is not False else ()
+        misses = self.objective.misses(row, effort.final) if row.valid is not False else ()
         loss = self.objective.loss(row)
         self.trials[index] = Trial(index, one, effort, row, misses, loss, noise)
         if any(map(_is_unsafe, (*finished, *lost, *further))):

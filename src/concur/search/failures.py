@@ -23,7 +23,6 @@ from concur.score.losses import (
     lost_regions,
     settling_s,
 )
-from concur.score.phases import ByRegion
 from concur.score.placement import Placement, is_chain
 from concur.score.run import Run, Task
 from concur.score.setting import Setting
@@ -55,12 +54,6 @@ class Noise(msgspec.Struct, frozen=True):
     def elections(self) -> int:
         """How often the noise caused a new leader, view or chain."""
         return max(self.noisy.coverage.get("leader", 0) - self.calm.coverage.get("leader", 0), 0)
-
-    @property
-    def calm_ms_by_region(self) -> ByRegion:
-        """The latency in the calm run, with reads and writes apart."""
-        phase = self.calm.phases.get("before")
-        return phase.latency_ms_by_region if phase else {}
 
     def as_json(self) -> dict[str, float | None]:
         """Return the elections, and the tail latency and the downtime of the noisy run."""
@@ -169,7 +162,7 @@ def noise_tasks(one: Deployment, given: Setting, seed: int) -> tuple[Task, Task]
     task = replace(task, setting=given, lost=None)
     return (
         replace(task, schedule=Schedule(noisy, given.seconds + PAUSE_S)),
-        replace(task, schedule=Schedule(), calm_phase=True),
+        replace(task, schedule=Schedule()),
     )
 
 

@@ -42,13 +42,8 @@ def value_of(row: Row, name: str) -> float | None:
     return row.machines if name == "machines" else row.figures.get(name)
 
 
-def measured(
-    row: Row, name: str, region: str | None = None, calm: ByRegion | None = None
-) -> dict[str, float]:
-    """Return a metric by what was lost, with "" for nothing; for the clients of `region` if given.
-
-    `calm` has the latency of reads and writes by region, which the row itself lacks.
-    """
+def measured(row: Row, name: str, region: str | None = None) -> dict[str, float]:
+    """Return a metric by what was lost, with "" for nothing; for `region`'s clients if given."""
 
     def pick(latency_ms: ByRegion, down_s: ByRegion) -> float | None:
         if name in LATENCIES:
@@ -60,9 +55,7 @@ def measured(
     if region is None:
         found[""] = row.machines if name == "machines" else row.figures.get(name)
     else:
-        own = row.latency_ms_by_region
-        found[""] = pick({region: (calm or {}).get(region, {}) | own.get(region, {})},
-                         row.unavailable_s_by_region)  # fmt: skip
+        found[""] = pick(row.latency_ms_by_region, row.unavailable_s_by_region)
     losses = row.losses if name in BY_REGION else ()
     for loss in _by_leader(losses) if name in LATENCIES else losses:
         if region is not None:
@@ -119,10 +112,25 @@ class Requirement(msgspec.Struct, frozen=True):
     def __str__(self) -> str:
         return f"{self.subject}{self.comparison}{self.bound:.10g}"
 
-    def miss(self, row: Row, calm: ByRegion | None = None) -> Miss | None:
-        """Return the worst miss, with or without a loss. `measured` documents `calm`."""
-        values = measured(row, self.metric, self.region, calm)
-        if not values and (self.region is None or calm is not None):  # screening may not have it
+    def judged(self, row: Row) -> str:
+        """Return the bound with the least favourable value of a row that meets it."""
+        values = measured(row, self.metric, self.region)
+        if not values:
+            return f"{self}: not measured yet"
+        lost = (max if "<" in self.comparison else min)(values, key=values.__getitem__)
+        text = f"{self}: {shown(self.metric, values[lost])}"
+        if not lost:
+            return f"{text} without a loss" + ", and no worse after any" * (len(values) > 1)
+        usual = f", {shown(self.metric, values[''])} without a loss" if "" in values else ""
+        return f"{text} after the loss of {lost}{usual}"
+
+    def miss(self, row: Row, final: bool = False) -> Miss | None:
+        """Return the worst miss, with or without a loss.
+
+        Only the `final` runs must measure a region, since a short run may have no request from it.
+        """
+        values = measured(row, self.metric, self.region)
+        if "" not in values and (self.region is None or final):
             return Miss(f"{self} cannot be judged: no run measured {self.subject}", math.inf)
         holds = COMPARISONS[self.comparison]
         gaps = {lost: abs(v - self.bound) for lost, v in values.items() if not holds(v, self.bound)}
@@ -186,16 +194,16 @@ class Objective(msgspec.Struct, frozen=True):
             return math.inf
         return -value if higher_is_better(name) else value
 
-    def misses(self, row: Row, calm: ByRegion | None = None) -> tuple[Miss, ...]:
+    def misses(self, row: Row, final: bool = False) -> tuple[Miss, ...]:
         """Return what keeps a correct candidate from being recommended.
 
         Besides the requirements, it must survive its losses and carry the load: failed requests
-        end early, so they would flatter its latency and its cost. `measured` documents `calm`.
+        end early, so they would flatter its latency and its cost. `Requirement.miss` has `final`.
         """
         commands, failed = row.figures["commands"] or 0.0, row.figures["unanswered"] or 0.0
         if not commands:
             return (Miss("it answers no command", math.inf),)
-        found = [miss for one in self.requirements if (miss := one.miss(row, calm))]
+        found = [miss for one in self.requirements if (miss := one.miss(row, final))]
         if fatal := [loss.region for loss in row.losses if loss.survived is False]:
             found.append(Miss(f"it does not recover from the loss of {' or '.join(fatal)}", 10.0))
         if unknown := [loss.region for loss in row.losses if loss.survived is None]:

@@ -69,12 +69,18 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
     yield f"{'Run' if found.complete else 'Best so far:'} {name(best)}."
     if best.deployment.parameters:
         yield f"  Settings: {shlex.quote(specification(best))}"
-    metrics = dict.fromkeys((*goal.metrics, "latency_ms_p50", "latency_ms_p99", "throughput"))
+    overall = (one.metric for one in goal.requirements if one.region is None)
+    metrics = dict.fromkeys(
+        (goal.metric, *overall, "latency_ms_p50", "latency_ms_p99", "throughput")
+    )
     seeds = counted(len(best.row.runs), "fresh seed" if best.effort.final else "seed")
     basis = f"the median of {seeds}, and their range" if best.row.spread else f"from {seeds}"
     yield f"Expect {listed([_with_range(best, metric) for metric in metrics])}: {basis}."
     if not best.effort.final:
         yield "It has not been measured on fresh seeds, so these figures may be optimistic."
+    if goal.requirements:
+        yield "The requirements were judged on these figures:"
+        yield from (f"  {one.judged(best.row)}" for one in goal.requirements)
     yield from _limits_of_requirements(found, best)
     lost = counted(protocol.crash_tolerance(len(regions)), "replica")
     if not protocol.crash_tolerance(len(regions)):
