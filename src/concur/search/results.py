@@ -130,13 +130,13 @@ class Trial(msgspec.Struct, frozen=True):
 
 
 def latency_by_region(row: Row) -> dict[str, dict[str, Any]]:
-    """Return each region's p50 and p99, and as `p50_range` and `p99_range` their extremes."""
+    """Return each region's latencies, and as `p50_range` and so on their extremes."""
     found: dict[str, dict[str, Any]] = {}
     for region, medians in row.latency_ms_by_region.items():
         seeds = [run.latency_ms_by_region.get(region) for run in row.runs]
         found[region] = dict(medians)
         for name in medians:
-            values = [one[name] for one in seeds if one]
+            values = [one[name] for one in seeds if one and name in one]
             found[region][f"{name}_range"] = min(values), max(values)
     return found
 
