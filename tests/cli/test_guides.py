@@ -40,7 +40,8 @@ def test_the_guide_to_choosing_a_protocol_compares_and_loses_regions(tmp_path):
     _, protocols, region = run_guide([table, protocols, region], tmp_path)
     assert "Leader in Frankfurt (best for these clients)" in protocols
     assert re.match(r"- Lowest median latency: raft:reads=lease", protocols)
-    outages = dict(re.findall(r"raft:reads=lease - (\w+) (\S+)", region))
+    # A narrow terminal splits the table, and the outages are in its first part.
+    outages = dict(re.findall(r"raft:reads=lease - (\w+) (\S+)", region)[:3])
     assert outages["Dublin"] == outages["Virginia"] == "0/0" != outages["Frankfurt"]
 
 
@@ -49,7 +50,7 @@ def test_the_guide_to_choosing_a_protocol_compares_and_loses_regions(tmp_path):
 def test_the_guide_to_choosing_a_protocol_ends_with_a_rehearsed_cluster(tmp_path):
     table, *_, search = blocks("choose.md", "sh")
     _, found = run_guide([table, search], tmp_path)
-    assert found.startswith("Run raft on 3 replicas")
+    assert "Run raft on 3 replicas" in found
     assert "write outage s, losing Frankfurt" in found
     assert len(list((tmp_path / "nodes").glob("*.toml"))) == 3
     assert "Loss of a region" in (tmp_path / "report.html").read_text("utf-8")

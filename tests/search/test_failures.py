@@ -188,7 +188,7 @@ def test_by_default_the_loss_of_the_leader_is_simulated():
 
 
 @pytest.mark.parametrize("header", ["time_s", "value_bytes"])
-def test_a_short_trace_is_slowed_until_the_cluster_can_settle(header, tmp_path):
+def test_a_short_trace_is_repeated_until_the_cluster_can_settle(header, tmp_path):
     rows = (f"{i},get,k" for i in range(1, 3))
     (tmp_path / "ops.csv").write_text("\n".join([f"{header},f,key", *rows]))
     given = setting(network="wan-3", workload=tmp_path / "ops.csv")

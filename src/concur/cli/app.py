@@ -31,6 +31,11 @@ INTERNAL_ERROR = 70
 INTERRUPTED = 130
 
 PLACEHOLDERS = {"int": "N", "float": "NUMBER", "path": "FILE", "file": "FILE"}
+INSTEAD = {
+    ("concur search", "--lose"): "use --survive region, or concur compare --lose REGION",
+    ("concur compare", "--survive"): "use --lose each-region, or concur search --survive",
+}
+"""Advice for an option that belongs to a related command."""
 
 
 class _PlainHelp:
@@ -250,4 +255,6 @@ def _one_line(text: str) -> str:
 def _usage(error: Any) -> str:
     text = " ".join(error.format_message().split())
     path = error.ctx.command_path if error.ctx is not None else "concur"
+    if instead := INSTEAD.get((path, getattr(error, "option_name", ""))):
+        return f"{path} has no {error.option_name}; {instead}"
     return f"{text.rstrip('.')}; see {path} --help"

@@ -76,7 +76,7 @@ def compare(
         list[str] | None,
         typer.Option(
             help="Also keep this region down, or with each-region every region in turn, and show "
-            "the outage and the settled latency. Repeatable.",
+            "the outage and the settled latency. Several regions are lost one at a time.",
             rich_help_panel=WORLD,
             metavar="REGION",
         ),

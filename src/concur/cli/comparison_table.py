@@ -60,7 +60,7 @@ def print_comparison(found: Results) -> None:
         f"{conditions.measured(found)}; {numbers}",
         "bold",
     )
-    for line in conditions.placements(found):
+    for line in (*conditions.round_trips(given.network), *conditions.placements(found)):
         _paragraph(console, line)
     console.print()
     _metrics(console, found)
@@ -96,6 +96,8 @@ def print_table(found: Results) -> None:
         print_failures(console, failure_tables(found)[-1])
     for name, changed in legend.items():
         _paragraph(console, f"{name}: {changed}", "dim")
+    for line in found.left_out:
+        _paragraph(console, f"Not injected: {line}", "dim")
 
 
 def print_failures(console: Console, table: Table) -> None:
@@ -200,14 +202,16 @@ def _transactions(console: Console, found: Results) -> None:
 
 
 def _regions(console: Console, found: Results) -> None:
-    latencies = {row.protocol: row.latency_ms_by_region for row in found.rows if row.figures}
-    regions = sorted({region for each in latencies.values() for region in each})
+    rows = [row for row in found.rows if row.figures]
+    cells = [
+        {region: figure(ms["p50"]) for region, ms in row.latency_ms_by_region.items()}
+        | dict.fromkeys(row.failing_regions, "failed")
+        for row in rows
+    ]
+    regions = sorted({region for each in cells for region in each})
     if len(found.setting.network.regions) > 1 and regions:
-        columns = {
-            region: [figure(each.get(region, {}).get("p50")) for each in latencies.values()]
-            for region in regions
-        }
-        _wide_table(console, "p50 ms by region", list(latencies), columns)
+        columns = {region: [each.get(region, figure(None)) for each in cells] for region in regions}
+        _wide_table(console, "p50 ms by region", [row.protocol for row in rows], columns)
 
 
 def _sweeps(console: Console, found: Results) -> None:

@@ -1,20 +1,29 @@
 """The figures of a rehearsal, and a table of them beside the predicted ones."""
 
+from itertools import zip_longest
+
 import msgspec
 
-from concur.score.formatting import figure
+from concur.score.formatting import counted, figure
 
 LATE_MS_MAX = 1.0
 """If messages were later than this on average, the machine was too busy to keep the delays."""
 SYNC_MS_OVER_MAX = 0.5
 """The table names the disk if its syncs are slower than the simulated ones by more than this."""
+FEW_SAMPLES = 20
+"""The table marks a median of fewer requests than this."""
 
 
 class Latency(msgspec.Struct, frozen=True):
-    """The median latency of one region's reads and writes in ms; None if it had none."""
+    """The median latency of one region's reads and writes in ms; None if it had none.
+
+    `reads` and `writes` count the requests behind a measured median.
+    """
 
     read_ms: float | None = None
     write_ms: float | None = None
+    reads: int = 0
+    writes: int = 0
 
 
 class Figures(msgspec.Struct, frozen=True, kw_only=True):
@@ -60,23 +69,27 @@ class Rehearsal(Figures, frozen=True, kw_only=True):
 def side_by_side(measured: Rehearsal, predicted: Figures) -> str:
     """Return a table of each figure as predicted and as measured, and their difference."""
     rows = [("", "predicted", "measured", "difference")]
+    remarks = [""]
     for when, ours, theirs in (
         ("", measured.before, predicted.before),
         (f", without {measured.lost}", measured.settled, predicted.settled),
     ):
         for region, latency in ours.items():
             expected = theirs.get(region, Latency())
-            for kind, pair in (
-                ("read", (expected.read_ms, latency.read_ms)),
-                ("write", (expected.write_ms, latency.write_ms)),
+            for kind, count, pair in (
+                ("read", latency.reads, (expected.read_ms, latency.read_ms)),
+                ("write", latency.writes, (expected.write_ms, latency.write_ms)),
             ):
                 if pair != (None, None):
                     rows.append((f"{kind} p50 ms, {region}{when}", *_cells(*pair)))
+                    few = 0 < count < FEW_SAMPLES
+                    remarks.append(f"  (only {counted(count, 'sample')})" if few else "")
     if measured.lost is not None:
         outage = _cells(predicted.write_outage_s, measured.write_outage_s)
         rows.append((f"write outage s, losing {measured.lost}", *outage))
     width = max(len(row[0]) for row in rows)
     lines = [f"{row[0]:<{width}}" + "".join(f"{cell:>12}" for cell in row[1:]) for row in rows]
+    lines = [line + remark for line, remark in zip_longest(lines, remarks, fillvalue="")]
     if not measured.recovered:
         lines.append(f"The cluster did not recover from the loss of {measured.lost}.")
     if measured.leader and predicted.leader and measured.leader != predicted.leader:

@@ -91,7 +91,7 @@ def rehearse_search(
     elif not worst.survived:
         notes.append(f"In the simulator, the loss of {worst.region} gave: {worst.status}.")
     if given.workload != found.setting.workload:
-        notes.append("Both columns are for the lighter load of the runs with losses.")
+        notes.append("Both columns are for the changed load of the runs with losses.")
         given = loss_tasks(one, found.setting, 1, 0)[0].setting  # long enough at that load
     predicted = predict(one, given, worst, best.effort.seeds, leader=measured.leader)
     return Rehearsed(measured, predicted, tuple(notes))

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any
 
@@ -160,6 +160,7 @@ class _Run:
             records = islice(self.workload.preload(), RECORDS_MAX)
             while some := list(islice(records, RECORDS_AT_ONCE)):
                 await asyncio.gather(*map(senders[0], some))
+            await self._open_sessions(senders)
             async with asyncio.TaskGroup() as group:
                 tasks = [
                     group.create_task(self.regions[home].run(send, self.workload, i, len(senders)))
@@ -205,6 +206,17 @@ class _Run:
             return lambda command: pool.send(as_redis(command))
         return partial(_send, await opened.enter_async_context(await self._connect(name)))
 
+    async def _open_sessions(self, senders: Sequence[Send]) -> None:
+        """Have each client send one write, because the simulator measures with open sessions."""
+        machine, clients = self.workload.machine(), len(senders)
+        scripts = (self.workload.client(index, clients, seed=0) for index in range(clients))
+        steps = (islice(iter(partial(s.next_command, 0, None), None), RECORDS_MAX) for s in scripts)
+        writes = (
+            command for _, command in chain.from_iterable(steps) if not machine.read_only(command)
+        )
+        for write in islice(writes, 1):  # the load reports any failure that lasts
+            await asyncio.gather(*(send(write) for send in senders), return_exceptions=True)
+
     async def _leader(self, observer: AsyncClient) -> str:
         for replica in observer.replicas:
             if reply := await observer.local.probe(replica):
@@ -238,12 +250,12 @@ class _Run:
             region.latencies_ns.clear()
         await asyncio.sleep(seconds)
 
-        def median_ms(region: Region, read: bool) -> float | None:
-            found = region.latencies_ns[read]
-            return statistics.median(found) / 1e6 if found else None
+        def latency(region: Region) -> Latency:
+            kinds = region.latencies_ns[True], region.latencies_ns[False]
+            read_ms, write_ms = (statistics.median(ns) / 1e6 if ns else None for ns in kinds)
+            return Latency(read_ms, write_ms, *map(len, kinds))
 
-        regions = self.regions.items()
-        return {name: Latency(median_ms(r, True), median_ms(r, False)) for name, r in regions}
+        return {name: latency(region) for name, region in self.regions.items()}
 
     def _write_outage_s(self, since_ns: int, seconds: float) -> float:
         """Return the write downtime since `since_ns`, as the simulator defines it.

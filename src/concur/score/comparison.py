@@ -9,6 +9,7 @@ import concur
 from concur.errors import BadInput
 from concur.score.findings import findings
 from concur.score.formatting import counted
+from concur.score.losses import OUTAGES
 from concur.score.report.notebook import summary
 from concur.score.results import ROW_METRICS, Results
 
@@ -85,9 +86,11 @@ class Comparison(Results, frozen=True):
         """Return one flat dict for each row.
 
         Beside the scalar keys of the JSON rows there are `METRIC_min` and `METRIC_max` over the
-        seeds, `latency_ms_p50_REGION`, `latency_ms_p99_REGION`, and `knee` after a sweep.
+        seeds, `latency_ms_p50_REGION`, `latency_ms_p99_REGION`, and `knee` after a sweep. Each
+        loss adds `lose_REGION_` with `survived`, the three outages and the settled `latency_ms_*`.
         """
         regions = sorted({region for row in self.rows for region in row.latency_ms_by_region})
+        lost = sorted({loss.region for row in self.rows for loss in row.losses})
         records = []
         for row in self.rows:
             record = {k: v for k, v in row.as_json().items() if not isinstance(v, dict | list)}
@@ -100,6 +103,12 @@ class Comparison(Results, frozen=True):
             for name in ("p50", "p99"):
                 for region in regions:
                     record[f"latency_ms_{name}_{region}"] = latencies.get(region, {}).get(name)
+            for region in lost:
+                loss = next((one for one in row.losses if one.region == region), None)
+                for name in ("survived", *OUTAGES):
+                    record[f"lose_{region}_{name}"] = getattr(loss, name, None)
+                for name in ("p50", "p99", "p999", "read_p50", "write_p50"):
+                    record[f"lose_{region}_latency_ms_{name}"] = loss and loss.latency_ms.get(name)
             if any(row.sweep for row in self.rows):
                 record["knee"] = row.sweep and row.sweep.as_json()["knee"]
             records.append(record)

@@ -4,6 +4,7 @@ from collections import Counter
 
 from concur.score.formatting import capitalised, counted, figure, names
 from concur.score.results import Results, Row
+from concur.simulate.networks import PRESETS, Network
 from concur.workloads import Recorded
 
 
@@ -17,6 +18,14 @@ def load(found: Results) -> str:
     if (offered := given.offered()) is not None:
         return f"{given.workload.name} at {offered:,.10g}/s from {clients}"
     return f"{given.workload.name} from {clients} in a closed loop"
+
+
+def round_trips(network: Network) -> list[str]:
+    """Return the range of round trips in the user's own network, which shows a wrong unit."""
+    if network.name in PRESETS or not (ms := network.round_trips_ms()):
+        return []
+    span = " to ".join(dict.fromkeys((figure(min(ms)), figure(max(ms)))))
+    return [f"Round trips between the regions of {network.name}: {span} ms."]
 
 
 def measured(found: Results) -> str:

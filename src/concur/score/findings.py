@@ -43,6 +43,7 @@ def findings(found: Results) -> list[str]:
         *_violations(found),
         *_stalls(found.rows),
         *_nothing_answered(measured),
+        *_failing_regions(measured),
         *_lost_quorums(measured),
         *_losses(measured),
         *_saturation(found, measured),
@@ -140,6 +141,14 @@ def _nothing_answered(rows: list[Row]) -> list[str]:
     return [f"No command was answered in the measured time, so no latency is known: {names(idle)}."]
 
 
+def _failing_regions(rows: list[Row]) -> list[str]:
+    return [
+        f"{row.protocol} fails most reads or most writes from {listed(row.failing_regions)}."
+        for row in rows
+        if row.failing_regions and row.figures["commands"]
+    ]
+
+
 def _lost_quorums(rows: list[Row]) -> list[str]:
     return [
         f"{row.protocol} does not survive the loss of {region}, which holds "
@@ -171,7 +180,10 @@ def _losses(rows: list[Row]) -> list[str]:
                 cost += " at worst" * (len(row.losses) > 1 or len(worst.runs) > 1)
                 cost += f" ({worst.region})" * (len(row.losses) > 1)
             each = "each of " * (len(row.losses) > 1)
+            which += ", one at a time" * (len(row.losses) > 1)
             lines.append(f"{row.protocol} survives the loss of {each}{which}, with {cost}.")
+        if idle := [loss.region for loss in row.losses if loss.region not in row.replica_regions]:
+            lines.append(f"{row.protocol} has no replica to lose in {' or '.join(idle)}.")
     return lines
 
 

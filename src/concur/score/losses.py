@@ -133,7 +133,8 @@ def loss_task(
     if isinstance(given.workload, Recorded) and seconds > given.seconds:
         raise BadInput(
             f"lose: {given.workload.name} lasts {given.seconds:.3g} s, expected at least "
-            f"{seconds:.3g} s for {protocol.label} to settle; use a longer trace or a preset"
+            f"{seconds:.3g} s for {protocol.label} to settle; use a longer trace, "
+            f"{given.workload.name}:repeat=N or a preset"
         )
     # The region returns only after the last requests have had time to complete without it.
     schedule = Schedule((RegionDown(at_s=at_s, region=region), *faults), seconds + settle_s / 2)

@@ -132,6 +132,12 @@ class Row(msgspec.Struct, frozen=True):
         return medians_by_region(each)
 
     @property
+    def failing_regions(self) -> list[str]:
+        """The client regions where most reads or most writes failed, in at least half the seeds."""
+        seeds = Counter(region for run in self.runs for region in run.failing_regions)
+        return sorted(region for region, count in seeds.items() if 2 * count >= len(self.runs))
+
+    @property
     def fast_path_share(self) -> float | None:
         """The share of writes that took the fast path, from 0 to 1; None without such a path."""
         paths = [run.slow_paths for run in self.runs if run.slow_paths is not None]
@@ -155,6 +161,7 @@ class Row(msgspec.Struct, frozen=True):
             "saturated_at": self.saturated_at,
             "fast_path_share": self.fast_path_share,
             "latency_ms_by_region": self.latency_ms_by_region,
+            "failing_regions": self.failing_regions,
             "unavailable_s_by_region": self.unavailable_s_by_region,
             "phases": msgspec.to_builtins(self.phases),
             "losses": [loss.as_json() for loss in self.losses],

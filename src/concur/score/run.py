@@ -2,7 +2,7 @@
 
 import math
 from bisect import bisect_right
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 
 import msgspec
@@ -19,6 +19,7 @@ from concur.score.setting import Setting
 from concur.score.transactions import transaction_metrics
 from concur.simulate.downtime import Downtime, lowered_after_loss
 from concur.simulate.metrics import Samples
+from concur.simulate.request import Request
 from concur.simulate.simulation import SECONDS_MAX
 
 BINS = 150
@@ -87,6 +88,8 @@ class Run(msgspec.Struct, frozen=True):
     """Whether service resumed after that loss; None if the requests were too few to show it."""
     shortest_outage_s: dict[str, float] = {}
     """The shortest gap that counts as downtime, for "read" and "write"."""
+    failing_regions: tuple[str, ...] = ()
+    """The client regions where most reads or most writes failed; those have no latency."""
 
     @property
     def operations(self) -> int:
@@ -146,6 +149,7 @@ def run(task: Task) -> Run:
     requests = max(len(samples.latencies), 1)
     downtime, phases, resumed = _around_faults(task, done)
     metrics = done.metrics_ | downtime.metrics() | done.freshness()
+    by_region, failing = _by_region(samples, placement.clients)
     return Run(
         index=task.index,
         seed=task.seed,
@@ -155,7 +159,8 @@ def run(task: Task) -> Run:
         coverage=done.coverage_,
         timeline=_timeline((end - origin_ns for end in samples.ends), span_ns),
         latencies=_histogram(samples.latencies),
-        latency_ms_by_region=_by_region(samples, placement.clients),
+        latency_ms_by_region=by_region,
+        failing_regions=failing,
         leader_region=done.leader_,
         leader_region_at_end=(task.lost and done.leader_before_healing_) or done.leader_region(),
         leader_at_faults=tuple(done.leader_at_faults_),
@@ -225,11 +230,19 @@ def _saturation(samples: Samples, healed_ns: int) -> float | None:
     return (answered[2] - answered[0]) * 1e9 / (end - start)
 
 
-def _by_region(samples: Samples, regions: tuple[str, ...]) -> ByRegion:
-    timed = [
-        r for r in samples.requests() if r.timed and samples.from_ns <= r.due_ns <= samples.to_ns
-    ]
-    return phase_of(timed, regions).latency_ms_by_region
+def _by_region(samples: Samples, regions: tuple[str, ...]) -> tuple[ByRegion, tuple[str, ...]]:
+    """Return the latency by region, and the regions where most reads or most writes failed.
+
+    The median of such requests is only the time that they took to fail, so they are left out.
+    """
+    groups: defaultdict[tuple[str, int], list[Request]] = defaultdict(list)
+    for request in samples.requests():
+        if request.timed and samples.from_ns <= request.due_ns <= samples.to_ns:
+            groups[regions[request.client], request.read].append(request)
+    failing = {key for key, own in groups.items() if 2 * sum(r.answered for r in own) < len(own)}
+    served = [request for key, own in groups.items() if key not in failing for request in own]
+    names = tuple(sorted({region for region, _ in failing}))
+    return phase_of(served, regions).latency_ms_by_region, names
 
 
 def latency_ms(step: int) -> float:

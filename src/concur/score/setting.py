@@ -32,6 +32,8 @@ SEEDS_MAX = 1_000_000
 CLIENTS_ADDED_MAX = 4000
 """The most clients that are created to carry a total rate; a replica keeps 4,096 sessions."""
 LONG_TRACE_S = 900.0
+ROUND_TRIP_MS_LOW, ROUND_TRIP_MS_HIGH = 0.05, 2000.0
+"""Round trips on an ordinary LAN are above the first, and on Earth below the second."""
 DISK_SYNC_MS_MAX = 10_000.0
 CPU_BUDGET_MAX = 100_000
 
@@ -114,6 +116,8 @@ def setting(
     named = [*_names(replica_regions), *_names(client_regions)]
     named += load.recording().regions if isinstance(load, Recorded) else ()
     where = networks.network(network, needed=[*named, leader] if named and leader else named)
+    if not isinstance(network, Network):
+        _note_wrong_unit(where)
     if isinstance(load, Mix) and load.written_first:  # load the records before measurement
         load = msgspec.structs.replace(load, written_first=False)
     if seconds is not None:
@@ -219,6 +223,8 @@ def _first_seconds(trace: Recorded, seconds: float) -> Recorded:
     duration_s = trace.duration_s()
     if duration_s is None or duration_s <= seconds:
         return trace
+    if trace.repeat > 1:
+        raise BadInput(f"seconds: would cut the repeats of {trace.name}, expected fewer repeats")
     _note(f"{trace.name}: only the first {seconds:g} s of {duration_s:g} s are replayed")
     first = bisect_right(trace.recording().times, seconds * trace.speed * 1e9)
     return msgspec.structs.replace(trace, first=first, digest="")
@@ -233,7 +239,7 @@ def _trace_length(
         if seconds is not None:
             _note(f"{trace.name}: requests that are not sent within {seconds:g} s are left out")
             return seconds, False
-        longest = max(map(len, trace.recording().split(clients)))
+        longest = trace.repeat * max(map(len, trace.recording().split(clients)))
         return min(max(longest * (round_trip_s + trace.think_s), 0.001), SECONDS_MAX), True
     shorter = f"{trace.name}:speed=10 or --seconds 60"
     if duration_s >= SECONDS_MAX:
@@ -244,6 +250,17 @@ def _trace_length(
     if duration_s > LONG_TRACE_S:
         _note(f"{trace.name} spans {duration_s:,.0f} s and takes long; {shorter} is quicker")
     return max(duration_s, 0.001), True
+
+
+def _note_wrong_unit(where: Network) -> None:
+    """Warn if the round trips between regions look like seconds or microseconds."""
+    if not (between_ms := where.round_trips_ms()):
+        return
+    span = f"network {where.name}: round trips are {min(between_ms):g} to {max(between_ms):g} ms"
+    if max(between_ms) > ROUND_TRIP_MS_HIGH:
+        _note(f"{span}; if the table is in microseconds, divide it by 1,000")
+    elif max(between_ms) < 1 and 2 * min(map(min, where.one_way_ns)) / 1e6 < ROUND_TRIP_MS_LOW:
+        _note(f"{span}; if the table is in seconds, multiply it by 1,000")
 
 
 def _note(message: str) -> None:

@@ -32,6 +32,8 @@ from concur.workloads import Recorded
 
 COMMANDS_MAX, COMMANDS_LIGHT = 10_000, 2000
 """A run that has to grow beyond the first number of commands gets a load of the second."""
+THINK_S = 0.5
+"""A trace without times is repeated until its busiest client can send this often."""
 PAUSE_S = 0.25
 """A long garbage collection, or a container that is throttled for two or three periods."""
 LOSS_RATE = 0.001
@@ -62,23 +64,29 @@ class Noise(msgspec.Struct, frozen=True):
 
 
 def failure_setting(one: Deployment, given: Setting) -> Setting:
-    """Return `given`, or a lighter load if it cannot be kept up until the cluster has settled.
+    """Return `given`, or another load if it cannot be kept up until the cluster has settled.
 
-    A short trace is replayed more slowly. A load that would take long to simulate gets a low rate.
+    A short trace is repeated, since a client that seldom sends would look for the new leader with
+    each request. A load that would take long to simulate is slowed.
     """
     load = given.workload
     # A tenth of a second more keeps a slowed trace long enough although its times are rounded.
     seconds = given.warmup_s + LOSS_AFTER_S_MAX + 2 * settling_s(one.protocol, given) + 0.1
     if isinstance(load, Recorded):
+        copies_max = max(COMMANDS_MAX // load.operations(), 1)
         if not (duration_s := load.duration_s()):
-            longest = max(map(len, load.recording().split(given.clients)))
-            load = replace(load, closed=True, think_s=max(load.think_s, seconds / longest))
+            longest = load.repeat * max(map(len, load.recording().split(given.clients)))
+            copies = min(math.ceil(seconds / THINK_S / longest), copies_max)
+            think_s = max(load.think_s, seconds / (longest * copies))
+            load = replace(load, closed=True, think_s=think_s, repeat=load.repeat * copies)
             return replace(given, workload=load, seconds=seconds, whole_trace=False)
         try:
             _first_region_task(one, given, 0)
         except BadInput:
-            load = replace(load, speed=load.speed * duration_s / seconds)
-            return replace(given, workload=load, seconds=seconds)
+            copies = min(math.ceil(seconds / duration_s), copies_max)
+            speed = load.speed * min(copies * duration_s / seconds, 1.0)
+            load = replace(load, speed=speed, repeat=load.repeat * copies)
+            return replace(given, workload=load, seconds=seconds, whole_trace=False)
         return given
     if seconds <= 2 * given.seconds or one.commands_per_s * seconds <= COMMANDS_MAX:
         return given
@@ -172,7 +180,7 @@ def shortened(given: Setting, seconds: float) -> Setting:
     if share >= 1:
         return given
     if isinstance(load, Recorded) and given.whole_trace:
-        load = replace(load, first=math.ceil(load.operations() * share), digest="")
+        load = replace(load, first=math.ceil(len(load.recording().rows) * share), digest="")
         seconds = max(load.duration_s() or seconds, 0.001)
     warmup_s = given.warmup_s * seconds / given.seconds
     return replace(given, workload=load, seconds=seconds, warmup_s=warmup_s)

@@ -4,6 +4,7 @@ import math
 import operator
 import re
 from collections.abc import Iterable, Iterator
+from difflib import get_close_matches
 
 import msgspec
 
@@ -246,7 +247,10 @@ def objective(
 
 def _known(name: str | None) -> str:
     if name not in NAMES:
-        raise BadInput(f"metric {name!r}: unknown, expected one of {', '.join(NAMES)}")
+        near = [known for known in NAMES if known.endswith(f"_{name}".lower())][:1]
+        near = near or get_close_matches(str(name), NAMES, 1)
+        hint = f" (did you mean {near[0]}?)" if near else ""
+        raise BadInput(f"metric {name!r}: unknown{hint}, expected one of {', '.join(NAMES)}")
     return name
 
 

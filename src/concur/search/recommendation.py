@@ -8,6 +8,7 @@ from concur.base import Protocol
 from concur.node import Config
 from concur.parts.membership import leader_candidates
 from concur.protocols.chain_replication import ChainReplication
+from concur.score.conditions import round_trips
 from concur.score.failure_tables import Table, loss_table
 from concur.score.formatting import counted, figure, listed
 from concur.score.results import separated
@@ -29,7 +30,7 @@ COMMANDS_MIN = 100
 def recommendation(found: SearchResult) -> list[str]:
     """Return the paragraphs and table lines of the result. Table lines are indented."""
     best = found.best
-    lines = list(violations(found))
+    lines = [*round_trips(found.setting.network), *violations(found)]
     if best is None:
         lines += nothing_found(found)
     else:
@@ -228,14 +229,24 @@ def failures(found: SearchResult, best: Trial) -> Iterator[str]:
         yield text + (", and the leader stays." if best.row.leader_region else ".")
     if (timeout_s := best.deployment.rejected_timeout_s) is not None:
         yield f"An election timeout of {timeout_s:g} s was rejected: this noise caused an election."
-    load = failure_setting(best.deployment, found.setting).workload
-    if load != found.setting.workload:
-        rate = figure(best.noise.calm.metrics.get("throughput"))
-        why = "slowed to last long enough" if isinstance(load, Recorded) else "to keep them quick"
-        yield f"The runs with noise or losses had a load of {rate} commands/s, {why}."
+    yield from _changed_load(found, best)
     runs = [run for loss in best.row.losses for run in loss.runs]
     if runs and min(run.metrics["commands"] for run in runs) < COMMANDS_MIN:
         yield f"Warning: with under {COMMANDS_MIN} commands in a run, an outage may go unnoticed."
+
+
+def _changed_load(found: SearchResult, trial: Trial) -> Iterator[str]:
+    """Yield the load of a finalist's runs with noise or losses, if it is not the user's."""
+    own, load = found.setting.workload, failure_setting(trial.deployment, found.setting).workload
+    if trial.noise is None or load == own:
+        return
+    why = "to keep them quick"
+    if isinstance(load, Recorded) and isinstance(own, Recorded):
+        slowed = (load.speed, load.think_s) != (own.speed, own.think_s)
+        changes = ["repeated"] * (load.repeat > own.repeat) + ["slowed"] * slowed
+        why = f"with the trace {listed(changes or ['replayed'])} to last long enough"
+    rate = figure(trial.noise.calm.metrics.get("throughput"))
+    yield f"The runs with noise or losses had a load of {rate} commands/s, {why}."
 
 
 def reproduction(found: SearchResult) -> Iterator[str]:
@@ -282,6 +293,7 @@ def nothing_found(found: SearchResult) -> Iterator[str]:
     if missing:
         verdict = "meets the requirements" if found.complete else "has met the requirements so far"
         yield f"No candidate {verdict}. The nearest is {name(missing[0])}: {missing[0].reason}."
+        yield from _changed_load(found, missing[0])
         if untested := sum(trial.acceptable and trial.noise is None for trial in found.trials):
             yield f"{counted(untested, 'lower-ranked candidate')} ran only without losses."
     elif undecided:

@@ -245,6 +245,11 @@ class _Space:
                 self.problem = f"no placement of {count} replicas survives the loss of {lost}"
                 if not shape[2]:
                     self.problem += ", since it tolerates no crash; see --survive 0"
+                elif survive == "region" and len(arithmetic.regions) < 3:
+                    self.problem += (
+                        f", since a majority needs replicas in three regions, and they may only "
+                        f"be in {' and '.join(arithmetic.regions)}"
+                    )
             for rank, regions in enumerate(self._shortlists[leader, shape]):
                 estimate_ms, _ = arithmetic.estimate_ms(paths, regions, self.limits.metrics[0])
                 rate = arithmetic.commands_per_s(paths, regions)

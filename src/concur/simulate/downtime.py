@@ -27,6 +27,8 @@ OUTAGE_ROUND_TRIPS = 2.25
 LOSS_MARGIN, LOSS_OUTAGE_NS = 1.25, 50_000_000
 """After a loss, the shortest outage is this multiple of the slowest calm request, or this time."""
 CALM_REQUESTS_MIN = 10
+UNSERVED_REQUESTS_MIN = 5
+"""If a group has this many requests and no answer, it is also down between them."""
 
 
 def shortest_outage_ns(round_trip_ns: int, trips: float = 2) -> int:
@@ -136,6 +138,8 @@ def _stalls(requests: list[Request], outage_ns: int, blocked: Sequence[Span] = (
     if not blocked and all(r.answered and r.end_ns - r.due_ns < outage_ns for r in requests):
         return []
     answers = sorted(r.end_ns for r in requests if r.answered)
+    if not answers and len(requests) >= UNSERVED_REQUESTS_MIN:
+        blocked = [*blocked, (min(r.due_ns for r in requests), max(r.end_ns for r in requests))]
     stalls = []
     for start, end in _merged([*blocked, *((r.due_ns, r.end_ns) for r in requests)]):
         for cut in (*answers[bisect_right(answers, start) : bisect_left(answers, end)], end):

@@ -106,6 +106,11 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
             mean_ns //= 2
         return _delay_table(self.distribution, mean_ns, round(mean_ns * self.jitter))
 
+    def round_trips_ms(self) -> list[float]:
+        """Return the mean round trip of each pair of different regions."""
+        ns = self.one_way_ns
+        return [(ns[a][b] + ns[b][a]) / 1e6 for a in range(len(ns)) for b in range(a)]
+
     def lacks(self, needs: tuple[str, ...]) -> tuple[str, ...]:
         """Return the `needs` that this network does not meet: separate regions share no switch."""
         return tuple(
@@ -298,6 +303,9 @@ def _load(source: object, selection: Selection) -> tuple[Network, list[str]]:
         except OSError as error:
             reject(where, f"cannot be read ({error.strerror})", "a readable file")
         name = re.sub(r"[^\w.-]+", "-", path.absolute().stem)[:NAME_LENGTH_MAX]
+    elif isinstance(source, list | tuple) or hasattr(source, "ndim"):
+        expected = "a data frame, as in pandas.DataFrame(rtt_ms, index=regions, columns=regions)"
+        reject("network", "an array or sequence has no region names", expected)
     else:
         reject("network", f"a {type(source).__name__}", "a name, a path, a data frame or a Network")
     try:

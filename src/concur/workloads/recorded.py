@@ -38,7 +38,7 @@ RECEIVED: dict[tuple[Any, ...], Recording] = {}
 
 
 class RecordedScript(ClientScript):
-    __slots__ = ("_at", "_machine", "_positions", "_recording", "_speed")
+    __slots__ = ("_at", "_machine", "_positions", "_recording", "_repeat", "_speed")
 
     def __init__(self, workload: "Recorded", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
@@ -46,17 +46,18 @@ class RecordedScript(ClientScript):
         self._machine = workload.machine()
         self._positions = self._recording.split(clients)[index]
         self._speed = workload.speed if workload.open_loop else 0.0
-        self._at = 0
+        self._at, self._repeat = 0, workload.repeat
 
     def next_command(self, now_ns: int, result: bytes | None) -> tuple[int, Any] | None:
-        if self._at == len(self._positions):
+        if self._at == len(self._positions) * self._repeat:
             return None
-        position = self._positions[self._at]
+        lap, at = divmod(self._at, len(self._positions))
+        position = self._positions[at]
         self._at += 1
-        command = self._recording.command(position, self._machine)
+        command = self._recording.command(position, self._machine, lap)
         if not self._speed:
             return self._think_ns, command
-        due = round(self._recording.times[position] / self._speed)
+        due = round(self._recording.due_ns(position, lap) / self._speed)
         return max(0, due - now_ns), command
 
 
@@ -82,6 +83,8 @@ class Recorded(Workload, frozen=True, kw_only=True):
         The target machine. Default: the first built-in machine that has all the operations.
     digest : str, optional
         The digest that the file must have. Default: computed from the file.
+    repeat : int, default 1
+        How many times the trace is replayed, one after another.
     name, think_s
         See `Workload`. `rate` and `rate_total` are not allowed.
 
@@ -100,6 +103,7 @@ class Recorded(Workload, frozen=True, kw_only=True):
     first: int | None = None
     of: Any = ""
     digest: str = ""
+    repeat: int = 1
 
     def check(self) -> None:
         self.require_no_rate("a file has its own times, see `speed`")
@@ -111,6 +115,7 @@ class Recorded(Workload, frozen=True, kw_only=True):
             self.first is None or 1 <= self.first <= OPERATIONS_MAX,
             f"1 to {OPERATIONS_MAX}",
         )
+        self.require("repeat", 1 <= self.repeat <= OPERATIONS_MAX, f"1 to {OPERATIONS_MAX}")
         found = self.recording()
         msgspec.structs.force_setattr(self, "digest", found.digest)
         if not self.of:
@@ -162,11 +167,13 @@ class Recorded(Workload, frozen=True, kw_only=True):
         return found
 
     def operations(self) -> int:
-        """Return how many requests the trace has."""
-        return len(self.recording().rows)
+        """Return how many requests are replayed."""
+        return len(self.recording().rows) * self.repeat
 
     def duration_s(self) -> float | None:
-        return self.recording().times[-1] / self.speed / 1e9 if self.open_loop else None
+        if not self.open_loop:
+            return None
+        return self.recording().due_ns(-1, self.repeat - 1) / self.speed / 1e9
 
     def client_regions(self, clients: int) -> tuple[str, ...] | None:
         found = self.recording()
@@ -179,12 +186,11 @@ class Recorded(Workload, frozen=True, kw_only=True):
         return sum(found.senders) if found.named else None
 
     def describe(self) -> str:
-        found = self.recording()
         span_s = self.duration_s()
         loop = "closed loop" if span_s is None else f"open loop over {span_s:g} s"
         if self.think_s:
             loop += f", think time {self.think_s:g} s"
-        return f"{self.name}: {len(found.rows)} operations of a {self.machine().name}; {loop}"
+        return f"{self.name}: {self.operations()} operations of a {self.machine().name}; {loop}"
 
 
 class RecordedFrame(Recorded, frozen=True, kw_only=True):

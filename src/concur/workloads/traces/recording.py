@@ -78,13 +78,18 @@ class Recording:
             self._shares = shares
         return self._shares
 
-    def command(self, position: int, machine: Machine[Any, Any]) -> Any:
-        """Return the command of a row. Raises BadInput."""
+    def due_ns(self, position: int, lap: int) -> int:
+        """Return the time of a row after `lap` whole replays, which are one mean gap apart."""
+        span_ns = self.times[-1]
+        return self.times[position] + lap * (span_ns + span_ns // max(len(self.rows) - 1, 1))
+
+    def command(self, position: int, machine: Machine[Any, Any], lap: int = 0) -> Any:
+        """Return the command of a row after `lap` whole replays. Raises BadInput."""
         row = self.rows[position]
         value = row.value
         if row.size >= 0:
             # Unique, so that a checker can tell from which write a read got its value.
-            value = f"{position}.".ljust(row.size, "-")
+            value = f"{position + lap * len(self.rows)}.".ljust(row.size, "-")
             if row.f == "cas":
                 value = (None, value)
         return machine.command(row.f, row.key, value)
