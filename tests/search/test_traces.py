@@ -1,13 +1,16 @@
 """Searches and comparisons of a user's trace and table give true figures, and clear errors."""
 
 import pytest
+from msgspec.structs import replace
 
 from concur import Raft, compare
 from concur.errors import BadInput, InputWarning
 from concur.rehearsal.figures import Figures, Latency, Rehearsal, side_by_side
 from concur.score.conditions import round_trips
+from concur.score.run import run
 from concur.score.setting import setting
-from concur.search.failures import failure_setting, noise_tasks
+from concur.search.failures import failure_setting, loss_tasks, noise_tasks
+from concur.search.objective import Requirement
 from concur.search.space import Deployment
 from tests.cli.helpers import refused
 from tests.search.helpers import fit
@@ -116,3 +119,24 @@ def test_a_near_miss_gets_advice(words, advice):
 def test_an_array_is_no_network():
     with pytest.raises(BadInput, match="has no region names"):
         compare("raft", network=pytest.importorskip("numpy").ones((3, 3)))
+
+
+def test_a_region_whose_writes_fail_meets_no_bound_on_latency(tmp_path):
+    (row,) = compare(
+        "raft:deadline_s=0.05", network="wan-3", replica_regions="virginia", clients=2,
+        replicas=3, workload=trace(tmp_path, 45, 0.1), jobs=1,
+    ).rows  # fmt: skip
+    reads_only = row.latency_ms_by_region | {"tokyo": {"p99": 1.0, "read_p50": 1.0}}
+    row = replace(row, runs=tuple(replace(r, latency_ms_by_region=reads_only) for r in row.runs))
+    assert "most writes" in Requirement("latency_ms_p99", "<", 1e6, "tokyo").miss(row).text
+    assert Requirement("read_latency_ms_p50", "<", 1e6, "tokyo").miss(row) is None
+    assert Requirement("latency_ms_p99", "<", 1e6, "virginia").miss(row) is None
+
+
+def test_a_queue_trace_with_its_own_values_is_slowed_and_not_repeated(tmp_path):
+    lines = (f"{i / 50},q," + (f"enqueue,v{i}" if i % 3 else "dequeue,") for i in range(60))
+    (tmp_path / "q.csv").write_text("\n".join(("time_s,key,f,value", *lines)))
+    given = setting(network="wan-3", workload=tmp_path / "q.csv", clients=30, check_s_max=5)
+    one = Deployment("raft", Raft(), given.network.regions, (), 0, 50)
+    done = run(loss_tasks(one, given, 1, 0)[0])
+    assert (done.valid, done.recovered) == (True, True)

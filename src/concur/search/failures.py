@@ -73,7 +73,7 @@ def failure_setting(one: Deployment, given: Setting) -> Setting:
     # A tenth of a second more keeps a slowed trace long enough although its times are rounded.
     seconds = given.warmup_s + LOSS_AFTER_S_MAX + 2 * settling_s(one.protocol, given) + 0.1
     if isinstance(load, Recorded):
-        copies_max = max(COMMANDS_MAX // load.operations(), 1)
+        copies_max = max(COMMANDS_MAX // load.operations(), 1) if _is_repeatable(load) else 1
         if not (duration_s := load.duration_s()):
             longest = load.repeat * max(map(len, load.recording().split(given.clients)))
             copies = min(math.ceil(seconds / THINK_S / longest), copies_max)
@@ -92,6 +92,11 @@ def failure_setting(one: Deployment, given: Setting) -> Setting:
         return given
     rate = two_digits(COMMANDS_LIGHT / seconds)
     return replace(given, workload=replace(load, rate=None, rate_total=rate, think_s=0.0))
+
+
+def _is_repeatable(trace: Recorded) -> bool:
+    """Return whether repeats stay quick to check, which for a queue takes unique values."""
+    return not any(row.f == "enqueue" and row.size < 0 for row in trace.recording().rows)
 
 
 def loss_tasks(one: Deployment, given: Setting, survive: int | str, seed: int) -> list[Task]:

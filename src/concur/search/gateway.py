@@ -53,8 +53,6 @@ def through_gateway(evaluator: Evaluator, best: Trial) -> Trial | None:
     with suppress(TimeoutError):
         if goal.depends_on_losses:
             behind.lose([best.index], best.effort, "losses through the gateway")
-        if any(requirement.region for requirement in goal.requirements):  # for the calm run
-            (behind.noise[best.index],) = behind.with_noise([one], best.effort.seeds[0])
         behind.evaluate([best.index], best.effort, "through the gateway")
     evaluator.runs += behind.runs
     evaluator.reused += behind.reused

@@ -133,6 +133,9 @@ class Requirement(msgspec.Struct, frozen=True):
         values = measured(row, self.metric, self.region)
         if "" not in values and (self.region is None or final):
             return Miss(f"{self} cannot be judged: no run measured {self.subject}", math.inf)
+        if self.region in row.failing_regions and self.metric.startswith("latency"):
+            # Its percentiles cover only the kind of request that succeeds.
+            return Miss(f"{self} fails: most reads or most writes from {self.region} fail", 1.0)
         holds = COMPARISONS[self.comparison]
         gaps = {lost: abs(v - self.bound) for lost, v in values.items() if not holds(v, self.bound)}
         if not gaps:
