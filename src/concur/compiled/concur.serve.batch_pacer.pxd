@@ -4,7 +4,8 @@ cimport cython
 cdef class Pacer:
     cdef readonly Py_ssize_t awaited
     cdef dict _in_flight
-    cdef object _send, _soon, _later
+    cdef object _send, _soon, _later, _now
+    cdef double _sent_s
     cdef Py_ssize_t _limit, _number
     cdef bint _scheduled, _gathering
 

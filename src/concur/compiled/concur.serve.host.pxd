@@ -14,7 +14,10 @@ cdef class NodeSlot:
     cdef readonly ThriftySender thrifty
     cdef readonly object id, role, leader
     cdef readonly dict timers, routes, waiting
-    cdef object last_op, _jitter, _choices
+    cdef object last_op, _jitter, _choices, _step_ns
+    cdef bint _stepping
+
+    cpdef step(self, source, event, path=*)
 
 @cython.final
 cdef class Host:

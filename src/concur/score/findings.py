@@ -8,6 +8,7 @@ from concur.faults.lasting import LASTING
 from concur.histories.verdict import NOTHING_COMPLETED
 from concur.score.formatting import counted, figure, listed, names, satisfies, undecided_advice
 from concur.score.losses import TOO_FEW_REQUESTS
+from concur.score.phases import FAILED_SHARE_MAX
 from concur.score.results import SEEDS_TO_RANK, Results, Row, rank_groups
 from concur.score.run import shortest_outage_s
 from concur.sessions import IN_FLIGHT_MAX
@@ -29,7 +30,7 @@ READS_DIFFER = 1.2
 """Reads and writes are ranked separately if one takes this many times as long in some protocol."""
 SURPRISE = 1.05
 """A protocol with a fast path needs an explanation if its writes are this much slower."""
-FAILED_SHARE_MAX = 0.01
+
 QUEUED_SHARE_MIN = 0.01
 WINDOW = f"{IN_FLIGHT_MAX} requests in flight per client"
 

@@ -15,6 +15,7 @@ from concur.simulate.metrics import percentile_ns
 from concur.simulate.request import Request
 
 PHASES = ("before", "during", "after")
+FAILED_SHARE_MAX = 0.01
 ByRegion = dict[str, dict[str, float]]
 
 
@@ -47,8 +48,9 @@ def recovered(
 ) -> bool | None:
     """Return whether service resumed in the time `lost`; None if the requests cannot show it.
 
-    It did not if the reads or the writes of some region wait in vain until `healed_ns`. It did if
-    each region and each kind is served after the loss, and a request in the second half of `lost`.
+    It did not if the reads or the writes of some region wait in vain until `healed_ns`, or if
+    requests keep failing in the second half of `lost`. It did if each region and each kind is
+    served after the loss, and a request in that half.
     """
     middle_ns = sum(lost) // 2
     served = [r for r in requests if r.answered and r.due_ns >= lost[0] and r.end_ns < healed_ns]
@@ -59,6 +61,9 @@ def recovered(
         lasting = r.end_ns >= middle_ns or r.read not in late_kinds
         if failed and lasting and (regions[r.client], r.read) not in late:
             return False
+    answered = [r.answered for r in requests if r.due_ns >= middle_ns and r.end_ns < healed_ns]
+    if answered.count(0) > FAILED_SHARE_MAX * len(answered):
+        return False  # their deadline would pass for a latency
     wanted, seen = (
         {key for r in some for key in (regions[r.client], r.read)} for some in (requests, served)
     )

@@ -33,6 +33,8 @@ ROWS_MAX = 2048
 """Keys that the source looks at for one request, after which it leaves the other probes."""
 ALONE_BYTES = 32 << 10
 """Larger offers under one node get a reply to themselves, so every pull names the same parcel."""
+REWRITTEN_BYTES_MAX = 64 << 20
+"""Up to this size, a batch travels with the later values of its keys that were collected."""
 VERSION_BYTES = 96
 """About the encoded size of a version, which counts toward the size of a reply."""
 
@@ -142,6 +144,8 @@ def _read(
     size, parts, queue, queued = 0, set(), list(keys), set(keys)
     for at, key in enumerate(queue):
         revisions = current(table, key)
+        if at >= len(keys) and revisions and size > REWRITTEN_BYTES_MAX:
+            continue  # a later reply has it
         offers.append((key, revisions))
         size += len(key) + sum([len(each.value) + VERSION_BYTES for each in revisions])
         version = revisions[0].version if revisions else None
