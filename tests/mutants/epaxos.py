@@ -142,7 +142,7 @@ def _directed(
 EPAXOS_MUTANTS: tuple[Mutant, ...] = (
     _directed(E1, "lone_accept", 13, seconds=0.46),
     _directed(E2, "loss", 0),
-    _directed(E4, "partitions", 0, replicas=5),
+    _directed(E4, "partitions", 1, replicas=5),
     _directed(E5, "crashes", 0),
     _directed(WipedPreAcceptsAtOnce, "wipes", 0),
 )

@@ -216,6 +216,7 @@ def test_an_outage_of_the_whole_cluster_counts_for_a_group_that_sent_nothing_in_
         ([(11, 12, 0, True, True), (11, 12, 1, False, True)], None),  # a lease may still be valid
         ([(9, 120, 1, False, True)], False),  # answered only when the region is back
         ([(60, 61, 0, True, True), (20, 30, 1, False, False)], False),
+        ([(60, 61, 0, True, True), (60, 61, 1, False, True), (70, 75, 1, False, False)], False),
     ],
 )
 def test_recovery_needs_requests_that_show_it(requests, expected):

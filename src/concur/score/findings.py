@@ -30,7 +30,6 @@ READS_DIFFER = 1.2
 """Reads and writes are ranked separately if one takes this many times as long in some protocol."""
 SURPRISE = 1.05
 """A protocol with a fast path needs an explanation if its writes are this much slower."""
-
 QUEUED_SHARE_MIN = 0.01
 WINDOW = f"{IN_FLIGHT_MAX} requests in flight per client"
 

@@ -9,10 +9,9 @@ from difflib import get_close_matches
 import msgspec
 
 from concur.errors import BadInput
-from concur.score.findings import FAILED_SHARE_MAX
 from concur.score.formatting import figure
 from concur.score.losses import OUTAGES, TOO_FEW_REQUESTS, Loss, led_from, losses_of
-from concur.score.phases import ByRegion
+from concur.score.phases import FAILED_SHARE_MAX, ByRegion
 from concur.score.placement import requests_by_region
 from concur.score.results import ROW_METRICS, Row
 from concur.score.setting import Setting
