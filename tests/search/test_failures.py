@@ -116,6 +116,10 @@ def test_a_bound_on_latency_must_hold_for_each_leader_that_may_take_over(regiona
     )
     row = replace(row, losses=losses_of([quick, quick, slow]))
     assert "if b takes over" in Requirement("latency_ms_p50", "<", 500).miss(row).text
+    row = replace(row, losses=losses_of([quick, replace(slow, phases={}, recovered=None)]))
+    miss = Requirement("latency_ms_p50", "<", 500).miss(row)
+    assert "is not measured" in miss.text
+    assert "if b takes over" in miss.text
 
 
 @pytest.mark.long

@@ -138,9 +138,10 @@ class Requirement(msgspec.Struct, frozen=True):
         holds = COMPARISONS[self.comparison]
         gaps = {lost: abs(v - self.bound) for lost, v in values.items() if not holds(v, self.bound)}
         if not gaps:
-            for loss in row.losses if self.metric in BY_REGION else ():
+            survived = [loss for loss in row.losses if loss.survived and self.metric in BY_REGION]
+            for loss in _by_leader(survived) if self.metric in LATENCIES else survived:
                 alone = msgspec.structs.replace(row, losses=(loss,))
-                if loss.survived and not any(measured(alone, self.metric, self.region)):
+                if not any(measured(alone, self.metric, self.region)):
                     why = f"after the loss of {loss.region}, as {TOO_FEW_REQUESTS}"
                     return Miss(f"{self} is not measured {why}", 1.0)
             return None
