@@ -58,7 +58,7 @@ def batch_splits():
 @fault
 def strangers_join():
     """A site replicates with whatever answers at a member's address."""
-    with patch.object(Site, "is_stranger", lambda *arguments: False):
+    with patch.object(Site, "is_foreign", lambda *arguments: False):
         yield
 
 

@@ -1,6 +1,6 @@
 """The protocol's node as a database runs it, among addresses that prove nothing about who answers.
 
-Two stores belong to one cluster if they have its identity or know a common member. Strangers join
+Two stores belong to one cluster if they have its identity or know a common member. Others join
 only through an address in `peers`, or one that `wait_for_peers` names: the first time that it
 answers, or later if an empty store has replaced the one that was there.
 The row `j` lists the addresses that have answered.
@@ -23,7 +23,7 @@ from concur.protocols.honu.anti_entropy import AntiEntropy
 from concur.protocols.honu.messages import Refusal, RequestId, Summary
 from concur.values import Map, Set
 
-STRANGER = (
+OTHER_CLUSTER = (
     "the two sites belong to different clusters; to merge them, as after a replaced disk, call "
     "`accept_peer` or run `concur honu accept` at one, with the other's address from its `peers`"
 )
@@ -35,7 +35,7 @@ def twin_reason(writer: str) -> str:
 
 
 class Site(AntiEntropy):
-    """Adds the admission of strangers and copies, and exchanges on behalf of callers that wait."""
+    """Adds the admission of unknown peers and copies, and exchanges for callers that wait."""
 
     members: tuple[tuple[str, str], ...] = ()  # `State.members`, for use outside a transaction
     invited: Set[str] = Set()  # addresses that count as if they were in `peers`
@@ -119,7 +119,7 @@ class Site(AntiEntropy):
     @on(Timer("invite"))
     @transaction
     def invite(self, address: str) -> None:
-        """Admit a stranger at an address that a caller has named, unless a member has had it."""
+        """Admit an unknown peer at an address that a caller names, unless a member has had it."""
         state = self.records.state
         used = {each.address for each in state.removals} | {m.address for m in self.roster.values()}
         if address not in {*used, *dict(state.members).values()}:
@@ -155,7 +155,7 @@ class Site(AntiEntropy):
         same_identity = bool(state.cluster) and state.cluster == peer.state.cluster
         return same_identity or not state.ids.isdisjoint(peer.state.ids)
 
-    def is_stranger(self, address: str, peer: Summary) -> bool:
+    def is_foreign(self, address: str, peer: Summary) -> bool:
         ours, theirs = self.invitation(address), peer.invitation
         return not (
             self.is_related(peer)
@@ -166,9 +166,9 @@ class Site(AntiEntropy):
 
     def admit(self, address: str, peer: Summary) -> bool:
         name = peer.settings.replica
-        if self.is_stranger(address, peer):
-            self.send(address, Refusal(name, STRANGER))
-            self.note_refusal(address, STRANGER)
+        if self.is_foreign(address, peer):
+            self.send(address, Refusal(name, OTHER_CLUSTER))
+            self.note_refusal(address, OTHER_CLUSTER)
             return False
         state, is_related = self.records.state, self.is_related(peer)
         if self.separate_twins(address, peer) or not super().admit(address, peer):

@@ -23,7 +23,7 @@ class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A store at one moment. The trees, with `roots` by prefix, reflect all of `state.known`.
 
     The feed ends at `head`, which the trees may not have reached. `invitation` and `vacant` decide
-    whether strangers join, and `settled` and `cached` let a link abridge `state`; the embedded
+    whether unknown peers join, and `settled` and `cached` let a link abridge `state`; the embedded
     database uses these four. `heard` is how far the receiver's writer has told the sender it was.
     """
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 CHUNK_BYTES_MAX = 64 << 10
 CHUNKS_MAX = 1024
-"""With this many chunks under way in one direction, the relay stops reading."""
+"""With this many chunks in flight in one direction, the relay stops reading."""
 EARLY_S = 0.0006
 """The event loop rounds each timer up to a millisecond, so a chunk is scheduled this much early."""
 UNPLACED_MAX = 100
