@@ -153,6 +153,9 @@ class Tags(msgspec.Struct, frozen=True):
     deciding a single value."""
     loglets: tuple[str, ...] = ()
     """The protocols that an operator can switch between (`concur.parts.switching`)."""
+    conflict_aware: bool = False
+    """A command is slower if it conflicts with a concurrent one, so drivers add no command that
+    conflicts with all others if they can avoid it."""
 
     def __post_init__(self) -> None:
         if self.ordering not in ORDERINGS:

@@ -32,7 +32,7 @@ RELEASED = {
         InDatabase(number,body) Publish(channel,message) HashSet(key,items,absent)
         HashDelete(key,fields) HashIncrBy(key,field,by) HashIncrByFloat(key,field,by)
         ListPush(key,items,left) ListPop(key,count,left) ListTrim(key,start,stop)""",
-    ANNOUNCED: "Overdue(now_ms)",
+    ANNOUNCED: "Overdue(now_ms) KeyOverdue(now_ms,key) DeleteOverdue(now_ms,key)",
 }
 
 

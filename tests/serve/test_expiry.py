@@ -5,7 +5,9 @@ import asyncio
 import pytest
 from redis.asyncio import Redis as RedisClient
 
-from concur.machines.redis import Get, IncrBy
+from concur.machines.batch import Batch
+from concur.machines.redis import Get, IncrBy, Redis
+from concur.protocols.craq import CRAQ
 from concur.protocols.epaxos import EPaxos
 from concur.protocols.raft import Raft
 from concur.serve.client import AsyncClient
@@ -30,7 +32,7 @@ def jump(monkeypatch):
     return forward
 
 
-@pytest.mark.parametrize("protocol", [Raft(), EPaxos()], ids=lambda each: each.name)
+@pytest.mark.parametrize("protocol", [Raft(), EPaxos(), CRAQ()], ids=lambda each: each.name)
 def test_no_way_in_sees_an_overdue_key(tmp_path, jump, protocol):
     async def python(call):
         async with await AsyncClient.connect(tmp_path / "cluster") as client:
@@ -70,5 +72,33 @@ def test_reads_stay_out_of_the_log_while_no_key_is_overdue(tmp_path, jump, monke
                 jump()
                 assert [await redis.get("k") for _ in range(3)] == [b"1"] * 3
                 assert server.replica.machine_state is before
+
+    asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
+
+
+@pytest.mark.parametrize("protocol", [EPaxos(), CRAQ()], ids=lambda each: each.name)
+@pytest.mark.parametrize("db", [0, 3])
+def test_checks_add_no_conflicts_where_those_cost_time(tmp_path, jump, monkeypatch, protocol, db):
+    monkeypatch.setattr(ticks, "SLACK_MS", 0)
+    executed, apply = [], Batch.apply
+
+    def record(machine, state, commands):
+        executed.extend(commands)
+        return apply(machine, state, commands)
+
+    async def main():
+        async with nodes(tmp_path, protocol, 1, "redis") as cluster:
+            address = cluster.servers["r1"].config.listen.redis
+            async with RedisClient.from_url(f"redis://{address}/{db}") as redis:
+                await redis.set("old", 41, ex=600)
+                await redis.set("read", 41, ex=600)
+                monkeypatch.setattr(Batch, "apply", record)
+                jump()
+                assert await redis.set("k", 1)
+                assert await redis.get("k") == b"1"
+                assert [await redis.incr("k"), await redis.incr("old")] == [2, 1]
+                keys = {Redis().key(command) for command in executed}
+                assert keys == {(db, key) if db else key for key in (b"k", b"old")}
+                assert await redis.get("read") is None
 
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))

@@ -79,6 +79,7 @@ from concur.machines.redis_commands import (
     Commit,
     DbSize,
     Delete,
+    DeleteOverdue,
     Exec,
     ExecIf,
     Exists,
@@ -101,6 +102,7 @@ from concur.machines.redis_commands import (
     IncrBy,
     IncrByFloat,
     InDatabase,
+    KeyOverdue,
     KeysLike,
     ListLength,
     ListPop,
@@ -164,6 +166,7 @@ __all__ = [
     "Commit",
     "DbSize",
     "Delete",
+    "DeleteOverdue",
     "Exec",
     "ExecIf",
     "Exists",
@@ -186,6 +189,7 @@ __all__ = [
     "InDatabase",
     "IncrBy",
     "IncrByFloat",
+    "KeyOverdue",
     "KeysLike",
     "ListLength",
     "ListPop",
@@ -620,6 +624,14 @@ def _overdue(state: Keyspace, c: Overdue) -> tuple[Keyspace, Any]:
     return state, due(state, c.now_ms)
 
 
+def _key_overdue(state: Keyspace, c: KeyOverdue) -> tuple[Keyspace, Any]:
+    return state, state.now_ms < _end(expiry_at(state, c.key)) <= c.now_ms
+
+
+def _delete_overdue(state: Keyspace, c: DeleteOverdue) -> tuple[Keyspace, Any]:
+    return unbind(state, c.key) if _key_overdue(state, c)[1] else state, None
+
+
 def _end(at_ms: int | None) -> int:
     return TIME_MAX * 4 if at_ms is None else at_ms
 
@@ -635,7 +647,7 @@ _APPLY: dict[type, Callable[[Keyspace, Any], tuple[Keyspace, Any]]] = {
     MGet: _mget, Exists: _exists, StrLen: _strlen, ExpireTime: _expire_time, DbSize: _size,
     Scan: _scan, KeysLike: _keys, SetWith: _set_with, MSet: _mset, Delete: _delete,
     GetDelete: _get_delete, IncrBy: _incr, Append: _append, Cas: _cas, Expire: _expire,
-    Overdue: _overdue,
+    Overdue: _overdue, KeyOverdue: _key_overdue, DeleteOverdue: _delete_overdue,
     FlushAll: _flush_all, FlushDb: _flush_db, Tick: _tick, TypeOf: _type_of, GetRange: _get_range,
     IncrByFloat: _incr_float, GetExpire: _get_expire, Rename: _rename, Watch: _watch,
     Stamps: _stamps, Publish: _publish, Published: _published, **COLLECTIONS,

@@ -131,6 +131,16 @@ class Overdue(Command, frozen=True):
     now_ms: Annotated[int, msgspec.Meta(ge=0, le=NOW_MAX)]
 
 
+class KeyOverdue(Overdue, frozen=True):
+    """Return whether `key` exists by the log's time, but has expired by `now_ms`."""
+
+    key: Key
+
+
+class DeleteOverdue(KeyOverdue, frozen=True):
+    """Delete `key` if it has expired by `now_ms`. Returns None."""
+
+
 class Scan(_Level1, frozen=True):
     """SCAN: return `(next_cursor, *keys)` for the keys from `cursor` on that fit the glob `match`.
 
@@ -493,9 +503,10 @@ class ListTrim(_Level2, frozen=True):
 READS = (
     Get, MGet, Exists, StrLen, ExpireTime, DbSize, Scan, KeysLike, TypeOf, GetRange, Stamps,
     Published, HashGet, HashItems, HashLength, HashFieldLength, ListLength, ListRange, Overdue,
+    KeyOverdue,
 )  # fmt: skip
 WRITES = (
     Set, SetWith, MSet, Delete, GetDelete, IncrBy, Append, Cas, Expire, FlushAll, Tick, Exec,
     FlushDb, GetExpire, IncrByFloat, Rename, ExecIf, Watch, Commit, InDatabase, Publish, HashSet,
-    HashDelete, HashIncrBy, HashIncrByFloat, ListPush, ListPop, ListTrim,
+    HashDelete, HashIncrBy, HashIncrByFloat, ListPush, ListPop, ListTrim, DeleteOverdue,
 )  # fmt: skip

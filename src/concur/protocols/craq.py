@@ -36,6 +36,7 @@ from typing import Any, ClassVar
 
 from msgspec.structs import replace
 
+from concur.base import Tags
 from concur.effects import Timer
 from concur.exercises import Exercise
 from concur.machines import Batch, Machine
@@ -243,6 +244,7 @@ class CRAQ(ChainReplication):
     summary = "Chain replication in which every member serves reads, and asks the tail if in doubt."
     paper = "Terrace and Freedman, Object Storage on CRAQ, USENIX ATC 2009"
 
+    tags = Tags(leader=True, conflict_aware=True)
     replica = CRAQReplica
     client = CRAQClient
 

@@ -191,7 +191,7 @@ class AsyncClient:
         self._invoke = batch_submitter(self.protocol, self._batch, invoke, self._gate)
         self._expires = expires_keys(self.protocol, self._batch)
         if self._expires:
-            self._invoke = Timekeeper(self._invoke, self._batch, self._now_ms).submit
+            self._invoke = Timekeeper(self._invoke, self.protocol, self._gate, self._now_ms).submit
         for name, address in description.nodes.items():
             self._transport.connect(name, address)
         self._searching = self._loop.create_task(self._search(description.nodes))

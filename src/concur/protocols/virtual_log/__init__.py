@@ -116,7 +116,13 @@ class VirtualLog(shared.HeartbeatProtocol):
     name = "virtual-log"
     summary = "A chain of logs, each with its own protocol, which can be switched while it runs."
     paper = "Balakrishnan and others, Virtual Consensus in Delos, OSDI 2020"
-    tags = Tags(leader=True, membership=True, ordering="partial", loglets=tuple(LOGLETS))
+    tags = Tags(
+        leader=True,
+        membership=True,
+        ordering="partial",
+        loglets=tuple(LOGLETS),
+        conflict_aware=True,
+    )
     promises = staticmethod(promises)
     audit = staticmethod(audit)
 

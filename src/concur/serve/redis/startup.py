@@ -49,7 +49,7 @@ async def serve_redis(
     clock_ms = server.clock.now_ms
     submit = server.upgrades.submitter()
     if expires_keys(server.protocol, batch):
-        submit = Timekeeper(submit, batch, clock_ms).submit
+        submit = Timekeeper(submit, server.protocol, server.upgrades, clock_ms).submit
         submit = server.clock.guard(submit, lambda body: type(batch.recall(body)[0]) is Tick)
     gateway = Gateway(
         submit,

@@ -6,7 +6,6 @@ which a command may set an expiry, and submit all batches through a `Timekeeper`
 """
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 
 import msgspec
@@ -14,24 +13,32 @@ import msgspec
 from concur.base import Protocol
 from concur.effects import Ok, Outcome
 from concur.errors import BadInput
+from concur.features import ANNOUNCED
 from concur.machines import Batch, Redis
 from concur.machines.keyspace import Keyspace, advance, due
 from concur.machines.redis import (
+    DeleteOverdue,
     Exec,
     ExecIf,
     Expire,
     GetExpire,
     InDatabase,
+    KeyOverdue,
     Overdue,
+    Set,
     SetWith,
     Tick,
 )
 from concur.machines.redis_transactions import bodies_of, member
 from concur.serve.batch_pacer import Done
+from concur.serve.gate import Gate
 from concur.serve.submission import Submit
 
 SLACK_MS = 200
 """How far the log's time may lag when it is checked, and for how long a check holds."""
+
+BY_KEY_BYTES_MAX = 2 << 20
+"""The largest batch whose keys are checked one by one, which may double its size."""
 
 TIMED = (SetWith, Expire, GetExpire)
 """Command types that may set an expiry relative to the current time."""
@@ -73,36 +80,69 @@ class Timekeeper:
     overtake the first one after it. Nor does a local replica, which may lag. So a batch carries its
     own check, unless one has succeeded within `SLACK_MS`. For a write that is a tick. A read, which
     should stay out of the log, asks `Overdue`, and only then is repeated after a tick.
+
+    Those checks conflict with all commands. With a conflict-aware protocol, each batch therefore
+    checks only the keys that it reads.
     """
 
-    def __init__(self, submit: Submit, machine: Batch[Any], clock_ms: Callable[[], int]) -> None:
-        self._submit, self._machine, self._clock_ms = submit, machine, clock_ms
-        self._checked_ms = -SLACK_MS  # when the last successful check was sent
+    def __init__(
+        self, submit: Submit, protocol: Protocol, gate: Gate, clock_ms: Callable[[], int]
+    ) -> None:
+        self._submit, self._gate, self._clock_ms = submit, gate, clock_ms
+        self._by_key = protocol.tags.conflict_aware
+        self._checked_ms = -SLACK_MS  # when the last successful check of all keys was sent
 
     def submit(self, batch: bytes, done: Done) -> None:
         """Submit `batch`, and call `done` with its outcome."""
-        now_ms, machine = self._clock_ms(), self._machine
+        now_ms, machine = self._clock_ms(), self._gate.machine
         if 0 <= now_ms - self._checked_ms < SLACK_MS:
             self._submit(batch, done)
+            return
+        asks, overdue_ms = machine.read_only(machine.recall(batch)), max(now_ms - SLACK_MS, 0)
+        if (checks := self._key_checks(batch, overdue_ms, asks)) is None:
+            check = _encode(Overdue(overdue_ms)) if asks else tick(now_ms)
+            self._check(batch, done, [check], asks, now_ms)
+        elif checks:
+            self._check(batch, done, checks, asks, None)
         else:
-            self._check(batch, done, now_ms, machine.read_only(machine.recall(batch)))
+            self._submit(batch, done)
 
-    def _check(self, batch: bytes, done: Done, now_ms: int, asks: bool) -> None:
-        first = _encode(Overdue(max(now_ms - SLACK_MS, 0))) if asks else tick(now_ms)
-        body = _encode([msgspec.Raw(first), *_bodies(batch)])
-        self._submit(body, partial(self._on_outcome, batch, done, now_ms, asks))
+    def _key_checks(self, batch: bytes, overdue_ms: int, asks: bool) -> list[bytes] | None:
+        """Return a check for each key that `batch` reads, or None if it must check all keys."""
+        if not self._by_key or self._gate.level < ANNOUNCED or len(batch) > BY_KEY_BYTES_MAX:
+            return None
+        machine, kind = self._gate.machine, KeyOverdue if asks else DeleteOverdue
+        commands = [each for each in machine.recall(batch) if type(each) is not Set]
+        keys = dict.fromkeys(map(machine.inner.key, commands))
+        if None in keys:
+            return None
+        return [
+            _encode(InDatabase(key[0], _encode(kind(overdue_ms, key[1]))))
+            if type(key) is tuple
+            else _encode(kind(overdue_ms, key))
+            for key in keys
+        ]
 
-    def _on_outcome(
-        self, batch: bytes, done: Done, sent_ms: int, asked: bool, outcome: Outcome
+    def _check(
+        self, batch: bytes, done: Done, checks: list[bytes], asks: bool, sent_ms: int | None
     ) -> None:
-        if type(outcome) is Ok:
-            try:
-                first, *results = Batch.split(outcome.result)
-            except BadInput:  # the whole batch was refused, which the caller reports
-                done(outcome)
-                return
-            if asked and first != _encode(False):  # or a node is too old to know the question
-                self._check(batch, done, self._clock_ms(), False)
-                return
-            self._checked_ms, outcome = sent_ms, Ok(_encode(results))
-        done(outcome)
+        """Submit `batch` after `checks`. `sent_ms` is the time, if they cover all keys."""
+
+        def on_outcome(outcome: Outcome) -> None:
+            if type(outcome) is Ok:
+                try:
+                    results = Batch.split(outcome.result)
+                except BadInput:  # the whole batch was refused, which the caller reports
+                    done(outcome)
+                    return
+                # A node that is too old to know the question does not answer False either.
+                if asks and set(results[: len(checks)]) != {_encode(False)}:
+                    now_ms = self._clock_ms()
+                    self._check(batch, done, [tick(now_ms)], False, now_ms)
+                    return
+                if sent_ms is not None:
+                    self._checked_ms = sent_ms
+                outcome = Ok(_encode(results[len(checks) :]))
+            done(outcome)
+
+        self._submit(_encode([*map(msgspec.Raw, checks), *_bodies(batch)]), on_outcome)
