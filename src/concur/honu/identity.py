@@ -7,7 +7,8 @@ directory. `open` continues that writer only if it can consume that token, which
 After a restore, a copy, a crash or a reboot there is none, and the store goes on as a new writer.
 Losing a token is always safe, and costs one more entry in the version vectors.
 
-The row `p` records where the store was, so that a copy can become a member of its own.
+The row `p` records where the store was, so that a copy can become a member of its own. The row
+`gfiles` identifies the files that it was last opened in.
 """
 
 import os
@@ -17,7 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from concur.honu.positions import note_files
+from concur.honu.positions import Positions
 from concur.messages import decode, digest, encode
 from concur.protocols.honu.records import Records
 
@@ -100,11 +101,12 @@ def _token(records: Records, place: Place) -> str:
 
 def resume_writer(records: Records, place: Place, files: bytes, is_new: bool) -> None:
     """Continue the store's writer if its token is there, and otherwise begin a new one."""
-    is_continued = is_new or host.consume(_token(records, place))
-    if not is_continued:
+    if not is_new and not host.consume(_token(records, place)):
         # The time only sorts a member's writers by age. The random part makes the epoch unique.
         records.begin_writer(f"{host.wall_ns() // 10**9 % 2**32:08x}{host.random_hex(6)}")
-    note_files(records, files, is_continued)
+        Positions(records).jump()
+    if records.table.get(b"gfiles") != files:
+        records.table.put(b"gfiles", files)
     if records.table.get(b"p") is None:
         records.table.put(b"p", encode(_last_place(records, place)))
 

@@ -2,18 +2,25 @@
 
 The feed numbers its entries without gaps, so a restored store reuses the numbers of the entries
 that it has lost, and all sites use the same ones. A position is therefore an entry's number plus an
-offset. The offset grows by a large, random amount when a store is opened from copied files, and
+offset. The offset grows by a large, random amount when a store cannot continue its writer, and
 when it first meets a peer. A position from another history then almost certainly lies in a gap.
 
-The row `g` lists the offsets, and `gfiles` identifies the files that the store was last opened in.
+The row `g` lists the offsets of the entries that the feed still has.
 """
+
+from bisect import bisect_left
 
 from concur.errors import BadInput
 from concur.messages import decode, digest, encode
 from concur.protocols.honu.records import FeedTruncated, Records
 
-JUMP_BYTES = 5
-"""A jump is below 2**40, so positions stay exact in a JSON number for thousands of restores."""
+JUMP_BITS = 44
+BAND_BITS = 48
+"""A jump's random part has `JUMP_BITS`, less one for every 2**BAND_BITS of the offset.
+
+The millionth jump still has 30 bits, and positions stay below 2**53, where a JSON number is exact,
+for a billion jumps.
+"""
 
 Offsets = tuple[tuple[int, int], ...]
 """Ascending pairs of an entry's number, and the offset of the entries after it."""
@@ -33,7 +40,8 @@ class Positions:
 
     def of(self, number: int) -> int:
         """Return the position of the entry `number`."""
-        return number + max([offset for at, offset in self._offsets if at < number], default=0)
+        count = bisect_left(self._offsets, (number,))
+        return number + (self._offsets[count - 1][1] if count else 0)
 
     def number(self, position: int) -> int:
         """Return the number of the entry at `position`. Raises UnknownPosition.
@@ -50,18 +58,14 @@ class Positions:
             "site or from before a restore: start a new watch, and read the keys again"
         )
 
-    def jump(self) -> None:
-        """Give further entries positions that no other store has used."""
-        records = self._records
-        step = int.from_bytes(digest(encode((records.settings.writer, records.head)))[:JUMP_BYTES])
-        earlier = [each for each in self._offsets if each[0] < records.head]
-        self._offsets = (*earlier, (records.head, step + (earlier[-1][1] if earlier else 0)))
+    def jump(self, after: int | None = None) -> None:
+        """Give the entries after `after`, by default all further ones, positions that are new."""
+        records, feed_max = self._records, self._records.settings.feed_max
+        at = records.head if after is None else after
+        offset = self.of(records.head) - records.head
+        random = int.from_bytes(digest(encode((records.settings.writer, records.head))))
+        # The fixed part keeps a position that was counted back clear of the earlier ones.
+        offset += 2 * feed_max + 1 + random % 2 ** max(0, JUMP_BITS - (offset >> BAND_BITS))
+        first = max(0, bisect_left(self._offsets, (records.head - feed_max,)) - 1)
+        self._offsets = (*[each for each in self._offsets[first:] if each[0] < at], (at, offset))
         records.table.put(b"g", encode(self._offsets))
-
-
-def note_files(records: Records, files: bytes, is_continued: bool) -> None:
-    """Record the identity of the store's `files`. Jump if they are a copy, which may be behind."""
-    if records.table.get(b"gfiles") != files:
-        records.table.put(b"gfiles", files)
-        if not is_continued:
-            Positions(records).jump()
