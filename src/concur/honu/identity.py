@@ -94,8 +94,9 @@ def new_replica() -> str:
 
 
 def _token(records: Records, place: Place) -> str:
-    # With an older `published`, a restored store would take its peers' knowledge for a rollback.
-    proof = records.settings.writer, records.head, records.cursors.published, place.inode
+    # A restored store that has told its peers less would take their knowledge for a rollback.
+    told = [records.admitted_at(replica) for replica, _ in records.state.members]
+    proof = records.settings.writer, records.head, records.cursors.published, told, place.inode
     return digest(encode(proof)).hex()[:24]
 
 

@@ -84,6 +84,8 @@ class Simulation(ExitStack):
         """The machine whose code is running."""
         self.violation = None
         """The first one found inside a site's event loop, which would swallow an exception."""
+        self.rolls_back = False
+        """Whether a machine is rolled back with its memory. If not, no site may report that."""
         self._rng = Random(f"system {seed}")
         self._log = log
 
@@ -107,13 +109,15 @@ class Simulation(ExitStack):
         ):
             self.enter_context(patch.multiple(target, **values))
         self.callback(logger.setLevel, logger.level)
-        logger.setLevel(logging.INFO if self._log else logging.ERROR)
+        logger.setLevel(logging.INFO if self._log else logging.WARNING)
         return self
 
     def _emit(self, record):
         text = f"{self.machine.ip}: {logging.Formatter().format(record)}"
         if record.levelno >= logging.ERROR:
             self.violation = self.violation or Violation("crash", text)
+        if "was rolled back" in text and not self.rolls_back:
+            self.violation = self.violation or Violation("false alarm", text)
         if self._log:
             self._log(f"{self.now:8.2f}     {text}")
 

@@ -44,7 +44,7 @@ from concur.parts.swim import MemberList, Ping, PingAck, PingReq
 from concur.protocols.honu.messages import Hello, HelloReply, RequestId
 from concur.protocols.honu.pull_messages import Fetch, Pull, PullReply
 from concur.protocols.honu.records import Ticket
-from concur.protocols.honu.versions import Vector, member_of
+from concur.protocols.honu.versions import Vector, member_of, show
 from concur.serve.system.environment import env
 from concur.values import Map
 
@@ -278,6 +278,21 @@ class Core:
                         "give clusters that must stay apart different `cluster` names",
                         self._store.path,
                         address,
+                    )
+                case Observe(name="discarded", values=(address, keys)):
+                    log.warning(
+                        "%s: dropped values that %s has seen and no longer holds. Either they were "
+                        "deleted while this site was restored or removed, or a rollback with "
+                        "memory has cost them; `history` has them, with `lost` set: %s",
+                        self._store.path,
+                        address,
+                        ", ".join(map(show, keys)),
+                    )
+                case Observe(name="rolled_back"):
+                    log.warning(
+                        "%s: writes and CRDT updates from before and after the rollback may have "
+                        "replaced each other; check them, and the other sites' logs",
+                        self._store.path,
                     )
                 case Observe(name="new_member", values=(replica,)):
                     log.warning("another site has this site's id, so it is now replica %s", replica)

@@ -125,6 +125,11 @@ class Site(AntiEntropy):
         if address not in {*used, *dict(state.members).values()}:
             self.invited = self.invited.add(address)
 
+    def fork_writer(self) -> None:
+        began = self.records.cursors.began
+        super().fork_writer()
+        Positions(self.records).jump(began)  # the two histories may part anywhere after it
+
     def rejoin(self) -> None:
         """Become a new member, with all the data of the old one."""
         name = digest(encode((self.id, self.incarnation, self.jitter(0, 1e9)))).hex()[:16]

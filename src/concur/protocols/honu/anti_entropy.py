@@ -4,6 +4,8 @@ An exchange is two pulls, one in each direction. `Hello` and `HelloReply` carry 
 which each begins, so an exchange between equal stores is these two messages.
 """
 
+from collections.abc import Collection
+
 import msgspec
 from msgspec.structs import replace
 
@@ -146,9 +148,14 @@ class AntiEntropy(Pulling):
     def greet(self, address: str) -> None:
         self.last_request += 1
         there = [member.id for member in self.roster.values() if member.address == address]
-        heard = tuple([dot for replica in there for dot in self.records.heard(replica)])
-        summary = replace(self.summary(address), heard=heard)
+        summary = self.summary_for(address, there or dict(self.records.state.members))
         self.send(address, Hello((self.incarnation, self.last_request), summary))
+
+    def summary_for(self, address: str, replicas: Collection[str]) -> Summary:
+        """Return the summary for `address`, with what the `replicas` that may be there told us."""
+        heard = tuple([dot for each in replicas for dot in self.records.heard(each)])
+        served = tuple([dot for each in replicas for dot in self.records.served(each)])
+        return replace(self.summary(address), heard=heard, served=served)
 
     def clock(self) -> int:
         """Return the uptime, if peer selection depends on latency."""
@@ -173,8 +180,7 @@ class AntiEntropy(Pulling):
         if self.admit(source, m.summary):
             pending = self.compare_roots(source, m.summary)
             # Ahead of the pull, which the initiator answers only once it has admitted this replica.
-            heard = self.records.heard(m.summary.settings.replica)
-            summary = replace(self.summary(source), heard=heard)
+            summary = self.summary_for(source, [m.summary.settings.replica])
             self.send(source, HelloReply(m.exchange, summary, bool(pending)))
             if pending:
                 self.begin_pull(source, m, pending)
@@ -216,7 +222,7 @@ class AntiEntropy(Pulling):
             self.note_refusal(address, reason)
             return False
         self.refusals = self.refusals.discard(address)
-        if records.is_rolled_back(peer.state.known, peer.heard):
+        if records.is_rolled_back(peer.settings.replica, peer.state.known, peer.heard, peer.served):
             self.fork_writer()
         records.admit(peer.settings, peer.state)
         transfer = self.transfers.get(address)

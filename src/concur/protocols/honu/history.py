@@ -6,9 +6,13 @@ import msgspec
 
 from concur.errors import ConcurError
 from concur.messages import COUNT_MAX, encode
+from concur.node import seconds
 from concur.parts.engine import Table, walk
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.versions import VALUE_BYTES_MAX, Revision, VersionId, current, show
+
+DISCARDED_S = 30 * 86_400
+"""A version that was discarded without a successor stays this long, whatever the retention."""
 
 _revision = msgspec.msgpack.Decoder(Revision).decode
 
@@ -25,6 +29,12 @@ def archive(table: Table, key: bytes, revision: Revision, now_ns: int, lost: boo
     """Store `revision` as a past version that was superseded at `now_ns`."""
     past = Revision(revision.version, revision.value, now_ns, lost)
     table.put(b"h" + _address(key, past.version.id), encode(past))
+
+
+def keep_discarded(table: Table, key: bytes, revision: Revision, now_ns: int) -> None:
+    """Store `revision` as a past version that was lost, for at least `DISCARDED_S`."""
+    archive(table, key, revision, now_ns, lost=True)
+    table.put(b"k" + _address(key, revision.version.id), b"1")
 
 
 def archived(table: Table, key: bytes, version: VersionId) -> Revision | None:
@@ -87,5 +97,9 @@ def prune(table: Table, settings: Settings, start: bytes, now_ns: int, limit: in
         key = address[1 : -len(_address(b"", past.version.id))]
         kept = settings.retention_of(key).keeps(past, now_ns)
         if not kept and not is_marked(table, key, past.version.id):
+            if past.lost and table.get(b"k" + address[1:]):
+                if now_ns - (past.superseded_ns or 0) < seconds(DISCARDED_S):
+                    continue
+                table.delete(b"k" + address[1:])
             table.delete(address)
     return b""

@@ -15,6 +15,7 @@ from concur.protocols.honu.removals import Removal, Removed
 from concur.protocols.honu.settings import Settings, shared_scope
 from concur.protocols.honu.stability import State
 from concur.protocols.honu.versions import (
+    Dot,
     Revision,
     Vector,
     covers,
@@ -40,20 +41,44 @@ class Members(Merging):
         """Number further writes under `epoch`, which no store has used before."""
         self._become(replace(self.settings, epoch=epoch))
 
-    def is_rolled_back(self, known: Vector, heard: Vector) -> bool:
-        """Return whether a peer has met another history of this store's writer.
+    def is_rolled_back(self, peer: str, known: Vector, heard: Vector, served: Vector) -> bool:
+        """Return whether the member `peer` has met another history of this store's writer.
 
         `known` may exceed what was published, since a copy of the directory vouches for all of it.
+        Only `served` still tells once this history has published as much to another peer.
         """
         writer = self.settings.writer
-        published = self.cursors.published
-        return dict(heard).get(writer, 0) > published or dict(known).get(writer, 0) > self.head
+        limits = self.head, self.cursors.published, self.admitted_at(peer)
+        return any(
+            dict(vector).get(writer, 0) > limit
+            for vector, limit in zip((known, heard, served), limits, strict=True)
+        )
 
     def heard(self, replica: str) -> Vector:
         """Return the latest writer of `replica`, with the furthest position that it announced."""
-        row = self.table.get(b"mheard/" + replica.encode())
+        return self._mark(b"mheard/", replica)
+
+    def served(self, replica: str) -> Vector:
+        """Return the latest writer of `replica`, with the furthest `admitted_at` that it sent."""
+        return self._mark(b"mserved/", replica)
+
+    def note_served(self, peer: Settings, puller: str, admitted_at: int) -> None:
+        """Record the `admitted_at` with which `peer` has answered `puller`, if that is this id."""
+        if puller == self.settings.replica:
+            self._raise_mark(b"mserved/", peer.replica, (peer.writer, admitted_at))
+
+    def admitted_at(self, replica: str) -> int:
+        """Return where the feed ended when this writer last admitted `replica`, or 0."""
+        return dict(self._mark(b"madmitted/", replica)).get(self.settings.writer, 0)
+
+    def _mark(self, kind: bytes, replica: str) -> Vector:
+        row = self.table.get(kind + replica.encode())
         found: Vector = () if row is None else decode(row, Vector)
         return found
+
+    def _raise_mark(self, kind: bytes, replica: str, dot: Dot) -> None:
+        if not covers(dict(self._mark(kind, replica)), dot):
+            self.table.put(kind + replica.encode(), encode((dot,)))
 
     def fork_writer(self, epoch: str) -> None:
         """Begin a writer, and move the unpublished writes to it: another store reused their dots.
@@ -94,6 +119,8 @@ class Members(Merging):
         """Go on as the new member `replica`, with all data. The old id stays what it was."""
         old = self.settings
         former = (*old.former, old.replica)[-FORMER_MAX:]
+        for name, _ in self.state.members:  # they have not admitted the new id
+            self.table.delete(b"mserved/" + name.encode())
         if self.state.ids <= {old.replica}:  # no site knows the old id through this store
             self.save(replace(self.state, members=(), upgraded=()))
         self._become(replace(old, replica=replica, epoch="", former=former))
@@ -125,10 +152,9 @@ class Members(Merging):
         self.save(replace(ours, cluster=min(identities or (self.settings.replica, peer.replica))))
         self.publish()
         self.track_scopes(peer)
-        before = self.heard(peer.replica)
-        heard = join((), [dot for dot in (*before, *state.known) if dot[0] == peer.writer])
-        if heard != before:
-            self.table.put(b"mheard/" + peer.replica.encode(), encode(heard))
+        announced = dict(state.known).get(peer.writer, 0)
+        self._raise_mark(b"mheard/", peer.replica, (peer.writer, announced))
+        self._raise_mark(b"madmitted/", peer.replica, (self.settings.writer, self.head))
 
     def expose(self, peer: Settings) -> None:
         """Record that the keys which `peer` also holds may be replicated from now on."""

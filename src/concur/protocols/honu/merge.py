@@ -1,5 +1,6 @@
 """The part of the record layer that merges a peer's versions with the current ones."""
 
+import math
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
@@ -7,7 +8,7 @@ from msgspec.structs import replace
 from concur.messages import decode, encode
 from concur.parts.engine import prefix_end
 from concur.protocols.honu.batches import Batch, keep, load, name_of, release
-from concur.protocols.honu.history import archive, archived, is_marked
+from concur.protocols.honu.history import archive, archived, is_marked, keep_discarded
 from concur.protocols.honu.trees import Trees
 from concur.protocols.honu.versions import (
     Dot,
@@ -27,8 +28,18 @@ def _is_covered(known: Mapping[str, int], version: Version) -> bool:
     return all(covers(known, dot) for dot in (version.dot, *version.context))
 
 
+def _is_replaced(old: Version, winners: Sequence[Revision]) -> bool:
+    """Return whether `old` has no value, or one of `winners` may have replaced or beaten it."""
+    return old.tombstone or any(
+        each.version.counter >= old.counter and each.version.id != old.id for each in winners
+    )
+
+
 class Merging(Trees):
     """Decides which versions of a key stay current, and stores them."""
+
+    discarded: tuple[bytes, ...] = ()
+    """The keys of which the last `apply` dropped a live version that nothing has replaced."""
 
     def apply(
         self,
@@ -44,7 +55,7 @@ class Merging(Trees):
         """
         ours, theirs = dict(self.known()), dict(peer_known)
         caught_up = self.cursors.summarised == self.head
-        arrived, keys = [], []
+        arrived, keys, self.discarded = [], [], ()
         beaten = {each for batch in batches for each in self._beaten(batch, ours, now_ns)}
         if beaten:  # like any version that this store has seen replaced
             offers = [
@@ -129,9 +140,17 @@ class Merging(Trees):
             for each in held
             if each.version.dot in offered_dots or not covers(theirs, each.version.dot)
         ]
+        # Two histories of one writer may have given the key the same dot. The later write stays.
+        times = {each.version.dot: each.version.time_ns for each in held}
+        twins = [r for r in offered if r.version.time_ns > times.get(r.version.dot, math.inf)]
+        if twins:
+            valid = [each for each in valid if each.version.dot not in dots(twins)]
+            new += [Revision(each.version, each.value) for each in twins]
         winners = self.winners(key, valid + new)
         for each in (*held, *new):
-            if each not in winners and archived(self.table, key, each.version.id) is None:
+            if each not in valid + new and not _is_replaced(each.version, winners):
+                self._discard(key, each, offered, now_ns)
+            elif each not in winners and archived(self.table, key, each.version.id) is None:
                 collected = each.version.tombstone and each not in valid + new
                 follows = any(winner.version.supersedes(each.version.dot) for winner in winners)
                 lost = bool(winners) and not follows and not collected
@@ -156,6 +175,20 @@ class Merging(Trees):
             else:
                 self._announce(key, replace(held[0].version, tombstone=True))
         return new
+
+    def _discard(
+        self, key: bytes, revision: Revision, offered: Sequence[Revision], now_ns: int
+    ) -> None:
+        """Keep a live version that the peer claims to have seen, and has no successor for.
+
+        Either its delete was collected while this store was restored or removed, or the peer has
+        seen another history of its writer, which was rolled back with its memory.
+        """
+        version = revision.version
+        if version.id in [each.version.id for each in offered]:  # the history goes by id
+            revision = replace(revision, version=replace(version, epoch=version.epoch[:23] + "~"))
+        keep_discarded(self.table, key, revision, now_ns)
+        self.discarded += (key,)
 
     def dropped(self, key: bytes) -> tuple[Version, ...]:
         """Return the versions of `key` that were dropped before `known` covered them."""

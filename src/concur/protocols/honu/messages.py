@@ -24,7 +24,8 @@ class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     The feed ends at `head`, which the trees may not have reached. `invitation` and `vacant` decide
     whether unknown peers join, and `settled` and `cached` let a link abridge `state`; the embedded
-    database uses these four. `heard` is how far the receiver's writer has told the sender it was.
+    database uses these four. `heard` is how far the receiver's writer has told the sender it was,
+    and `served` is the furthest position in a `PullReply.admitted` that it has sent there.
     """
 
     settings: Settings
@@ -36,6 +37,7 @@ class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     settled: bytes = b""
     cached: bytes = b""
     heard: Vector = ()
+    served: Vector = ()
 
 
 class Hello(Message, frozen=True):

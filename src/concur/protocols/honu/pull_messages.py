@@ -56,13 +56,17 @@ class Pull(Message, frozen=True):
 
 
 class PullReply(Message, frozen=True):
-    """For each of the first probes its children's digests, or None if the offers settle it."""
+    """For each of the first probes its children's digests, or None if the offers settle it.
+
+    `admitted` is the puller's id, and where the source's feed ended when it last admitted that id.
+    """
 
     request: RequestId
     children: tuple[Digests | None, ...]
     offers: tuple[Offer, ...]
     parcel: Parcel | None = None
     batches: tuple[Batch, ...] = ()
+    admitted: Dot = ("", 0)
 
 
 class Fetch(Message, frozen=True):

@@ -127,7 +127,7 @@ class Pulling(Source):
         pending = [
             node
             for prefix in prefixes
-            for node in reconcile.descend(self.table, (prefix, b""), roots[prefix], peer)
+            for node in reconcile.descend(records, (prefix, b""), roots[prefix], peer)
         ]
         if not pending:
             self.deferred_ns = self.deferred_ns.discard(address)
@@ -326,6 +326,7 @@ class Pulling(Source):
         flight = self.flight_of(source, m.request)
         if flight is None or flight.blocks:
             return
+        self.records.note_served(self.transfers[source].peer.settings, *m.admitted)
         if not flight.nodes:
             self.repeat_lost(source, self.transfers[source], m.request)
             return
@@ -342,7 +343,7 @@ class Pulling(Source):
             child
             for node, theirs in zip(flight.nodes, m.children, strict=False)
             if theirs is not None
-            for child in reconcile.descend(self.table, node, theirs, transfer.peer)
+            for child in reconcile.descend(self.records, node, theirs, transfer.peer)
         ]
         if m.parcel:
             transfer = replace(transfer, awaited=(*transfer.awaited, m.parcel))
@@ -419,6 +420,8 @@ class Pulling(Source):
         arrived = records.apply(offers, peer.state.known, self.wall_ns(), batches)
         if records.state.conflicts > conflicts:
             self.observe("conflict")
+        if records.discarded:
+            self.observe("discarded", address, records.discarded)
         self.advance(address, replace(transfer, versions=transfer.versions + len(arrived)))
         self.on_applied(offers, arrived)
 

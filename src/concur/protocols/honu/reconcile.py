@@ -42,16 +42,22 @@ TreeNode = tuple[bytes, bytes]
 """The prefix of a tree, and a path in it."""
 
 
-def descend(table: Table, node: TreeNode, theirs: bytes, peer: Summary) -> list[TreeNode]:
+def descend(records: Records, node: TreeNode, theirs: bytes, peer: Summary) -> list[TreeNode]:
     """Return the children of `node` that differ from the peer's digests `theirs`."""
     prefix, path = node
-    found = [
-        (prefix, path + digit)
-        for digit, empty in differing(Tree(table, prefix).children(path), theirs)
-        if peer.state.floor or not empty  # it can lack a key that it has seen only by collection
-    ]
+    differ = list(differing(Tree(records.table, prefix).children(path), theirs))
+    # A peer lacks a key that it has seen only by collection, or if the key's writer was rolled
+    # back. The search for the latter waits until the peer is not simply behind.
+    if any(empty for _, empty in differ) and not peer.state.floor and _is_behind(records, peer):
+        differ = [each for each in differ if not each[1]]
+    found = [(prefix, path + digit) for digit, _ in differ]
     # In another order for each peer, so that concurrent pulls do not fetch the same keys.
     return sorted(found, key=lambda child: digest(peer.settings.replica.encode() + child[1]))
+
+
+def _is_behind(records: Records, peer: Summary) -> bool:
+    theirs = dict(peer.state.known)
+    return not all(covers(theirs, dot) for dot in records.known())
 
 
 def probe(table: Table, node: TreeNode) -> Probe:
@@ -104,8 +110,8 @@ def answer(records: Records, pull: Pull, bytes_max: int) -> PullReply:
                 wanted = [
                     key
                     for key in differ
-                    if not all(covers(theirs, dot) for dot in keys.get(key, ()))
-                    or any(covers(ours, dot) for dot in held.get(key, ()))
+                    if not all(covers(theirs, dot) for dot in keys.get(key, ()) if dot[0])
+                    or any(covers(ours, dot) for dot in held.get(key, ()) if dot[0])
                 ]  # in the others only the puller is ahead
                 found, cost = _read(records, pull, wanted, needed, bytes_max if divisible else None)
                 for key, revisions in found or ():
@@ -125,7 +131,8 @@ def answer(records: Records, pull: Pull, bytes_max: int) -> PullReply:
         children.append(None if found is not None else tree.children(each.path))
         if rows >= ROWS_MAX or cost > bytes_max or (found and cost > ALONE_BYTES):
             break
-    return PullReply(pull.request, tuple(children), tuple(offers), None, tuple(batches.values()))
+    rest = tuple(batches.values()), (pull.puller, records.admitted_at(pull.puller))
+    return PullReply(pull.request, tuple(children), tuple(offers), None, *rest)
 
 
 def _read(

@@ -191,6 +191,7 @@ def _migrate(records: "Records") -> None:
     removals = tuple([Removal(name, own) for name in records.state.removed if name != own])
     removals += (Removal(own, ""),) if records.is_removed() else ()
     records.save(records.state.with_members(removals=removals, upgraded=(own,)))
+    records.rebuild_trees()  # they lack the times of the versions
     records.table.put(b"mformat", b"%d" % FORMAT)
 
 

@@ -7,13 +7,13 @@ without reading the others. The top `STORED_LEVELS` levels are stored; a deeper 
 from its keys, of which a store of a million has about 15.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
 from concur.messages import digest, encode
 from concur.parts.engine import Table, walk
-from concur.protocols.honu.versions import Dot
+from concur.protocols.honu.versions import Dot, Revision, dots
 
 STORED_LEVELS = 4
 POSITION_DIGITS = 12
@@ -33,6 +33,15 @@ def _place(key: bytes) -> bytes:
 
 def _hash(placed: bytes, row: bytes | None) -> int:
     return 0 if row is None else int.from_bytes(digest(placed + b"\0" + row))
+
+
+def stamped(revisions: Sequence[Revision]) -> tuple[Dot, ...]:
+    """Return what a tree records of a key: its dots, and their times as a dot without a writer.
+
+    The times tell apart the writes of a writer that was rolled back and has reused a dot.
+    """
+    stamp = sum([each.version.time_ns for each in revisions]) % (2**32 - 5)  # a prime
+    return (*dots(revisions), ("", stamp)) if stamp else dots(revisions)
 
 
 def differing(ours: bytes, theirs: bytes) -> Iterator[tuple[bytes, bool]]:
@@ -55,9 +64,9 @@ class Tree:
         """Record the current dots of some keys; none for an absent key. This is idempotent."""
         table = self.table
         changes: dict[bytes, int] = {}
-        for key, dots in keys:
+        for key, held in keys:
             placed = _place(key)
-            old, new = table.get(self.index + placed), encode(dots) if dots else None
+            old, new = table.get(self.index + placed), encode(held) if held else None
             if old == new:
                 continue
             if new is None:

@@ -4,11 +4,10 @@ from collections.abc import Iterable, Sequence
 
 from concur.parts.engine import walk
 from concur.protocols.honu.feed import STEP_ROWS_MAX, Feed, FeedTruncated
-from concur.protocols.honu.summaries import Tree
+from concur.protocols.honu.summaries import Tree, stamped
 from concur.protocols.honu.versions import (
     VALUE_BYTES_MAX,
     Vector,
-    dots,
     unpack,
 )
 
@@ -34,6 +33,10 @@ class Trees(Feed):
             dropped=(*dropped, *[prefix for prefix, _ in trees if prefix not in prefixes]),
         )
 
+    def rebuild_trees(self) -> None:
+        """Make `summarise` visit every key again."""
+        self._advance(trees=tuple([(prefix, b"") for prefix, _ in self.cursors.trees]))
+
     def roots(self) -> tuple[tuple[bytes, bytes], ...]:
         """Return the prefix and the top digests of each tree that reflects `state.known`."""
         if self.cursors.summarised < self.cursors.began:
@@ -50,8 +53,8 @@ class Trees(Feed):
         try:
             changes = self.changes(self.cursors.summarised, limit)
         except FeedTruncated:  # the trees have missed writes, so visit every key again
-            trees = tuple((prefix, b"") for prefix, _ in self.cursors.trees)
-            self._advance(summarised=self.head, trees=trees)
+            self.rebuild_trees()
+            self._advance(summarised=self.head)
         else:
             done = self._summarise([change.key for change in changes], VALUE_BYTES_MAX)
             self._advance(summarised=self.cursors.summarised + done)
@@ -68,7 +71,7 @@ class Trees(Feed):
         found = []
         for key in keys:
             row = self.table.get(b"d" + key)
-            found.append((key, dots(unpack(row))))
+            found.append((key, stamped(unpack(row))))
             bytes_max -= len(row or b"")
             if bytes_max < 0:
                 break
@@ -83,7 +86,7 @@ class Trees(Feed):
             if len(found) == limit or size > VALUE_BYTES_MAX:
                 resume = address
                 break
-            found.append((address[1:], dots(unpack(row))))
+            found.append((address[1:], stamped(unpack(row))))
             size += len(row)
         Tree(self.table, prefix).update(found)
         return resume

@@ -2,10 +2,11 @@
 
 The first byte of a row's key tells what the row is. This is format 2:
 
-    m NAME                        the format, settings, state, cursors and peers' scopes
+    m NAME                        the format, settings, state, cursors, and what concerns peers
     d KEY                         the current version and its value, or several siblings
     h KEY 0 ~COUNTER WRITER       a past version; the counter is inverted, so the newest is first
     l KEY 0 ~COUNTER WRITER       a landmark
+    k KEY 0 ~COUNTER WRITER       a past version that was discarded without a successor
     t KEY                         a tombstone that awaits collection
     b BATCH                       an atomic batch, named by its writer and first position
     c BATCH KEY                   a key whose current version belongs to that batch
