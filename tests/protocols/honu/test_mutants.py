@@ -30,7 +30,7 @@ def variant(base=Honu, **roles):
 def test_the_comparison_of_tables_catches_a_delete_without_a_tombstone():
     kind = variant(AuditedHonu, replica=with_records(DeletesTheRow, Audited))
     assert audit(3, seconds=2, settle_s=5)[0] == []
-    assert any("diverged" in problem for problem in audit(3, kind, seconds=2, settle_s=5)[0])
+    assert any("lost" in problem for problem in audit(3, kind, seconds=2, settle_s=5)[0])
 
 
 @pytest.mark.parametrize("records", [Records, PrefersItsOwn, RewritesRepairs])
