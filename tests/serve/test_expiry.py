@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from redis.asyncio import Redis as RedisClient
 
+from concur.features import ANNOUNCED
 from concur.machines.batch import Batch
 from concur.machines.redis import Get, IncrBy, Redis
 from concur.protocols.craq import CRAQ
@@ -95,7 +96,9 @@ def test_checks_add_no_conflicts_where_those_cost_time(tmp_path, jump, monkeypat
                 monkeypatch.setattr(Batch, "apply", record)
                 jump()
                 assert await redis.set("k", 1)
+                assert not any(Redis().level_of([each]) == ANNOUNCED for each in executed)
                 assert await redis.get("k") == b"1"
+                assert not await redis.setnx("k", 5)
                 assert [await redis.incr("k"), await redis.incr("old")] == [2, 1]
                 keys = {Redis().key(command) for command in executed}
                 assert keys == {(db, key) if db else key for key in (b"k", b"old")}

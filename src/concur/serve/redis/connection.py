@@ -31,7 +31,7 @@ from concur.serve.redis.local import TABLE, WHILE_SUBSCRIBED, LocalCommand
 from concur.serve.redis.replies import BULK, DONE, Reply
 from concur.serve.redis.resp import PRE_AUTH_LIMITS, QUEUED, Parser, ProtocolError, error
 from concur.serve.redis.scripts import Job
-from concur.serve.redis.ticks import TIMED
+from concur.serve.redis.ticks import TIMED, sets_expiry
 from concur.serve.redis.transactions import Deferred, Part, Script, Transaction, exec_reply
 
 if TYPE_CHECKING:
@@ -269,7 +269,7 @@ class RespConnection:
             else:  # Redis also reports invalid arguments only at EXEC
                 self._queue(t, error(str(exc)))
             return
-        timed = entry.writes and type(command) in TIMED
+        timed = entry.writes and type(command) in TIMED and sets_expiry(command)
         if entry.scans and (t is not None or is_slow(command)):
             keys = gateway.limits.batch_keys_max  # make it the last command of its batch
         if t is None:

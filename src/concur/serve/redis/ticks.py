@@ -41,19 +41,24 @@ BY_KEY_BYTES_MAX = 2 << 20
 """The largest batch whose keys are checked one by one, which may double its size."""
 
 TIMED = (SetWith, Expire, GetExpire)
-"""Command types that may set an expiry relative to the current time."""
+"""Command types that may set an expiry."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _bodies = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
+def sets_expiry(command: Any) -> bool:
+    """Return whether `command` has a TTL or a deadline, and so needs the current time."""
+    return type(command) in TIMED and (command.ttl_ms is not None or command.at_ms is not None)
+
+
 def is_timed(machine: Any, command: Any) -> bool:
-    """Return whether `command`, or any command of a transaction, may set a relative expiry."""
+    """Return whether `command`, or any command of a transaction, may set an expiry."""
     if type(machine) is not Redis:
         return False
     if type(command) in (Exec, ExecIf, InDatabase):
-        return any(type(member(machine, body)[1]) in TIMED for body in bodies_of(command))
-    return type(command) in TIMED
+        return any(sets_expiry(member(machine, body)[1]) for body in bodies_of(command))
+    return sets_expiry(command)
 
 
 def tick(now_ms: int) -> bytes:
@@ -112,8 +117,12 @@ class Timekeeper:
         if not self._by_key or self._gate.level < ANNOUNCED or len(batch) > BY_KEY_BYTES_MAX:
             return None
         machine, kind = self._gate.machine, KeyOverdue if asks else DeleteOverdue
-        commands = [each for each in machine.recall(batch) if type(each) is not Set]
-        keys = dict.fromkeys(map(machine.inner.key, commands))
+        redis = machine.inner
+        keys = {
+            redis.key(each): None
+            for each in machine.recall(batch)
+            if type(member(redis, each.body)[1] if type(each) is InDatabase else each) is not Set
+        }
         if None in keys:
             return None
         return [
