@@ -28,7 +28,10 @@ DRAFT = "honu.json.new"
 PARTIAL = "honu.json.partial"
 ENGINE = "engine"
 USED = "honu.used"
-"""Each `open` writes a random token to this file, so that a copy over it is noticed."""
+"""Each `open` writes a random token to this file, so that a copy over it is noticed. The identity
+of the files follows it, so that a copy elsewhere is noticed before the engine reads it."""
+UNCHECKED = "unchecked"
+"""An operator creates this file in the engine's directory to open a copy without the audit."""
 IGNORED = {"lost+found", ".DS_Store", USED}
 LASTING_FILES = {"sqlite": "data.sqlite", "lmdb": "data.mdb", "rocksdb": "LOCK"}
 """For each built-in engine, a file that only it has, and that it never replaces."""
@@ -84,6 +87,20 @@ class Directory:
         if not self._existed:
             self.path.rmdir()
 
+    def identify(self, engine: str) -> bytes:
+        """Return an identity of the files that survives a crash and a reboot, and no copy."""
+        manifest, data = self.path / MANIFEST, self.engine_path / LASTING_FILES.get(engine, "")
+        inode = (data if data.exists() else manifest).stat().st_ino
+        return b"%016x%016x" % (manifest.stat().st_ctime_ns, inode)
+
+    def may_be_copy(self, engine: str) -> bool:
+        """Return False if these very files have been opened before."""
+        with suppress(FileNotFoundError):
+            used = (self.path / USED).stat()
+            if used.st_mtime_ns == used.st_ctime_ns:  # a copy in place may keep the identity
+                return not (self.path / USED).read_bytes().endswith(self.identify(engine))
+        return True
+
     def damaged(self, problem: str) -> BadInput:
         return BadInput(f"{self.path}: {problem}; restore it, or start again in an empty directory")
 
@@ -136,12 +153,13 @@ class Guard:
     def __init__(self, directory: Directory, engine: str) -> None:
         self._path, self._engine_path = directory.path, directory.engine_path
         self._lost = False
+        self.files = directory.identify(engine)
         used = directory.path / USED
         self._root, self._token = directory.descriptor, None
         with suppress(OSError):  # on a full disk, only the file's time tells
             used.touch(0o600)
             with used.open("r+b") as file:
-                file.write(token := os.urandom(8).hex().encode())
+                file.write(token := os.urandom(8).hex().encode() + self.files)
             self._token = token
         data = self._engine_path / LASTING_FILES.get(engine, "")
         self._descriptors: list[int] = []
@@ -154,9 +172,6 @@ class Guard:
             raise
         self._used, self._data, self.folder = self._descriptors
         self._used_ns = os.fstat(self._used).st_mtime_ns
-        changed_ns = (directory.path / MANIFEST).stat().st_ctime_ns
-        self.files = b"%016x%016x" % (changed_ns, os.fstat(self._data).st_ino)
-        """Identifies the files. It survives a crash and a reboot, and no copy of the directory."""
 
     def is_lost(self) -> bool:
         """Return whether a write would miss the files that the next `open` reads."""
@@ -207,6 +222,15 @@ def mixed(path: Path, evidence: str, logs: str = "") -> StorageError:
     return StorageError(
         f"{path}: mixes the files of two copies of a database ({evidence}); move {path.parent} "
         f"aside, and copy the backup to a new directory in its place{repair if logs else ''}"
+    )
+
+
+def torn(path: Path, evidence: str) -> StorageError:
+    """Return the error for an engine's directory whose contents come from different moments."""
+    return StorageError(
+        f"{path}: is damaged, mixes two states, or was copied while it was being written "
+        f"({' '.join(evidence.split())}); restore another copy, and take copies with `db.backup` "
+        "or `concur honu backup`"
     )
 
 

@@ -16,12 +16,14 @@ from typing import Any, NoReturn, TypeVar
 
 from concur.errors import BadInput, ConcurError
 from concur.honu import identity
-from concur.honu.directory import Directory, Guard
+from concur.honu.audit import audit
+from concur.honu.directory import UNCHECKED, Directory, Guard
 from concur.honu.engines import BUILT_IN, Engine, engine_class
 from concur.honu.engines.base import failure
 from concur.honu.engines.locks import DESCRIPTORS
 from concur.honu.errors import Closed, Locked, StorageError
 from concur.honu.identity import claim_place, new_replica, resume_writer, suspend_writer
+from concur.honu.seals import SEALED_ENGINES, Sealing
 from concur.parts.engine import Table
 from concur.protocols.honu.records import Records, Settings, Ticket, configure, holds_store
 
@@ -106,6 +108,7 @@ class Store:
                 self._engine_inode = _inode(self._directory.engine_path)
                 self._guard = Guard(self._directory, self.engine_name)
                 self._files = self._guard.files
+                (self._directory.engine_path / UNCHECKED).unlink(missing_ok=True)
                 with suppress(StorageError):  # a store on a full disk can still be read
                     self._resume(is_new)
             except OSError as error:
@@ -128,7 +131,10 @@ class Store:
             directory.start_creation(kind.name)
         elif recorded != kind.name:
             raise BadInput(f"{self.path}: uses the engine {recorded!r}, not {kind.name!r}")
+        elif directory.may_be_copy(recorded):
+            audit(kind, directory.engine_path)
         self.engine_name = kind.name
+        self._seals = kind.name in SEALED_ENGINES
         self.engine: Any = kind(directory.engine_path, self.durable)
         opened.callback(self._close_engine, self.engine)
         if recorded is None:
@@ -226,7 +232,7 @@ class Store:
             self._records = None  # the caches are valid again only after a commit
             try:
                 self._in_transaction = True
-                table = engine.begin()
+                table: Any = Sealing(engine.begin()) if self._seals else engine.begin()
                 if not with_records:
                     records = None
                 elif records is None:
@@ -234,6 +240,8 @@ class Store:
                 else:
                     records.table = table
                 result = work(records if with_records else table)
+                if self._seals and table.has_new_state:
+                    table.seal_state((records or Records(table)).head)
                 stepped = Records(table).settings if self._has_writer and not records else None
                 if writes and self._guard and self._guard.is_lost():
                     raise self._guard.error()

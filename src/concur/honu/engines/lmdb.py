@@ -10,14 +10,15 @@ import mmap
 import resource
 import struct
 import sys
-from collections.abc import Callable
-from contextlib import AbstractContextManager, ExitStack, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from itertools import islice, takewhile
 from pathlib import Path
 
 import lmdb
 from lmdb.verify import VerifyError, verify
 
+from concur.honu.directory import torn
 from concur.honu.engines.base import Engine, Snapshot, failure, reporting
 from concur.honu.engines.locks import lasting_lock
 from concur.honu.engines.snapshots import SnapshotLost, Snapshots
@@ -76,6 +77,20 @@ def _ends_within_a_value(file: Path, page_bytes: int) -> bool:
             if number == page:
                 return bool(flags & _OVERFLOW and page + length > pages)
     return False
+
+
+def _require_all_pages(file: Path, environment: lmdb.Environment) -> None:
+    """Refuse a truncated file, since reading beyond its end would raise SIGBUS."""
+    page_bytes = environment.stat()["psize"]
+    if file.stat().st_size // page_bytes > environment.info()["last_pgno"]:
+        return
+    with suppress(VerifyError):  # LMDB need not write its last pages if they are free
+        problems = verify(str(file))  # type: ignore[no-untyped-call]
+        if not problems and not _ends_within_a_value(file, page_bytes):
+            return
+    raise StorageError(
+        f"{file}: is cut short; restore a backup, or start again in an empty directory"
+    )
 
 
 class _Reader:
@@ -151,23 +166,27 @@ class LMDB(Engine):
         self._map_lock = self._snapshots.lock
         with ExitStack() as opened:
             self._environment = opened.enter_context(connect(directory, durable))
-            self._require_all_pages()
+            _require_all_pages(directory / "data.mdb", self._environment)
             self._environment.begin().abort()  # the first read takes LMDB's last POSIX lock
             opened.enter_context(lasting_lock(directory / "lock.mdb", fcntl.F_RDLCK))
             self._resources = opened.pop_all()
 
-    def _require_all_pages(self) -> None:
-        """Refuse a truncated file, since reading beyond its end would raise SIGBUS."""
-        file, page_bytes = self.directory / "data.mdb", self._environment.stat()["psize"]
-        if file.stat().st_size // page_bytes > self._environment.info()["last_pgno"]:
-            return
-        with suppress(VerifyError):  # LMDB need not write its last pages if they are free
-            problems = verify(str(file))  # type: ignore[no-untyped-call]
-            if not problems and not _ends_within_a_value(file, page_bytes):
-                return
-        raise StorageError(
-            f"{file}: is cut short; restore a backup, or start again in an empty directory"
-        )
+    @staticmethod
+    @contextmanager
+    def inspect(directory: Path) -> Iterator[Snapshot]:
+        """Check the structure of the file, and yield its contents without changing them."""
+        file = directory / "data.mdb"
+        try:
+            # LMDB trusts its pages, and may crash on a bad one. `verify` reads them in Python.
+            is_verifiable = sys.maxsize > 2**32
+            if is_verifiable and (problems := verify(str(file))):  # type: ignore[no-untyped-call]
+                raise torn(directory, problems[0])
+            with lmdb.Environment(str(directory), 1, readonly=True, lock=False) as environment:
+                _require_all_pages(file, environment)
+                with environment.begin() as transaction:
+                    yield _Reader(directory, transaction)
+        except (lmdb.Error, VerifyError, struct.error) as error:
+            raise failure(directory, error) from error
 
     def get(self, key: bytes) -> bytes | None:
         try:

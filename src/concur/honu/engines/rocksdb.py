@@ -5,15 +5,16 @@ A transaction keeps its writes in memory, and commits them as one write batch.
 
 import fcntl
 from bisect import bisect_left
-from collections.abc import Callable
-from contextlib import AbstractContextManager, ExitStack, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 from rocksdict import AccessType, BlockBasedOptions, Options, Rdict, WriteBatch, WriteOptions
 
+from concur.honu.directory import torn
 from concur.honu.engines.base import Engine, Snapshot, failure, reporting
 from concur.honu.engines.locks import anchored, lasting_lock
-from concur.honu.engines.logs import mark_log, report_damage, rocksdb_damage
+from concur.honu.engines.logs import UNSYNCED, mark_log, report_damage, rocksdb_damage
 from concur.honu.engines.snapshots import Snapshots
 from concur.honu.engines.stamps import RocksDBStamp
 from concur.parts.engine import Table
@@ -40,10 +41,9 @@ def connect(directory: Path, durable: bool) -> Rdict:
     return database
 
 
-def _replay(directory: Path) -> int:
-    """Return the last sequence number that recovery reaches, and leave the logs as they are."""
-    database = Rdict(str(directory), _options(), access_type=AccessType.read_only())
-    return database.latest_sequence_number()
+def _replay(directory: Path) -> Rdict:
+    """Return the state that recovery reaches, and leave the files as they are."""
+    return Rdict(str(directory), _options(), access_type=AccessType.read_only())
 
 
 class _Cursor:
@@ -112,7 +112,9 @@ class RocksDB(Engine):
             anchor = opened.enter_context(anchored(directory))  # RocksDB creates files by path
             self._stamp = RocksDBStamp(anchor)
             self._stamp.check(directory)
-            if log := rocksdb_damage(directory, lambda: _replay(directory)):
+            if log := rocksdb_damage(
+                directory, lambda: _replay(directory).latest_sequence_number()
+            ):
                 report_damage(log)
             self._database = connect(anchor, durable)
             opened.callback(self._close_database)
@@ -124,6 +126,24 @@ class RocksDB(Engine):
         self._options = WriteOptions()
         self._options.sync = durable
         self._overlay = _Overlay(self)
+
+    @staticmethod
+    @contextmanager
+    def inspect(directory: Path) -> Iterator[Snapshot]:
+        """Check that no file is missing, and yield the contents without changing them."""
+        stamp = RocksDBStamp(directory)
+        stamp.check(directory)
+        if stamp.lacks_log():
+            raise torn(directory, "the log is missing")
+        try:
+            database = _replay(directory)
+        except Exception as error:
+            raise failure(directory, error) from error
+        log = rocksdb_damage(directory, database.latest_sequence_number)
+        if log and not (directory / UNSYNCED).exists():
+            report_damage(log)
+        with closing(_Cursor(directory, database)) as cursor:
+            yield cursor
 
     def get(self, key: bytes) -> bytes | None:
         try:

@@ -18,22 +18,23 @@ system call to lock a transaction. Other programs find the file locked.
 import fcntl
 import os
 import sqlite3
-from collections.abc import Callable
-from contextlib import AbstractContextManager, ExitStack, closing, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from functools import partial
 from itertools import chain
 from pathlib import Path
 
 import msgspec
 
+from concur.honu.directory import torn
 from concur.honu.engines.base import Engine, Snapshot, failure, reporting
 from concur.honu.engines.locks import anchored, lasting_lock
-from concur.honu.engines.logs import mark_log, report_damage, sqlite_damage
+from concur.honu.engines.logs import UNSYNCED, mark_log, report_damage, sqlite_damage
 from concur.honu.engines.overlay import Overlay, Writes
 from concur.honu.engines.snapshots import Snapshots
 from concur.honu.engines.stamps import SQLiteStamp
 from concur.honu.errors import StorageError
-from concur.parts.engine import Table
+from concur.parts.engine import MemoryTable, Table
 
 INLINE_BYTES_MAX = 4096
 ENTRY_BYTES_MAX = 512 << 10
@@ -61,6 +62,7 @@ _VALUE = "coalesce(value, (SELECT value FROM large WHERE large.key = pairs.key))
 _GET = f"SELECT {_VALUE} FROM pairs WHERE key = ?"
 _GET_INLINE = "SELECT value FROM pairs WHERE key = ?"
 _SCAN = f"SELECT key, {_VALUE} FROM pairs WHERE key >= ? AND key < ? ORDER BY key LIMIT ?"
+_ENTRIES = "SELECT writes FROM journal ORDER BY rowid"
 _PUT_INLINE = (
     "INSERT INTO pairs VALUES (?, ?) "
     "ON CONFLICT (key) DO UPDATE SET value = excluded.value WHERE value IS NOT NULL"
@@ -169,7 +171,7 @@ class _Journal:
         """End the transaction, and read the journal: an interrupted commit may have reached it."""
         self.tree.connection.rollback()
         writes: Writes = {}
-        entries = self.tree.execute("SELECT writes FROM journal ORDER BY rowid").fetchall()
+        entries = self.tree.execute(_ENTRIES).fetchall()
         for (entry,) in entries:
             writes |= _decode(entry)
         self._replace(writes, sum([len(entry) for (entry,) in entries]))
@@ -277,6 +279,34 @@ class SQLite(Engine):
             self._journal = _Journal(self._writer, self._reader)
             mark_log(directory, durable, log)
             self._resources = self._resources.pop_all()
+
+    @staticmethod
+    @contextmanager
+    def inspect(directory: Path) -> Iterator[Snapshot]:
+        """Check the structure of the files, and yield their contents without changing them."""
+        file, log = directory / "data.sqlite", directory / "data.sqlite-wal"
+        SQLiteStamp(file).check(directory)
+        if not (directory / UNSYNCED).exists() and sqlite_damage(log) is not None:
+            report_damage(log)
+        uri = f"{file.absolute().as_uri()}?mode=ro&vfs=unix-none"
+        had_log = log.exists()
+        try:
+            with closing(sqlite3.connect(uri, uri=True, isolation_level=None)) as connection:
+                execute = connection.execute
+                execute("PRAGMA locking_mode = EXCLUSIVE")  # keeps the log's index in memory
+                if (problem := execute("PRAGMA integrity_check(1)").fetchone()[0]) != "ok":
+                    raise torn(directory, problem)
+                names = {name for (name,) in execute("SELECT name FROM sqlite_master")}
+                writes: Writes = {}
+                for (entry,) in execute(_ENTRIES) if "journal" in names else ():
+                    writes |= _decode(entry)
+                tree = _Reader(directory, connection) if "pairs" in names else MemoryTable()
+                yield Overlay(tree, writes)
+        except sqlite3.Error as error:
+            raise failure(directory, error) from error
+        finally:
+            if not had_log:
+                log.unlink(missing_ok=True)
 
     def _connect(self) -> sqlite3.Connection:
         return self._resources.enter_context(closing(connect(self._file, self.durable)))

@@ -93,6 +93,11 @@ class RocksDBStamp:
         if manifest in closed or len(opened) > 1 or 0 < manifest < max(opened, default=0):
             raise mixed(shown, f"{logs[0].name} may not continue MANIFEST-{manifest:06}", "*.log")
 
+    def lacks_log(self) -> bool:
+        """Return whether the database was open, and so had a log, which a flush has removed."""
+        states = {marker.partition("-")[0] for marker in self._markers()}
+        return states == {"open"} and not any(self._directory.glob("[0-9]*.log"))
+
     def renew(self, closed: bool) -> None:
         state = "closed" if closed and not rocksdb_logs(self._directory) else "open"
         new = self._directory / f"{state}-{self._manifest()}-{os.urandom(8).hex()}"
