@@ -114,6 +114,19 @@ def test_a_file_with_pages_of_two_moments_is_one_of_them_or_is_refused(open_db, 
     assert refusals
 
 
+def test_a_sqlite_log_that_restarted_during_the_copy_is_refused(open_db, tmp_path):
+    db = open_db()
+    db.put("k", b"1")
+    copy = shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    db._store.engine._writer.execute("PRAGMA wal_checkpoint(RESTART)").fetchall()
+    log, later = copy / "engine/data.sqlite-wal", tmp_path / "data/engine/data.sqlite-wal"
+    early = log.read_bytes()
+    while later.stat().st_size <= len(early):
+        db.put("k", b"2")
+    log.write_bytes(early + later.read_bytes()[len(early) :])
+    refuse(copy)
+
+
 def test_a_rocksdb_copy_that_missed_a_flush_is_refused(open_db, tmp_path):
     db = open_db(engine="rocksdb")
     db.put("k", b"1")

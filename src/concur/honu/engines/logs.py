@@ -85,6 +85,19 @@ def sqlite_damage(log: Path) -> int | None:
         return next((at for at in range(frames.start, synced, size) if not intact(at)), None)
 
 
+def sqlite_restarted(log: Path) -> bool:
+    """Return whether SQLite's log has frames that are newer than its header, as only a copy can.
+
+    Each restart of the log adds one to the first salt, and syncs the header before any frame.
+    """
+    if not log.exists() or log.stat().st_size <= _SQLITE_HEADER_BYTES:
+        return False
+    with _mapped(log) as data:
+        page_bytes, _, salt = struct.unpack_from(">III", data, 8)
+        salts = range(_SQLITE_HEADER_BYTES + 8, len(data) - 3, _FRAME_HEADER_BYTES + page_bytes)
+        return any(0 < (int.from_bytes(data[at : at + 4]) - salt) & _WORD < 256 for at in salts)
+
+
 def rocksdb_logs(directory: Path) -> list[Path]:
     """Return RocksDB's logs that are not empty, the oldest first."""
     logs = [log for log in directory.glob("[0-9]*.log") if log.stat().st_size]

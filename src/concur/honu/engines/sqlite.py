@@ -29,7 +29,13 @@ import msgspec
 from concur.honu.directory import torn
 from concur.honu.engines.base import Engine, Snapshot, failure, reporting
 from concur.honu.engines.locks import anchored, lasting_lock
-from concur.honu.engines.logs import UNSYNCED, mark_log, report_damage, sqlite_damage
+from concur.honu.engines.logs import (
+    UNSYNCED,
+    mark_log,
+    report_damage,
+    sqlite_damage,
+    sqlite_restarted,
+)
 from concur.honu.engines.overlay import Overlay, Writes
 from concur.honu.engines.snapshots import Snapshots
 from concur.honu.engines.stamps import SQLiteStamp
@@ -286,6 +292,8 @@ class SQLite(Engine):
         """Check the structure of the files, and yield their contents without changing them."""
         file, log = directory / "data.sqlite", directory / "data.sqlite-wal"
         SQLiteStamp(file).check(directory)
+        if sqlite_restarted(log):
+            raise torn(directory, f"{log.name} was restarted during the copy")
         if not (directory / UNSYNCED).exists() and sqlite_damage(log) is not None:
             report_damage(log)
         uri = f"{file.absolute().as_uri()}?mode=ro&vfs=unix-none"
