@@ -53,6 +53,8 @@ def test_a_copy_with_one_kind_of_row_from_an_earlier_moment_is_refused(open_db, 
         db.put("own", b"2"), other.put("remote", b"1")
         replicate(other, db, "remote"), summarise(db)
         late = rows(db)
+        shutil.copytree(tmp_path / "data", tmp_path / "whole")
+    assert dict(open_db("whole").iter()) == {"own": b"2", "remote": b"1"}
     for number, prefix in enumerate([b"d\0own", b"d\0remote", b"f", b"i", b"s"]):
         copy = shutil.copytree(tmp_path / "data", tmp_path / str(number))
         set_rows(copy, engine, {key: early.get(key) for key in late if key.startswith(prefix)})

@@ -16,7 +16,6 @@ from concur.honu.directory import UNCHECKED, torn
 from concur.honu.engines import BUILT_IN, Engine
 from concur.honu.errors import StorageError
 from concur.honu.seals import SEAL, STATE, UNSEALED_BYTES_MAX, checksum
-from concur.messages import encode
 from concur.parts.engine import MemoryTable, Table, walk
 from concur.protocols.honu.records import FORMAT, Change, Records, Revision, Version
 from concur.protocols.honu.summaries import POSITION_DIGITS, Tree
@@ -85,7 +84,7 @@ def _problems(records: Records) -> Iterator[str]:
                 yield f"key {show(key)} does not match the change feed"
             for prefix in summaries:
                 if key.startswith(prefix) and key not in pending:
-                    summaries[prefix] ^= hash((key, encode(dots(held))))
+                    summaries[prefix] ^= hash((key, dots(held)))
     for key, change in latest.items():
         if not change.version.tombstone:
             yield f"key {show(key)} is missing"
@@ -118,8 +117,10 @@ def _read_tree(table: Table, prefix: bytes, pending: set[bytes]) -> tuple[int, b
         nonlocal summary
         for address, row in walk(table, rebuilt.index, page=256):
             key = address[len(rebuilt.index) + POSITION_DIGITS :]
-            summary ^= 0 if key in pending else hash((key, row))
-            yield key, _dots(row)
+            held = _dots(row)
+            if key not in pending:  # without the dot that `stamped` adds, which release 0.1 lacks
+                summary ^= hash((key, tuple([dot for dot in held if dot[0]])))
+            yield key, held
 
     rebuilt.update(keys())
     return summary, list(walk(rebuilt.table, b"s")) == list(walk(table, rebuilt.nodes))
