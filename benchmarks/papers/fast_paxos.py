@@ -20,8 +20,8 @@ from benchmarks.common import Parser, Table
 from benchmarks.papers.setting import COSTS, WRITES
 from concur import MultiPaxos
 from concur.base import Protocol
+from concur.comparison.measurement import Measurement
 from concur.protocols.fast_paxos import FastPaxos
-from concur.score.measurement import Measurement
 from concur.simulate.networks import Network, network
 
 DELAY_NS = 40_000_000

@@ -14,6 +14,7 @@ from benchmarks.papers import setting
 from benchmarks.papers.setting import Load, parse_load
 from concur import Simulation
 from concur.base import Protocol
+from concur.comparison.transactions import rounds
 from concur.node import on
 from concur.parts.transactions.client import READ_ROUNDS, WRITE_ROUNDS
 from concur.parts.transactions.messages import Get, Values, Version
@@ -25,7 +26,6 @@ from concur.protocols import port
 from concur.protocols.eiger import Eiger
 from concur.protocols.port import PORT
 from concur.protocols.ramp import RAMP
-from concur.score.transactions import rounds
 from concur.values import Map
 
 SHARDS = 4

@@ -15,12 +15,12 @@ The default takes about five minutes, and needs an otherwise idle machine.
 from statistics import median
 
 from benchmarks.common import Parser, Table, print_calibration
+from concur.comparison.losses import loss_task, losses_of
+from concur.comparison.placement import place
+from concur.comparison.run import run
+from concur.comparison.setting import setting
 from concur.protocols import as_protocol
 from concur.rehearsal import Figures, Rehearsal, predict, rehearse_deployment
-from concur.score.losses import loss_task, losses_of
-from concur.score.placement import place
-from concur.score.run import run
-from concur.score.setting import setting
 from concur.search.space import Deployment
 
 PROTOCOLS = ("raft", "epaxos", "craq")

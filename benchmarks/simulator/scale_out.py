@@ -20,8 +20,8 @@ import psutil
 
 from benchmarks.common import Parser, Table
 from concur.backends import BACKENDS, Workers, workers
-from concur.score.compare import prepare
-from concur.score.run import Run, Task, run
+from concur.comparison.compare import prepare
+from concur.comparison.run import Run, Task, run
 
 
 def recorded_result(result: Run, task: Task) -> Run:

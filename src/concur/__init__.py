@@ -22,6 +22,8 @@ from concur.errors import (
 if TYPE_CHECKING:
     from concur import aio
     from concur.base import Protocol, Role, Tags, parameter
+    from concur.comparison.compare import compare
+    from concur.comparison.comparison import Comparison
     from concur.embedded.blocking import (
         BlockingConnectedNode,
         BlockingEmbeddedNode,
@@ -72,8 +74,6 @@ if TYPE_CHECKING:
     from concur.protocols.virtual_log import VirtualLog
     from concur.protocols.weighted_abd import WeightedABD
     from concur.protocols.zab import Zab
-    from concur.score.compare import compare
-    from concur.score.comparison import Comparison
     from concur.search import ProtocolSearch
     from concur.simulate.simulation import Simulation
     from concur.status import ReplicaStatus
@@ -92,7 +92,7 @@ _HOME = {
     "ChainReplication": "concur.protocols.chain_replication",
     "CodeMismatch": "concur.embedded.objects.execution",
     "Compacted": "concur.embedded.errors",
-    "Comparison": "concur.score.comparison",
+    "Comparison": "concur.comparison.comparison",
     "CompartmentalizedPaxos": "concur.protocols.compartmentalized_paxos",
     "Dynamo": "concur.protocols.dynamo",
     "EPaxos": "concur.protocols.epaxos",
@@ -140,7 +140,7 @@ _HOME = {
     "all_machines": "concur.machines",
     "all_protocols": "concur.protocols",
     "command": "concur.embedded.objects.classes",
-    "compare": "concur.score.compare",
+    "compare": "concur.comparison.compare",
     "connect": "concur.embedded.blocking",
     "durable": "concur.node",
     "embed": "concur.embedded.blocking",

@@ -15,8 +15,8 @@ from concur.cli.check.modes import Mode
 from concur.histories import History, read_history, write_history
 from concur.histories.formats import reading
 from tests.cli.helpers import concur, concur_json, refused
+from tests.comparison.made import verdict
 from tests.scale import scaled
-from tests.score.made import verdict
 
 
 @pytest.fixture(autouse=True)

@@ -13,8 +13,8 @@ from concur.cli.comparison_table import print_comparison
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.simulate.simulation import Simulation
 from tests.cli.helpers import TINY, concur, concur_json
+from tests.comparison.made import many, verdict
 from tests.scale import scaled
-from tests.score.made import many, verdict
 
 # --- list -----------------------------------------------------------------------------------------
 
@@ -114,7 +114,7 @@ def test_an_undecided_history_gives_status_3(monkeypatch: pytest.MonkeyPatch) ->
 def test_ctrl_c_gives_status_130_partial_results_and_no_report(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from concur.score import compare as module
+    from concur.comparison import compare as module
 
     real, runs = module.run, 0
 

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from concur.cli import app, main
 from concur.cli.comparison_table import print_comparison
 from tests.cli.helpers import TINY, concur, concur_json, refused
-from tests.score.made import comparison, row
-from tests.score.made import run as made_run
+from tests.comparison.made import comparison, row
+from tests.comparison.made import run as made_run
 
 FAR = ("--network", "wan-3", "--seconds", "1", "--clients", "3", "--jobs", "1")
 ASCII = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0", "PYTHONIOENCODING": ""}
@@ -88,7 +88,7 @@ def test_help_shows_no_python_types(command):
 
 
 def test_an_internal_error_does_not_exit_with_the_status_of_a_violation(monkeypatch, capsys):
-    monkeypatch.setattr("concur.score.compare.run", lambda task: 1 / 0)
+    monkeypatch.setattr("concur.comparison.compare.run", lambda task: 1 / 0)
     monkeypatch.setattr(sys, "argv", ["concur", "compare", "raft", "--jobs", "1"])
     monkeypatch.setattr(sys, "path", list(sys.path))
     with pytest.raises(SystemExit) as stopped:

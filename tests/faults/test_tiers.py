@@ -3,11 +3,11 @@
 import pytest
 
 from concur.base import Role
+from concur.comparison.faults import restrict_schedule
 from concur.errors import BadInput
 from concur.faults.catalogue import Partition, Wipe
 from concur.faults.schedule import Schedule, schedule
 from concur.machines import machine
-from concur.score.faults import restrict_schedule
 from concur.simulate.costs import FREE
 from concur.simulate.world import World
 from concur.testing.walk import Walk

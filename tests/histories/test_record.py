@@ -12,7 +12,7 @@ import pytest
 from concur.errors import BadInput
 from concur.histories import History, Recorder, assert_consistent, asserting, check
 from concur.machines import machine
-from tests.score.made import verdict
+from tests.comparison.made import verdict
 
 
 class Refused(Exception):

@@ -3,6 +3,8 @@
 import pytest
 
 from concur import BadInput, Simulation, compare
+from concur.comparison.compare import prepare
+from concur.comparison.report.page import html
 from concur.effects import Definite, Indefinite
 from concur.histories import check_transactions
 from concur.machines.transactions import ReadOnly, WriteOnly
@@ -13,8 +15,6 @@ from concur.protocols import as_protocol
 from concur.protocols.port import PORT
 from concur.protocols.ramp import RAMP
 from concur.protocols.u2pc import U2PC
-from concur.score.compare import prepare
-from concur.score.report.page import html
 from concur.search.space import undeployable
 from concur.serve.config import runs_on_tcp
 from concur.sessions import IN_FLIGHT_MAX

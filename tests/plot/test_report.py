@@ -15,13 +15,13 @@ from concur._internal.drawing import palette
 from concur._internal.drawing.layout import letters
 from concur._internal.drawing.palette import HUES, VARIABLES, looks
 from concur._internal.output import check_target
+from concur.comparison.compare import Comparison
+from concur.comparison.report import charts
+from concur.comparison.report.page import html, require_matplotlib, write_report
 from concur.errors import BadInput
 from concur.protocols import all_protocols
-from concur.score.compare import Comparison
-from concur.score.report import charts
-from concur.score.report.page import html, require_matplotlib, write_report
+from tests.comparison.made import comparison, configurations, many, row, run
 from tests.scale import LONG, scaled
-from tests.score.made import comparison, configurations, many, row, run
 
 pytest.importorskip("matplotlib")
 pytestmark = pytest.mark.xdist_group("report")  # share the rendered reports
@@ -39,7 +39,7 @@ def text() -> str:
 def without_charts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Skip the slow charts in the short suite, for a test that does not look at them."""
     if not LONG:
-        monkeypatch.setattr("concur.score.report.page._charts", lambda found: "")
+        monkeypatch.setattr("concur.comparison.report.page._charts", lambda found: "")
 
 
 @functools.cache

@@ -12,16 +12,16 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from concur.comparison.losses import Loss, loss_task, losses_of
+from concur.comparison.placement import Placement
+from concur.comparison.run import run as simulate
+from concur.comparison.setting import setting
 from concur.errors import BadInput
 from concur.machines import kv, redis
 from concur.protocols import as_protocol
 from concur.rehearsal import Figures, Latency, Rehearsal, predict, rehearse, side_by_side
 from concur.rehearsal.clients import as_redis
 from concur.rehearsal.files import localise, region_of
-from concur.score.losses import Loss, loss_task, losses_of
-from concur.score.placement import Placement
-from concur.score.run import run as simulate
-from concur.score.setting import setting
 from concur.search.node_files import write_deployment
 from concur.search.space import Deployment
 from concur.serve.config import read

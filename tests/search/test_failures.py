@@ -8,12 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from concur import Raft
+from concur.comparison.losses import losses_of
+from concur.comparison.phases import Phase
+from concur.comparison.setting import setting
 from concur.errors import BadInput
 from concur.rehearsal import rehearse
 from concur.rehearsal.recommendation import rehearse_search
-from concur.score.losses import losses_of
-from concur.score.phases import Phase
-from concur.score.setting import setting
 from concur.search import report
 from concur.search.failures import failure_setting, loss_tasks, worst_loss
 from concur.search.objective import Requirement

@@ -7,8 +7,8 @@ import xml.etree.ElementTree as ET
 import pytest
 
 from concur import ProtocolSearch, Raft, compare
+from concur.comparison.compare import prepare
 from concur.errors import BadInput
-from concur.score.compare import prepare
 from concur.search import SearchStopped, report
 from concur.search.recommendation import specification
 from concur.serve.config import read

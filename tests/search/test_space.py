@@ -6,9 +6,9 @@ from functools import partial
 import pytest
 
 from concur import Raft, all_protocols, compare
+from concur.comparison.placement import place
+from concur.comparison.setting import setting
 from concur.protocols import as_protocol
-from concur.score.placement import place
-from concur.score.setting import setting
 from concur.search import placements
 from concur.search.placements import Arithmetic
 from concur.search.space import Limits, deployments, overloaded_servers, undeployable

@@ -10,12 +10,12 @@ import pytest
 from msgspec.structs import replace
 
 from concur import Raft
+from concur.comparison.placement import place
+from concur.comparison.run import Task
+from concur.comparison.setting import setting
 from concur.errors import BadInput
 from concur.faults.schedule import Schedule
 from concur.protocols import as_protocol
-from concur.score.placement import place
-from concur.score.run import Task
-from concur.score.setting import setting
 from concur.search.store import RunStore, key_of
 
 

@@ -4,11 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from concur import Raft, compare
+from concur.comparison.conditions import round_trips
+from concur.comparison.run import run
+from concur.comparison.setting import setting
 from concur.errors import BadInput, InputWarning
 from concur.rehearsal.figures import Figures, Latency, Rehearsal, side_by_side
-from concur.score.conditions import round_trips
-from concur.score.run import run
-from concur.score.setting import setting
 from concur.search.failures import failure_setting, loss_tasks, noise_tasks
 from concur.search.objective import Requirement
 from concur.search.space import Deployment

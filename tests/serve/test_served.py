@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 
+from concur.comparison.compare import prepare
 from concur.effects import Ok
 from concur.errors import BadInput
 from concur.machines import Batch, KeyValue, MachineError
 from concur.machines.kv import Cas, Get, Put
 from concur.protocols.unreplicated import Unreplicated
-from concur.score.compare import prepare
 from concur.serve.client import AsyncClient, DefiniteError
 from concur.serve.local import make
 from concur.serve.submission import batch_submitter

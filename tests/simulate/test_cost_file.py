@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from concur.comparison.setting import setting
 from concur.errors import BadInput, InputWarning
-from concur.score.setting import setting
 from concur.simulate.case import Case
 from concur.simulate.cost_file import costs_text, read_costs
 from concur.simulate.costs import Costs, Cpu, Disk, Gateway

@@ -6,13 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from concur import Simulation
+from concur.comparison.measurement import Measurement
 from concur.machines import Batch
 from concur.machines.kv import Get, Put
 from concur.protocols.fast_paxos import FastPaxos
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.pig_paxos import PigPaxos
 from concur.protocols.raft import Raft
-from concur.score.measurement import Measurement
 from concur.simulate.campaign import campaign
 from concur.simulate.case import failures
 from concur.simulate.costs import FREE, Costs, Cpu, Disk, Gateway

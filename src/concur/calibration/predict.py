@@ -5,8 +5,8 @@ from statistics import fmean, median
 from msgspec.structs import replace
 
 from concur.calibration.points import KEY_BYTES, KEYS, Match
+from concur.comparison.measurement import Measurement
 from concur.errors import ConcurError
-from concur.score.measurement import Measurement
 from concur.simulate.costs import Costs
 from concur.workloads import Mix
 

@@ -97,7 +97,7 @@ def _print(found: "Calibration") -> None:
     from rich.table import Table
 
     from concur.cli.terminal import out
-    from concur.score.formatting import counted, figure
+    from concur.comparison.formatting import counted, figure
 
     table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, collapse_padding=True)
     table.add_column("protocol")

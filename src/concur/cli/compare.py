@@ -44,7 +44,7 @@ from concur.cli.options import (
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
-    from concur.score.candidates import Candidate
+    from concur.comparison.candidates import Candidate
 
 EXAMPLES = """Examples:
 
@@ -153,14 +153,14 @@ def compare(
     """
     from concur.cli.comparison_table import print_comparison, print_table
     from concur.cli.terminal import err, print_json, progress
-    from concur.score.compare import Stopped, execute, prepare
+    from concur.comparison.compare import Stopped, execute, prepare
     from concur.simulate.networks import with_one_way
 
     if table and json:
         raise BadInput("--table and --json: both given, expected only one")
     if html is not None:
         from concur._internal.output import check_target
-        from concur.score.report.page import require_matplotlib
+        from concur.comparison.report.page import require_matplotlib
 
         require_matplotlib()
         check_target("report", html)
@@ -206,7 +206,7 @@ def compare(
         err().print(f"concur: stopped {when}{without}", style="yellow")
         return 130
     if html is not None:
-        from concur.score.report.page import write_report
+        from concur.comparison.report.page import write_report
 
         write_report(found, html, command=shlex.join(["concur", *sys.argv[1:]]))
         err().print(f"wrote {html}", soft_wrap=True)
@@ -215,8 +215,8 @@ def compare(
 
 def _candidates(names: list[str] | None, settings: list[str] | None) -> "list[Candidate]":
     """Return the candidates with `--param` applied; a parameter given with the name wins."""
+    from concur.comparison.candidates import candidate
     from concur.protocols import all_protocols
-    from concur.score.candidates import candidate
 
     found = [candidate(name) for name in names or all_protocols()]
     for one in found:

@@ -8,12 +8,12 @@ from rich.console import Console
 from rich.text import Text
 
 from concur.cli.terminal import out, printable
-from concur.score import conditions
-from concur.score.candidates import EXHIBIT, NO_LOG, WEAKER
-from concur.score.failure_tables import Table, failure_tables
-from concur.score.findings import findings
-from concur.score.formatting import figure, numbered, spread, violation
-from concur.score.results import Results, Row
+from concur.comparison import conditions
+from concur.comparison.candidates import EXHIBIT, NO_LOG, WEAKER
+from concur.comparison.failure_tables import Table, failure_tables
+from concur.comparison.findings import findings
+from concur.comparison.formatting import figure, numbered, spread, violation
+from concur.comparison.results import Results, Row
 from concur.simulate.named_metrics import FRESHNESS, METRICS, TRANSACTIONAL
 
 Cell = tuple[str, str]
@@ -101,7 +101,7 @@ def print_table(found: Results) -> None:
 
 
 def print_failures(console: Console, table: Table) -> None:
-    """Print a table of `concur.score.failure_tables` below its title."""
+    """Print a table of `concur.comparison.failure_tables` below its title."""
     console.print()
     _paragraph(console, f"{table.title}. {table.caption}", "bold")
     names, *cells = map(list, zip(*table.lines, strict=True))

@@ -329,7 +329,7 @@ def _store(given: str | None) -> Path | None:
 def _progress(
     searcher: "ProtocolSearch", stage: str, done: int, total: int, best: "Trial | None"
 ) -> str:
-    from concur.score.formatting import figure
+    from concur.comparison.formatting import figure
 
     text = f"{stage}: {done:,} of {total:,} runs"
     if best is None:
@@ -341,7 +341,7 @@ def _progress(
 def _sweep(best: "Trial", conditions: dict[str, Any], most: float | None) -> Any:
     """Return the load sweep of the recommendation, as JSON. Its steps run one after another."""
     from concur.cli.terminal import progress
-    from concur.score.compare import compare
+    from concur.comparison.compare import compare
 
     regions = best.deployment.regions
     with progress("sweeping") as advance, warnings.catch_warnings():
@@ -370,7 +370,7 @@ def _rehearse(searcher: "ProtocolSearch", quiet: bool) -> dict[str, Any]:
 
 def _print(found: "SearchResult", sweep: Any) -> None:
     from concur.cli.terminal import out, printable
-    from concur.score.formatting import figure
+    from concur.comparison.formatting import figure
     from concur.search.recommendation import recommendation
 
     console, lines = out(), recommendation(found)
@@ -398,7 +398,7 @@ def _check_outputs(
         require_matplotlib()
         check_target("report", html)
     if folder is not None or rehearse:
-        from concur.score.candidates import candidate
+        from concur.comparison.candidates import candidate
         from concur.search.node_files import check_directory
         from concur.serve.config import runs_on_tcp
 
@@ -410,7 +410,7 @@ def _check_outputs(
 
 def _check_client_path(conditions: dict[str, Any]) -> None:
     """Raise BadInput now if the costs simulate a gateway that cannot serve the workload."""
-    from concur.score.setting import setting
+    from concur.comparison.setting import setting
     from concur.search.gateway import check_gateway
 
     with warnings.catch_warnings():

@@ -203,7 +203,7 @@ def _machine(workload: str | None, machine: str | None) -> str | None:
 
     Raises BadInput if the workload is for another one.
     """
-    from concur.score.setting import load_and_machine
+    from concur.comparison.setting import load_and_machine
 
     if workload is None:
         return machine
@@ -218,8 +218,8 @@ def _check(case: "Case") -> None:
     and the operator.
     """
     from concur.base import REPLICAS_MAX
+    from concur.comparison.faults import impossible
     from concur.errors import between, whole
-    from concur.score.faults import impossible
     from concur.simulate.cost_file import read_costs
     from concur.simulate.networks import network
 
@@ -307,7 +307,7 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
     from rich.table import Table
 
     from concur.cli.terminal import err, out
-    from concur.score.formatting import counted, satisfies, undecided_advice
+    from concur.comparison.formatting import counted, satisfies, undecided_advice
 
     console, model = out(), case.protocol.tags.consistency
     console.print(

@@ -6,14 +6,14 @@ from itertools import islice
 from pathlib import Path
 from statistics import median_high
 
+from concur.comparison.losses import Loss, led_from, loss_task, losses_of
+from concur.comparison.measurement import Measurement
+from concur.comparison.phases import ByRegion, Phase, around_faults, median_phase
+from concur.comparison.placement import Placement
+from concur.comparison.run import run
+from concur.comparison.setting import Setting
 from concur.rehearsal.figures import Figures, Latency, Rehearsal
 from concur.rehearsal.run import rehearse
-from concur.score.losses import Loss, led_from, loss_task, losses_of
-from concur.score.measurement import Measurement
-from concur.score.phases import ByRegion, Phase, around_faults, median_phase
-from concur.score.placement import Placement
-from concur.score.run import run
-from concur.score.setting import Setting
 from concur.search.node_files import write_deployment
 from concur.search.space import Deployment
 

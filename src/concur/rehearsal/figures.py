@@ -4,7 +4,7 @@ from itertools import zip_longest
 
 import msgspec
 
-from concur.score.formatting import counted, figure
+from concur.comparison.formatting import counted, figure
 
 LATE_MS_MAX = 1.0
 """If messages were later than this on average, the machine was too busy to keep the delays."""

@@ -9,11 +9,11 @@ from typing import Any
 import msgspec
 
 from concur._internal.notebook import plain_arguments
+from concur.comparison.losses import Loss, losses_of
+from concur.comparison.run import run
 from concur.errors import BadInput, between
 from concur.rehearsal.deployment import predict, rehearse_deployment
 from concur.rehearsal.figures import Figures, Rehearsal, side_by_side
-from concur.score.losses import Loss, losses_of
-from concur.score.run import run
 from concur.search import ProtocolSearch
 from concur.search.failures import failure_setting, loss_tasks, worst_loss
 from concur.search.results import SearchResult, Trial

@@ -12,12 +12,12 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Any
 
+from concur.comparison.setting import load_and_machine
 from concur.errors import BadInput, between
 from concur.rehearsal.clients import RedisPool, Region, Send, as_redis
 from concur.rehearsal.figures import Latency, Rehearsal
 from concur.rehearsal.files import localise, region_of
 from concur.rehearsal.machine import core_waits, sync_ms
-from concur.score.setting import load_and_machine
 from concur.serve.client import AsyncClient
 from concur.serve.config import NodeConfig, read
 from concur.serve.local import Cluster

@@ -15,13 +15,13 @@ import msgspec
 from concur._internal.notebook import Frame, plain, plain_arguments
 from concur.backends import workers
 from concur.base import Protocol
+from concur.comparison.candidates import Named
+from concur.comparison.comparison import data_frames
+from concur.comparison.faults import withheld
+from concur.comparison.setting import Setting, seeds_of, setting
 from concur.errors import BadInput, InputWarning, between, whole
 from concur.faults.schedule import Schedule
 from concur.machines import Machine
-from concur.score.candidates import Named
-from concur.score.comparison import data_frames
-from concur.score.faults import withheld
-from concur.score.setting import Setting, seeds_of, setting
 from concur.search.evaluator import Evaluator
 from concur.search.finalists import confirm
 from concur.search.gateway import check_gateway, through_gateway

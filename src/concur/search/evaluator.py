@@ -8,11 +8,11 @@ from contextlib import closing
 import msgspec
 
 from concur.backends import Workers
+from concur.comparison.faults import restrict_schedule, shared_schedule
+from concur.comparison.results import row_of
+from concur.comparison.run import Run, Task, run
+from concur.comparison.setting import Setting
 from concur.faults.schedule import Schedule
-from concur.score.faults import restrict_schedule, shared_schedule
-from concur.score.results import row_of
-from concur.score.run import Run, Task, run
-from concur.score.setting import Setting
 from concur.search.failures import Noise, loss_tasks, noise_tasks, shortened
 from concur.search.objective import Miss, Objective
 from concur.search.results import Effort, Trial

@@ -1,6 +1,6 @@
 """The further runs of a finalist: the losses that it must survive, and the noise of real machines.
 
-A loss lasts until the cluster has settled (`concur.score.losses`). Noise is no failure, so it
+A loss lasts until the cluster has settled (`concur.comparison.losses`). Noise is no failure, so it
 should cause no election. Those that it does cause are counted against a calm run of the same seed.
 """
 
@@ -10,12 +10,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 from msgspec.structs import replace
 
-from concur.errors import BadInput
-from concur.faults import catalogue
-from concur.faults.schedule import Schedule
-from concur.node import Config
-from concur.runtime.tolerance import tiers_of
-from concur.score.losses import (
+from concur.comparison.losses import (
     EACH_REGION,
     LOSS_AFTER_S_MAX,
     Loss,
@@ -23,9 +18,14 @@ from concur.score.losses import (
     lost_regions,
     settling_s,
 )
-from concur.score.placement import Placement, is_chain
-from concur.score.run import Run, Task
-from concur.score.setting import Setting
+from concur.comparison.placement import Placement, is_chain
+from concur.comparison.run import Run, Task
+from concur.comparison.setting import Setting
+from concur.errors import BadInput
+from concur.faults import catalogue
+from concur.faults.schedule import Schedule
+from concur.node import Config
+from concur.runtime.tolerance import tiers_of
 from concur.search.space import Deployment
 from concur.search_hints import two_digits
 from concur.workloads import Recorded

@@ -5,9 +5,9 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from concur.base import Protocol
+from concur.comparison.setting import Setting
 from concur.errors import BadInput
 from concur.machines import all_machines, kv
-from concur.score.setting import Setting
 from concur.search.evaluator import Evaluator
 from concur.search.results import Trial
 from concur.simulate.costs import Gateway

@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import Any
 
 from concur._internal.output import write_whole
+from concur.comparison.setting import Setting
 from concur.errors import BadInput
 from concur.machines import Machine, all_machines
 from concur.node import Config
 from concur.parts.membership import leader_candidates
 from concur.protocols.chain_replication import ChainReplication
 from concur.runtime.addresses import server_hosts
-from concur.score.setting import Setting
 from concur.search.gateway import check_gateway, has_gateway
 from concur.search.recommendation import client_paths
 from concur.search.results import SearchResult, Trial

@@ -8,13 +8,13 @@ from difflib import get_close_matches
 
 import msgspec
 
+from concur.comparison.formatting import figure
+from concur.comparison.losses import OUTAGES, TOO_FEW_REQUESTS, Loss, led_from, losses_of
+from concur.comparison.phases import FAILED_SHARE_MAX, ByRegion
+from concur.comparison.placement import requests_by_region
+from concur.comparison.results import ROW_METRICS, Row
+from concur.comparison.setting import Setting
 from concur.errors import BadInput
-from concur.score.formatting import figure
-from concur.score.losses import OUTAGES, TOO_FEW_REQUESTS, Loss, led_from, losses_of
-from concur.score.phases import FAILED_SHARE_MAX, ByRegion
-from concur.score.placement import requests_by_region
-from concur.score.results import ROW_METRICS, Row
-from concur.score.setting import Setting
 from concur.simulate.named_metrics import METRICS
 
 NAMES = (*ROW_METRICS, "machines")

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from itertools import combinations_with_replacement, islice, zip_longest
 
-from concur.score.placement import (
+from concur.comparison.placement import (
     is_chain,
     latencies,
     place_for_paths,
@@ -21,7 +21,7 @@ from concur.score.placement import (
     reversals,
     round_trip_ns,
 )
-from concur.score.setting import Setting
+from concur.comparison.setting import Setting
 from concur.search_hints import RequestPath
 
 Regions = tuple[str, ...]

@@ -5,15 +5,15 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from concur.base import Protocol
+from concur.comparison.conditions import round_trips
+from concur.comparison.failure_tables import Table, loss_table
+from concur.comparison.formatting import counted, figure, listed
+from concur.comparison.results import separated
+from concur.comparison.run import shortest_outage_s
+from concur.comparison.setting import Setting
 from concur.node import Config
 from concur.parts.membership import leader_candidates
 from concur.protocols.chain_replication import ChainReplication
-from concur.score.conditions import round_trips
-from concur.score.failure_tables import Table, loss_table
-from concur.score.formatting import counted, figure, listed
-from concur.score.results import separated
-from concur.score.run import shortest_outage_s
-from concur.score.setting import Setting
 from concur.search.failures import NOISE, failure_setting, worst_loss
 from concur.search.gateway import has_gateway
 from concur.search.objective import BY_REGION, DOWNTIMES, shown, value_of

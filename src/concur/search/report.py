@@ -5,6 +5,8 @@ from html import escape
 from typing import TYPE_CHECKING
 
 from concur._internal.drawing.palette import INK, MUTED, looks
+from concur.comparison.formatting import figure
+from concur.comparison.report.page import document, reproduce, section
 from concur.errors import BadInput
 from concur.plot.canvas import (
     WIDE_IN,
@@ -16,8 +18,6 @@ from concur.plot.canvas import (
     short,
     svg,
 )
-from concur.score.formatting import figure
-from concur.score.report.page import document, reproduce, section
 from concur.search import recommendation as words
 from concur.search.objective import shown, value_of
 from concur.search.results import SearchResult, Trial

@@ -8,10 +8,10 @@ from typing import Any
 
 import msgspec
 
+from concur.comparison.faults import shared_schedule
+from concur.comparison.losses import EACH_REGION
+from concur.comparison.setting import Setting
 from concur.errors import BadInput, InputWarning
-from concur.score.faults import shared_schedule
-from concur.score.losses import EACH_REGION
-from concur.score.setting import Setting
 from concur.search.evaluator import Evaluator
 from concur.search.failures import failure_setting
 from concur.search.results import Trial

@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 
 import concur
-from concur.score.results import ROW_METRICS, Row
-from concur.score.setting import Setting
+from concur.comparison.results import ROW_METRICS, Row
+from concur.comparison.setting import Setting
 from concur.search.failures import Noise
 from concur.search.objective import BY_REGION, NAMES, Miss, Objective, measured, value_of
 from concur.search.space import Deployment

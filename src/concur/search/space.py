@@ -9,14 +9,14 @@ from typing import Any, NamedTuple
 import msgspec
 
 from concur.base import Protocol
+from concur.comparison.candidates import Candidate, Named, candidate, skip_reason
+from concur.comparison.setting import Setting
 from concur.errors import BadInput, whole
 from concur.histories.weaker.catalogue import implies, parse
 from concur.node import Config
 from concur.parts.transactions.protocol import ShardedProtocol
 from concur.protocols import all_protocols
 from concur.runtime.tolerance import Tier, tiers_of
-from concur.score.candidates import Candidate, Named, candidate, skip_reason
-from concur.score.setting import Setting
 from concur.search.placements import Arithmetic, Paths, Regions
 from concur.search_hints import SearchContext
 

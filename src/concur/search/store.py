@@ -20,8 +20,8 @@ from typing import Any
 import msgspec
 
 from concur.base import Protocol
+from concur.comparison.run import Run, Task
 from concur.errors import BadInput
-from concur.score.run import Run, Task
 from concur.workloads import Recorded
 
 FORMAT = 1

@@ -108,9 +108,9 @@ METRICS: dict[str, Metric] = {
 """Every metric by name, in display order."""
 
 FRESHNESS = tuple(name for name in METRICS if name.startswith(("stale", "visibility")))
-"""The metrics that only `compare` and `search` measure (`concur.score.freshness`)."""
+"""The metrics that only `compare` and `search` measure (`concur.comparison.freshness`)."""
 TRANSACTIONAL = ("read_rounds", "read_rounds_max", "write_rounds", "abort_percent")
-"""Likewise, for protocols that commit transactions over shards (`concur.score.transactions`)."""
+"""Likewise, for protocols that commit transactions over shards (`concur.comparison.transactions`)."""
 
 
 def metric(name: str) -> Metric:

@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 
 from concur import BadInput, Simulation
+from concur.comparison.freshness import staleness
 from concur.effects import Definite
 from concur.machines.kv import Cas, Delete, Get, Put
 from concur.messages import digest, encode
@@ -22,7 +23,6 @@ from concur.protocols.dynamo.messages import (
     Store,
 )
 from concur.protocols.dynamo.ring import preference_lists
-from concur.score.freshness import staleness
 from concur.sessions import IN_FLIGHT_MAX
 from concur.simulate.campaign import campaign
 from tests.protocols.harness import KV, Table, apart

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from concur.base import Protocol
+from concur.comparison.compare import prepare
 from concur.errors import BadInput
 from concur.machines.kv import Put
 from concur.protocols import all_protocols, exhibits, protocol
 from concur.protocols.jit_paxos_2020 import DEFECTS, JITPaxos2020, quorum_of
-from concur.score.compare import prepare
 from concur.serve.config import runs_on_tcp
 from concur.simulate.case import Case, failures
 from concur.verify import verify

@@ -190,7 +190,7 @@ def _consistency(verdict: "Verdict | None") -> str:
 def _as_json(plan: "Plan", result: "Bench", verdict: "Verdict | None") -> dict[str, Any]:
     """Return one row in the format of `concur compare`, with null for server-side metrics."""
     import concur
-    from concur.score.compare import ROW_METRICS
+    from concur.comparison.compare import ROW_METRICS
 
     row: dict[str, Any] = {"protocol": result.protocol}
     row |= {name: result.metrics.get(name) for name in ROW_METRICS}
@@ -223,8 +223,8 @@ def _print(plan: "Plan", result: "Bench", verdict: "Verdict | None") -> None:
     from rich.table import Table
 
     from concur.cli.terminal import out
+    from concur.comparison.formatting import figure
     from concur.histories.formats import plain
-    from concur.score.formatting import figure
     from concur.simulate.named_metrics import METRICS
 
     console = out()

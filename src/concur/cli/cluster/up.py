@@ -233,8 +233,8 @@ def _delays(config: "NodeConfig", network: "Network", report: Callable[[str], No
 
 
 def _election_warnings(config: "NodeConfig", network: "Network") -> list[str]:
-    from concur.score.placement import Placement, vote_s
-    from concur.score.setting import setting
+    from concur.comparison.placement import Placement, vote_s
+    from concur.comparison.setting import setting
 
     timeout_s = getattr(config.make_protocol(), "election_timeout_s", None)
     voters = Placement(network.place_replicas(len(config.founders)), ())

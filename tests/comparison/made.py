@@ -3,15 +3,15 @@
 import math
 
 from concur._internal.rng import Stream
+from concur.comparison.comparison import Comparison
+from concur.comparison.results import Row, row_of
+from concur.comparison.run import BINS, LATENCY_STEPS, Run
+from concur.comparison.setting import setting
 from concur.faults.timeline import FaultSpan
 from concur.histories import Verdict
 from concur.properties import Violation
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.unreplicated import Unreplicated
-from concur.score.comparison import Comparison
-from concur.score.results import Row, row_of
-from concur.score.run import BINS, LATENCY_STEPS, Run
-from concur.score.setting import setting
 
 
 def verdict(valid: "bool | str" = True, reason: str = "every read has its write") -> Verdict:

@@ -8,8 +8,8 @@ import pytest
 
 import concur
 from concur import BadInput, Raft, all_protocols, compare
+from concur.comparison.report.page import html
 from concur.protocols import as_protocol
-from concur.score.report.page import html
 
 OWN = """
 from concur import Raft

@@ -16,27 +16,27 @@ from concur._internal.notebook import Frame, plain_arguments
 from concur.backends import Workers, workers
 from concur.backends.jobs import either_jobs
 from concur.base import Protocol
-from concur.errors import BadInput, InputWarning
-from concur.faults.catalogue import RegionDown
-from concur.faults.schedule import Schedule
-from concur.faults.timeline import FaultSpan
-from concur.histories.weaker import parse
-from concur.machines import Machine
-from concur.score.candidates import (
+from concur.comparison.candidates import (
     Named,
     chosen,
     shared_transactions,
     too_weak,
     with_served_workload,
 )
-from concur.score.comparison import Comparison
-from concur.score.faults import fault_spans, restrict_schedule, shared_schedule, withheld
-from concur.score.losses import loss_task, lost_regions
-from concur.score.placement import Placement, place, vote_s
-from concur.score.results import ROW_METRICS, SEEDS_TO_RANK, Row, row_of
-from concur.score.run import Run, Task, run
-from concur.score.setting import REPLICAS, Setting, seeds_of, setting
-from concur.score.sweep import Sweep, at_rate, rate_range
+from concur.comparison.comparison import Comparison
+from concur.comparison.faults import fault_spans, restrict_schedule, shared_schedule, withheld
+from concur.comparison.losses import loss_task, lost_regions
+from concur.comparison.placement import Placement, place, vote_s
+from concur.comparison.results import ROW_METRICS, SEEDS_TO_RANK, Row, row_of
+from concur.comparison.run import Run, Task, run
+from concur.comparison.setting import REPLICAS, Setting, seeds_of, setting
+from concur.comparison.sweep import Sweep, at_rate, rate_range
+from concur.errors import BadInput, InputWarning
+from concur.faults.catalogue import RegionDown
+from concur.faults.schedule import Schedule
+from concur.faults.timeline import FaultSpan
+from concur.histories.weaker import parse
+from concur.machines import Machine
 from concur.simulate.costs import Costs
 from concur.simulate.networks import Network
 from concur.workloads import Workload

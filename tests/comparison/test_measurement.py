@@ -6,8 +6,8 @@ import json
 import pytest
 
 from concur import BadInput, Raft, compare
+from concur.comparison.compare import prepare
 from concur.errors import InputWarning
-from concur.score.compare import prepare
 from concur.simulate.networks import WAN_5, network
 from tests.scale import scaled
 

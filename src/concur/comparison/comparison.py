@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 import concur
+from concur.comparison.findings import findings
+from concur.comparison.formatting import counted
+from concur.comparison.losses import OUTAGES
+from concur.comparison.report.notebook import summary
+from concur.comparison.results import ROW_METRICS, Results
 from concur.errors import BadInput
-from concur.score.findings import findings
-from concur.score.formatting import counted
-from concur.score.losses import OUTAGES
-from concur.score.report.notebook import summary
-from concur.score.results import ROW_METRICS, Results
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -139,7 +139,7 @@ class Comparison(Results, frozen=True):
         return self._plot("sweep", ax)
 
     def _plot(self, name: str, ax: "Axes | None") -> "Figure":
-        from concur.score.report.charts import figure_of
+        from concur.comparison.report.charts import figure_of
 
         return figure_of(self, name, ax)
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import msgspec
 
+from concur.comparison.run import Run
+from concur.comparison.setting import Setting, clients_for
 from concur.errors import BadInput, between
-from concur.score.run import Run
-from concur.score.setting import Setting, clients_for
 from concur.workloads import Recorded
 
 RATE_FIRST = 500.0

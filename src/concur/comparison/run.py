@@ -8,15 +8,15 @@ from collections.abc import Iterable
 import msgspec
 
 from concur.base import Protocol
+from concur.comparison.faults import fault_spans, spares_in
+from concur.comparison.measurement import Measurement
+from concur.comparison.phases import ByRegion, Phase, around_faults, phase_of, recovered, settled
+from concur.comparison.placement import Placement
+from concur.comparison.setting import Setting
+from concur.comparison.transactions import transaction_metrics
 from concur.faults.schedule import Schedule
 from concur.histories import Verdict
 from concur.properties import Violation
-from concur.score.faults import fault_spans, spares_in
-from concur.score.measurement import Measurement
-from concur.score.phases import ByRegion, Phase, around_faults, phase_of, recovered, settled
-from concur.score.placement import Placement
-from concur.score.setting import Setting
-from concur.score.transactions import transaction_metrics
 from concur.simulate.downtime import Downtime, lowered_after_loss
 from concur.simulate.metrics import Samples
 from concur.simulate.request import Request
@@ -42,7 +42,7 @@ class Task(msgspec.Struct, frozen=True):
     visibility: bool = False
     """Measure visibility latency even if the protocol is linearizable, which slows the run."""
     lost: str | None = None
-    """The region that the schedule's first fault keeps down (`concur.score.losses`)."""
+    """The region that the schedule's first fault keeps down (`concur.comparison.losses`)."""
 
     @property
     def placement(self) -> Placement:

@@ -4,13 +4,13 @@ import math
 import statistics
 from collections import Counter
 
+from concur.comparison.formatting import counted, figure, listed, names, satisfies, undecided_advice
+from concur.comparison.losses import TOO_FEW_REQUESTS
+from concur.comparison.phases import FAILED_SHARE_MAX
+from concur.comparison.results import SEEDS_TO_RANK, Results, Row, rank_groups
+from concur.comparison.run import shortest_outage_s
 from concur.faults.lasting import LASTING
 from concur.histories.verdict import NOTHING_COMPLETED
-from concur.score.formatting import counted, figure, listed, names, satisfies, undecided_advice
-from concur.score.losses import TOO_FEW_REQUESTS
-from concur.score.phases import FAILED_SHARE_MAX
-from concur.score.results import SEEDS_TO_RANK, Results, Row, rank_groups
-from concur.score.run import shortest_outage_s
 from concur.sessions import IN_FLIGHT_MAX
 from concur.simulate.metrics import OUTAGE_NS
 from concur.simulate.named_metrics import METRICS

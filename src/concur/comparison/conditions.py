@@ -2,8 +2,8 @@
 
 from collections import Counter
 
-from concur.score.formatting import capitalised, counted, figure, names
-from concur.score.results import Results, Row
+from concur.comparison.formatting import capitalised, counted, figure, names
+from concur.comparison.results import Results, Row
 from concur.simulate.networks import PRESETS, Network
 from concur.workloads import Recorded
 

@@ -5,6 +5,17 @@ from typing import Any
 import pytest
 from msgspec import structs
 
+from concur.comparison.compare import Comparison, Stopped, compare, execute, prepare
+from concur.comparison.faults import (
+    fault_spans,
+    hosts,
+    restrict_schedule,
+    shared_schedule,
+    withheld,
+)
+from concur.comparison.findings import findings
+from concur.comparison.formatting import figure, listed
+from concur.comparison.setting import default_seconds, load_and_machine, seeds_of, setting
 from concur.errors import BadInput
 from concur.faults.catalogue import Crash, Partition
 from concur.faults.schedule import Schedule
@@ -12,17 +23,12 @@ from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Unreplicated
 from concur.protocols.viewstamped_replication import ViewstampedReplication
-from concur.score.compare import Comparison, Stopped, compare, execute, prepare
-from concur.score.faults import fault_spans, hosts, restrict_schedule, shared_schedule, withheld
-from concur.score.findings import findings
-from concur.score.formatting import figure, listed
-from concur.score.setting import default_seconds, load_and_machine, seeds_of, setting
 from concur.simulate.named_metrics import METRICS, metric
 from concur.simulate.networks import network
 from concur.simulate.simulation import Simulation
 from concur.simulate.world import World
+from tests.comparison.made import comparison, many, row, run
 from tests.scale import scaled
-from tests.score.made import comparison, many, row, run
 
 KEYS = {
     "protocol", "commands", "throughput", "latency_ms_p50", "latency_ms_p99", "latency_ms_p999",
@@ -140,7 +146,7 @@ def test_ctrl_c_among_several_seeds_keeps_those_that_every_protocol_went_through
 def test_bad_input_is_rejected_before_anything_runs(
     given: dict[str, Any], complaint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("concur.score.compare.run", lambda task: pytest.fail("it ran"))
+    monkeypatch.setattr("concur.comparison.compare.run", lambda task: pytest.fail("it ran"))
     with pytest.raises(BadInput, match=r"^[^\n]*$") as refused:
         compare(["unreplicated"], **TINY | given)
     assert complaint in str(refused.value)
@@ -160,7 +166,7 @@ def test_a_run_whose_protocol_raises_is_not_hidden(monkeypatch: pytest.MonkeyPat
     def explode(task: Any) -> Any:
         raise RuntimeError("a bug")
 
-    monkeypatch.setattr("concur.score.compare.run", explode)
+    monkeypatch.setattr("concur.comparison.compare.run", explode)
     with pytest.raises(RuntimeError, match="a bug"):
         execute(prepare(["unreplicated"], clients=1, seconds=0.1), jobs=1)
 

@@ -8,6 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 from concur._internal.drawing.layout import letters
 from concur._internal.drawing.palette import FAULT, INK, MUTED, PAPER, Look, looks
+from concur.comparison.formatting import figure, numbered
+from concur.comparison.results import Results, Row
+from concur.comparison.run import BINS, latency_ms
 from concur.errors import BadInput
 from concur.plot.canvas import (
     FONT,
@@ -21,9 +24,6 @@ from concur.plot.canvas import (
     require_matplotlib,
     short,
 )
-from concur.score.formatting import figure, numbered
-from concur.score.results import Results, Row
-from concur.score.run import BINS, latency_ms
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

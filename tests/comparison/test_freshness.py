@@ -5,13 +5,13 @@ from msgspec.structs import replace
 
 from concur import BadInput, Simulation, compare
 from concur.cli.comparison_table import print_comparison
+from concur.comparison.compare import prepare
+from concur.comparison.freshness import staleness
+from concur.comparison.report.page import html
 from concur.histories import History
 from concur.protocols.unreplicated import Unreplicated
-from concur.score.compare import prepare
-from concur.score.freshness import staleness
-from concur.score.report.page import html
 from concur.status import VISIBLE
-from tests.score.made import comparison, row, run
+from tests.comparison.made import comparison, row, run
 from tests.small import gossip
 
 MS = 1_000_000

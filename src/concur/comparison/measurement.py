@@ -3,12 +3,12 @@
 from collections import Counter
 from typing import Any
 
+from concur.comparison.freshness import FRESH, Visibility, staleness
 from concur.effects import Outcome
 from concur.faults.catalogue import LeadershipTransfer, MembershipChange
 from concur.node import SECOND
 from concur.parts.client import Client
 from concur.parts.membership import ClaimLeadership, Order, leader_candidates
-from concur.score.freshness import FRESH, Visibility, staleness
 from concur.simulate.load import Load
 from concur.simulate.simulation import Simulation
 from concur.simulate.world import World

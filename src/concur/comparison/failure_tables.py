@@ -4,10 +4,10 @@ from collections.abc import Mapping, Sequence
 from html import escape
 from typing import NamedTuple
 
-from concur.score.formatting import figure
-from concur.score.losses import Loss
-from concur.score.phases import ByRegion
-from concur.score.results import Results
+from concur.comparison.formatting import figure
+from concur.comparison.losses import Loss
+from concur.comparison.phases import ByRegion
+from concur.comparison.results import Results
 
 
 class Table(NamedTuple):

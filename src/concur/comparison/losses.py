@@ -1,6 +1,6 @@
 """Keep one region down for the rest of a run, and measure the outage and the settled latency.
 
-Pass each `loss_task` to `concur.score.run.run`, and the results to `losses_of`.
+Pass each `loss_task` to `concur.comparison.run.run`, and the results to `losses_of`.
 
 All servers of the region stop. Its clients keep running and count in every figure, as users do
 when their nearest data center fails.
@@ -12,15 +12,15 @@ from typing import Any
 import msgspec
 
 from concur.base import Protocol
+from concur.comparison.phases import ByRegion, median_phase
+from concur.comparison.placement import Placement
+from concur.comparison.run import Run, Task
+from concur.comparison.setting import Setting
 from concur.errors import BadInput
 from concur.faults.base import Fault
 from concur.faults.catalogue import RegionDown
 from concur.faults.episodes import failover_s
 from concur.faults.schedule import Schedule
-from concur.score.phases import ByRegion, median_phase
-from concur.score.placement import Placement
-from concur.score.run import Run, Task
-from concur.score.setting import Setting
 from concur.workloads import Recorded
 
 EACH_REGION = "each-region"

@@ -3,10 +3,10 @@
 import pytest
 
 from concur.cli.comparison_table import print_comparison
-from concur.score.compare import Row
-from concur.score.findings import findings
-from concur.score.formatting import numbered, spread
-from tests.score.made import comparison, configurations, many, row, run
+from concur.comparison.compare import Row
+from concur.comparison.findings import findings
+from concur.comparison.formatting import numbered, spread
+from tests.comparison.made import comparison, configurations, many, row, run
 
 
 def test_a_few_short_labels_stay_as_they_are() -> None:

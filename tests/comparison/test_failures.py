@@ -7,13 +7,13 @@ import pytest
 
 from concur import compare
 from concur.backends import workers
+from concur.comparison.compare import prepare
+from concur.comparison.phases import recovered
+from concur.comparison.placement import place, round_trip_ns, write_latency_ns
+from concur.comparison.setting import setting
 from concur.errors import BadInput, InputWarning
 from concur.faults.catalogue import RegionDown
 from concur.faults.schedule import Schedule
-from concur.score.compare import prepare
-from concur.score.phases import recovered
-from concur.score.placement import place, round_trip_ns, write_latency_ns
-from concur.score.setting import setting
 from concur.simulate.downtime import Downtime
 from concur.simulate.metrics import Samples
 from concur.simulate.request import Request

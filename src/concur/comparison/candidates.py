@@ -6,11 +6,11 @@ import msgspec
 
 import concur.protocols
 from concur.base import Protocol, parse_parameter
+from concur.comparison.setting import Setting
 from concur.errors import BadInput, whole
 from concur.histories.weaker import implies, parse
 from concur.machines.transactions import Transactions
 from concur.protocols import as_protocol, split_settings
-from concur.score.setting import Setting
 from concur.workloads import (
     TRANSACTIONAL,
     default_machine,

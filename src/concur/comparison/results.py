@@ -16,16 +16,16 @@ import msgspec
 
 from concur._internal.parameters import changed_parameters
 from concur.base import Protocol
+from concur.comparison.losses import Loss, losses_of
+from concur.comparison.phases import PHASES, ByRegion, Phase, median_phase, medians_by_region
+from concur.comparison.run import Run
+from concur.comparison.setting import Setting
+from concur.comparison.sweep import Sweep
 from concur.faults.lasting import LASTING
 from concur.faults.timeline import FaultSpan
 from concur.machines.transactions import Transactions
 from concur.node import Config
 from concur.runtime.addresses import server_hosts
-from concur.score.losses import Loss, losses_of
-from concur.score.phases import PHASES, ByRegion, Phase, median_phase, medians_by_region
-from concur.score.run import Run
-from concur.score.setting import Setting
-from concur.score.sweep import Sweep
 from concur.simulate.named_metrics import METRICS
 
 SEEDS_TO_RANK = 4
@@ -193,7 +193,7 @@ class Row(msgspec.Struct, frozen=True):
 class Results(msgspec.Struct, frozen=True):
     """The data of a comparison, which findings and reports are made from.
 
-    `concur.score.comparison.Comparison` documents the fields, and adds the methods for output.
+    `concur.comparison.comparison.Comparison` documents the fields, and adds the methods for output.
     """
 
     setting: Setting

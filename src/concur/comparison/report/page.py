@@ -12,14 +12,22 @@ import concur
 from concur._internal.drawing.layout import letters
 from concur._internal.drawing.palette import DASHES, Look, style_of
 from concur._internal.output import write_whole
+from concur.comparison import conditions
+from concur.comparison.failure_tables import Table, failure_tables
+from concur.comparison.findings import favours_near_clients, findings, has_rank, ranks
+from concur.comparison.formatting import (
+    capitalised,
+    figure,
+    listed,
+    names,
+    numbered,
+    spread,
+    violation,
+)
+from concur.comparison.report import charts
+from concur.comparison.results import Results, Row, rank_groups
 from concur.plot.canvas import Chart, require_matplotlib, svg
 from concur.properties import STANDARD
-from concur.score import conditions
-from concur.score.failure_tables import Table, failure_tables
-from concur.score.findings import favours_near_clients, findings, has_rank, ranks
-from concur.score.formatting import capitalised, figure, listed, names, numbered, spread, violation
-from concur.score.report import charts
-from concur.score.results import Results, Row, rank_groups
 from concur.simulate.liveness import PROPERTY
 from concur.simulate.named_metrics import FRESHNESS, METRICS, TRANSACTIONAL
 from concur.simulate.simulation import LIVENESS_S
@@ -73,7 +81,7 @@ def html(found: Results, *, command: str = "") -> str:
 def document(title: str, parts: list[str]) -> str:
     """Return a page with the report's style and script around the HTML fragments `parts`."""
     style = style_of("report.css")
-    script = (files("concur.score.report") / "report.js").read_text("utf-8")
+    script = (files("concur.comparison.report") / "report.js").read_text("utf-8")
     return (
         '<!DOCTYPE html>\n<html lang="en">\n<head>\n<meta charset="utf-8"/>\n'
         '<meta name="viewport" content="width=device-width, initial-scale=1"/>\n'

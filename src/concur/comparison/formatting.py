@@ -5,8 +5,8 @@ from collections.abc import Sequence
 
 import msgspec
 
+from concur.comparison.results import Results, Row
 from concur.histories.declared import needs_registers
-from concur.score.results import Results, Row
 
 NAMES_MAX = 3
 """The most protocols that a sentence names; the rest are only counted."""

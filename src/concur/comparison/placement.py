@@ -17,8 +17,8 @@ from itertools import combinations, pairwise
 import msgspec
 
 from concur.base import Protocol
+from concur.comparison.setting import Setting
 from concur.errors import BadInput
-from concur.score.setting import Setting
 from concur.search_hints import RequestPath
 from concur.simulate.networks import Network
 from concur.workloads import Recorded

@@ -2,11 +2,11 @@
 
 from html import escape
 
-from concur.score import conditions
-from concur.score.failure_tables import loss_table
-from concur.score.findings import findings
-from concur.score.formatting import figure, spread
-from concur.score.results import Results, Row
+from concur.comparison import conditions
+from concur.comparison.failure_tables import loss_table
+from concur.comparison.findings import findings
+from concur.comparison.formatting import figure, spread
+from concur.comparison.results import Results, Row
 from concur.simulate.named_metrics import METRICS
 
 COLUMNS = (
