@@ -7,7 +7,6 @@ import pytest
 from concur.base import Protocol, Role, Tags
 from concur.effects import Definite, Indefinite, Ok
 from concur.errors import BadInput
-from concur.manual.cluster import Cluster
 from concur.messages import decode, encode
 from concur.node import SECOND, Node, on
 from concur.parts.membership import (
@@ -20,6 +19,7 @@ from concur.parts.membership import (
 )
 from concur.parts.parameters import LogProtocol
 from concur.protocols import all_protocols
+from concur.stepping.cluster import Cluster
 from tests.protocols.harness import Table
 
 

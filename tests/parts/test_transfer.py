@@ -8,7 +8,6 @@ import pytest
 from concur.base import Protocol
 from concur.effects import Deliver, Snapshot
 from concur.machines import machine
-from concur.manual.cluster import Cluster
 from concur.messages import digest, encode
 from concur.node import SECOND
 from concur.parts import transfer
@@ -18,6 +17,7 @@ from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.multi_paxos.messages import LearnRequest
 from concur.protocols.raft import Raft
 from concur.protocols.viewstamped_replication import ViewstampedReplication
+from concur.stepping.cluster import Cluster
 from tests.protocols.harness import Table, apart
 from tests.scale import scaled
 

@@ -3,9 +3,9 @@
 from concur.effects import Ok
 from concur.histories import History
 from concur.machines.transactions import Transactions, transaction
-from concur.manual.cluster import Cluster
 from concur.node import seconds
 from concur.parts.transactions.client import READ_ROUNDS, WRITE_ROUNDS
+from concur.stepping.cluster import Cluster
 
 STORE = Transactions()
 

@@ -24,7 +24,6 @@ from concur.effects import Change, Effect, Event, Persist, SaveSnapshot, Snapsho
 from concur.errors import BadInput
 from concur.machines import Adaptor
 from concur.machines.kv import KeyValue
-from concur.manual.cluster import Cluster, NodeSlot
 from concur.node import Node
 from concur.protocols.viewstamped_replication import ViewstampedReplicationOnDisk
 from concur.serve.storage import disk as disks
@@ -41,6 +40,7 @@ from concur.serve.storage.store import (
     SyncFailed,
 )
 from concur.sessions import Sessions
+from concur.stepping.cluster import Cluster, NodeSlot
 from concur.testing.storage import SampleNode, same, snapshot_at
 from concur.testing.walk import Walk
 

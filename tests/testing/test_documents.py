@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from concur.manual.transcripts import replay
+from concur.stepping.transcripts import replay
 from concur.testing import CHECKS
 from tests.cli.helpers import concur
 

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 from concur.errors import BadInput
-from concur.manual.cluster import InFlight, Letter, NodeSlot, Seat
-from concur.manual.reach import handlers_of
-from concur.manual.transcripts import reached_by, transcripts_in
 from concur.protocols.multi_paxos import MultiPaxos, Replica
+from concur.stepping.cluster import InFlight, Letter, NodeSlot, Seat
+from concur.stepping.reach import handlers_of
+from concur.stepping.transcripts import reached_by, transcripts_in
 from concur.testing import CheckFailed, Cluster, Reach, Walk, check_protocol
 from concur.testing.checks.subject import Subject, tightened
 from examples.primary_backup import PrimaryBackup

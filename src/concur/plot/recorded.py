@@ -17,9 +17,9 @@ from concur.effects import Complete, Decide, Invoke, Observe, Start, Timer
 from concur.errors import BadInput
 from concur.faults.timeline import FaultSpan, describe_fault
 from concur.machines import machine
-from concur.manual.render import Renderer
 from concur.plot.recorder import NEVER, Arrow, DiagramRecorder
 from concur.simulate.trace import Header, lines
+from concur.stepping.render import Renderer
 
 SLACK_NS = 10_000_000
 """Allowance for disk syncs and queues between the steps that send and handle a message."""

@@ -30,8 +30,8 @@ from concur.effects import (
 from concur.errors import BadInput
 from concur.faults.catalogue import hosts_of
 from concur.faults.timeline import FaultSpan, describe_fault
-from concur.manual.render import Renderer
 from concur.simulate.trace import Recorder
+from concur.stepping.render import Renderer
 
 if TYPE_CHECKING:
     from concur.simulate.hosts import Envelope, NodeSlot

@@ -12,9 +12,9 @@
 docs/testing.md has an example of each.
 """
 
-from concur.manual.cluster import Cluster, Violated
-from concur.manual.reach import Handler, Reach
-from concur.manual.transcripts import run_transcript
+from concur.stepping.cluster import Cluster, Violated
+from concur.stepping.reach import Handler, Reach
+from concur.stepping.transcripts import run_transcript
 from concur.testing.check import (
     CHECKS,
     CheckSkipped,

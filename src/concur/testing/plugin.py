@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from concur.errors import BadInput
-from concur.manual.transcripts import FOLDER, run_transcript
+from concur.stepping.transcripts import FOLDER, run_transcript
 
 if TYPE_CHECKING:
     from concur.simulate.simulation import Simulation

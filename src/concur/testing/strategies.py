@@ -25,9 +25,9 @@ from concur.base import Parameter, Protocol
 from concur.errors import BadInput
 from concur.faults.kinds import KINDS, Topology, Window
 from concur.faults.schedule import Schedule, topology_of
-from concur.manual.cluster import Cluster
 from concur.protocols import as_protocol
 from concur.quorums import Quorums, fast, flexible, grid, joint, majority, weighted
+from concur.stepping.cluster import Cluster
 
 try:
     from hypothesis import strategies as st

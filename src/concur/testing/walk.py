@@ -17,8 +17,6 @@ from concur.errors import BadInput
 from concur.histories import History, Verdict
 from concur.histories.declared import check_declared, needs_registers
 from concur.machines import Machine, machine
-from concur.manual.cluster import Cluster, InFlight, NodeSlot, Violated, Watcher
-from concur.manual.reach import Reach
 from concur.messages import Command, encode
 from concur.node import SECOND
 from concur.parts.membership import order_body
@@ -27,6 +25,8 @@ from concur.parts.transfer import TakeSnapshot
 from concur.protocols import as_protocol
 from concur.runtime.durable import loses_state
 from concur.runtime.tolerance import is_tolerated
+from concur.stepping.cluster import Cluster, InFlight, NodeSlot, Violated, Watcher
+from concur.stepping.reach import Reach
 from concur.workloads import default_machine, default_workload, require_served
 
 NEAR = 12

@@ -4,10 +4,10 @@ from typing import Any
 
 from concur.effects import Deliver, Ok
 from concur.machines.kv import KeyValue
-from concur.manual.cluster import Cluster
 from concur.node import seconds
 from concur.protocols.epaxos import EPaxos
 from concur.protocols.epaxos.messages import COMMITTED
+from concur.stepping.cluster import Cluster
 
 
 class Scenario:

@@ -9,13 +9,13 @@ from typing import Any
 from concur.effects import Deliver, Ok
 from concur.machines import Register
 from concur.machines.register import Write
-from concur.manual.cluster import Cluster, InFlight
 from concur.messages import Message
 from concur.node import SECOND
 from concur.parts.client import Request
 from concur.protocols.mu import Mu
 from concur.protocols.mu.cells import Granted
 from concur.sessions import opening
+from concur.stepping.cluster import Cluster, InFlight
 
 
 class Scenario(Cluster):

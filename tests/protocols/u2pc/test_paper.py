@@ -3,9 +3,9 @@
 import pytest
 
 from concur.effects import Definite, Indefinite
-from concur.manual.cluster import Violated
 from concur.parts.transactions.messages import Get, Prepare, Resolve, Status
 from concur.protocols.u2pc import U2PC, Unlock
+from concur.stepping.cluster import Violated
 from tests.mutants.transactions import AbortsEarly
 from tests.protocols.transactions import Shards
 

@@ -6,7 +6,6 @@ from typing import Any, ClassVar
 from concur.effects import Ok, Outcome, Start, Timer
 from concur.machines import KeyValue
 from concur.machines.kv import Get, Put
-from concur.manual.cluster import Cluster, InFlight
 from concur.messages import encode
 from concur.node import on, seconds
 from concur.parts.membership import Order
@@ -14,6 +13,7 @@ from concur.parts.switching import SwitchOrder
 from concur.protocols.virtual_log import VirtualLog
 from concur.protocols.virtual_log.chain import Segment
 from concur.protocols.virtual_log.replica import Replica
+from concur.stepping.cluster import Cluster, InFlight
 
 KV = KeyValue()
 LOGLETS = VirtualLog.tags.loglets

@@ -290,7 +290,7 @@ def _aligned(rows: list[list[str]]) -> list[str]:
 
 def readable(example: "Counterexample") -> tuple[str, ...]:
     """Return the event labels, with messages and commands rendered as in transcripts."""
-    from concur.manual.render import Renderer
+    from concur.stepping.render import Renderer
     from concur.verify.nodes.step import Packet
 
     renderer = Renderer(example.scenario.replicated)

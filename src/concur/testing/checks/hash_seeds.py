@@ -18,8 +18,8 @@ import msgspec
 import concur
 from concur.base import Protocol
 from concur.effects import Effect, Event
-from concur.manual.cluster import Violated
 from concur.simulate.simulation import Simulation
+from concur.stepping.cluster import Violated
 from concur.testing.checks.subject import Subject
 from concur.testing.walk import Walk
 from concur.workloads import default_machine, default_workload

@@ -11,10 +11,10 @@ import msgspec
 
 from concur.effects import Effect, Event, Multicast, Persist, Send
 from concur.logs import Log
-from concur.manual.cluster import Cluster, NodeSlot
 from concur.messages import Codec, Message, check_value, encode
 from concur.node import Config, Node
 from concur.status import status_problem
+from concur.stepping.cluster import Cluster, NodeSlot
 from concur.values import Map, Set
 
 MESSAGE_BYTES_MAX = 64 << 20

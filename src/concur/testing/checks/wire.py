@@ -29,9 +29,9 @@ from concur.effects import (
 )
 from concur.errors import BadInput
 from concur.logs import Log
-from concur.manual.cluster import Cluster, NodeSlot, Violated
 from concur.messages import Codec, Message, check_value, encode
 from concur.node import Node
+from concur.stepping.cluster import Cluster, NodeSlot, Violated
 from concur.testing.checks.steps import same
 from concur.testing.checks.subject import REPLICAS_TRIED, Subject
 from concur.testing.walk import Walk

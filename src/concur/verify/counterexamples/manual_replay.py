@@ -1,6 +1,6 @@
 """Replay a counterexample in a manually driven cluster, and compare it with the model checker.
 
-The cluster (`concur.manual.cluster`) is the driver that transcripts and conformance checks use. The
+The cluster (`concur.stepping.cluster`) is the driver that transcripts and conformance checks use. The
 counterexample supplies all nondeterminism: which message arrives, which timer fires, the results of
 `choose` and the clock readings. After each event, every node is compared field by field with its
 state in the model checker.
@@ -21,9 +21,9 @@ from concur.effects import (
     TurnEnd,
 )
 from concur.errors import BadInput
-from concur.manual.cluster import Cluster, InFlight, NodeSlot, Violated, Watcher
-from concur.manual.render import Renderer
 from concur.messages import encode
+from concur.stepping.cluster import Cluster, InFlight, NodeSlot, Violated, Watcher
+from concur.stepping.render import Renderer
 from concur.verify.counterexamples.replay import ReplayMismatch, TraceState
 from concur.verify.nodes.clients import ClientHost
 from concur.verify.nodes.clocks import READING_PREFIX, TICK_NS

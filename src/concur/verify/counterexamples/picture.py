@@ -14,8 +14,6 @@ from concur._internal.drawing.palette import style_of
 from concur._internal.output import check_target, write_whole
 from concur.effects import Complete, Decide, Effect, Event, Invoke, Observe, Ok, Start, Timer
 from concur.errors import BadInput
-from concur.manual.cluster import Cluster, NodeSlot
-from concur.manual.render import Renderer
 from concur.plot.diagram import BROKEN, draw
 from concur.plot.recorder import (
     DECIDED,
@@ -27,6 +25,8 @@ from concur.plot.recorder import (
     Mark,
     Span,
 )
+from concur.stepping.cluster import Cluster, NodeSlot
+from concur.stepping.render import Renderer
 from concur.verify.counterexamples.manual_replay import ReplayCluster, step_through
 from concur.verify.counterexamples.replay import TraceState
 from concur.verify.counterexamples.transcript import conclusion, headline, transcript

@@ -1,4 +1,4 @@
-"""Print a counterexample in the transcript format of `concur.manual.transcripts`.
+"""Print a counterexample in the transcript format of `concur.stepping.transcripts`.
 
 Each event is a block with a command, a separator and the nodes' effects. A step's changes to
 volatile fields are listed too ("now role = ..."), because many bugs leave no trace on disk. The
@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 from concur._internal.plural import counted
 from concur.effects import Effect, Event, Persist, TurnEnd
 from concur.histories import check, explain
-from concur.manual.cluster import Cluster, NodeSlot
-from concur.manual.render import Renderer
-from concur.manual.transcripts import RULE
 from concur.node import Node
+from concur.stepping.cluster import Cluster, NodeSlot
+from concur.stepping.render import Renderer
+from concur.stepping.transcripts import RULE
 from concur.verify.counterexamples.manual_replay import ReplayCluster, step_through
 from concur.verify.counterexamples.replay import TraceState
 from concur.verify.nodes.histories import Checker

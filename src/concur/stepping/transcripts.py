@@ -36,13 +36,13 @@ from concur.base import Protocol, parse_parameter, parse_value
 from concur.effects import Complete, Decide, Effect, Event, TurnEnd
 from concur.errors import BadInput
 from concur.machines import machine
-from concur.manual.cluster import Cluster, InFlight, NodeSlot, Violated
-from concur.manual.reach import Reach
-from concur.manual.render import Renderer
 from concur.messages import encode
 from concur.node import SECOND
 from concur.parts.switching import make_order
 from concur.protocols import protocol
+from concur.stepping.cluster import Cluster, InFlight, NodeSlot, Violated
+from concur.stepping.reach import Reach
+from concur.stepping.render import Renderer
 
 FOLDER = "transcripts"
 """Text files in folders of this name are transcripts."""

@@ -44,7 +44,6 @@ from concur.effects import (
 )
 from concur.errors import Picklable
 from concur.machines import Machine
-from concur.manual.reach import Reach
 from concur.messages import Message
 from concur.node import Config, Node
 from concur.parts.membership import OPERATOR
@@ -54,6 +53,7 @@ from concur.runtime.addresses import address, placement, recipients
 from concur.runtime.durable import apply_record, loses_state, restored, start_kind
 from concur.runtime.tolerance import tier_hosts, tiers_of
 from concur.status import RECOVERED
+from concur.stepping.reach import Reach
 
 Key = tuple[str, TimerName]
 """A timer's identity: the path from the root to the node that set it, and its name."""
