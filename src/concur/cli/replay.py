@@ -13,8 +13,8 @@ from concur.errors import BadInput
 
 if TYPE_CHECKING:
     from concur.base import Protocol
+    from concur.diagrams.recorder import Bound, DiagramRecorder
     from concur.node import Config
-    from concur.plot.recorder import Bound, DiagramRecorder
     from concur.simulate.trace import Header, Replay
 
 EXAMPLES = """Examples:
@@ -156,8 +156,8 @@ def replay(
     Exit status 1 if the run differs from its trace, unless a diagram was drawn from the file.
     """
     from concur.cli.terminal import err, print_json
-    from concur.plot.recorded import TraceFileRecorder
-    from concur.plot.recorder import DiagramRecorder
+    from concur.diagrams.recorded import TraceFileRecorder
+    from concur.diagrams.recorder import DiagramRecorder
     from concur.simulate.trace import Recorder, Replay, read_header
     from concur.simulate.trace import replay as run
     from concur.verify.counterexamples.files import is_counterexample
@@ -260,7 +260,7 @@ def _why_not_runnable(header: "Header", given: "Protocol | None") -> str:
 
 def _read(trace: Path, stop_at: int | None, keep: int) -> FromFile:
     """Read a trace up to step `stop_at`, and keep the last `keep` lines. Raises BadInput."""
-    from concur.plot.recorded import parse_step
+    from concur.diagrams.recorded import parse_step
     from concur.simulate.trace import lines
 
     steps = 0
@@ -329,7 +329,7 @@ def _check_range(
 
 
 def _check_nodes(header: "Header", given: "Protocol | None", names: tuple[str, ...]) -> None:
-    from concur.plot.recorder import CLIENTS, reject_node
+    from concur.diagrams.recorder import CLIENTS, reject_node
 
     config = _config(header, given)
     known = [id for _, ids in config.roles for id in ids]
@@ -359,7 +359,7 @@ UNITS_NS = {"s": 10**9, "ms": 10**6, "us": 10**3, "µs": 10**3, "ns": 1}
 
 
 def _bound(option: str, text: str | None) -> "Bound | None":
-    from concur.plot.recorder import Bound
+    from concur.diagrams.recorder import Bound
 
     if text is None:
         return None
@@ -381,7 +381,7 @@ def _names(option: str, lists: list[str] | None) -> tuple[str, ...]:
 
 
 def _draw(done: "Replay", collector: "DiagramRecorder", path: Path) -> None:
-    from concur.plot.diagram import draw, write_diagram
+    from concur.diagrams.diagram import draw, write_diagram
 
     data = collector.contents()
     header = done.header

@@ -393,7 +393,7 @@ def _check_outputs(
     """Raise BadInput now if a result could not be written or run after the search."""
     if html is not None:
         from concur._internal.output import check_target
-        from concur.plot.canvas import require_matplotlib
+        from concur.diagrams.canvas import require_matplotlib
 
         require_matplotlib()
         check_target("report", html)

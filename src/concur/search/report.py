@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING
 from concur._internal.drawing.palette import INK, MUTED, looks
 from concur.comparison.formatting import figure
 from concur.comparison.report.page import document, reproduce, section
-from concur.errors import BadInput
-from concur.plot.canvas import (
+from concur.diagrams.canvas import (
     WIDE_IN,
     WITH_PYPLOT,
     Chart,
@@ -18,6 +17,7 @@ from concur.plot.canvas import (
     short,
     svg,
 )
+from concur.errors import BadInput
 from concur.search import recommendation as words
 from concur.search.objective import shown, value_of
 from concur.search.results import SearchResult, Trial

@@ -11,8 +11,7 @@ from concur._internal.drawing.palette import FAULT, INK, MUTED, PAPER, Look, loo
 from concur.comparison.formatting import figure, numbered
 from concur.comparison.results import Results, Row
 from concur.comparison.run import BINS, latency_ms
-from concur.errors import BadInput
-from concur.plot.canvas import (
+from concur.diagrams.canvas import (
     FONT,
     HALF_IN,
     WIDE_IN,
@@ -24,6 +23,7 @@ from concur.plot.canvas import (
     require_matplotlib,
     short,
 )
+from concur.errors import BadInput
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

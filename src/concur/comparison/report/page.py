@@ -26,7 +26,7 @@ from concur.comparison.formatting import (
 )
 from concur.comparison.report import charts
 from concur.comparison.results import Results, Row, rank_groups
-from concur.plot.canvas import Chart, require_matplotlib, svg
+from concur.diagrams.canvas import Chart, require_matplotlib, svg
 from concur.properties import STANDARD
 from concur.simulate.liveness import PROPERTY
 from concur.simulate.named_metrics import FRESHNESS, METRICS, TRANSACTIONAL

@@ -1,6 +1,6 @@
 """Draw a counterexample as a space-time diagram, with one vertical line for each node.
 
-`concur.plot.diagram` does the drawing, as for simulated runs. The vertical axis is the order of
+`concur.diagrams.diagram` does the drawing, as for simulated runs. The vertical axis is the order of
 events, not time. A message that never arrives does not contribute to the violation, so only its
 start is drawn.
 """
@@ -12,10 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 from concur._internal.drawing.palette import style_of
 from concur._internal.output import check_target, write_whole
-from concur.effects import Complete, Decide, Effect, Event, Invoke, Observe, Ok, Start, Timer
-from concur.errors import BadInput
-from concur.plot.diagram import BROKEN, draw
-from concur.plot.recorder import (
+from concur.diagrams.diagram import BROKEN, draw
+from concur.diagrams.recorder import (
     DECIDED,
     ITEMS_MAX,
     NEVER,
@@ -25,6 +23,8 @@ from concur.plot.recorder import (
     Mark,
     Span,
 )
+from concur.effects import Complete, Decide, Effect, Event, Invoke, Observe, Ok, Start, Timer
+from concur.errors import BadInput
 from concur.stepping.cluster import Cluster, NodeSlot
 from concur.stepping.render import Renderer
 from concur.verify.counterexamples.manual_replay import ReplayCluster, step_through

@@ -18,8 +18,8 @@ from pathlib import Path
 from concur._internal.drawing.layout import FONT, WIDE, Heights, Labels, Point, letters, width
 from concur._internal.drawing.palette import style_of
 from concur._internal.output import write_whole
+from concur.diagrams.recorder import DECIDED, NEVER, Arrow, DiagramData, Mark, Span
 from concur.faults.timeline import FaultSpan
-from concur.plot.recorder import DECIDED, NEVER, Arrow, DiagramData, Mark, Span
 
 LEFT, TOP = 92.0, 104.0
 """Margins in pixels: for the times on the left, and for the title and node names at the top."""

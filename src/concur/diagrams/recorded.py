@@ -13,11 +13,11 @@ from typing import Annotated, Any
 import msgspec
 
 from concur._internal.inputs import parse_json
+from concur.diagrams.recorder import NEVER, Arrow, DiagramRecorder
 from concur.effects import Complete, Decide, Invoke, Observe, Start, Timer
 from concur.errors import BadInput
 from concur.faults.timeline import FaultSpan, describe_fault
 from concur.machines import machine
-from concur.plot.recorder import NEVER, Arrow, DiagramRecorder
 from concur.simulate.trace import Header, lines
 from concur.stepping.render import Renderer
 
