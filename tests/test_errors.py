@@ -13,7 +13,7 @@ from concur.embedded.objects.stored import Record
 from concur.errors import BadInput, CommandRefused
 from concur.honu.errors import PeerTimeout
 from concur.machines import MachineError
-from concur.machines.redis_values import WrongType
+from concur.machines.redis.values import WrongType
 from concur.simulate.simulation import Failed
 from concur.stepping.cluster import Violated
 

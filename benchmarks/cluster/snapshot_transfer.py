@@ -14,7 +14,7 @@ from concur._internal.gc_pause import gc_paused
 from concur._internal.steps import advance
 from concur.effects import Snapshot
 from concur.machines import Batch, Redis
-from concur.machines.keyspace import Keyspace, bind
+from concur.machines.redis.keyspace import Keyspace, bind
 from concur.messages import digest
 from concur.parts.snapshot_decoder import decode_steps
 from concur.parts.transfer import encode_snapshot

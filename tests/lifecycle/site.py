@@ -10,7 +10,7 @@ from dataclasses import replace
 from random import Random
 
 from concur.machines import Redis
-from concur.machines.redis_commands import KeysLike
+from concur.machines.redis.commands import KeysLike
 from concur.serve.backup.file import verify
 from concur.serve.config import toml
 from concur.serve.net.addresses import split_address

@@ -23,7 +23,7 @@ from concur.machines import (
     machine,
     redis,
 )
-from concur.machines.keyspace import bind
+from concur.machines.redis.keyspace import bind
 from concur.machines.sampling import Sampler
 from tests.machines.quick_check import quick_check
 from tests.scale import scaled

@@ -11,11 +11,12 @@ from concur._internal.rng import Stream
 from concur.embedded.machine import Embedded
 from concur.embedded.objects import stored
 from concur.embedded.objects.execution import MissingCode
-from concur.machines import Batch, CheckFailed, Redis, all_machines, check_machine, key_table
+from concur.machines import Batch, CheckFailed, Redis, all_machines, check_machine
 from concur.machines import coordination as c
 from concur.machines import redis as m
 from concur.machines.digest import digest_of, digest_steps
 from concur.machines.queue import Dequeue, Enqueue, Queue
+from concur.machines.redis import key_table
 from concur.machines.sampling import Sampler
 from concur.values import Map
 from tests.embedded.objects.bank import Bank

@@ -9,11 +9,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from concur.errors import BadInput
-from concur.machines import Batch, Redis, frames, key_table, keyspace
+from concur.machines import Batch, Redis, frames
 from concur.machines import redis as m
-from concur.machines.key_table import page_of
-from concur.machines.keyspace import Keyspace, bind, bind_all
-from concur.machines.redis_values import Hash
+from concur.machines.redis import key_table, keyspace
+from concur.machines.redis.key_table import page_of
+from concur.machines.redis.keyspace import Keyspace, bind, bind_all
+from concur.machines.redis.values import Hash
 from concur.values import Map
 from tests.scale import scaled
 

@@ -8,7 +8,7 @@ from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST
 from concur.machines import Batch, MachineError, Redis
 from concur.machines import redis as r
 from concur.machines.batch import Checked
-from concur.machines.keyspace_snapshot import MAGIC
+from concur.machines.redis.snapshot import MAGIC
 from concur.messages import Command, encode
 from concur.serve.ops.readiness import PROBE
 from concur.sessions import NotUnderstood, Sessions, opening

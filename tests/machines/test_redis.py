@@ -11,8 +11,7 @@ from hypothesis import strategies as st
 
 from concur.errors import BadInput
 from concur.histories import History, check
-from concur.machines import MachineError, Redis, keyspace, machine
-from concur.machines.globs import Glob, glob
+from concur.machines import MachineError, Redis, machine
 from concur.machines.redis import (
     KEY_LENGTH_MAX,
     LENGTH_MAX,
@@ -40,7 +39,9 @@ from concur.machines.redis import (
     SetWith,
     StrLen,
     Tick,
+    keyspace,
 )
+from concur.machines.redis.globs import Glob, glob
 from tests.scale import scaled
 
 REDIS = Redis()

@@ -6,10 +6,11 @@ from typing import Any
 
 import pytest
 
-from concur.machines import MachineError, keyspace
+from concur.machines import MachineError
 from concur.machines import redis as m
-from concur.machines.redis_commands import MESSAGES_BYTES_MAX
-from concur.machines.redis_transactions import MOVABLE, digest, refresh
+from concur.machines.redis import keyspace
+from concur.machines.redis.commands import MESSAGES_BYTES_MAX
+from concur.machines.redis.transactions import MOVABLE, digest, refresh
 from concur.messages import encode
 from tests.machines.test_redis import REDIS, results
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 from concur.effects import Definite, Indefinite, Ok, Outcome
-from concur.machines.keyspace import due
+from concur.machines.redis.keyspace import due
 from concur.serve.redis import MACHINE, Gateway
 from concur.serve.redis.connection import RespConnection
 

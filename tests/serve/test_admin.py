@@ -15,8 +15,8 @@ from redis.asyncio import Redis
 
 from concur.effects import Ok
 from concur.errors import BadInput
-from concur.machines.keyspace import Keyspace, bind
 from concur.machines.kv import Put
+from concur.machines.redis.keyspace import Keyspace, bind
 from concur.parts.client import Request
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.paxos import Paxos

@@ -13,8 +13,8 @@ from concur.errors import CommandRefused, ConcurError
 from concur.features import COLLECTIONS
 from concur.machines import Adaptor, Batch, KeyValue, Redis
 from concur.machines.digest import digest_of
-from concur.machines.keyspace import bind
 from concur.machines.kv import Get, Put
+from concur.machines.redis.keyspace import bind
 from concur.machines.sampling import Sampler
 from concur.messages import Command, digest, encode
 from concur.protocols import all_protocols

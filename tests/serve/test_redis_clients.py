@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from concur.effects import Ok
-from concur.machines.keyspace import due
+from concur.machines.redis.keyspace import due
 from concur.serve.redis import MACHINE, Gateway, RedisServer
 from tests.scale import scaled
 from tests.serve.gateways import Rig, request, wall_ms

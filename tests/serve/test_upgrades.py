@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from concur.errors import BadInput, CommandRefused, IndefiniteError
 from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST
 from concur.machines import Batch
-from concur.machines.keyspace_snapshot import MAGIC
 from concur.machines.kv import KeyValue, Put
 from concur.machines.redis import Get, HashLength, HashSet, Set
+from concur.machines.redis.snapshot import MAGIC
 from concur.messages import encode
 from concur.protocols.raft.messages import AppendEntries
 from concur.serve import releases

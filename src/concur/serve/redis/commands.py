@@ -12,8 +12,8 @@ import msgspec
 
 from concur.machines import redis as m
 from concur.machines.base import INT_MAX, INT_MIN
-from concur.machines.globs import glob
-from concur.machines.redis_values import to_integer
+from concur.machines.redis.globs import glob
+from concur.machines.redis.values import to_integer
 from concur.messages import encode
 from concur.serve.redis import replies as r
 from concur.serve.redis.replies import Shape

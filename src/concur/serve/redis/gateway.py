@@ -16,7 +16,7 @@ from typing import Any
 from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import BadInput
 from concur.machines import Batch, MachineError, Redis
-from concur.machines.keyspace import Keyspace
+from concur.machines.redis.keyspace import Keyspace
 from concur.serve.batch_pacer import Lane, Later, Soon
 from concur.serve.ops.profiler import framed
 from concur.serve.redis.connection import RespConnection

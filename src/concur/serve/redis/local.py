@@ -19,9 +19,9 @@ import msgspec
 
 import concur
 from concur.machines import redis as m
-from concur.machines.globs import glob
-from concur.machines.keyspace import database, key_counts
-from concur.machines.redis_transactions import digest
+from concur.machines.redis.globs import glob
+from concur.machines.redis.keyspace import database, key_counts
+from concur.machines.redis.transactions import digest
 from concur.messages import encode
 from concur.serve.redis.commands import (
     COMMANDS,

@@ -9,7 +9,7 @@ after its confirmation and none from before its request, however far that replic
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from concur.machines.globs import Glob
+from concur.machines.redis.globs import Glob
 from concur.serve.redis.resp import NIL, bulk, integer, push
 
 if TYPE_CHECKING:

@@ -2,7 +2,7 @@
 
 The runner works in rounds. It takes the local replica's state and evaluates the waiting scripts one
 after another, each on the result of the previous one, so that scripts of one gateway do not
-conflict. One `Commit` then carries the commands of them all (`concur.machines.redis_transactions`).
+conflict. One `Commit` then carries the commands of them all (`concur.machines.redis.transactions`).
 Scripts that read something stale are evaluated again in the next round, with the current values
 that the commit returned. No client sees a script's result before the cluster has confirmed
 what the script read.
@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any
 
 from concur.machines import MachineError, Redis, Refused
 from concur.machines import redis as m
-from concur.machines.keyspace import Keyspace, advance, database, key_counts, value_at
-from concur.machines.redis_commands import Call
-from concur.machines.redis_transactions import (
+from concur.machines.redis.commands import Call
+from concur.machines.redis.keyspace import Keyspace, advance, database, key_counts, value_at
+from concur.machines.redis.transactions import (
     MOVABLE,
     Budget,
     digest,

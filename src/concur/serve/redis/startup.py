@@ -10,8 +10,8 @@ import msgspec
 
 from concur.errors import BadInput
 from concur.machines import Redis
-from concur.machines.keyspace import Keyspace, due, has_ttls
 from concur.machines.redis import Tick
+from concur.machines.redis.keyspace import Keyspace, due, has_ttls
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.limits import Limits

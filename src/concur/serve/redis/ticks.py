@@ -15,7 +15,6 @@ from concur.effects import Ok, Outcome
 from concur.errors import BadInput
 from concur.features import ANNOUNCED
 from concur.machines import Batch, Redis
-from concur.machines.keyspace import Keyspace, advance, due
 from concur.machines.redis import (
     DeleteOverdue,
     Exec,
@@ -29,7 +28,8 @@ from concur.machines.redis import (
     SetWith,
     Tick,
 )
-from concur.machines.redis_transactions import bodies_of, member
+from concur.machines.redis.keyspace import Keyspace, advance, due
+from concur.machines.redis.transactions import bodies_of, member
 from concur.serve.batch_pacer import Done
 from concur.serve.gate import Gate
 from concur.serve.submission import Submit

@@ -28,9 +28,9 @@ from hashlib import sha256
 import msgspec
 from msgspec.structs import replace
 
-from concur.machines.key_table import PAGES, KeyTable, page_of
-from concur.machines.pages import Expiring
-from concur.machines.redis_values import Shared, Value
+from concur.machines.redis.key_table import PAGES, KeyTable, page_of
+from concur.machines.redis.pages import Expiring
+from concur.machines.redis.values import Shared, Value
 from concur.values import Map
 
 EXPIRY_SHIFT = 6

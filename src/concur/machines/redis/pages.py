@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from concur.machines.redis_values import Value
+from concur.machines.redis.values import Value
 
 LOOSE: Any = object()
 

@@ -8,12 +8,12 @@ from collections.abc import Callable
 from itertools import chain
 from typing import Any, TypeVar
 
-from concur.machines import redis_commands as commands
 from concur.machines.base import Refused
-from concur.machines.globs import glob
-from concur.machines.keyspace import Keyspace, rebind, unbind, value_at
-from concur.machines.redis_commands import ELEMENTS_MAX, MATCH_COST_MAX, REPLY_LENGTH_MAX
-from concur.machines.redis_values import Hash, List, WrongType, add_float, add_integer
+from concur.machines.redis import commands
+from concur.machines.redis.commands import ELEMENTS_MAX, MATCH_COST_MAX, REPLY_LENGTH_MAX
+from concur.machines.redis.globs import glob
+from concur.machines.redis.keyspace import Keyspace, rebind, unbind, value_at
+from concur.machines.redis.values import Hash, List, WrongType, add_float, add_integer
 from concur.values import Map
 
 T = TypeVar("T", Hash, List)

@@ -19,9 +19,19 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from concur.errors import BadInput
-from concur.machines import redis_commands as commands
 from concur.machines.base import Machine, Refused
-from concur.machines.keyspace import (
+from concur.machines.redis import commands
+from concur.machines.redis.collections import TOO_LONG, Applied
+from concur.machines.redis.commands import (
+    ELEMENTS_MAX,
+    REPLY_LENGTH_MAX,
+    SCRIPTS,
+    WALKS_MAX,
+    WRITTEN_MAX,
+    Call,
+    InDatabase,
+)
+from concur.machines.redis.keyspace import (
     Keyspace,
     bind,
     database,
@@ -31,17 +41,7 @@ from concur.machines.keyspace import (
     with_database,
     with_shared,
 )
-from concur.machines.redis_collections import TOO_LONG, Applied
-from concur.machines.redis_commands import (
-    ELEMENTS_MAX,
-    REPLY_LENGTH_MAX,
-    SCRIPTS,
-    WALKS_MAX,
-    WRITTEN_MAX,
-    Call,
-    InDatabase,
-)
-from concur.machines.redis_values import Claim, Hash, Value
+from concur.machines.redis.values import Claim, Hash, Value
 from concur.messages import decode, encode
 
 CLAIMS_MAX, CLAIMED_KEYS_MAX = 64, 512

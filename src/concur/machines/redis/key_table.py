@@ -2,7 +2,7 @@
 
 A Python object for each key and value would more than double their size, and saving, loading,
 freeing and garbage collection would have to visit every one. The table therefore assigns each key
-to one of `PAGES` pages by checksum. A page is one byte string (`concur.machines.pages`). Snapshots
+to one of `PAGES` pages by checksum. A page is one byte string (`concur.machines.redis.pages`). Snapshots
 hold the pages as they are, and SCAN visits them in a fixed order.
 
 A read searches a page and a write copies it, which is slower than a `Map`. The values of the first
@@ -17,8 +17,8 @@ from zlib import crc32
 
 import msgspec
 
-from concur.machines.pages import LOOSE, Expiring, exchange, find, keys_of
-from concur.machines.redis_values import Value
+from concur.machines.redis.pages import LOOSE, Expiring, exchange, find, keys_of
+from concur.machines.redis.values import Value
 from concur.values import Map
 
 PAGES = 1 << 16

@@ -18,10 +18,10 @@ from msgspec.structs import replace
 from concur._internal.steps import finish
 from concur.errors import BadInput
 from concur.machines.frames import FRAME_ITEMS, FrameReader, join_frames, slices
-from concur.machines.key_table import PAGES, KeyTable, page_of
-from concur.machines.keyspace import Keyspace, bind, expiry_bucket, with_database
-from concur.machines.pages import Expiring, survey
-from concur.machines.redis_values import Shared, Value
+from concur.machines.redis.key_table import PAGES, KeyTable, page_of
+from concur.machines.redis.keyspace import Keyspace, bind, expiry_bucket, with_database
+from concur.machines.redis.pages import Expiring, survey
+from concur.machines.redis.values import Shared, Value
 from concur.messages import decode, encode
 from concur.values import Map
 

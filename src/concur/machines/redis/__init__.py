@@ -5,7 +5,7 @@ is distinct from an empty value. Errors use Redis's wording, and the gateway for
 clients.
 
 **Time comes from the log.** Replicas never read a clock. A `Tick` command carries the time, and
-TTLs count from the last tick (see `concur.machines.keyspace`). A key therefore expires at the same
+TTLs count from the last tick (see `concur.machines.redis.keyspace`). A key therefore expires at the same
 log position on every replica, and histories stay linearizable however wrong the clocks are. Clock
 skew can only shorten or lengthen a TTL, by at most the skew.
 
@@ -24,38 +24,9 @@ from msgspec.structs import replace
 from concur import features
 from concur.errors import BadInput
 from concur.machines.base import Machine, Refused
-from concur.machines.globs import glob
-from concur.machines.keyspace import (
-    Keyspace,
-    advance,
-    bind,
-    bind_all,
-    cleared,
-    database,
-    due,
-    expiry_at,
-    key_counts,
-    plain_strings,
-    rebind,
-    settle,
-    stamp_of,
-    unbind,
-    value_at,
-    walk,
-    watch,
-    with_database,
-    with_shared,
-)
-from concur.machines.keyspace_digest import contents
-from concur.machines.keyspace_snapshot import (
-    from_snapshot,
-    from_snapshot_steps,
-    to_snapshot,
-    to_version_1,
-)
-from concur.machines.redis_collections import APPLY as COLLECTIONS
-from concur.machines.redis_collections import TOO_COSTLY, bounded
-from concur.machines.redis_commands import (
+from concur.machines.redis.collections import APPLY as COLLECTIONS
+from concur.machines.redis.collections import TOO_COSTLY, bounded
+from concur.machines.redis.commands import (
     COUNT_MAX,
     DATABASES,
     ELEMENTS_MAX,
@@ -124,7 +95,36 @@ from concur.machines.redis_commands import (
     TypeOf,
     Watch,
 )
-from concur.machines.redis_transactions import (
+from concur.machines.redis.digest import contents
+from concur.machines.redis.globs import glob
+from concur.machines.redis.keyspace import (
+    Keyspace,
+    advance,
+    bind,
+    bind_all,
+    cleared,
+    database,
+    due,
+    expiry_at,
+    key_counts,
+    plain_strings,
+    rebind,
+    settle,
+    stamp_of,
+    unbind,
+    value_at,
+    walk,
+    watch,
+    with_database,
+    with_shared,
+)
+from concur.machines.redis.snapshot import (
+    from_snapshot,
+    from_snapshot_steps,
+    to_snapshot,
+    to_version_1,
+)
+from concur.machines.redis.transactions import (
     Budget,
     bodies_of,
     commit,
@@ -133,7 +133,7 @@ from concur.machines.redis_transactions import (
     run_calls,
     unwrap,
 )
-from concur.machines.redis_values import (
+from concur.machines.redis.values import (
     NOT_AN_INTEGER,
     Channels,
     WrongType,

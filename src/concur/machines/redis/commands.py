@@ -17,7 +17,7 @@ PATTERN_LENGTH_MAX = 1 << 10
 """Maximum bytes in a glob pattern."""
 
 MATCH_COST_MAX = 1 << 25
-"""Maximum pattern-matching work of one command, as counted by `concur.machines.globs.Glob.cost`.
+"""Maximum pattern-matching work of one command, as counted by `concur.machines.redis.globs.Glob.cost`.
 
 It bounds how long the command blocks all others.
 """
@@ -355,7 +355,7 @@ class Stamps(_Level2, frozen=True):
 
 
 class Commit(_Level2, frozen=True):
-    """Commit scripts that were evaluated elsewhere (see `concur.machines.redis_transactions`).
+    """Commit scripts that were evaluated elsewhere (see `concur.machines.redis.transactions`).
 
     Returns `(outcomes, fresh)`. An attempt's outcome is None if a guard failed, True if another
     gateway has claimed its keys, False if it read a stale value, or else a result as of `ExecIf`.

@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from typing import Any
 
 from concur.machines.digest import entries
-from concur.machines.key_table import PACKED_BYTES_MAX, page_of
-from concur.machines.keyspace import EXPIRY_SHARDS, EXPIRY_SHIFT, Keyspace
-from concur.machines.pages import LOOSE, Expiring, exchange, find, keys_of
-from concur.machines.redis_values import Hash, List
+from concur.machines.redis.key_table import PACKED_BYTES_MAX, page_of
+from concur.machines.redis.keyspace import EXPIRY_SHARDS, EXPIRY_SHIFT, Keyspace
+from concur.machines.redis.pages import LOOSE, Expiring, exchange, find, keys_of
+from concur.machines.redis.values import Hash, List
 
 VERSION = 1
 """Increase it whenever equal contents would give other items than in the last release."""
