@@ -4,6 +4,7 @@ import importlib
 import inspect
 import json
 import pkgutil
+import sys
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,8 @@ from concur.protocols.raft.replica import Replica
 from tests.cli.helpers import concur
 
 API = json.loads(Path(__file__).with_name("api.json").read_text())
+
+pytestmark = pytest.mark.filterwarnings("ignore:concur.* has moved to:DeprecationWarning")
 
 
 def missing_parameters(name, released):
@@ -51,6 +54,22 @@ def test_an_old_path_is_the_same_module_as_the_new_one():
         module = importlib.import_module(f"concur.{old}")
         assert module is importlib.import_module(f"concur.{new}")
         assert module.__spec__.name == f"concur.{new}"
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [("concur.score.run", "concur.comparison.run"), ("concur.card", "concur._internal.card")],
+)
+def test_an_old_path_warns_the_importer_and_names_the_new_one(monkeypatch, old, new):
+    monkeypatch.delitem(sys.modules, old, raising=False)
+    with pytest.warns(DeprecationWarning, match=f"{old} has moved to {new}$") as caught:
+        __import__(old)
+    assert caught[-1].filename == __file__
+
+
+def test_an_unknown_module_of_a_moved_package_is_not_found():
+    with pytest.raises(ModuleNotFoundError, match=r"concur\.score\.nothing"):
+        importlib.import_module("concur.score.nothing")
 
 
 @pytest.mark.parametrize("command", API["commands"])

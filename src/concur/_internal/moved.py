@@ -1,11 +1,13 @@
 """Keep the released paths of moved modules, and the released names of nodes' members, working.
 
-Importing an old path yields the module at the new path, not a copy of it.
+Importing an old path warns, and yields the module at the new path, not a copy of it.
 """
 
 import importlib
 import sys
+import warnings
 from importlib.machinery import ModuleSpec
+from importlib.util import find_spec
 from operator import attrgetter
 from types import FunctionType, ModuleType
 from typing import Any
@@ -162,7 +164,7 @@ MOVED = {
     "verify.walks.endings": "verify.walks.corpus",
     "wording": "_internal.plural",
 }
-"""The new path for each old path, both relative to `concur`."""
+"""The new path for each old path, both relative to `concur`. A package takes its modules along."""
 
 
 RENAMED = {
@@ -210,17 +212,28 @@ def _alias(member: Any, name: str) -> Any:
     return property(attrgetter(name), lambda node, value: setattr(node, name, value))
 
 
+def new_path(name: str) -> str | None:
+    """Return where the module `name` is now, or None if it has not moved."""
+    package, _, old = name.partition(".")
+    if package != "concur":
+        return None
+    if old in MOVED:
+        return f"concur.{MOVED[old]}"
+    parent, _, child = name.rpartition(".")
+    return f"{new}.{child}" if (new := new_path(parent)) else None
+
+
 class Importer:
     """An import hook that resolves the old paths in `MOVED`."""
 
     def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
-        package, _, old = name.partition(".")
-        return ModuleSpec(name, self) if package == "concur" and old in MOVED else None  # type: ignore[arg-type]
+        new = new_path(name)
+        return ModuleSpec(name, self) if new and find_spec(new) else None  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> None:
         return None
 
     def exec_module(self, module: ModuleType) -> None:
-        # `import` returns whatever is in sys.modules after this call.
-        new = MOVED[module.__name__.removeprefix("concur.")]
-        sys.modules[module.__name__] = importlib.import_module(f"concur.{new}")
+        old, new = module.__name__, str(new_path(module.__name__))
+        warnings.warn(f"{old} has moved to {new}", DeprecationWarning, stacklevel=2)
+        sys.modules[old] = importlib.import_module(new)  # `import` returns what is there

@@ -5,9 +5,9 @@ is distinct from an empty value. Errors use Redis's wording, and the gateway for
 clients.
 
 **Time comes from the log.** Replicas never read a clock. A `Tick` command carries the time, and
-TTLs count from the last tick (see `concur.machines.redis.keyspace`). A key therefore expires at the same
-log position on every replica, and histories stay linearizable however wrong the clocks are. Clock
-skew can only shorten or lengthen a TTL, by at most the skew.
+TTLs count from the last tick (see `concur.machines.redis.keyspace`). A key therefore expires at the
+same log position on every replica, and histories stay linearizable however wrong the clocks are.
+Clock skew can only shorten or lengthen a TTL, by at most the skew.
 
 `event` uses the operation names of `kv` where they apply (get, put, append, cas, delete), so a
 history of those operations can be checked against either machine.

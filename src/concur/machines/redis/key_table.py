@@ -2,8 +2,8 @@
 
 A Python object for each key and value would more than double their size, and saving, loading,
 freeing and garbage collection would have to visit every one. The table therefore assigns each key
-to one of `PAGES` pages by checksum. A page is one byte string (`concur.machines.redis.pages`). Snapshots
-hold the pages as they are, and SCAN visits them in a fixed order.
+to one of `PAGES` pages by checksum. A page is one byte string (`concur.machines.redis.pages`).
+Snapshots hold the pages as they are, and SCAN visits them in a fixed order.
 
 A read searches a page and a write copies it, which is slower than a `Map`. The values of the first
 `LOOSE_MAX` keys are therefore *loose*: ordinary objects in a `Map`. So are long strings, hashes and

@@ -1,9 +1,9 @@
 """Replay a counterexample in a manually driven cluster, and compare it with the model checker.
 
-The cluster (`concur.stepping.cluster`) is the driver that transcripts and conformance checks use. The
-counterexample supplies all nondeterminism: which message arrives, which timer fires, the results of
-`choose` and the clock readings. After each event, every node is compared field by field with its
-state in the model checker.
+The cluster (`concur.stepping.cluster`) is the driver that transcripts and conformance checks use.
+The counterexample supplies all nondeterminism: which message arrives, which timer fires, the
+results of `choose` and the clock readings. After each event, every node is compared field by field
+with its state in the model checker.
 """
 
 import re
