@@ -87,7 +87,7 @@ campaign: env-plots
 	for p in $(CAMPAIGN_PROTOCOLS); do \
 	  $(BIN)/concur simulate $$p --faults all --seeds $(CAMPAIGN_SEEDS) --jobs -1 || exit 1; done
 
-# See docs/lifecycle-campaign.md. The minutes are CPU time, of all jobs together.
+# See docs/explanation/lifecycle-campaign.md. The minutes are CPU time, of all jobs together.
 LIFECYCLE_MINUTES ?= 20
 LIFECYCLE_SEEDS ?= 0:
 LIFECYCLE_PROTOCOLS ?= raft multi-paxos epaxos virtual-log

@@ -27,27 +27,27 @@ plugins:
             show_source: false
 nav:
   - index.md
-  - Choose a protocol: [choose.md, which-protocol.md, compare.md, search.md, calibrate.md, scale-out.md, networks.md, workloads.md, faults.md]
-  - Run a cluster: [cluster.md, runbook.md, lifecycle.md, upgrades.md, divergence.md, clients.md, redis.md]
-  - Embed in a program: [embed.md, coordination.md, recipes.md, simulated-programs.md, objects.md]
-  - Replicate without consensus: [honu.md, eventual.md]
-  - Check a database: [check.md, consistency.md, transactions.md, explained.md]
-  - Write a protocol: [add-a-protocol.md, contract.md, testing.md, verify.md, diagrams.md]
-  - Protocols: [paxos-raft-vr.md, more-protocols.md, virtual-log.md, adaptive-log.md, elections.md, jit-paxos.md, mu.md, network-ordered.md, transaction-protocols.md]
-  - Evidence: [benchmarks.md, campaigns.md, lifecycle-campaign.md, mutants.md, rejected.md]
+  - Choose a protocol: [choose.md, explanation/which-protocol.md, guides/compare.md, guides/search.md, guides/calibrate.md, guides/scale-out.md, reference/networks.md, reference/workloads.md, reference/faults.md]
+  - Run a cluster: [cluster.md, guides/runbook.md, explanation/lifecycle.md, guides/upgrades.md, explanation/divergence.md, guides/clients.md, reference/redis.md]
+  - Embed in a program: [embed.md, guides/coordination.md, guides/recipes.md, guides/simulated-programs.md, guides/objects.md]
+  - Replicate without consensus: [guides/honu.md, explanation/eventual.md]
+  - Check a database: [check.md, guides/consistency.md, guides/transactions.md, explanation/explained.md]
+  - Write a protocol: [add-a-protocol.md, contract.md, guides/testing.md, guides/verify.md, guides/diagrams.md]
+  - Protocols: [explanation/paxos-raft-vr.md, explanation/more-protocols.md, guides/virtual-log.md, guides/adaptive-log.md, explanation/elections.md, explanation/jit-paxos.md, explanation/mu.md, explanation/network-ordered.md, explanation/transaction-protocols.md]
+  - Evidence: [benchmarks.md, explanation/campaigns.md, explanation/lifecycle-campaign.md, explanation/rejected.md]
   - API reference:
-      - api/core.md
-      - api/values.md
-      - api/parts.md
-      - api/protocols.md
-      - api/machines.md
-      - api/simulate.md
-      - api/verify.md
-      - api/histories.md
-      - api/testing.md
-      - api/clients.md
-      - api/embed.md
-      - api/coordination.md
-      - api/recipes.md
-      - api/objects.md
-      - api/honu.md
+      - reference/api/core.md
+      - reference/api/values.md
+      - reference/api/parts.md
+      - reference/api/protocols.md
+      - reference/api/machines.md
+      - reference/api/simulate.md
+      - reference/api/verify.md
+      - reference/api/histories.md
+      - reference/api/testing.md
+      - reference/api/clients.md
+      - reference/api/embed.md
+      - reference/api/coordination.md
+      - reference/api/recipes.md
+      - reference/api/objects.md
+      - reference/api/honu.md

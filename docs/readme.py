@@ -15,7 +15,12 @@ import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-GUIDES = ("choose.md", "compare.md", "which-protocol.md", "eventual.md")
+GUIDES = (
+    "choose.md",
+    "guides/compare.md",
+    "explanation/which-protocol.md",
+    "explanation/eventual.md",
+)
 PAGES = (ROOT / "README.md", *(ROOT / "docs" / name for name in GUIDES))
 EXAMPLE = re.compile(
     r"```(?P<kind>python|sh)\n(?P<code>[^`]*?)```\n\n<!-- example:(?P<name>\w+) -->\n"

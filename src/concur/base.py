@@ -242,7 +242,7 @@ class Protocol(_Described):
     """The class names of the commands that the protocol can execute, by the name of their machine.
     None means every command of every machine (docs/contract.md, rule 24)."""
     later_parameters: ClassVar[tuple[str, ...]] = ()
-    """The parameters that clients of an earlier release do not know (docs/upgrades.md)."""
+    """The parameters that clients of an earlier release do not know (docs/guides/upgrades.md)."""
     parameters: ClassVar[dict[str, Parameter]] = {}
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
@@ -331,9 +331,9 @@ class Protocol(_Described):
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         """Return the lasting faults, such as "deaf", with which a few sick servers can stop it.
 
-        Campaigns inject every other lasting fault (docs/faults.md) on as many servers as may crash,
-        and require reads and writes to complete. None, the default, declares nothing, and campaigns
-        then inject none. `replicas` is the size of the cluster.
+        Campaigns inject every other lasting fault (docs/reference/faults.md) on as many servers as
+        may crash, and require reads and writes to complete. None, the default, declares nothing,
+        and campaigns then inject none. `replicas` is the size of the cluster.
         """
         return None
 

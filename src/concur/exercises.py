@@ -13,7 +13,7 @@ TWO_SESSIONS = "put x a, get x; put x b, get x"
 
 
 class Exercise(msgspec.Struct, frozen=True):
-    """Bounds for the model checker, and what must happen within them (docs/verify.md).
+    """Bounds for the model checker, and what must happen within them (docs/guides/verify.md).
 
     An exercise reaches its point if every command can succeed and, if it has `reaches`, one run
     both answers them all and makes those observations. Otherwise it is reported as not exercised.

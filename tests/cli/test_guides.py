@@ -57,7 +57,7 @@ def test_the_guide_to_choosing_a_protocol_ends_with_a_rehearsed_cluster(tmp_path
 
 
 def test_the_documented_fault_schedule_runs(tmp_path):
-    (schedule,) = blocks("faults.md", "json")
+    (schedule,) = blocks("reference/faults.md", "json")
     (tmp_path / "faults.json").write_text(schedule)
     found = concur_json(
         "compare", "raft", "--network", "wan-3", "--replicas", "3", "--clients", "3",

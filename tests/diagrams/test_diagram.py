@@ -161,7 +161,7 @@ def test_every_colour_of_a_diagram_is_given_for_both_themes() -> None:
 def test_the_picture_in_the_docs_is_what_its_commands_draw(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = ROOT / "docs" / "diagrams.md"
+    page = ROOT / "docs" / "guides" / "diagrams.md"
     block = re.search(r"```sh\n(.*?)```", page.read_text("utf-8"), re.S)
     assert block is not None
     monkeypatch.chdir(tmp_path)

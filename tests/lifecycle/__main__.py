@@ -1,4 +1,4 @@
-"""The lifecycle campaign: `python -m tests.lifecycle --help`. See docs/lifecycle-campaign.md."""
+"""The lifecycle campaign: `python -m tests.lifecycle --help`. The manual explains it."""
 
 import sys
 

@@ -4,7 +4,7 @@
     python -m tests.mutants.hunt mutant-p1 ...         for the named ones
     python -m tests.mutants.hunt --shrink ...          also print the smallest failing schedule
     python -m tests.mutants.hunt --known ...           run only the stored seeds
-    python -m tests.mutants.hunt --known --markdown    generate docs/mutants.md
+    python -m tests.mutants.hunt --known --markdown    generate tests/mutants/README.md
 
 In the table, `suite` is the first conformance check that fails, and `seed` the first seed that
 does, after `runs` runs. A mutant sets its replicas and parameters. The faults are those of `concur
@@ -64,10 +64,10 @@ PAGE = """# Mutants
 
 A mutant is one of Concur's protocols with one safety rule deliberately broken. This page lists what
 each mutant breaks and what catches it. It is generated from the stored seeds by
-`python -m tests.mutants.hunt --known --markdown > docs/mutants.md`.
+`python -m tests.mutants.hunt --known --markdown > tests/mutants/README.md`.
 
 Each entry names the first conformance check that fails, if any, and the
-[campaign](campaigns.md) that catches the mutant:
+[campaign](../../docs/explanation/campaigns.md) that catches the mutant:
 
 | campaign | settings and faults |
 | --- | --- |
@@ -117,7 +117,7 @@ def main(words: Iterable[str]) -> int:
     parser.add_argument("names", nargs="*", metavar="MUTANT")
     parser.add_argument("--known", action="store_true", help="run only the stored seeds")
     parser.add_argument("--shrink", action="store_true", help="show the smallest schedules too")
-    parser.add_argument("--markdown", action="store_true", help="write docs/mutants.md to stdout")
+    parser.add_argument("--markdown", action="store_true", help="write the README to stdout")
     parser.add_argument("--brief", action="store_true", help="no conformance checks or shrinking")
     given = parser.parse_args(list(words))
     known, markdown, shrinks = given.known, given.markdown, given.markdown or given.shrink

@@ -55,7 +55,7 @@ def copy_of(cluster, name):
 
 
 def test_the_manual_shows_the_decision_table():
-    manual = (HERE.parents[1] / "docs/lifecycle.md").read_text()
+    manual = (HERE.parents[1] / "docs/explanation/lifecycle.md").read_text()
     rows = [f"| {n} | {r.condition} | {r.action.value} |" for n, r in enumerate(RULES, 1)]
     assert "\n".join(rows) + "\n\n" in manual
 

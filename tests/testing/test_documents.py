@@ -1,4 +1,4 @@
-"""The examples in docs/testing.md run, and docs/add-a-protocol.md shows the tested protocol."""
+"""The examples in the guide to testing run, and the tutorial shows the tested protocol."""
 
 import re
 import shlex
@@ -15,7 +15,7 @@ from tests.cli.helpers import concur
 pytestmark = pytest.mark.usefixtures("short_checks")
 
 ROOT = Path(__file__).parents[2]
-GUIDE = ROOT / "docs" / "testing.md"
+GUIDE = ROOT / "docs" / "guides" / "testing.md"
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.M | re.S)
 PARAMETERS_MAX = 6
 """The number of cases to run of a parametrised test in the guide. Other tests run them all."""

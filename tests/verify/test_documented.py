@@ -1,11 +1,11 @@
-"""The models in docs/verify.md run, and print what stands below them."""
+"""The models in docs/guides/verify.md run, and print what stands below them."""
 
 import re
 from pathlib import Path
 
 import pytest
 
-PAGE = Path(__file__).parents[2] / "docs" / "verify.md"
+PAGE = Path(__file__).parents[2] / "docs" / "guides" / "verify.md"
 CODE = re.compile(r"```python\n(.*?)```(?:\n\n```text\n(.*?)```)?", re.DOTALL)
 EXAMPLES = CODE.findall(PAGE.read_text())
 

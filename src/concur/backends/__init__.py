@@ -1,4 +1,4 @@
-"""Run independent simulations on this machine, or on a Dask or Ray cluster (docs/scale-out.md).
+"""Run independent simulations on this machine, or on a Dask or Ray cluster.
 
 `workers` opens a pool. `pool` schedules its tasks on an engine: `local_engine`, `dask_engine` or
 `ray_engine`. `shipping` packs each task with the user's files, and `worker` unpacks and runs it.

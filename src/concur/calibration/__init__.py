@@ -1,4 +1,4 @@
-"""Fit the simulator's cost model to a real cluster on this machine (docs/calibrate.md).
+"""Fit the simulator's cost model to a real cluster on this machine (docs/guides/calibrate.md).
 
 points.py    the loads that are measured, and what is recorded for each
 measure.py   runs them on a real local cluster

@@ -18,7 +18,7 @@ Network = Annotated[
     typer.Option(
         help="rack, lan, datacenter, wan-3, wan-5, aws-15, or your own round-trip times: a "
         "table, JSON, a .toml file or a folder of ping output. To use only some regions: "
-        "rtt.csv:regions=lima+quito+bogota (docs/networks.md).",
+        "rtt.csv:regions=lima+quito+bogota (docs/reference/networks.md).",
         rich_help_panel=WORLD,
         metavar="NAME|FILE",
     ),
@@ -39,7 +39,8 @@ Workload = Annotated[
         "uniform, hot-key, mixed, counter, lock, queue, register, or a .toml file; parameters as "
         "in ycsb-b:rate_total=200. Or a YCSB property file, or a trace: a table with columns such "
         "as time_s,client,region,f,key,value_bytes, or JSON lines, as in ops.csv:speed=2 "
-        "(docs/workloads.md). Default: ycsb-a to compare, mixed to simulate, or what fits "
+        "(docs/reference/workloads.md). "
+        "Default: ycsb-a to compare, mixed to simulate, or what fits "
         "--machine.",
         rich_help_panel=WORLD,
         metavar="NAME|FILE",
@@ -50,7 +51,8 @@ Faults = Annotated[
     typer.Option(
         help="none, all (a random schedule from the seed), steered, reactive, kind=count,... "
         "such as leader-crash,partition=2 or region-down:tokyo, or a .json schedule "
-        "(docs/faults.md). A kind that a protocol does not support is rejected; a comparison omits "
+        "(docs/reference/faults.md). "
+        "A kind that a protocol does not support is rejected; a comparison omits "
         "it with a note.",
         rich_help_panel=WORLD,
         metavar="FAULTS",
@@ -78,7 +80,7 @@ CostsFile = Annotated[
     str | None,
     typer.Option(
         "--costs",
-        help="CPU and disk costs that concur calibrate measured (docs/calibrate.md). Default: "
+        help="CPU and disk costs that concur calibrate measured. Default: "
         "those of a fast native server.",
         rich_help_panel=WORLD,
         metavar="FILE",

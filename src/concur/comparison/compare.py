@@ -101,14 +101,15 @@ def compare(
         protocol that runs a state machine, can serve the workload, can run on the network and
         guarantees `consistency`.
     network : str, path or Network, default "lan"
-        A preset such as "wan-5", or a file of round-trip times (docs/networks.md).
+        A preset such as "wan-5", or a file of round-trip times (docs/reference/networks.md).
     workload : str, path or Workload, optional
         A preset such as "ycsb-b:rate_total=500", a YCSB property file, or a trace
-        (docs/workloads.md). Default: "ycsb-a" in a closed loop, or what fits `machine` or the
+        (docs/reference/workloads.md).
+        Default: "ycsb-a" in a closed loop, or what fits `machine` or the
         named protocols.
     faults : str, path or Schedule, default "none"
         "all", kinds such as "leader-crash,region-down:virginia", or a JSON schedule
-        (docs/faults.md). All protocols get the same faults at the same times.
+        (docs/reference/faults.md). All protocols get the same faults at the same times.
     replicas : int, default 5
         The number of replicas of each protocol that does not name its own.
     clients : int, optional
@@ -134,8 +135,8 @@ def compare(
     client_regions : list of str, optional
         Where clients go, round robin. Default: as the trace or the network says, or else all.
     costs : str, path or Costs, optional
-        The cost model: a file that `concur calibrate` wrote (docs/calibrate.md), whose shared cores
-        apply only on a network with one region, or a `Costs`, which applies as it is.
+        The cost model: a file that `concur calibrate` wrote (docs/guides/calibrate.md), whose
+        shared cores apply only on a network with one region, or a `Costs`, which applies as it is.
     disk_sync_ms : float, optional
         How long a disk sync takes, in milliseconds. Default: as `costs` says, or 0.1.
     cpu_budget : int, optional
@@ -145,8 +146,8 @@ def compare(
         Whether clients connect to the nearest replica's gateway, as Redis clients do, instead of
         running the protocol. Costs that have a gateway imply it.
     consistency : str, default "linearizable"
-        The weakest acceptable model (docs/consistency.md). The protocols that guarantee it are
-        ranked together. A weaker one runs only if it is named, and is not ranked against them.
+        The weakest acceptable model (docs/guides/consistency.md). The protocols that guarantee it
+        are ranked together. A weaker one runs only if it is named, and is not ranked against them.
     sweep : bool, default False
         Also raise the offered load until each protocol saturates, and find its knee. A closed-loop
         workload then runs in an open loop, at the lowest load of the sweep.
@@ -161,7 +162,8 @@ def compare(
     n_jobs : int, optional
         Another name for `jobs`.
     backend : {"local", "dask", "ray"}, default "local"
-        What runs the simulations (docs/scale-out.md). The last two need the extras of their names.
+        What runs the simulations (docs/guides/scale-out.md). The last two need the extras of their
+        names.
     address : str, optional
         HOST:PORT of the Dask scheduler or Ray cluster to use. Default: start one on this machine.
     check_s_max : float, default 60

@@ -2,9 +2,9 @@
 
 Each fault is a value with plain fields, so a schedule can be written by hand, generated
 (`concur.faults.kinds`), shrunk and stored as JSON. Class and field names are part of that format
-(docs/faults.md). A host is given by name (`r1`, `c3`) or as `leader` or `follower-N`, which are
-resolved when the fault begins. Overlapping faults accumulate and each undoes only its own effect,
-except that a host restarts as soon as any fault that stopped it ends.
+(docs/reference/faults.md). A host is given by name (`r1`, `c3`) or as `leader` or `follower-N`,
+which are resolved when the fault begins. Overlapping faults accumulate and each undoes only its own
+effect, except that a host restarts as soon as any fault that stopped it ends.
 """
 
 from collections.abc import Iterable

@@ -1,6 +1,6 @@
 """Fault schedules: generate one from a seed or a list of kinds, or read one from a file.
 
-A schedule specification is one of the following (docs/faults.md):
+A schedule specification is one of the following (docs/reference/faults.md):
 
 * `none`;
 * `all`, a random schedule;

@@ -4,7 +4,7 @@ A `History` lists the invocation and the completion of each operation. Build one
 or load one with `read_history`. `check` returns a `Verdict`, `explain` reduces a violation to a few
 operations, and `assert_consistent` does both in a test. See docs/check.md.
 
-`check_transactions` and `isolation_levels` check transactions. See docs/transactions.md.
+`check_transactions` and `isolation_levels` check transactions. See docs/guides/transactions.md.
 """
 
 from importlib import import_module

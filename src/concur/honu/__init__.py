@@ -1,4 +1,4 @@
-"""Honu: an embedded, versioned, replicated key-value store. docs/honu.md is the guide.
+"""Honu: an embedded, versioned, replicated key-value store. docs/guides/honu.md is the guide.
 
 `open` returns a `Database`, and `open_async` its counterpart for asyncio.
 """

@@ -378,10 +378,11 @@ class Machine(Generic[S, C]):
     def digest_items(self, state: S) -> Iterable[Any] | None:
         """Return the logical contents of `state` in small pieces, or None (the default) to opt out.
 
-        The replicas of a real cluster compare a digest of these items (docs/divergence.md). An item
-        is any value that a node may hold. Their order is ignored, and so is an item that is None.
-        States that no command can tell apart must give the same items, also after `restore`. A
-        replica handles other events between two items, so yield those of a large state one by one.
+        The replicas of a real cluster compare a digest of these items
+        (docs/explanation/divergence.md). An item is any value that a node may hold. Their order is
+        ignored, and so is an item that is None. States that no command can tell apart must give the
+        same items, also after `restore`. A replica handles other events between two items, so yield
+        those of a large state one by one.
         """
         return None
 

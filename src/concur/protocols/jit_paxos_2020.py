@@ -1,8 +1,8 @@
 """Just-In-Time Paxos as published in 2020: a known-incorrect protocol, kept for demonstration.
 
 kuujo published Just-In-Time Paxos as a TLA+ specification. This module follows it rule by rule, so
-that the model checker and the simulator can show its defects (docs/jit-paxos.md). **Do not deploy
-it.** `concur.protocols.jit_paxos` is the corrected protocol, and explains the idea.
+that the model checker and the simulator can show its defects (docs/explanation/jit-paxos.md). **Do
+not deploy it.** `concur.protocols.jit_paxos` is the corrected protocol, and explains the idea.
 
 **The rules.** A view has a primary and a quorum, which consists of the primary and the replicas
 that follow it. A client sends a timestamped command to the quorum. A replica appends a command that

@@ -1,4 +1,4 @@
-"""Compare the replicas' states, and act on a difference (docs/divergence.md).
+"""Compare the replicas' states, and act on a difference (docs/explanation/divergence.md).
 
 The leader submits a barrier at intervals. Every member sends the digest of its state at that
 barrier (`concur.serve.digests`) to all nodes, and each node draws its own conclusions:

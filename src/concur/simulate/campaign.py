@@ -189,7 +189,8 @@ def campaign(
         The number of processes; -1 uses one for each core. Default: 1 with the local back end,
         otherwise one for each core, or for each worker of the cluster at `address`.
     backend : {"local", "dask", "ray"}, default "local"
-        What runs the simulations (docs/scale-out.md). The last two need the extras of their names.
+        What runs the simulations (docs/guides/scale-out.md). The last two need the extras of their
+        names.
     address : str, optional
         HOST:PORT of the Dask scheduler or Ray cluster to use. Default: start one on this machine.
     commands_min : int, default 0

@@ -1,4 +1,4 @@
-"""Read and write the TOML file of `--costs`, which docs/calibrate.md describes."""
+"""Read and write the TOML file of `--costs`, which docs/guides/calibrate.md describes."""
 
 import os
 import warnings

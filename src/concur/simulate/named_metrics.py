@@ -110,7 +110,7 @@ METRICS: dict[str, Metric] = {
 FRESHNESS = tuple(name for name in METRICS if name.startswith(("stale", "visibility")))
 """The metrics that only `compare` and `search` measure (`concur.comparison.freshness`)."""
 TRANSACTIONAL = ("read_rounds", "read_rounds_max", "write_rounds", "abort_percent")
-"""Likewise, for protocols that commit transactions over shards (`concur.comparison.transactions`)."""
+"""Likewise, for protocols with transactions over shards (`concur.comparison.transactions`)."""
 
 
 def metric(name: str) -> Metric:

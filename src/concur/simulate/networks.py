@@ -6,7 +6,7 @@ a table of 1,024 quantiles in integer nanoseconds, and a sample is
     table[next(stream) & 1023]
 
 so a run does not depend on the platform's libm, and a sample costs one lookup. `network("wan-5")`
-returns a preset and `network("rtt.csv")` reads a file; docs/networks.md describes the formats.
+returns a preset and `network("rtt.csv")` reads a file; docs/reference/networks.md has formats.
 """
 
 import os

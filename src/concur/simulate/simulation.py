@@ -194,7 +194,7 @@ class Simulation:
             the faults in its first `seconds`, and takes none of the other options.
         faults : str or Schedule, default "none"
             A specification such as "none", "all" or "crash,partition", or a `Schedule`; see
-            docs/faults.md.
+            docs/reference/faults.md.
         seconds : float
             The duration of the load, in virtual time.
         warmup_s : float, default 0

@@ -19,8 +19,8 @@ reviews the diff.
       -> r1 Accepted(ballot=(1, r1), slot=1)
 
 Lines that begin with `#` are comments. Each step is printed with its effects, except that setting
-and cancelling timers is not shown. docs/testing.md lists the commands; each is a `_do_` method of
-`Transcript`.
+and cancelling timers is not shown. docs/guides/testing.md lists the commands; each is a `_do_`
+method of `Transcript`.
 """
 
 import difflib

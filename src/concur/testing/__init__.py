@@ -9,7 +9,7 @@
 * `Mutant`, `hunt`, `killed_by` and `concur.testing.unsafe` are for mutation testing.
 * `concur.testing.strategies` has strategies for Hypothesis.
 
-docs/testing.md has an example of each.
+docs/guides/testing.md has an example of each.
 """
 
 from concur.stepping.cluster import Cluster, Violated

@@ -2,7 +2,7 @@
 
 `verify` checks a built-in or user-defined protocol by running its real node code. `explore` visits
 all states of any `Model`. A `System` is a model of actors, each defined by a `Behaviour`, that
-exchange messages. See docs/verify.md.
+exchange messages. See docs/guides/verify.md.
 """
 
 from concur.verify.budget import Budget, Progress

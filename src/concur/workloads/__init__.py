@@ -1,7 +1,7 @@
 """Workloads: the commands that clients send, from a preset, a parameter file or a request trace.
 
 `workload` builds one from a name or a path, and `default_workload` picks one for a state machine.
-docs/workloads.md describes the presets and the file formats.
+docs/reference/workloads.md describes the presets and the file formats.
 """
 
 import os

@@ -3,9 +3,9 @@
     concur compare raft multi-paxos --workload my_trace.csv
     concur simulate raft --workload my_trace.jsonl:speed=2
 
-docs/workloads.md describes the formats, and `concur.workloads.traces` reads them. The workload
-holds only the file's name and digest, so it pickles small and each process reads the file once. The
-trace of a run records the digest, and a replay with a changed file is rejected.
+docs/reference/workloads.md describes the formats, and `concur.workloads.traces` reads them. The
+workload holds only the file's name and digest, so it pickles small and each process reads the file
+once. The trace of a run records the digest, and a replay with a changed file is rejected.
 """
 
 import io

@@ -65,7 +65,7 @@ LINE = re.compile(r"process (\d+): (put|get) (\w+) (\w+)(?: at (\d+)(?:-(\d+))?)
 
 
 def written(text: str) -> History:
-    """A history out of lines such as `process 1: get x nothing at 20-30`; see docs/consistency.md.
+    """A history out of lines such as `process 1: get x nothing at 20-30`, as in the manual.
 
     Without times each operation stands at a time of its own, in the order of the lines.
     """

@@ -1,4 +1,4 @@
-"""The examples in docs/consistency.md get their stated verdicts, with readable explanations."""
+"""The examples in docs/guides/consistency.md get their stated verdicts and explanations."""
 
 import re
 from pathlib import Path
@@ -12,7 +12,7 @@ from concur.machines.register import Register
 from tests.histories.helpers import Call, history_of
 from tests.histories.weaker.generate import written
 
-DOCUMENT = (Path(__file__).parents[3] / "docs" / "consistency.md").read_text("utf-8")
+DOCUMENT = (Path(__file__).parents[3] / "docs" / "guides" / "consistency.md").read_text("utf-8")
 EXAMPLE = re.compile(r"<!-- (.*?) -->\n```text\n(.*?)```", re.S)
 EXAMPLES = EXAMPLE.findall(DOCUMENT)
 

@@ -1,4 +1,4 @@
-"""Honu's campaign: `python -m tests.lifecycle.honu --help`. See docs/lifecycle-campaign.md."""
+"""Honu's campaign: `python -m tests.lifecycle.honu --help`. The manual explains it."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""Reproduce each defect of the published Just-In-Time Paxos alone, as in docs/jit-paxos.md.
+"""Reproduce each defect of the published Just-In-Time Paxos alone, as the manual lists them.
 
 The model checker finds the safety violations and the simulator the liveness violations. The same
 simulated run succeeds once the defect is repaired.

@@ -23,7 +23,7 @@ from tests.serve.backup.test_file import STORED
 from tests.serve.named import addresses
 
 pytestmark = pytest.mark.xdist_group("processes")
-RUNBOOK = (Path(__file__).parents[3] / "docs" / "runbook.md").read_text("utf-8")
+RUNBOOK = (Path(__file__).parents[3] / "docs" / "guides" / "runbook.md").read_text("utf-8")
 
 
 class Machines:

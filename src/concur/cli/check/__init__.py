@@ -71,9 +71,9 @@ def check(
         str | None,
         typer.Option(
             help="The consistency model: linearizable (default), sequential, causal, pram, "
-            "k-atomic=2, bounded-staleness=100ms ... (docs/consistency.md), or spectrum to check "
+            "k-atomic=2, bounded-staleness=100ms ..., or spectrum to check "
             "them all. For transactions: read-committed, read-atomic, causal, snapshot-isolation, "
-            "serializable, strict-serializable ... (docs/transactions.md), by default all.",
+            "serializable, strict-serializable ... (docs/guides/transactions.md), by default all.",
             metavar="NAME",
             show_default=False,
             rich_help_panel=INPUT,

@@ -1,4 +1,4 @@
-"""Replicate a user's own class. docs/objects.md is the manual.
+"""Replicate a user's own class. docs/guides/objects.md is the manual.
 
 An object's state is a tree of immutable values (`stored`). A method runs on a fresh instance whose
 containers are copy-on-write `drafts` of that tree. When it returns, `schema` checks what it touched

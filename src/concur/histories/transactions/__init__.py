@@ -1,4 +1,4 @@
-"""Check histories of transactions against isolation levels (docs/transactions.md).
+"""Check histories of transactions against isolation levels (docs/guides/transactions.md).
 
 A check passes through these modules:
 

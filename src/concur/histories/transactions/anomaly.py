@@ -64,7 +64,8 @@ class Anomaly(msgspec.Struct, frozen=True):
     Attributes
     ----------
     name : str
-        Adya's name, such as "G1c", or another from docs/transactions.md. A cycle that needs the
+        Adya's name, such as "G1c", or another from docs/guides/transactions.md. A cycle that
+        needs the
         order of a session or real time has the suffix "-process" or "-realtime".
     transactions : tuple of int
         The operation numbers of the transactions involved. The text calls number 3 "T3".

@@ -82,7 +82,7 @@ def check_transactions(
     model : {"list-append", "rw-register"}, optional
         Default: `history.model` if it is one of these, and otherwise inferred from the steps.
     consistency : str, default "serializable"
-        The name of a level (docs/transactions.md).
+        The name of a level (docs/guides/transactions.md).
     budget_s : float, default 10.0
         The time limit of the search, in seconds. Reducing a violation to its evidence may take as
         long again. So may looking for violations of weaker levels, if the search gives up.

@@ -1,7 +1,7 @@
 """Check a history against consistency models that are weaker than linearizability.
 
-`check_consistency` checks one model, and `spectrum` checks them all. docs/consistency.md defines
-the models, with examples.
+`check_consistency` checks one model, and `spectrum` checks them all. docs/guides/consistency.md
+defines the models, with examples.
 """
 
 from concur.histories.weaker.catalogue import CONSISTENCIES, Consistency, implies, parse

@@ -44,7 +44,8 @@ def check_consistency(
         `put`). "sequential", "linearizable" and "bounded-staleness" accept any machine.
     consistency : str
         A key of `CONSISTENCIES`, optionally with a parameter, as in "k-atomic=3"
-        (docs/consistency.md), or an isolation level of transactions (docs/transactions.md).
+        (docs/guides/consistency.md), or an isolation level of transactions
+        (docs/guides/transactions.md).
     budget_s : float, default 10.0
         The limit on wall-clock time, in seconds.
     steps_max : int, default 20,000,000

@@ -17,7 +17,7 @@ PATTERN_LENGTH_MAX = 1 << 10
 """Maximum bytes in a glob pattern."""
 
 MATCH_COST_MAX = 1 << 25
-"""Maximum pattern-matching work of one command, as counted by `concur.machines.redis.globs.Glob.cost`.
+"""Maximum pattern-matching work of one command, as counted by `globs.Glob.cost`.
 
 It bounds how long the command blocks all others.
 """

@@ -7,6 +7,7 @@ The first byte of a row's key tells what the row is. This is format 2:
     h KEY 0 ~COUNTER WRITER       a past version; the counter is inverted, so the newest is first
     l KEY 0 ~COUNTER WRITER       a landmark
     k KEY 0 ~COUNTER WRITER       a past version that was discarded without a successor
+    ~ KEY                         the checksum of a large row, on engines that have none
     t KEY                         a tombstone that awaits collection
     b BATCH                       an atomic batch, named by its writer and first position
     c BATCH KEY                   a key whose current version belongs to that batch

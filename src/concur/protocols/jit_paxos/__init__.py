@@ -38,9 +38,9 @@ If the backup had already accepted a command stamped :21.000043, which reaches t
 **When to use it.** Within a data centre, with better clock synchronisation than NTP over the
 internet, and at a moderate command rate. What matters is how many commands are sent within the
 clock skew and the network jitter. In simulation, latency is less than half that of Multi-Paxos with
-0.2 commands within the skew, and higher with three. Jitter hurts sooner (docs/jit-paxos.md). Nezha
-delays commands briefly and tolerates more of both. Across regions, network delays differ by more
-than the interval between commands, so use Multi-Paxos.
+0.2 commands within the skew, and higher with three. Jitter hurts sooner
+(docs/explanation/jit-paxos.md). Nezha delays commands briefly and tolerates more of both. Across
+regions, network delays differ by more than the interval between commands, so use Multi-Paxos.
 
 **Cost.** A command takes one round trip to the farthest of f + 1 replicas, with two messages and
 one sync at each, in parallel. Once per `sync_s`, the primary sends a Sync to each replica and gets

@@ -1,7 +1,7 @@
 """What a starting node does, given its storage, its configuration and what its peers say.
 
 `RULES` is the whole decision: the first rule that applies wins. It performs no I/O, and
-docs/lifecycle.md shows the same rows.
+docs/explanation/lifecycle.md shows the same rows.
 
 Starting as `new` is safe only for a disk that has never voted in that cluster. So an empty disk
 first stores a random *token*, which lasts until its storage is created, and the node then polls the

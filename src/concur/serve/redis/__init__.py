@@ -1,7 +1,7 @@
 """A Redis-compatible front end that lets unmodified Redis clients use a cluster.
 
-`Gateway` batches the clients' commands and `RedisServer` exposes it on a TCP port. docs/redis.md
-lists the differences from Redis.
+`Gateway` batches the clients' commands and `RedisServer` exposes it on a TCP port.
+docs/reference/redis.md lists the differences from Redis.
 """
 
 from concur.serve.redis.gateway import MACHINE, Gateway

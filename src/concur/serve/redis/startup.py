@@ -96,7 +96,7 @@ class TickPolicy:
         if delayed and not self._warned_of_clock:
             log.warning(
                 "the replicated time is %.0f s ahead of this node's clock, so keys expire that "
-                "much later; check the clocks of all nodes (docs/redis.md, Expiry)", ahead_s,
+                "much later; check the clocks of all nodes", ahead_s,
             )  # fmt: skip
         self._warned_of_clock = delayed
         return leads and server.clock.standing() == "agreed" and due(space, now_ms)

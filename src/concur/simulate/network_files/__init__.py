@@ -1,6 +1,6 @@
 """Read a network from TOML, a table of round trips, JSON, or a folder of `ping` output.
 
-Each reader returns the fields of a `Network`. docs/networks.md describes the formats.
+Each reader returns the fields of a `Network`. docs/reference/networks.md describes the formats.
 """
 
 import io
