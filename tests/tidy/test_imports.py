@@ -62,8 +62,8 @@ CORE = (*VALUES, "concur.base", "concur.node", "concur.parts", "concur.runtime",
 ABOVE_THE_CORE = tuple(
     f"concur.{driver}"
     for driver in (
-        "cli", "faults", "histories", "manual", "plot", "protocols", "score", "search", "serve",
-        "simulate", "testing", "verify", "watch", "workloads",
+        "cli", "comparison", "diagrams", "faults", "histories", "protocols", "search", "serve",
+        "simulate", "stepping", "testing", "verify", "workloads",
     )
 )  # fmt: skip
 

@@ -1,6 +1,5 @@
 """The part of the record layer that merges a peer's versions with the current ones."""
 
-import math
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
@@ -142,7 +141,7 @@ class Merging(Trees):
         ]
         # Two histories of one writer may have given the key the same dot. The later write stays.
         times = {each.version.dot: each.version.time_ns for each in held}
-        twins = [r for r in offered if r.version.time_ns > times.get(r.version.dot, math.inf)]
+        twins = [r for r in offered if r.version.time_ns > times.get(r.version.dot, 2**64)]
         if twins:
             valid = [each for each in valid if each.version.dot not in dots(twins)]
             new += [Revision(each.version, each.value) for each in twins]
