@@ -26,28 +26,70 @@ plugins:
             show_root_heading: true
             show_source: false
 nav:
-  - index.md
-  - Choose a protocol: [choose.md, explanation/which-protocol.md, guides/compare.md, guides/search.md, guides/calibrate.md, guides/scale-out.md, reference/networks.md, reference/workloads.md, reference/faults.md]
-  - Run a cluster: [cluster.md, guides/runbook.md, explanation/lifecycle.md, guides/upgrades.md, explanation/divergence.md, guides/clients.md, reference/redis.md]
-  - Embed in a program: [embed.md, guides/coordination.md, guides/recipes.md, guides/simulated-programs.md, guides/objects.md]
-  - Replicate without consensus: [guides/honu.md, explanation/eventual.md]
-  - Check a database: [check.md, guides/consistency.md, guides/transactions.md, explanation/explained.md]
-  - Write a protocol: [add-a-protocol.md, contract.md, guides/testing.md, guides/verify.md, guides/diagrams.md]
-  - Protocols: [explanation/paxos-raft-vr.md, explanation/more-protocols.md, guides/virtual-log.md, guides/adaptive-log.md, explanation/elections.md, explanation/jit-paxos.md, explanation/mu.md, explanation/network-ordered.md, explanation/transaction-protocols.md]
-  - Evidence: [benchmarks.md, explanation/campaigns.md, explanation/lifecycle-campaign.md, explanation/rejected.md]
-  - API reference:
-      - reference/api/core.md
-      - reference/api/values.md
-      - reference/api/parts.md
-      - reference/api/protocols.md
-      - reference/api/machines.md
-      - reference/api/simulate.md
-      - reference/api/verify.md
-      - reference/api/histories.md
-      - reference/api/testing.md
-      - reference/api/clients.md
-      - reference/api/embed.md
-      - reference/api/coordination.md
-      - reference/api/recipes.md
-      - reference/api/objects.md
-      - reference/api/honu.md
+  - Home: index.md
+  - Getting started:
+      - Install: install.md
+      - Choose a protocol: choose.md
+      - Embed consensus: embed.md
+      - Run a cluster: cluster.md
+      - Check a history: check.md
+      - Add a protocol: add-a-protocol.md
+  - Guides:
+      - Draw a run: guides/diagrams.md
+      - Compare protocols: guides/compare.md
+      - Search: guides/search.md
+      - Calibrate: guides/calibrate.md
+      - Dask and Ray: guides/scale-out.md
+      - Data, locks and elections: guides/coordination.md
+      - Queues, topics and sagas: guides/recipes.md
+      - Replicate a class: guides/objects.md
+      - Simulate your program: guides/simulated-programs.md
+      - Honu: guides/honu.md
+      - Runbook: guides/runbook.md
+      - Upgrades: guides/upgrades.md
+      - Python clients: guides/clients.md
+      - Switch protocols: guides/virtual-log.md
+      - Switch automatically: guides/adaptive-log.md
+      - Consistency models: guides/consistency.md
+      - Check transactions: guides/transactions.md
+      - Test a protocol: guides/testing.md
+      - Model checker: guides/verify.md
+  - Reference:
+      - Networks: reference/networks.md
+      - Workloads: reference/workloads.md
+      - Faults: reference/faults.md
+      - Redis compatibility: reference/redis.md
+      - Node contract: contract.md
+      - Benchmarks: benchmarks.md
+      - Python API:
+          - reference/api/core.md
+          - reference/api/values.md
+          - reference/api/parts.md
+          - reference/api/protocols.md
+          - reference/api/machines.md
+          - reference/api/simulate.md
+          - reference/api/verify.md
+          - reference/api/histories.md
+          - reference/api/testing.md
+          - reference/api/clients.md
+          - reference/api/embed.md
+          - reference/api/coordination.md
+          - reference/api/recipes.md
+          - reference/api/objects.md
+          - reference/api/honu.md
+  - Explanation:
+      - Which protocol wins: explanation/which-protocol.md
+      - Paxos, Raft and VR: explanation/paxos-raft-vr.md
+      - Raft election times: explanation/elections.md
+      - Beyond one leader: explanation/more-protocols.md
+      - JIT Paxos: explanation/jit-paxos.md
+      - Mu: explanation/mu.md
+      - Network-ordered protocols: explanation/network-ordered.md
+      - Transaction protocols: explanation/transaction-protocols.md
+      - Without consensus: explanation/eventual.md
+      - Starting a node: explanation/lifecycle.md
+      - Divergence: explanation/divergence.md
+      - Histories explained: explanation/explained.md
+      - Campaigns: explanation/campaigns.md
+      - Lifecycle campaign: explanation/lifecycle-campaign.md
+      - Rejected designs: explanation/rejected.md
