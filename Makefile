@@ -6,17 +6,19 @@
 
 PYTEST_ARGS ?=
 BIN := .venv/bin
-LOWEST := .venv-lowest
+SMOKE := .venv-smoke
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test test-long test-lowest docs verify lint fix stubs bench campaign campaign-lifecycle campaign-honu clean env-plots env-dev
+.PHONY: help demo test test-long test-lowest test-python dist docs verify lint fix stubs bench campaign campaign-lifecycle campaign-honu clean env-plots env-dev
 
 help:
 	@echo "make demo         compare six protocols under faults, write concur-report.html"
 	@echo "make test         run the tests"
 	@echo "make test-long    run the tests with more seeds and larger bounds"
 	@echo "make test-lowest  run the main commands with the lowest versions of the dependencies"
+	@echo "make test-python  run the main commands on another Python: PYTHON=/path/to/python3"
+	@echo "make dist         build an sdist and a wheel in dist/, and run the main commands from each"
 	@echo "make docs         build the manual and the API reference in site/"
 	@echo "make verify       ruff, mypy, the docs and the tests; changes no file of yours"
 	@echo "make lint         ruff and mypy"
@@ -41,15 +43,35 @@ test: env-dev
 test-long: env-dev
 	CONCUR_TEST_LONG=1 $(BIN)/python -m pytest -n auto --dist loadgroup -m 'not campaign' $(PYTEST_ARGS)
 
-# Uses a separate virtualenv and, by default, the oldest supported Python, because old releases of
-# the dependencies have no wheels for newer ones.
+# $(call smoke,python,arguments of pip install,options of tests/smoke.py) installs Concur into a new
+# virtualenv, and runs the main commands in a temporary directory.
+define smoke
+"$(1)" -m venv --clear $(SMOKE)
+$(SMOKE)/bin/python -m pip install -qq --disable-pip-version-check $(2)
+$(SMOKE)/bin/python tests/smoke.py run $(3)
+endef
+SMOKE_EXTRAS := [plots,serve,testing]
+COMPILED := $(if $(filter 1,$(CONCUR_PURE)),,--compiled)
+
+# Uses the oldest supported Python by default, because old releases of the dependencies have no
+# wheels for newer ones.
+OLDEST := $(or $(PYTHON),python3.11)
+test-lowest: export CONCUR_PURE = 1
 test-lowest:
-	@"$(or $(PYTHON),python3.11)" -m venv --clear $(LOWEST) || { \
+	@mkdir -p build && "$(OLDEST)" tests/smoke.py pins > build/lowest.txt || { \
 	  echo "error: name a Python 3.11: make test-lowest PYTHON=/path/to/python3.11" >&2; exit 1; }
-	$(LOWEST)/bin/python tests/lowest.py pins > $(LOWEST)/pins.txt
-	CONCUR_PURE=1 $(LOWEST)/bin/python -m pip install -qq --disable-pip-version-check \
-	  --no-compile -e '.[all]' -c $(LOWEST)/pins.txt
-	CONCUR_PURE=1 $(LOWEST)/bin/python tests/lowest.py run
+	$(call smoke,$(OLDEST),--no-compile -e '.[all]' -c build/lowest.txt)
+
+test-python:
+	rm -rf build
+	$(call smoke,$(or $(PYTHON),python3),'.$(SMOKE_EXTRAS)' -c constraints.txt,$(COMPILED))
+
+# The wheel is built from the sdist, so it has nothing that the sdist lacks.
+dist: env-dev
+	rm -rf dist
+	$(BIN)/python -m build --quiet
+	$(call smoke,$(BIN)/python,"$$(echo dist/*.whl)$(SMOKE_EXTRAS)" -c constraints.txt,$(COMPILED))
+	$(call smoke,$(BIN)/python,"$$(echo dist/*.tar.gz)$(SMOKE_EXTRAS)" -c constraints.txt,$(COMPILED))
 
 docs: env-dev
 	$(BIN)/mkdocs build
@@ -83,7 +105,7 @@ bench: env-dev
 # Many short runs with random faults for each protocol.
 CAMPAIGN_SEEDS ?= 0:4000
 CAMPAIGN_PROTOCOLS ?= $$($(BIN)/python -c 'import concur; print(*(p.name for p in concur.all_protocols()))')
-campaign: env-plots
+campaign: env-dev
 	for p in $(CAMPAIGN_PROTOCOLS); do \
 	  $(BIN)/concur simulate $$p --faults all --seeds $(CAMPAIGN_SEEDS) --jobs -1 || exit 1; done
 
@@ -102,7 +124,7 @@ campaign-honu: env-dev
 	  --jobs $(LIFECYCLE_JOBS) $(LIFECYCLE_ARGS)
 
 clean:
-	rm -rf .venv $(LOWEST) build dist site .pytest_cache .mypy_cache .ruff_cache .hypothesis concur-report.html
+	rm -rf .venv $(SMOKE) build dist site .pytest_cache .mypy_cache .ruff_cache .hypothesis concur-report.html
 	rm -f src/concur/compiled/*.so
 	find src tests benchmarks examples -type d \( -name __pycache__ -o -name '*.egg-info' \) \
 	  -prune -exec rm -rf {} + 2>/dev/null || true
@@ -122,7 +144,7 @@ TRANSLATED := $(TYPED) $(wildcard src/concur/compiled/*.pyx src/concur/compiled/
   $(patsubst %/pxd,src/%.py,$(subst .,/,$(notdir $(TYPED))))
 VERSION := import sys; print("%d.%d" % sys.version_info[:2])
 
-# $(call install,extra,stamps of the installs that include this extra)
+# $(call install,extra,stamps of the installs that include this extra,environment of pip,duration)
 define install
 @want="$$(pwd -P) $$(cat pyproject.toml constraints.txt $(TRANSLATED) | cksum)$$CONCUR_PURE"; \
 usable() { \
@@ -152,15 +174,16 @@ else \
   echo "Creating .venv with $$("$$python" --version)"; \
   "$$python" -m venv --clear .venv || exit 1; \
 fi; \
-echo "Installing Concur and what it needs into .venv (a minute or two, once)"; \
+echo "Installing Concur and what it needs into .venv ($(4), once)"; \
 rm -f .venv/concur-*.stamp && touch .venv/concur-unfinished || exit 1; \
-$(BIN)/python -m pip install -qq --disable-pip-version-check \
+$(3) $(BIN)/python -m pip install -qq --disable-pip-version-check \
   -e '.[$(1)]' -c constraints.txt || exit 1; \
 echo "$$want" > .venv/concur-$(1).stamp && rm .venv/concur-unfinished
 endef
 
+# The demo needs neither the compiled modules nor the bytecode of all that its libraries contain.
 env-plots:
-	$(call install,plots,concur-plots.stamp concur-dev.stamp)
+	$(call install,plots,concur-plots.stamp concur-dev.stamp,CONCUR_PURE=1 PIP_COMPILE=0,half a minute)
 
 env-dev:
-	$(call install,dev,concur-dev.stamp)
+	$(call install,dev,concur-dev.stamp,,a few minutes)

@@ -13,7 +13,7 @@ PACKAGE = ROOT / "src" / "concur"
 # What a folder that is no git repository (an unpacked source archive) may hold besides our files.
 GENERATED = {
     ".git", ".hypothesis", ".mypy_cache", ".pytest_cache", ".ruff_cache", ".venv", "__pycache__",
-    ".venv-lowest", "build", "dist",
+    ".venv-smoke", "build", "dist",
 }  # fmt: skip
 
 

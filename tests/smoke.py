@@ -1,8 +1,8 @@
-"""The two steps of `make test-lowest`, which checks the lower bounds in pyproject.toml.
+"""Run the main commands of an installed Concur, outside the checkout.
 
-`python tests/lowest.py pins` prints the lowest declared version of every runtime dependency and
-extra, as pip constraints. `python tests/lowest.py run` runs the main commands with the packages of
-that Python, and fails on an unexpected exit status or a traceback.
+`python tests/smoke.py run` uses the packages of that Python, and fails on an unexpected exit status
+or a traceback. `run --compiled` also requires the compiled modules. `python tests/smoke.py pins`
+prints the lowest declared version of every runtime dependency and extra, as pip constraints.
 """
 
 import re
@@ -25,6 +25,15 @@ simulate raft --seconds 2 --clients 1 --workload mixed:think_s=0.1 --faults lead
 replay run.trace --diagram run.svg --to 60
 verify paxos --clients 1 --commands 1 --timeouts 0
 check history.jsonl --model kv
+search raft --network wan-3 --replicas 3 --workload ycsb-b:rate_total=50 --emit-config nodes
+honu put site greeting hello
+honu get site greeting
+"""
+EMBED = """
+import concur
+with concur.embed(directory="node") as node:
+    node.dict("config")["mode"] = "fast"
+    assert node.dict("config")["mode"] == "fast"
 """
 
 
@@ -44,7 +53,7 @@ def pins(pyproject: str) -> list[str]:
 
 
 def run(folder: str, *command: str, status: int = 0) -> None:
-    print(Path(command[0]).name, *command[1:], flush=True)
+    print(Path(command[0]).name, *" ".join(command[1:]).split(), flush=True)
     done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=TIMEOUT_S)
     if done.returncode != status or re.search(r"Traceback|\w+Warning: ", done.stderr):
         sys.exit(f"{done.stdout}{done.stderr}error: failed, with exit status {done.returncode}")
@@ -82,13 +91,18 @@ def run_all(folder: str) -> None:
     if "<svg" not in Path(folder, "report.html").read_text("utf-8"):
         sys.exit("error: the report has no charts")
     run(folder, sys.executable, "-c", "import concur.testing.strategies")
+    run(folder, sys.executable, "-c", EMBED)
     run_cluster(folder)
 
 
 if __name__ == "__main__":
     if sys.argv[1:] == ["pins"]:
         print(*pins(PYPROJECT.read_text("utf-8")), sep="\n")
-    elif sys.argv[1:] == ["run"]:
+    elif sys.argv[1:] in (["run"], ["run", "--compiled"]):
+        from concur import compiled
+
+        if "--compiled" in sys.argv and not compiled.IN_USE:
+            sys.exit("error: the compiled modules were not built")
         with tempfile.TemporaryDirectory() as scratch:
             run_all(scratch)
     else:
