@@ -45,6 +45,8 @@ nav:
       - Replicate a class: guides/objects.md
       - Simulate your program: guides/simulated-programs.md
       - Honu: guides/honu.md
+      - Local clusters: guides/local-clusters.md
+      - Deploy a cluster: guides/deploy.md
       - Runbook: guides/runbook.md
       - Upgrades: guides/upgrades.md
       - Python clients: guides/clients.md
@@ -58,6 +60,8 @@ nav:
       - Networks: reference/networks.md
       - Workloads: reference/workloads.md
       - Faults: reference/faults.md
+      - Node file: reference/node-file.md
+      - Admin endpoint: reference/admin.md
       - Redis compatibility: reference/redis.md
       - Node contract: contract.md
       - Benchmarks: benchmarks.md
@@ -88,6 +92,7 @@ nav:
       - Transaction protocols: explanation/transaction-protocols.md
       - Without consensus: explanation/eventual.md
       - Starting a node: explanation/lifecycle.md
+      - Storage: explanation/storage.md
       - Divergence: explanation/divergence.md
       - Histories explained: explanation/explained.md
       - Campaigns: explanation/campaigns.md

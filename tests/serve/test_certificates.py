@@ -20,7 +20,7 @@ from tests.serve.sites import playing_on
 
 pytestmark = pytest.mark.skipif(not shutil.which("openssl"), reason="needs the openssl command")
 
-DOCS = Path(__file__).parents[2] / "docs" / "cluster.md"
+DOCS = Path(__file__).parents[2] / "docs" / "guides" / "deploy.md"
 (RECIPE,) = re.findall(r"```sh\n(umask.*?)```", DOCS.read_text("utf-8"), re.DOTALL)
 MINIMAL = (
     re.sub(r'-addext "[^"]*"', "", RECIPE)

@@ -29,7 +29,7 @@ HEADER = """\
 # Node {node}, to run in {region}. Written by concur search.
 #
 # 1. In every file, replace the hosts in [nodes] with your own, or with 127.0.0.1 to try it locally.
-# 2. Beyond loopback, fill in [security]; see docs/cluster.md.
+# 2. Beyond loopback, fill in [security]; see docs/guides/deploy.md.
 # 3. Run concur serve --config {node}.toml, with --init the first time only.
 """
 CLIENTS = "The Python client is concur.serve.client.Client, given any of the addresses in [nodes]."
