@@ -14,6 +14,8 @@ from typing import Any, NamedTuple, TypeVar
 from concur.logs import Log
 from concur.parts.reads import QuorumReads
 
+__all__ = ["Standing", "audit_crash_vectors", "audit_logs", "of_class"]
+
 T = TypeVar("T")
 
 Memory = dict[Any, Any]

@@ -14,6 +14,8 @@ from typing import Self
 
 import msgspec
 
+__all__ = ["HybridClock", "Interval", "LamportClock", "TooFarAhead", "VectorClock"]
+
 NUMBER_MAX = 2**63 - 1
 """Largest time or count: the maximum of a signed 64-bit integer, which every peer can hold."""
 

@@ -19,6 +19,13 @@ from concur.logs import Log, LogDelta
 from concur.messages import Command, Message
 from concur.values import Map, MapDelta
 
+__all__ = [
+    "CancelTimer", "Change", "Complete", "Decide", "Definite", "Deliver", "Effect", "Event",
+    "Indefinite", "Inputs", "Invoke", "LinkDown", "LinkUp", "Multicast", "Observe", "Ok", "Outcome",
+    "Persist", "SaveSnapshot", "Send", "SetTimer", "Snapshot", "SnapshotSaved", "Start", "Timer",
+    "TimerName", "TurnEnd", "Value", "patch",
+]  # fmt: skip
+
 TimerName = str | tuple[Any, ...]
 
 

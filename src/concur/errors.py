@@ -5,6 +5,11 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from concur.machines.base import MachineError
 
+__all__ = [
+    "BadInput", "ClusterReplaced", "CommandRefused", "ConcurError", "DefiniteError",
+    "IndefiniteError", "InputWarning", "NoQuorum",
+]  # fmt: skip
+
 
 class Picklable(Exception):
     """An exception that pickle and `copy` rebuild from its attributes.

@@ -8,6 +8,8 @@ from msgspec.structs import replace
 if TYPE_CHECKING:
     from concur.base import Tags
 
+__all__ = ["Exercise", "standard_exercises"]
+
 CONFLICT = "put x a; put x b"
 TWO_SESSIONS = "put x a, get x; put x b, get x"
 

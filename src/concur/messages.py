@@ -32,6 +32,11 @@ from concur.features import FIRST
 from concur.logs import Log
 from concur.values import Map, Set, decode_collection, encode_collection
 
+__all__ = [
+    "NOOP", "Codec", "Command", "Count", "Message", "SessionName", "check_annotation",
+    "check_message", "check_value", "decode", "digest", "encode", "size",
+]  # fmt: skip
+
 
 class Message(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
     """Base class of all protocol messages. Name each subclass after the message in the paper.

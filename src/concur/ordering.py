@@ -13,6 +13,8 @@ from concur.effects import Decide, Observe
 from concur.properties import WINDOW_MAX, Broken, Property
 from concur.values import Map, Set
 
+__all__ = ["EXECUTED", "ConflictOrder", "Footprint"]
+
 EXECUTED: Final = "executed"
 """`observe(EXECUTED, id, footprint, self.incarnation, self.executed)`: this replica has executed
 the command or batch that all replicas call `id`.

@@ -25,6 +25,8 @@ import msgspec
 
 from concur.properties import WINDOW_MAX, Broken
 
+__all__ = ["Monotonic", "Reached", "Reports", "Statement", "Unique"]
+
 
 class Statement(msgspec.Struct, frozen=True):
     """The base class of the statements that a message makes about a `subject`."""

@@ -36,6 +36,11 @@ import msgspec
 from concur._internal.plural import counted
 from concur.errors import BadInput
 
+__all__ = [
+    "Grid", "Joint", "QuorumSystem", "Quorums", "Weighted", "fast", "flexible", "grid", "joint",
+    "majority", "weighted",
+]  # fmt: skip
+
 
 class Quorums(msgspec.Struct, frozen=True):
     """The interface of all quorum systems. Create instances with this module's functions.

@@ -5,6 +5,8 @@ from typing import Any, Literal
 
 import msgspec
 
+__all__ = ["RequestPath", "SearchContext", "SearchSpace"]
+
 SearchSpace = dict[str, Sequence[Any]]
 """The values to try for each parameter. A search tries every valid combination."""
 

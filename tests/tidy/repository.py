@@ -97,6 +97,16 @@ def imports(source: str, module: str, is_package: bool = False) -> Iterator[tupl
                 yield (inner if inner in modules() else base), node.lineno
 
 
+def home_of(module: str, name: str) -> str:
+    """Return the module that `from module import name` loads, through a lazy package's stub."""
+    stub = modules()[module].with_name("__init__.pyi")
+    if modules()[module].stem == "__init__" and stub.exists():
+        for node in nodes(text(stub), ast.ImportFrom):
+            if node.module != module and any(alias.name == name for alias in node.names):
+                return home_of(node.module, name)
+    return f"{module}.{name}" if f"{module}.{name}" in modules() else module
+
+
 def imports_of(module: str) -> Iterator[tuple[str, int]]:
     path = modules()[module]
     return imports(text(path), module, path.name == "__init__.py")

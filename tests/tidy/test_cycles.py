@@ -5,7 +5,7 @@ from graphlib import CycleError, TopologicalSorter
 
 import pytest
 
-from tests.tidy.repository import modules, text
+from tests.tidy.repository import home_of, modules, text
 
 
 def imported_at_run_time(node):
@@ -14,8 +14,7 @@ def imported_at_run_time(node):
         yield from (alias.name for alias in node.names if alias.name in modules())
     elif isinstance(node, ast.ImportFrom) and node.module in modules():
         for alias in node.names:
-            submodule = f"{node.module}.{alias.name}"
-            yield submodule if submodule in modules() else node.module
+            yield home_of(node.module, alias.name)
     elif not (isinstance(node, ast.If) and "TYPE_CHECKING" in ast.unparse(node.test)):
         for child in ast.iter_child_nodes(node):
             yield from imported_at_run_time(child)

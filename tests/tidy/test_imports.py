@@ -34,6 +34,7 @@ BUILDING_BLOCKS = (
     "concur.properties", "concur.quorums", "concur.search_hints", "concur.sessions",
     "concur.audits", "concur.promises", "concur.status", "concur.values",
     "concur.exercises", "concur.numerics", "concur._internal.steps", "concur.features",
+    "concur._internal.exports",
 )  # fmt: skip
 MACHINES_INTERFACE = {"concur.machines", "concur.machines.base", "concur.machines.batch"}
 CATALOGUE = {
@@ -198,7 +199,9 @@ def test_no_module_is_dead() -> None:
         for imported, _ in imports_of(module):
             if imported != module:
                 used.add(imported)
-        for node in nodes(text(path), ast.Constant):  # lazy exports: {"Raft": ".protocols.raft"}
+        if (stub := path.with_suffix(".pyi")).exists():
+            used.update(imported for imported, _ in imports(text(stub), module))
+        for node in nodes(text(path), ast.Constant):  # imported by name
             if isinstance(node.value, str):
                 named = {node.value, f"{module}.{node.value.lstrip('.')}"}
                 used.update((named & modules().keys()) - {module})

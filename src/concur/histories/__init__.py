@@ -7,64 +7,11 @@ operations, and `assert_consistent` does both in a test. See docs/check.md.
 `check_transactions` and `isolation_levels` check transactions. See docs/guides/transactions.md.
 """
 
-from importlib import import_module
-from typing import TYPE_CHECKING, Any
+import concur
+from concur._internal.exports import export_lazily
+from concur.histories.history import hooks
 
-from concur.histories.asserting import assert_consistent
-from concur.histories.check import check
-from concur.histories.explanation import Explanation, explain
-from concur.histories.formats import (
-    JsonlWriter,
-    read_edn,
-    read_history,
-    read_jsonl,
-    write_edn,
-    write_history,
-    write_jsonl,
-)
-from concur.histories.formats.jsonl import encode_events
-from concur.histories.history import CompletionType, Event, EventType, History, Operation, hooks
-from concur.histories.linearizability.specification import Specification
-from concur.histories.models import MODELS, Nondeterministic, model
-from concur.histories.record import Recorder
-from concur.histories.verdict import Valid, Verdict
-
-if TYPE_CHECKING:
-    from concur.histories.transactions.checker import check_transactions, isolation_levels
-
-hooks.recorder, hooks.encode_events, hooks.write_jsonl = Recorder, encode_events, write_jsonl
-
-__all__ = [
-    "MODELS",
-    "CompletionType",
-    "Event",
-    "EventType",
-    "Explanation",
-    "History",
-    "JsonlWriter",
-    "Nondeterministic",
-    "Operation",
-    "Recorder",
-    "Specification",
-    "Valid",
-    "Verdict",
-    "assert_consistent",
-    "check",
-    "check_transactions",
-    "explain",
-    "isolation_levels",
-    "model",
-    "read_edn",
-    "read_history",
-    "read_jsonl",
-    "write_edn",
-    "write_history",
-    "write_jsonl",
-]
-
-
-def __getattr__(name: str) -> Any:
-    """Import the checker of transactions on first use."""
-    if name in ("check_transactions", "isolation_levels"):
-        return getattr(import_module("concur.histories.transactions.checker"), name)
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+export_lazily(__name__)
+hooks.recorder = lambda model: concur.histories.Recorder(model)
+hooks.encode_events = lambda events: concur.histories.encode_events(events)
+hooks.write_jsonl = lambda history, path: concur.histories.write_jsonl(history, path)

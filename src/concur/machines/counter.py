@@ -16,6 +16,8 @@ from concur.machines.base import (
     int_error,
 )
 
+__all__ = ["Add", "Counter", "FetchAdd", "Read"]
+
 AMOUNT_MAX = 1 << 31
 """Largest absolute amount of one addition."""
 

@@ -23,6 +23,8 @@ from concur.machines.base import (
 from concur.machines.digest import entries
 from concur.values import Map
 
+__all__ = ["Append", "Cas", "Delete", "Get", "KeyValue", "Put", "Scan"]
+
 KEY_LENGTH_MAX = 1024
 """Maximum characters in a key. The thousand keys of a scan must still fit in one message."""
 

@@ -13,6 +13,8 @@ import msgspec
 from concur.errors import BadInput
 from concur.machines.base import Machine, MachineCommand, int_error, length_error
 
+__all__ = ["Acquire", "Holder", "Lock", "Release"]
+
 OWNER_LENGTH_MAX = 256
 """Maximum characters in an owner's name."""
 

@@ -22,6 +22,8 @@ from concur.machines.base import (
 from concur.machines.digest import entries
 from concur.values import Map
 
+__all__ = ["Dequeue", "Enqueue", "Length", "Peek", "Queue"]
+
 NAME_LENGTH_MAX = 1024
 """Maximum characters in a queue's name."""
 

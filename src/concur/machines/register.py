@@ -6,6 +6,8 @@ from typing import Any
 from concur.errors import BadInput
 from concur.machines.base import Machine, MachineCommand, MachineError, Scalar, same, scalar_error
 
+__all__ = ["Cas", "Read", "Register", "Write"]
+
 VALUE_LENGTH_MAX = 1 << 20
 """Maximum characters or bytes in a value. A value must fit in one message."""
 

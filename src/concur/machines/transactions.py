@@ -14,6 +14,8 @@ from concur.machines.digest import entries
 from concur.machines.kv import KEY_LENGTH_MAX
 from concur.values import Map
 
+__all__ = ["ReadOnly", "ReadWrite", "Transactions", "Write", "WriteOnly"]
+
 KEYS_MAX = 64
 """Maximum number of keys that a transaction reads, and that it writes."""
 

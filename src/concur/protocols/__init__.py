@@ -17,6 +17,8 @@ from concur._internal.user_files import import_file, pickle_by_path
 from concur.base import Protocol, parse_parameter
 from concur.errors import BadInput
 
+__all__ = ["all_protocols", "as_protocol", "exhibits", "protocol"]
+
 GROUP = "concur.protocols"
 
 

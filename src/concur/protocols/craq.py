@@ -50,6 +50,8 @@ from concur.protocols.chain_replication.messages import Epoch, Position
 from concur.protocols.chain_replication.replica import Replica
 from concur.search_hints import RequestPath
 
+__all__ = ["CRAQ"]
+
 SCAN_BYTES_MAX = 64 << 10
 """With more bytes of uncommitted commands than this, a read counts as dirty without a search."""
 

@@ -57,6 +57,8 @@ from concur.protocols.nopaxos.client import NOPaxosClient
 from concur.protocols.nopaxos.messages import RequestReply, ViewChange
 from concur.protocols.nopaxos.replica import Replica, place_of
 
+__all__ = ["Hydra"]
+
 SESSIONS_PER_INCARNATION = 1 << 24
 """Session numbers reserved for each incarnation of a sequencer, so that none is reused."""
 

@@ -41,6 +41,8 @@ from concur.protocols.nopaxos.messages import RequestReply
 from concur.protocols.nopaxos.replica import Replica
 from concur.values import Map
 
+__all__ = ["MRTOM"]
+
 
 class Kept(msgspec.Struct, frozen=True, array_like=True):
     """A message that the switch keeps for retransmission, with its client and the replies so far.

@@ -60,6 +60,8 @@ from concur.protocols.jit_paxos.replica import Replica
 from concur.protocols.jit_paxos.views import quorum_size
 from concur.protocols.viewstamped_replication.state import NORMAL
 
+__all__ = ["Nezha"]
+
 _stamp = attrgetter("stamp")
 
 

@@ -48,6 +48,8 @@ from concur.parts.transactions.rounds import Task
 from concur.parts.transactions.store import Versions, latest, snapshot_at, with_writes
 from concur.values import Map
 
+__all__ = ["PORT"]
+
 
 class Put(Request, frozen=True):
     """Client -> server: write `key` at `versionstamp` or later. The response is `Values`."""

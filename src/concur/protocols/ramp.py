@@ -64,6 +64,8 @@ from concur.parts.transactions.store import UNWRITTEN, latest, with_writes, writ
 from concur.search_hints import SearchContext, SearchSpace
 from concur.values import Map
 
+__all__ = ["RAMP"]
+
 BLOOM_HASHES = 4
 
 

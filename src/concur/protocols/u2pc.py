@@ -75,6 +75,8 @@ from concur.parts.transactions.store import (
 )
 from concur.values import Map, Set
 
+__all__ = ["U2PC"]
+
 Epoch = Map[str, Count]
 """The incarnation in which each replica of a shard last lost its disk."""
 

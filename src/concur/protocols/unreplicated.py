@@ -27,6 +27,8 @@ from concur.parts.parameters import LogProtocol
 from concur.parts.recovery import Recoverable, StoredLog
 from concur.parts.transfer import Snapshots
 
+__all__ = ["Unreplicated"]
+
 EMPTY, READY, LOST = "", "ready", "lost"
 
 

@@ -2,6 +2,7 @@
 
 from concur.rehearsal.deployment import predict, rehearse_deployment
 from concur.rehearsal.figures import Figures, Latency, Rehearsal, side_by_side
+from concur.rehearsal.recommendation import rehearse_search
 from concur.rehearsal.run import rehearse
 
 __all__ = [
@@ -11,5 +12,6 @@ __all__ = [
     "predict",
     "rehearse",
     "rehearse_deployment",
+    "rehearse_search",
     "side_by_side",
 ]

@@ -7,8 +7,6 @@ long, and the `store` keeps every finished run. `finalists` measures the best ag
 adaptive log.
 """
 
-from concur.search.adaptive import warm_start
-from concur.search.estimator import ProtocolSearch
-from concur.search.results import SearchResult, SearchStopped, Trial
+from concur._internal.exports import export_lazily
 
-__all__ = ["ProtocolSearch", "SearchResult", "SearchStopped", "Trial", "warm_start"]
+export_lazily(__name__)

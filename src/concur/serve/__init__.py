@@ -8,4 +8,7 @@ The package logs to the `concur.serve` logger. Only `concur serve` installs a ha
 
 import logging
 
+from concur._internal.exports import export_lazily
+
+export_lazily(__name__)
 logging.getLogger("concur.serve").addHandler(logging.NullHandler())

@@ -4,3 +4,7 @@ Start with `simulation`, which runs a workload and checks the result. `world` is
 the network, `hosts` models CPUs, disks and timers, and `load` drives the clients. `campaign` runs
 many seeds, `shrink` minimises a failing run, and `trace` records and replays one.
 """
+
+from concur._internal.exports import export_lazily
+
+export_lazily(__name__)

@@ -12,38 +12,6 @@
 docs/guides/testing.md has an example of each.
 """
 
-from concur.stepping.cluster import Cluster, Violated
-from concur.stepping.reach import Handler, Reach
-from concur.stepping.transcripts import run_transcript
-from concur.testing.check import (
-    CHECKS,
-    CheckSkipped,
-    Report,
-    check_protocol,
-    killed_by,
-    parametrize_with_checks,
-)
-from concur.testing.checks.subject import CheckFailed, Inapplicable, Subject
-from concur.testing.mutants import Catch, Mutant, hunt
-from concur.testing.walk import Walk
+from concur._internal.exports import export_lazily
 
-__all__ = [
-    "CHECKS",
-    "Catch",
-    "CheckFailed",
-    "CheckSkipped",
-    "Cluster",
-    "Handler",
-    "Inapplicable",
-    "Mutant",
-    "Reach",
-    "Report",
-    "Subject",
-    "Violated",
-    "Walk",
-    "check_protocol",
-    "hunt",
-    "killed_by",
-    "parametrize_with_checks",
-    "run_transcript",
-]
+export_lazily(__name__)

@@ -77,6 +77,8 @@ from concur.protocols.abd.promises import promises
 from concur.protocols.abd.replica import Replica
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
 
+__all__ = ["ABD"]
+
 
 class ABD(Protocol):
     """A multi-writer atomic register for each key, replicated on majorities.

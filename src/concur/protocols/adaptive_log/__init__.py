@@ -64,6 +64,8 @@ from concur.protocols.adaptive_log.measuring import MeasuringClient
 from concur.protocols.adaptive_log.replica import AdaptiveReplica
 from concur.protocols.virtual_log import VirtualLog
 
+__all__ = ["AdaptiveLog"]
+
 ARMS_MAX = 16
 
 

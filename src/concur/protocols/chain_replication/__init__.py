@@ -94,6 +94,8 @@ from concur.protocols.chain_replication.promises import promises
 from concur.protocols.chain_replication.replica import Replica
 from concur.search_hints import RequestPath
 
+__all__ = ["ChainReplication"]
+
 
 class ChainReplication(shared.BatchedProtocol):
     """Chain replication with a replicated master, leases, spares and recovery.

@@ -84,6 +84,8 @@ from concur.protocols.compartmentalized_paxos.replica import Replica
 from concur.protocols.compartmentalized_paxos.stages import Batcher, ProxyLeader, Unbatcher
 from concur.search_hints import RequestPath
 
+__all__ = ["CompartmentalizedPaxos"]
+
 SERVERS_MAX = 100
 """The most servers in one role, and acceptors in one row or column."""
 

@@ -75,6 +75,8 @@ from concur.protocols.dynamo.replica import Replica
 from concur.protocols.dynamo.ring import preference_lists
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
 
+__all__ = ["Dynamo"]
+
 
 class Dynamo(Protocol):
     """An eventually consistent store with a hash ring and tunable, sloppy quorums.

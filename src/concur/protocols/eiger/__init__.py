@@ -54,6 +54,8 @@ from concur.parts.transactions.protocol import SHARDS, VERSIONS_MAX, CommitProto
 from concur.protocols.eiger.client import Client
 from concur.protocols.eiger.server import Server
 
+__all__ = ["Eiger"]
+
 
 class Eiger(CommitProtocol):
     """Causally consistent read-only and write-only transactions in `replicas` datacenters.

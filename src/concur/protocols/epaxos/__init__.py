@@ -86,6 +86,8 @@ from concur.protocols.epaxos.properties import InstanceAgreement, Visibility
 from concur.protocols.epaxos.replica import Replica
 from concur.search_hints import RequestPath
 
+__all__ = ["EPaxos"]
+
 
 class EPaxos(shared.HeartbeatProtocol):
     """Egalitarian Paxos with the recovery of EPaxos*, batching, checkpoints and rejoining.

@@ -75,6 +75,8 @@ from concur.protocols.fast_paxos.replica import FastReplica
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.search_hints import RequestPath
 
+__all__ = ["FastPaxos"]
+
 
 class FastPaxos(MultiPaxos):
     """Fast Paxos as a replicated log, with coordinated recovery and classic rounds as a fall-back.

@@ -86,6 +86,8 @@ from concur.protocols.honu.replica import NoVersionReturns, Replica
 from concur.protocols.honu.versions import NAME_LENGTH_MAX
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
 
+__all__ = ["Honu"]
+
 
 class Honu(SwimProtocol):
     """Eventually consistent replicas that answer locally and reconcile in the background.

@@ -106,6 +106,8 @@ from concur.protocols.jit_paxos.replica import Replica
 from concur.protocols.jit_paxos.views import MEMBERS_MAX, quorum_of, quorum_size
 from concur.protocols.viewstamped_replication import ViewstampedReplication
 
+__all__ = ["JITPaxos"]
+
 
 class JITPaxos(ViewstampedReplication):
     """Just-In-Time Paxos, with the defects of the published specification fixed.

@@ -90,6 +90,8 @@ from concur.parts.memory import Memory
 from concur.protocols.mu.cells import LogMemory
 from concur.protocols.mu.replica import Replica
 
+__all__ = ["Mu"]
+
 
 class MuClient(Client["Mu"]):
     """The shared client. Reads bypass the log unless `reads` is "log"."""

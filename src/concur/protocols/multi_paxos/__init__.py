@@ -78,6 +78,8 @@ from concur.protocols.multi_paxos.replica import Replica
 from concur.quorums import QuorumSystem, flexible
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
 
+__all__ = ["MultiPaxos"]
+
 
 class MultiPaxosClient(Client["MultiPaxos"]):
     """The shared client. Reads bypass the log unless `reads` is "log"."""

@@ -82,6 +82,8 @@ from concur.parts.parameters import LogProtocol, log_size_problems, timeout_prob
 from concur.protocols.nopaxos.client import NOPaxosClient
 from concur.protocols.nopaxos.replica import Replica
 
+__all__ = ["NOPaxos"]
+
 
 class NOPaxos(LogProtocol):
     """Network-Ordered Paxos: a switch orders commands, and replicas reply directly to the client.

@@ -65,6 +65,8 @@ from concur.node import Node
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.pig_paxos.replica import PigReplica
 
+__all__ = ["PigPaxos"]
+
 
 class PigPaxos(MultiPaxos):
     """Multi-Paxos with rotating relays that forward the leader's requests and aggregate replies.

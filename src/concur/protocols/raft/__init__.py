@@ -122,6 +122,8 @@ from concur.protocols.raft.promises import promises
 from concur.protocols.raft.replica import Replica
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
 
+__all__ = ["Raft"]
+
 
 class RaftClient(Client["Raft"]):
     """The shared client. Reads bypass the log unless `reads` is "log"."""

@@ -51,6 +51,8 @@ from concur.properties import LeaderUniqueness, Property
 from concur.protocols.raft import Raft
 from concur.protocols.two_phase_commit.nodes import Client, Server
 
+__all__ = ["TwoPhaseCommit"]
+
 
 class TwoPhaseCommit(CommitProtocol):
     """Strictly serializable transactions over shards that are Raft groups of `replicas` servers.

@@ -135,6 +135,8 @@ from concur.protocols.viewstamped_replication.audit import audit
 from concur.protocols.viewstamped_replication.promises import promises
 from concur.protocols.viewstamped_replication.replica import Replica, ReplicaOnDisk
 
+__all__ = ["ViewstampedReplication", "ViewstampedReplicationOnDisk"]
+
 
 class ViewstampedClient(Client["ViewstampedReplication"]):
     """The shared client, whose reads bypass the log unless `reads` is "log"."""

@@ -81,6 +81,8 @@ from concur.protocols.virtual_log.properties import AgreementWhereOrdered, OneCh
 from concur.protocols.virtual_log.replica import LOGLETS, Replica
 from concur.search_hints import RequestPath
 
+__all__ = ["VirtualLog"]
+
 CLIENT_PARAMETERS = ("retry_s", "deadline_s")
 
 DURATIONS_S, NUMBER_MAX = (1e-5, 3600.0), 10**12

@@ -58,6 +58,8 @@ from concur.protocols.weighted_abd.client import WeightedClient
 from concur.protocols.weighted_abd.replica import WeightedReplica
 from concur.search_hints import RequestPath, SearchContext, SearchSpace, two_digits
 
+__all__ = ["WeightedABD"]
+
 
 class WeightedABD(ABD):
     """ABD with weighted quorums and restricted pairwise weight reassignment.

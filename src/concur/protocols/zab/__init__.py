@@ -89,6 +89,8 @@ from concur.protocols.zab.ordering import FifoClientOrder
 from concur.protocols.zab.promises import promises
 from concur.protocols.zab.replica import Replica
 
+__all__ = ["Zab"]
+
 
 class Zab(shared.HeartbeatProtocol):
     """Zab with batching, pipelining, FIFO client order, linearizable reads and recovery.

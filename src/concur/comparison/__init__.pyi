@@ -1,0 +1,10 @@
+"""The public names of `concur.comparison`, which `concur._internal.exports` loads on first use."""
+
+from concur.comparison.compare import Stopped as Stopped, compare as compare
+from concur.comparison.comparison import Comparison as Comparison
+from concur.comparison.losses import Loss as Loss
+from concur.comparison.measurement import Measurement as Measurement
+from concur.comparison.phases import Phase as Phase
+from concur.comparison.results import Results as Results, Row as Row
+from concur.comparison.run import Run as Run
+from concur.comparison.sweep import Point as Point, Sweep as Sweep

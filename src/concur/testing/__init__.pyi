@@ -1,0 +1,21 @@
+"""The public names of `concur.testing`, which `concur._internal.exports` loads on first use."""
+
+from concur.stepping.cluster import Cluster as Cluster, Violated as Violated
+from concur.stepping.reach import Handler as Handler, Reach as Reach
+from concur.stepping.transcripts import run_transcript as run_transcript
+from concur.testing import strategies as strategies, unsafe as unsafe
+from concur.testing.check import (
+    CHECKS as CHECKS,
+    CheckSkipped as CheckSkipped,
+    Report as Report,
+    check_protocol as check_protocol,
+    killed_by as killed_by,
+    parametrize_with_checks as parametrize_with_checks,
+)
+from concur.testing.checks.subject import (
+    CheckFailed as CheckFailed,
+    Inapplicable as Inapplicable,
+    Subject as Subject,
+)
+from concur.testing.mutants import Catch as Catch, Mutant as Mutant, hunt as hunt
+from concur.testing.walk import Walk as Walk

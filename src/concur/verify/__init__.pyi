@@ -1,0 +1,41 @@
+"""The public names of `concur.verify`, which `concur._internal.exports` loads on first use."""
+
+from concur.verify.budget import Budget as Budget, Progress as Progress
+from concur.verify.counterexamples.counterexample import Counterexample as Counterexample
+from concur.verify.engine.behaviour import (
+    Behaviour as Behaviour,
+    Observer as Observer,
+    Step as Step,
+    Unobserved as Unobserved,
+)
+from concur.verify.engine.packing import UNBOUNDED as UNBOUNDED
+from concur.verify.engine.system import Action as Action, Parts as Parts, System as System
+from concur.verify.exercising import Exercised as Exercised, run_exercises as run_exercises
+from concur.verify.exploration import (
+    Exploration as Exploration,
+    Inconsistent as Inconsistent,
+    Moment as Moment,
+    Trace as Trace,
+)
+from concur.verify.explore import explore as explore
+from concur.verify.growth import Growth as Growth, grow as grow
+from concur.verify.liveness import (
+    AlwaysEventually as AlwaysEventually,
+    Eventually as Eventually,
+    EventuallyStable as EventuallyStable,
+    LeadsTo as LeadsTo,
+    Liveness as Liveness,
+    Response as Response,
+    WeaklyFair as WeaklyFair,
+    live as live,
+    responds as responds,
+    weakly_fair as weakly_fair,
+)
+from concur.verify.model import Model as Model
+from concur.verify.scenario import Scenario as Scenario
+from concur.verify.verify import (
+    Verification as Verification,
+    verify as verify,
+    verify_scenario as verify_scenario,
+)
+from concur.verify.walks.walk import walk as walk

@@ -1,0 +1,71 @@
+"""Packages load their public names on first use, and released attribute paths still resolve."""
+
+import subprocess
+import sys
+
+import cloudpickle
+import pytest
+
+import concur
+
+SHADOWED = """
+import importlib, inspect, pkgutil, sys
+import concur
+
+for path in (
+    "concur.verify.verify", "concur.verify.explore", "concur.histories.check",
+    "concur.comparison.compare", "concur.simulate.campaign", "concur.simulate.shrink",
+):
+    package, _, name = path.rpartition(".")
+    if sys.argv[1] == "module":
+        importlib.import_module(path)
+    function = getattr(importlib.import_module(package), name)
+    module = importlib.import_module(path)
+    assert inspect.isfunction(function) and inspect.ismodule(module), path
+    assert function is getattr(module, name) is getattr(sys.modules[package], name), path
+    assert function is getattr(function, name) is pkgutil.resolve_name(f"{path}.{name}"), path
+
+import concur.histories.explain, concur.score.compare, concur.score.run
+
+assert inspect.isfunction(concur.histories.explain)
+assert concur.score.compare.compare is concur.comparison.compare is concur.compare
+assert concur.score.run.Run is concur.comparison.Run
+assert "seeds" in inspect.signature(concur.compare).parameters
+"""
+
+NOTHING_LOADED = """
+import sys
+import concur.comparison, concur.embedded, concur.faults, concur.honu, concur.machines
+import concur.search, concur.serve, concur.simulate, concur.testing, concur.verify
+
+assert "msgspec" not in sys.modules and "concur.node" not in sys.modules
+assert concur.verify.budget.Budget is concur.verify.Budget
+"""
+
+
+def run(*arguments):
+    done = subprocess.run([sys.executable, "-c", *arguments], capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("first", ["module", pytest.param("function", marks=pytest.mark.long)])
+def test_a_function_named_like_its_module_resolves_whichever_is_imported_first(first):
+    run(SHADOWED, first)
+
+
+def test_a_package_loads_a_submodule_only_when_it_is_used():
+    run(NOTHING_LOADED)
+
+
+def test_a_package_can_be_shipped_with_a_function_that_uses_it():
+    assert cloudpickle.loads(cloudpickle.dumps(concur)) is concur
+
+
+def test_the_incorrect_protocol_imports_but_is_not_listed():
+    assert concur.JITPaxos2020.tags.exhibit
+    assert "JITPaxos2020" not in concur.__all__
+
+
+def test_an_unknown_name_is_an_attribute_error():
+    with pytest.raises(AttributeError, match="module 'concur' has no attribute 'Rafts'"):
+        _ = concur.Rafts
