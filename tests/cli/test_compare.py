@@ -9,7 +9,8 @@ import sys
 import pytest
 from msgspec.structs import replace
 
-from concur.cli import app, main
+from concur.cli import main
+from concur.cli.app import MODULES
 from concur.cli.comparison_table import print_comparison
 from tests.cli.helpers import TINY, concur, concur_json, refused
 from tests.comparison.made import comparison, row
@@ -80,7 +81,7 @@ def test_list_explains_the_parameters_of_one_protocol():
     assert "multi-paxos" not in printed
 
 
-@pytest.mark.parametrize("command", [c.name for c in app.registered_commands] + ["admin leader"])
+@pytest.mark.parametrize("command", [c for c in MODULES if " " not in c] + ["admin leader"])
 def test_help_shows_no_python_types(command):
     done = concur(*command.split(), "--help")
     assert done.exit_code == 0

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 import trustme
 
+from concur.compiled import BUILD
 from concur.features import LATEST
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
@@ -110,7 +111,8 @@ def _silent_port() -> int:
 def test_a_row_for_each_node(raft: Running) -> None:
     done = concur("status", "--dir", str(raft.folder))
     assert done.exit_code == 0, done.output
-    heading, names, *rows, level, comparison = done.stdout.splitlines()
+    heading, names, *rows, build, level, comparison = done.stdout.splitlines()
+    assert build == f"build: {BUILD} (r1, r2, r3)"
     assert heading == "orders: raft, machine kv"
     assert names.split() == ["node", "state", "leader", "start", "executed", "journal", "MB", "up",
                              "sync", "ms", "release"]  # fmt: skip

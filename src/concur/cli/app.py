@@ -3,20 +3,17 @@
 import io
 import re
 import sys
-import traceback
 import warnings
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from functools import cache, partial
+from importlib import import_module
 from typing import Annotated, Any
 
 import typer
 from typer.core import TyperCommand, TyperGroup
 
 from concur._internal.parallel import unwinding
-from concur.cli import calibrate, check, compare, list, replay, search, simulate, verify
-from concur.cli.cluster import admin, backup, bench, inspect, recover, serve, status, switch, up
-from concur.cli.honu import commands as honu
-from concur.cli.honu import serve as honu_serve
 from concur.errors import BadInput, InputWarning
 
 UsageError: type[Exception] = next(
@@ -29,6 +26,31 @@ UsageError: type[Exception] = next(
 INTERNAL_ERROR = 70
 """EX_SOFTWARE. Python's own status for an exception is 1, which here means a violation."""
 INTERRUPTED = 130
+
+MODULES = {
+    **{name: name for name in ("list", "compare", "search", "calibrate", "simulate", "replay")},
+    **{name: name for name in ("verify", "check")},
+    **{name: f"cluster.{name}" for name in ("up", "serve", "status")},
+    "restore": "cluster.backup",
+    **{name: f"cluster.{name}" for name in ("recover", "inspect", "bench", "admin")},
+    **{f"admin {name}": "cluster.admin" for name in ("add", "move", "remove", "leader", "members")},
+    "admin switch": "cluster.switch",
+    "admin snapshot": "cluster.admin",
+    "admin backup": "cluster.backup",
+    "honu": "honu.commands",
+    "honu serve": "honu.serve",
+    **{f"honu {name}": "honu.commands" for name in ("get", "put", "delete", "history", "status")},
+    **{f"honu {name}": "honu.commands" for name in ("accept", "rejoin", "backup", "remove")},
+}
+"""The module below `concur.cli` of each command, in the order of `--help`.
+
+It has a function named after the command's last word, and examples in `WORD_EXAMPLES` or else
+`EXAMPLES`. It is imported only when the command runs, or its help is shown.
+"""
+GROUPS = {
+    "admin": "Send admin commands to a running cluster.",
+    "honu": "Run and use Honu, a versioned key-value store that replicates without consensus.",
+}
 
 PLACEHOLDERS = {"int": "N", "float": "NUMBER", "path": "FILE", "file": "FILE"}
 INSTEAD = {
@@ -59,17 +81,80 @@ class Command(_PlainHelp, TyperCommand):
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self.help = re.sub(r"(?<=\S)\n(?=[^\s*-])", " ", self.help or "")
+        for param in self.params:
+            if hasattr(param, "type_descriptor") and param.callback is None:
+                param.process_value = partial(_convert, param)  # type: ignore[method-assign]
+
+
+def _convert(param: Any, ctx: Any, value: Any) -> Any:
+    """Convert text and plain numbers directly, and leave other values and all errors to typer.
+
+    Recent versions of typer import pydantic to convert any value, even an absent one. That takes
+    longer than all the rest of `concur check` on a short history.
+    """
+    kind = param.type_descriptor.annotation
+    if value is None and not (param.required or param.multiple or param.nargs != 1):
+        return None
+    if (
+        value is not None
+        and kind in (str, list[str], float)
+        and not param.type_descriptor.is_ranged
+    ):
+        with suppress(ValueError):
+            return kind(value)
+    return type(param).process_value(param, ctx, value)
 
 
 class Group(_PlainHelp, TyperGroup):
-    """A group of commands."""
+    """A group of commands, each of which is loaded on first use."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self.commands = _Members(self.name if self.name in GROUPS else "")  # type: ignore[assignment]
+
+    def list_commands(self, ctx: Any) -> list[str]:
+        return list(self.commands)
+
+
+class _Members(Mapping[str, Any]):
+    """The commands of a group, by name."""
+
+    def __init__(self, group: str) -> None:
+        self._paths = {p.split()[-1]: p for p in MODULES if p.rpartition(" ")[0] == group}
+
+    def __getitem__(self, name: str) -> Any:
+        return _load(self._paths[name])
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._paths)
+
+    def __len__(self) -> int:
+        return len(self._paths)
+
+
+@cache
+def _load(path: str) -> Any:
+    """Import and build the command or group at `path`, such as "admin add"."""
+    module, name = import_module(f"concur.cli.{MODULES[path]}"), path.split()[-1]
+    epilog = getattr(module, f"{name.upper()}_EXAMPLES", None) or module.EXAMPLES
+    one = typer.Typer(name=name, rich_markup_mode="rich", add_completion=False)
+    if path in GROUPS:
+        one.callback(cls=Group, help=GROUPS[path], epilog=epilog, invoke_without_command=True)(
+            _help
+        )
+    else:
+        function = getattr(module, "list_protocols" if path == "list" else name)
+        one.command(name, cls=Command, epilog=epilog)(function)
+    return typer.main.get_command(one)
+
+
+def _help(context: typer.Context) -> None:
+    if context.invoked_subcommand is None:
+        print(context.get_help())
 
 
 class Commands(Group):
     """The top-level group. It reports bad input as one line on stderr and exit status 2."""
-
-    def list_commands(self, ctx: Any) -> "Any":
-        return self.commands.keys()  # in the order of this file
 
     def invoke(self, ctx: Any) -> Any:
         try:
@@ -125,9 +210,9 @@ def _version(wanted: bool) -> None:
     if wanted:
         from importlib.metadata import version
 
-        from concur.compiled import IN_USE
+        from concur.compiled import BUILD, why_pure
 
-        print(f"concur {version('concur-consensus')} ({'compiled' if IN_USE else 'pure Python'})")
+        print(f"concur {version('concur-consensus')} ({BUILD})", *why_pure(), sep="\n")
         raise typer.Exit
 
 
@@ -136,69 +221,11 @@ def concur(
     context: typer.Context,
     version: Annotated[
         bool,
-        typer.Option("--version", callback=_version, is_eager=True, help="Print the version."),
+        typer.Option("--version", callback=_version, is_eager=True, help="Show version and build."),
     ] = False,
 ) -> None:
     """Consensus protocols behind one small API: simulate, compare, verify, check, run."""
-    if context.invoked_subcommand is None:
-        print(context.get_help())
-
-
-app.command("list", cls=Command, epilog=list.EXAMPLES)(list.list_protocols)
-app.command("compare", cls=Command, epilog=compare.EXAMPLES)(compare.compare)
-app.command("search", cls=Command, epilog=search.EXAMPLES)(search.search)
-app.command("calibrate", cls=Command, epilog=calibrate.EXAMPLES)(calibrate.calibrate)
-app.command("simulate", cls=Command, epilog=simulate.EXAMPLES)(simulate.simulate)
-app.command("replay", cls=Command, epilog=replay.EXAMPLES)(replay.replay)
-app.command("verify", cls=Command, epilog=verify.EXAMPLES)(verify.verify)
-app.command("check", cls=Command, epilog=check.EXAMPLES)(check.check)
-app.command("up", cls=Command, epilog=up.EXAMPLES)(up.up)
-app.command("serve", cls=Command, epilog=serve.EXAMPLES)(serve.serve)
-app.command("status", cls=Command, epilog=status.EXAMPLES)(status.status)
-app.command("restore", cls=Command, epilog=backup.RESTORE_EXAMPLES)(backup.restore)
-app.command("recover", cls=Command, epilog=recover.EXAMPLES)(recover.recover)
-app.command("inspect", cls=Command, epilog=inspect.EXAMPLES)(inspect.inspect)
-app.command("bench", cls=Command, epilog=bench.EXAMPLES)(bench.bench)
-
-admins = typer.Typer(
-    cls=Group,
-    help="Send admin commands to a running cluster.",
-    epilog=admin.EXAMPLES,
-    callback=admin.show_help,
-    invoke_without_command=True,
-    rich_markup_mode="rich",
-    context_settings={"help_option_names": ["-h", "--help"]},
-)
-admins.command("add", cls=Command, epilog=admin.ADD_EXAMPLES)(admin.add)
-admins.command("move", cls=Command, epilog=admin.MOVE_EXAMPLES)(admin.move)
-admins.command("remove", cls=Command, epilog=admin.REMOVE_EXAMPLES)(admin.remove)
-admins.command("leader", cls=Command, epilog=admin.LEADER_EXAMPLES)(admin.leader)
-admins.command("members", cls=Command, epilog=admin.MEMBERS_EXAMPLES)(admin.members)
-admins.command("switch", cls=Command, epilog=switch.EXAMPLES)(switch.switch)
-admins.command("snapshot", cls=Command, epilog=admin.SNAPSHOT_EXAMPLES)(admin.snapshot)
-admins.command("backup", cls=Command, epilog=backup.BACKUP_EXAMPLES)(backup.backup)
-app.add_typer(admins, name="admin")
-
-honus = typer.Typer(
-    cls=Group,
-    help="Run and use Honu, a versioned key-value store that replicates without consensus.",
-    epilog=honu.EXAMPLES,
-    callback=admin.show_help,
-    invoke_without_command=True,
-    rich_markup_mode="rich",
-    context_settings={"help_option_names": ["-h", "--help"]},
-)
-honus.command("serve", cls=Command, epilog=honu_serve.EXAMPLES)(honu_serve.serve)
-honus.command("get", cls=Command, epilog=honu.GET_EXAMPLES)(honu.get)
-honus.command("put", cls=Command, epilog=honu.PUT_EXAMPLES)(honu.put)
-honus.command("delete", cls=Command, epilog=honu.DELETE_EXAMPLES)(honu.delete)
-honus.command("history", cls=Command, epilog=honu.HISTORY_EXAMPLES)(honu.history)
-honus.command("status", cls=Command, epilog=honu.STATUS_EXAMPLES)(honu.status)
-honus.command("accept", cls=Command, epilog=honu.ACCEPT_EXAMPLES)(honu.accept)
-honus.command("rejoin", cls=Command, epilog=honu.REJOIN_EXAMPLES)(honu.rejoin)
-honus.command("backup", cls=Command, epilog=honu.BACKUP_EXAMPLES)(honu.backup)
-honus.command("remove", cls=Command, epilog=honu.REMOVE_EXAMPLES)(honu.remove)
-app.add_typer(honus, name="honu")
+    _help(context)
 
 
 def main() -> None:
@@ -224,7 +251,7 @@ def main() -> None:
         where = f" {error.filename}" if error.filename else ""
         sys.exit(_fail(f"cannot write{where}: {error.strerror}"))
     except Exception:
-        traceback.print_exc()
+        sys.excepthook(*sys.exc_info())
         _fail("internal error; please report it with the command and the traceback above")
         sys.exit(INTERNAL_ERROR)
     finally:

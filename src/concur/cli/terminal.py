@@ -8,11 +8,13 @@ import time
 import unicodedata
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
-from rich.console import Console
-from rich.text import Text
+import typer
+
+if TYPE_CHECKING:
+    from rich.console import Console
 
 Advance = Callable[[int, int, str], None]
 
@@ -21,21 +23,36 @@ PIPE_CLOSED = 141
 """The exit status when the reader closes the pipe, as after SIGPIPE. It implies no verdict."""
 
 
-class _Output(Console):
-    def on_broken_pipe(self) -> None:
-        try:
-            super().on_broken_pipe()
-        except SystemExit:
-            raise SystemExit(PIPE_CLOSED) from None
-
-
-def out() -> Console:
+def out() -> "Console":
     """Return the console for results. It wraps at the terminal's width, or else at 80 columns."""
-    return _Output(highlight=False, markup=False, emoji=False)
+    return _console(stderr=False)
 
 
-def err() -> Console:
-    return Console(stderr=True, highlight=False, markup=False, emoji=False)
+def err() -> "Console":
+    return _console(stderr=True)
+
+
+def _console(stderr: bool) -> "Console":
+    from rich.console import Console  # slow to import, and plain output does not need it
+
+    console = Console(stderr=stderr, highlight=False, markup=False, emoji=False)
+    console.on_broken_pipe = _pipe_closed  # type: ignore[method-assign]
+    return console
+
+
+def _pipe_closed() -> None:
+    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # for the flush at exit
+    raise SystemExit(PIPE_CLOSED) from None
+
+
+def say(text: str, colour: str = "") -> None:
+    """Print text on stdout as it is; on a terminal, in bold `colour` if one is given."""
+    if colour and sys.stdout.isatty() and not os.environ.get("NO_COLOR"):
+        text = typer.style(text, fg=colour, bold=True)
+    try:
+        print(text, flush=True)
+    except BrokenPipeError:
+        _pipe_closed()
 
 
 TRANSLITERATE = "concur-transliterate"
@@ -66,12 +83,7 @@ def print_json(value: Any) -> None:
     text = msgspec.json.format(msgspec.json.encode(value), indent=2).decode()
     if not text.isascii() and codecs.lookup(sys.stdout.encoding or "ascii").name != "utf-8":
         text = json.dumps(msgspec.json.decode(text), indent=2)
-    try:
-        sys.stdout.write(text + "\n")
-        sys.stdout.flush()
-    except BrokenPipeError:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # for the flush at exit
-        raise SystemExit(PIPE_CLOSED) from None
+    say(text)
 
 
 @contextmanager
@@ -80,8 +92,7 @@ def progress(what: str) -> Iterator[Advance]:
 
     Yields a function to call with (items done, total items, name of the last item).
     """
-    console = err()
-    if not console.is_terminal:
+    if not sys.stderr.isatty():
         yield _Lines(what).advance
         return
     from rich.progress import (
@@ -98,7 +109,8 @@ def progress(what: str) -> Iterator[Advance]:
         TimeElapsedColumn(), TextColumn("left"), TimeRemainingColumn(),
         TextColumn("{task.fields[last]}", markup=False),
     )  # fmt: skip
-    with Progress(*columns, console=console, transient=True) as bar:
+    console, shared = err(), sys.stdout.isatty()  # results for a file must not follow the bar
+    with Progress(*columns, console=console, transient=True, redirect_stdout=shared) as bar:
         task = bar.add_task(what, total=None, last="")
 
         def advance(done: int, total: int, last: str) -> None:
@@ -114,6 +126,8 @@ def ticking(what: str) -> Iterator[Callable[[str], None]]:
     On a terminal one line of stderr is updated in place; otherwise a line is printed every 30
     seconds.
     """
+    from rich.text import Text
+
     console = err()
     if not console.is_terminal:
         yield _Lines(what).report

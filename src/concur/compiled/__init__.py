@@ -43,6 +43,16 @@ def translations() -> dict[str, Path]:
 
 
 IN_USE = translations()
+BUILD = "compiled" if IN_USE else "pure Python"
+
+
+def why_pure() -> list[str]:
+    """Return the reason why the Python sources run, as one line; nothing if they do not."""
+    if os.environ.get("CONCUR_PURE") == "1":
+        return ["CONCUR_PURE=1 turns the compiled modules off."]
+    state = "are out of date" if any(HERE.glob(f"*{EXTENSION_SUFFIXES[0]}")) else "are not built"
+    advice = "to build them, install Concur again on a machine with a C compiler"
+    return [] if IN_USE else [f"The compiled modules for this Python {state}; {advice}."]
 
 
 class Finder:

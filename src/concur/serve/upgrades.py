@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import astuple, replace
 
+from concur.compiled import BUILD
 from concur.errors import BadInput
 from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, SNAPSHOTS
 from concur.messages import Command, Message, encode
@@ -221,6 +222,7 @@ class Upgrades(Service, Gate):
     def status(self) -> dict[str, Any]:
         return {
             "release": own_release().name,
+            "build": BUILD,
             "feature_level": LATEST,
             "cluster_feature_level": self.level,
             "used_feature_level": self.used,

@@ -1,5 +1,7 @@
 """`concur check`: check a history file from Concur, Jepsen or any other tool for consistency."""
 
+import sys
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -15,6 +17,8 @@ concur check history.jsonl --model kv
 concur check history.jsonl --model kv --html why.html
 
 concur check history.jsonl --model kv --consistency spectrum
+
+concur check runs/*.jsonl --model kv
 
 concur check store/latest/history.edn --model register --json
 
@@ -37,11 +41,11 @@ BUDGET_S_MAX = 1e6
 
 
 def check(
-    file: Annotated[
-        str,
+    files: Annotated[
+        list[str],
         typer.Argument(
-            metavar="FILE",
-            help="The history, plain or gzip, or a folder of Cobra's logs; - is standard input.",
+            metavar="FILE...",
+            help="Histories, each plain or gzip, or a folder of Cobra's logs; - is standard input.",
         ),
     ],
     model: Annotated[
@@ -49,7 +53,7 @@ def check(
         typer.Option(
             help="The data type to check against: register, cas-register, kv, counter, "
             "fetch-add, lock, mutex, set, queue, stack, priority-queue, multi-register or "
-            "package.module:Class (docs/check.md). For transactions: list-append or rw-register.",
+            "package.module:Class. For transactions: list-append or rw-register.",
             metavar="NAME",
             show_default=False,
             rich_help_panel=INPUT,
@@ -73,7 +77,7 @@ def check(
             help="The consistency model: linearizable (default), sequential, causal, pram, "
             "k-atomic=2, bounded-staleness=100ms ..., or spectrum to check "
             "them all. For transactions: read-committed, read-atomic, causal, snapshot-isolation, "
-            "serializable, strict-serializable ... (docs/guides/transactions.md), by default all.",
+            "serializable, strict-serializable ..., by default all.",
             metavar="NAME",
             show_default=False,
             rich_help_panel=INPUT,
@@ -168,23 +172,35 @@ def check(
     is undecided within the budget or no operation succeeded. With --consistency spectrum, the
     status is that of linearizability. For transactions without --consistency, it is that of the
     strongest level.
+
+    Several files are checked independently, each with the whole budget, and get one line each. The
+    status is then 1 if any is invalid, else 2 if any is malformed, else 3 if any is undecided.
     """
-    from concur.cli.check.modes import LINEARIZABLE, Mode, Options, choose_mode
-    from concur.cli.check.run import Case, run
+    from concur.cli.check.modes import LINEARIZABLE, Options, choose_mode
+    from concur.cli.check.run import Case, run, run_all
     from concur.histories.transactions.levels import TRANSACTION_MODELS
 
     between("--budget-s", budget_s, 0.0, BUDGET_S_MAX)
     if certificate is not None and verify_certificate is not None:
         raise BadInput("--certificate: cannot be combined with --verify-certificate")
+    single = {"html": html, "certificate": certificate, "write": write}
+    for option, path in (single | {"verify-certificate": verify_certificate}).items():
+        if path is not None and len(files) > 1:
+            raise BadInput(f"--{option}: applies to one history, but {len(files)} files are given")
+    if files.count("-") > 1:
+        raise BadInput("-: standard input can be read only once")
     consistency = consistency and consistency.removeprefix(":")  # as Jepsen writes it
     named = LINEARIZABLE if consistency is None else consistency
     options = Options(
         model, checker, named, initial, failed_cas, certificate, verify_certificate, budget_s
     )
+    choose = choose_mode
     if model in TRANSACTION_MODELS and not checker:
-        from concur.cli.check.transactions import Transactional
+        from concur.cli.check.transactions import REPEATABLE_READ, Transactional
 
-        mode: Mode = Transactional(options, consistency)
-    else:
-        mode = choose_mode(options)
-    return run(Case(file, format, keyed, mode), html, write, json)
+        choose = partial(Transactional, consistency=consistency)
+        if consistency == "repeatable-read":
+            print(f"concur: {REPEATABLE_READ}", file=sys.stderr)
+    if len(files) > 1:  # a mode holds the state of one check
+        return run_all(files, lambda file: Case(file, format, keyed, choose(options)), json)
+    return run(Case(files[0], format, keyed, choose(options)), html, write, json)

@@ -1,26 +1,31 @@
-"""Run `concur check` on one file: read it, decide it, and print the verdict and its explanation."""
+"""Run `concur check`: read each file, decide it, and print the verdict and its explanation."""
 
 import re
 import shlex
+import shutil
 import sys
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
+import textwrap
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from itertools import chain, islice
 from pathlib import Path
 from time import perf_counter
+from typing import TYPE_CHECKING, Any
 
 import typer
 from msgspec import to_builtins
 
 from concur._internal.output import check_target, write_whole
 from concur.cli.check.modes import LINEARIZABLE, Mode
-from concur.cli.terminal import Advance, err, out, print_json, progress
+from concur.cli.terminal import Advance, err, out, print_json, progress, say
 from concur.errors import BadInput
-from concur.histories import Event, Explanation, History, Verdict
+from concur.histories import Event, History, Verdict
 from concur.histories.formats import Source, format_of, open_history, plain, reading, writer
 from concur.histories.formats.writing import HistoryWriter
-from concur.histories.stream import check_stream
 from concur.histories.transactions.anomaly import TransactionVerdict
+
+if TYPE_CHECKING:
+    from concur.histories import Explanation
 
 UNDECIDED = 3
 INTERRUPTED = 130
@@ -28,6 +33,13 @@ INTERRUPTED = 130
 HELD_EVENTS_MAX = 4_000_000
 """The most events that are held in memory. A longer history is checked while it is read."""
 CHUNK_EVENTS = 4096
+BRIEF_BYTES, BRIEF_EVENTS = 100_000, 20
+"""Reading fewer bytes, or checking fewer events, takes less time than starting a display."""
+
+COLOURS = {True: "green", False: "red", "unknown": "yellow"}
+OUTCOMES = {False: "invalid", None: "unreadable", "unknown": "undecided", True: "valid"}
+STATUSES = {False: 1, None: 2, "unknown": UNDECIDED, True: 0}
+"""The exit status by verdict, where None is bad input. Among several files, the first here wins."""
 
 PROCESS = re.compile(r"process (-?[0-9]{1,20})")
 
@@ -70,12 +82,50 @@ def run(case: "Case", html: Path | None, write: Path | None, json: bool) -> int:
                 why = "a streamed history cannot be explained"
             print(f"concur: {why}, {html} is not written", file=sys.stderr)
     if json:
-        _print_json(case, verdict, explanation)
+        print_json(_as_json(case, verdict, explanation))
     else:
         _details(case, verdict, explanation)
+    return INTERRUPTED if case.interrupted else STATUSES[verdict.valid]
+
+
+def run_all(files: list[str], case_of: "Callable[[str], Case]", json: bool) -> int:
+    """Check each file, print a line for each and a summary, and return the exit status."""
+    reports: list[dict[str, Any]] = []
+    with suppress(KeyboardInterrupt), progress("checking") as advance:
+        for file in files:
+            advance(len(reports), len(files), file)
+            reports.append(_report(case_of(file), json))
+    found = [report["valid"] for report in reports]
+    counts = {word: found.count(valid) for valid, word in OUTCOMES.items()}
+    counts["unchecked"] = left = len(files) - len(reports)
+    worst = next(valid for valid in STATUSES if valid in found + ["unknown"] * left)
+    if json:
+        valid = "unknown" if worst is None else worst
+        print_json({"valid": valid, "counts": counts, "files": reports})
+    else:
+        summary = ", ".join(f"{count:,} {word}" for word, count in counts.items() if count)
+        hint = ". Check a file alone to see its violation explained" * (worst is False)
+        say(f"{len(files):,} files: {summary}{hint}.")
+    return INTERRUPTED if left else STATUSES[worst]
+
+
+def _report(case: "Case", json: bool) -> dict[str, Any]:
+    """Check one of several files. Return its report for `--json`, or else print its line."""
+    case.alone = False
+    try:
+        verdict = case.run()
+        report = _as_json(case, verdict, case.explain(verdict) if json else None)
+        line = verdict.headline
+    except BadInput as error:
+        report = {"file": plain(case.file), "valid": None, "error": str(error)}
+        line = f"unreadable: {str(error).removeprefix(f'{case.file}: ')}"
     if case.interrupted:
-        return INTERRUPTED
-    return {True: 0, False: 1, "unknown": UNDECIDED}[verdict.valid]
+        raise KeyboardInterrupt
+    for note in case.notes:
+        print(plain(f"concur: {case.file}: {note.removeprefix(f'{case.file}: ')}"), file=sys.stderr)
+    if not json:
+        say(plain(f"{case.file}: {line}"), COLOURS.get(report["valid"], "red"))
+    return report
 
 
 class Case:
@@ -94,6 +144,7 @@ class Case:
         self.read_seconds = 0.0
         self.streamed = False
         self.interrupted = False
+        self.alone = True  # among several files, the caller shows the progress
 
     @property
     def notes(self) -> list[str]:
@@ -108,7 +159,8 @@ class Case:
             self.format = found.name
             self.mode.accept(source.name, found)
             started = perf_counter()
-            with progress("reading") as advance:
+            shown = self.alone and not 0 < source.progress()[1] < BRIEF_BYTES
+            with progress("reading") if shown else nullcontext(lambda *_: None) as advance:
                 read = self.counted(source, events, advance)
                 history = reading.history_of(
                     reading.fitting(read, HELD_EVENTS_MAX), self.mode.model, source.places
@@ -143,14 +195,14 @@ class Case:
     @contextmanager
     def working(self, what: str) -> Iterator[None]:
         """Show a status on a terminal, and escape the control characters of a BadInput."""
-        console = err()
+        shown = self.alone and self.events > BRIEF_EVENTS and sys.stderr.isatty()
         try:
-            with console.status(what) if console.is_terminal else nullcontext():
+            with err().status(what) if shown else nullcontext():
                 yield
         except BadInput as error:
             raise BadInput(plain(str(error))) from None
 
-    def explain(self, verdict: Verdict) -> Explanation | None:
+    def explain(self, verdict: Verdict) -> "Explanation | None":
         """Return the explanation of a violation, and set `valid_initial`.
 
         Returns None if there is no violation, if the history was streamed, or after Ctrl-C.
@@ -169,6 +221,8 @@ class Case:
             return None
 
     def stream(self, source: Source, history: History, rest: Iterator[Event]) -> Verdict:
+        from concur.histories.stream import check_stream
+
         self.streamed = True
         print(
             f"concur: more than {len(history):,} operations: checking them as a stream",
@@ -197,22 +251,18 @@ class Case:
 
 def _headline(case: Case, verdict: Verdict) -> None:
     if not case.interrupted and (table := case.mode.table()):
-        for line in table:
-            out().print(plain(line), soft_wrap=True)
-        return
-    colours = {True: "bold green", False: "bold red", "unknown": "bold yellow"}
-    line = plain(verdict.headline)
-    out().print(line, style=colours[verdict.valid], soft_wrap=True)
+        say("\n".join(map(plain, table)))
+    else:
+        say(plain(verdict.headline), COLOURS[verdict.valid])
 
 
-def _details(case: Case, verdict: Verdict, explanation: Explanation | None) -> None:
-    console = out()
+def _details(case: Case, verdict: Verdict, explanation: "Explanation | None") -> None:
     lines = list(map(plain, verdict.details()))
     if explanation is not None:
         lines = list(explanation.lines)
         if case.mode.table():
             lines = ["", f"{explanation.title}:", *lines]
-        picture = explanation.timeline(console.width)
+        picture = explanation.timeline(out().width)
         lines += ["", *picture.splitlines(), ""] if picture else []
     source = case.source
     assert source is not None
@@ -227,20 +277,20 @@ def _details(case: Case, verdict: Verdict, explanation: Explanation | None) -> N
         lines.append("Events are ordered as in the file, and times are their positions in it.")
     if source.nemesis_events:
         lines.append(f"Nemesis events skipped: {source.nemesis_events:,}.")
-    for line in (*lines, f"{verdict.basis}."):
-        console.print(line, soft_wrap=True)
+    say("\n".join((*lines, f"{verdict.basis}.")))
     how = "including reading" if case.streamed else f"after {case.read_seconds:.2f} s of reading"
     noun = "transaction" if isinstance(verdict, TransactionVerdict) else "operation"
     noun += "s" * (verdict.operations != 1)
-    console.print(
+    footer = (
         f"{verdict.operations:,} {noun} ({case.format}) checked against {case.mode.model}: "
         f"{verdict.algorithm}, {verdict.seconds:.2f} s, {how}"
     )
+    say(textwrap.fill(footer, shutil.get_terminal_size().columns, break_on_hyphens=False))
 
 
-def _print_json(case: Case, verdict: Verdict, explanation: Explanation | None) -> None:
+def _as_json(case: Case, verdict: Verdict, explanation: "Explanation | None") -> dict[str, Any]:
     report: dict[str, object] = {
-        "file": case.file,
+        "file": case.file.encode(errors="backslashreplace").decode(),
         "format": case.format,
         "model": case.mode.model,
         "consistency": verdict.consistency,
@@ -271,4 +321,4 @@ def _print_json(case: Case, verdict: Verdict, explanation: Explanation | None) -
         }
     if isinstance(verdict, TransactionVerdict):
         report["anomalies"] = to_builtins(verdict.anomalies)
-    print_json(report | ({} if case.interrupted else case.mode.keys()))
+    return report | ({} if case.interrupted else case.mode.keys())

@@ -36,8 +36,6 @@ class Transactional(Mode):
         self.options = options
         self.model = options.model
         self.level = None if consistency in (None, SPECTRUM) else level_named(str(consistency))
-        if consistency == "repeatable-read":
-            print(f"concur: {REPEATABLE_READ}", file=sys.stderr)
         initial = parse_initial(options.initial)
         self.initial = None if initial is UNSET else initial
         if options.failed_cas != DROPPED:

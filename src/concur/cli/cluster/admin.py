@@ -93,12 +93,6 @@ PeerAddress = Annotated[
 ]
 
 
-def show_help(context: typer.Context) -> None:
-    """Print the help if no subcommand was given."""
-    if context.invoked_subcommand is None:
-        print(context.get_help())
-
-
 def snapshot(
     addresses: Addresses = None,
     directory: Directory = None,

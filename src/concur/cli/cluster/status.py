@@ -59,7 +59,7 @@ def status(
         out().print(plain(f"{cluster}: {protocol}, machine {machine}{weaker}"))
     print_chain(nodes)
     _print_table(nodes)
-    for line in filter(None, (_level(nodes), _comparison(nodes))):
+    for line in filter(None, (_builds(nodes), _level(nodes), _comparison(nodes))):
         out().print(plain(line), soft_wrap=True)
     for node in nodes:
         if node["why"]:
@@ -141,6 +141,16 @@ def _release(node: dict[str, Any], nodes: list[dict[str, Any]]) -> str:
     reports = (node, *(other.get("releases", {}).get(node["node"], {}) for other in nodes))
     known = next((report for report in reports if report.get("release")), None)
     return f"{known['release']} ({known.get('feature_level')})" if known else "-"
+
+
+def _builds(nodes: list[dict[str, Any]]) -> str:
+    """Say which nodes run compiled. Releases before 0.3 do not report it."""
+    names: dict[str, list[str]] = {}
+    for node in nodes:
+        if "cluster" in node:
+            names.setdefault(str(node.get("build", "not reported")), []).append(node["node"])
+    found = "; ".join(f"{build} ({', '.join(some)})" for build, some in names.items())
+    return f"build: {found}" if any("build" in node for node in nodes) else ""
 
 
 def _level(nodes: list[dict[str, Any]]) -> str:
