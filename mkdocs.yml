@@ -2,7 +2,10 @@ site_name: Concur
 site_description: Consensus and replication protocols behind one Python API
 use_directory_urls: false  # so that the site also works from the file system
 strict: true
-exclude_docs: "*.py"
+exclude_docs: |
+  *.py
+  __pycache__
+hooks: [docs/generated.py]
 theme:
   name: readthedocs
   highlightjs: false  # it would load from another host
@@ -57,6 +60,8 @@ nav:
       - Test a protocol: guides/testing.md
       - Model checker: guides/verify.md
   - Reference:
+      - Protocols: reference/protocols.md
+      - Command line: reference/cli.md
       - Networks: reference/networks.md
       - Workloads: reference/workloads.md
       - Faults: reference/faults.md

@@ -237,6 +237,9 @@ class Protocol(_Described):
     name: ClassVar[str] = ""
     summary: ClassVar[str] = ""
     paper: ClassVar[str] = ""
+    write_cost: ClassVar[tuple[str, str]] = ("?", "?")
+    """The round trips and the messages of one write, as formulas of the number of replicas N, such
+    as ("2", "2N"). They include the client's, and assume no batching, conflict or fault."""
     tags: ClassVar[Tags] = Tags()
     serves: ClassVar[Mapping[str, tuple[str, ...]] | None] = None
     """The class names of the commands that the protocol can execute, by the name of their machine.

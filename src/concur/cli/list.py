@@ -1,10 +1,12 @@
-"""`concur list`: the protocols, and the parameters of each."""
+"""`concur list`: the table of all protocols, and the parameters of each."""
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from concur.cli.options import Json, plain_parameters
+from concur.errors import BadInput
 
 if TYPE_CHECKING:
     from concur.base import Protocol
@@ -13,7 +15,15 @@ EXAMPLES = """Examples:
 
 concur list
 
-concur list raft"""
+concur list raft
+
+concur list --json"""
+
+LEGEND = """
+* has a leader. Costs are those of one write with N replicas, from the client's
+request to the reply, without batching, conflicts or faults.
+Runs in: S the simulator, M the model checker, C a real cluster.
+concur list NAME shows a protocol's idea, paper, needs and parameters."""
 
 
 def list_protocols(
@@ -27,17 +37,56 @@ def list_protocols(
     ] = None,
     json: Json = False,
 ) -> int:
-    """List the protocols, or explain the parameters of one."""
-    from concur.cli.terminal import print_json
+    """List the protocols with their guarantees and costs, or explain the parameters of one."""
+    from concur.cli.terminal import print_json, say
     from concur.protocols import all_protocols, as_protocol, exhibits
 
     found = [as_protocol(name) for name in names or (*all_protocols(), *exhibits())]
     if json:
         print_json({"protocols": [_as_json(protocol) for protocol in found]})
-    else:
+    elif names:
         for protocol in found:
-            _print(protocol, explain=bool(names))
+            _print(protocol)
+    else:
+        rows = [("protocol", "round trips", "msgs", "runs", "guarantee"), *map(_row, found)]
+        for name, trips, messages, runs, promised in rows:
+            say(f"{name} {trips.rjust(34 - len(name))}  {messages:<6}  {runs:<5}  {promised}")
+        say(LEGEND)
     return 0
+
+
+def _row(protocol: "Protocol") -> tuple[str, str, str, str, str]:
+    runs = " ".join(place[0].upper() for place in runs_in(protocol))
+    return (
+        protocol.label + "*" * protocol.tags.leader,
+        *protocol.write_cost,
+        runs,
+        guarantee(protocol),
+    )
+
+
+def guarantee(protocol: "Protocol") -> str:
+    """Return what the protocol's clients can rely on."""
+    if protocol.tags.exhibit:
+        return "none: known to be incorrect"
+    return protocol.tags.consistency + ("" if protocol.tags.runs_machine else ", one value")
+
+
+def runs_in(protocol: "Protocol") -> list[str]:
+    """Return the drivers that accept the protocol, by their own checks."""
+    from concur.machines.kv import KeyValue
+    from concur.serve.config import runs_on_tcp
+    from concur.verify.nodes.clocks import CLOCK_NEEDS
+    from concur.verify.scenario import reject_unsupported
+
+    drivers = ["simulator"]
+    with suppress(BadInput):
+        reject_unsupported(protocol.untimed(), KeyValue(), CLOCK_NEEDS, timed=False)
+        drivers.append("model checker")
+    with suppress(BadInput):
+        runs_on_tcp(protocol)
+        drivers.append("cluster")
+    return drivers
 
 
 def _as_json(protocol: "Protocol") -> dict[str, Any]:
@@ -53,11 +102,13 @@ def _as_json(protocol: "Protocol") -> dict[str, Any]:
         ],
         "tags": msgspec.to_builtins(protocol.tags),
         "serves": protocol.serves,
+        "write_cost": dict(zip(("round_trips", "messages"), protocol.write_cost, strict=True)),
+        "runs_in": runs_in(protocol),
         "parameters": plain_parameters(protocol),
     }
 
 
-def _print(protocol: "Protocol", *, explain: bool) -> None:
+def _print(protocol: "Protocol") -> None:
     import msgspec
     from rich.padding import Padding
 
@@ -75,10 +126,10 @@ def _print(protocol: "Protocol", *, explain: bool) -> None:
     if served := protocol.serves:
         machines = (f"{name} ({', '.join(kinds)})" for name, kinds in served.items())
         indented(f"serves only: {', '.join(machines)}", 2)
-    if explain and (stalls := protocol.stalled_by(3)):
+    if stalls := protocol.stalled_by(3):
         indented(f"stalled by a lasting fault of one replica: {', '.join(stalls)}", 2)
-    if not explain or not parameters:
-        indented("parameters: " + (", ".join(parameters) or "none"), 2)
+    if not parameters:
+        indented("parameters: none", 2)
         console.print()
         return
     console.print()

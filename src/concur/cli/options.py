@@ -18,7 +18,7 @@ Network = Annotated[
     typer.Option(
         help="rack, lan, datacenter, wan-3, wan-5, aws-15, or your own round-trip times: a "
         "table, JSON, a .toml file or a folder of ping output. To use only some regions: "
-        "rtt.csv:regions=lima+quito+bogota (docs/reference/networks.md).",
+        "rtt.csv:regions=lima+quito+bogota.",
         rich_help_panel=WORLD,
         metavar="NAME|FILE",
     ),
@@ -38,8 +38,7 @@ Workload = Annotated[
         help="ycsb-a to ycsb-f, twitter-read-heavy, -mixed, -write-heavy, -counters or -hot, zipf, "
         "uniform, hot-key, mixed, counter, lock, queue, register, or a .toml file; parameters as "
         "in ycsb-b:rate_total=200. Or a YCSB property file, or a trace: a table with columns such "
-        "as time_s,client,region,f,key,value_bytes, or JSON lines, as in ops.csv:speed=2 "
-        "(docs/reference/workloads.md). "
+        "as time_s,client,region,f,key,value_bytes, or JSON lines, as in ops.csv:speed=2. "
         "Default: ycsb-a to compare, mixed to simulate, or what fits "
         "--machine.",
         rich_help_panel=WORLD,
@@ -50,8 +49,7 @@ Faults = Annotated[
     str,
     typer.Option(
         help="none, all (a random schedule from the seed), steered, reactive, kind=count,... "
-        "such as leader-crash,partition=2 or region-down:tokyo, or a .json schedule "
-        "(docs/reference/faults.md). "
+        "such as leader-crash,partition=2 or region-down:tokyo, or a .json schedule. "
         "A kind that a protocol does not support is rejected; a comparison omits "
         "it with a note.",
         rich_help_panel=WORLD,

@@ -375,6 +375,7 @@ class JITPaxos2020(Protocol):
     name = "jit-paxos-2020"
     summary = "Just-In-Time Paxos as it was specified, to show how it breaks."
     paper = "kuujo, Just-In-Time Paxos (a TLA+ specification), 2020"
+    write_cost = ("1", "N+1")
     tags = Tags(
         exhibit=True,
         durable=False,

@@ -161,6 +161,7 @@ class MRTOM(NOPaxos):
     name = "mrtom"
     summary = "A switch orders commands, retransmits lost ones and sends clients one reply."
     paper = "Mostly Reliable Totally Ordered Multicast"
+    write_cost = ("1", "2N+2")
     tags = Tags(
         leader=True,
         durable=False,

@@ -164,6 +164,7 @@ class Nezha(JITPaxos):
     name = "nezha"
     summary = "Clocks order commands, and replicas hold them back until the order is known."
     paper = "Geng et al., Nezha, PVLDB 16(4), 2022"
+    write_cost = ("1", "2N")
     tags = Tags(leader=True, needs=("synchronized_clock",))
 
     hold_s: float = parameter(

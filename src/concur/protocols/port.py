@@ -165,6 +165,7 @@ class PORT(ShardedProtocol):
     name = "port"
     summary = "Read-only transactions over shards take one round and never wait; writes are simple."
     paper = "Lu, Sen and Lloyd, OSDI 2020"
+    write_cost = ("1", "2")
     tags = Tags(
         consistency="strong-session-serializable",
         ordering="none",

@@ -194,6 +194,7 @@ class RAMP(CommitProtocol):
     name = "ramp"
     summary = "Transactions over shards become visible atomically, without locks or waiting."
     paper = "Bailis et al., SIGMOD 2014"
+    write_cost = ("2", "4")
     tags = Tags(
         consistency="strong-session-read-atomic",
         ordering="none",

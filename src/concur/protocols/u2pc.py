@@ -260,6 +260,7 @@ class U2PC(CommitProtocol):
     name = "u2pc"
     summary = "Transactions over shards commit in one round trip if every replica locks their keys."
     paper = "Jensen et al., PaPoC 2024"
+    write_cost = ("1", "4N")
     tags = Tags(consistency="strict-serializable", ordering="none", crash_tolerant=False)
     server, client = Replica, Client
 

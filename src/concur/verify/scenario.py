@@ -151,7 +151,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
         """Build the model of the protocol within these bounds. Raises BadInput."""
         protocol = self.protocol.validate(self.replicas)
         offered = CLOCK_NEEDS if self.clock_max else ()
-        _reject_unsupported(protocol, self.replicated, offered, timed=self.timed)
+        reject_unsupported(protocol, self.replicated, offered, timed=self.timed)
         whole("ticks_max", self.ticks_max, 0, BOUND_MAX)
         machine, asked, allowed = self.replicated, self.asked(), self.allowed()
         protocol.require_served(machine.name, (type(one) for script in asked for one in script))
@@ -265,9 +265,10 @@ def _hosts(config: Config, roles: tuple[Role, ...]) -> list[Slots]:
     return [tuple(slots) for slots in found.values()]
 
 
-def _reject_unsupported(
+def reject_unsupported(
     protocol: Protocol, machine: Machine[Any, Any], offered: tuple[str, ...], *, timed: bool
 ) -> None:
+    """Raise BadInput if the model checker cannot explore `protocol` with the `offered` needs."""
     if not machine.pure:
         raise BadInput(
             f"machine {machine.name}: changes an object in place, but the checker must restore "

@@ -30,7 +30,7 @@ concur recover db1.toml --salvage      # the only survivor is damaged
 
 concur recover ./data      # the directory of concur up
 
-Exit status: 0 on success, 2 for bad input or without confirmation. See docs/guides/runbook.md."""
+Exit status: 0 on success, 2 for bad input or without confirmation."""
 
 
 def recover(

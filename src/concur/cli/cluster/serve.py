@@ -25,7 +25,7 @@ def serve(
         typer.Option(
             "--config",
             metavar="FILE",
-            help="The node's configuration file; see docs/cluster.md.",
+            help="The node's configuration file, in TOML. concur up --dir writes examples.",
             show_default=False,
         ),
     ],

@@ -109,6 +109,7 @@ class ABD(Protocol):
     name = "abd"
     summary = "Clients read and overwrite single keys at majorities, with no leader and no log."
     paper = "Attiya, Bar-Noy and Dolev, JACM 1995; Lynch and Shvartsman, FTCS 1997"
+    write_cost = ("2", "4N")
     tags = Tags(ordering="none")
     promises = staticmethod(promises)
     audit = staticmethod(audit)

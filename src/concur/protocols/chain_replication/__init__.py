@@ -116,6 +116,7 @@ class ChainReplication(shared.BatchedProtocol):
     name = "chain-replication"
     summary = "Writes pass from head to tail along a chain; the tail replies and serves reads."
     paper = "van Renesse and Schneider, Chain Replication, OSDI 2004"
+    write_cost = ("(N+1)/2", "2N")
     tags = Tags(leader=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)

@@ -110,6 +110,7 @@ class CompartmentalizedPaxos(shared.PreVoteProtocol):
     name = "compartmentalized-paxos"
     summary = "Multi-Paxos split into roles that scale separately; reads bypass the leader."
     paper = "Whittaker et al., Scaling Replicated State Machines with Compartmentalization, 2021"
+    write_cost = ("3", "N+7")
     tags = Tags(leader=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)

@@ -87,6 +87,7 @@ class Eiger(CommitProtocol):
     name = "eiger"
     summary = "Causally consistent transactions that run in the nearest datacenter alone."
     paper = "Lloyd et al., NSDI 2013"
+    write_cost = ("1", "3N-1")
     tags = Tags(
         consistency="transactional-causal",
         ordering="none",

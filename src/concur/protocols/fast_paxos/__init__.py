@@ -104,6 +104,7 @@ class FastPaxos(MultiPaxos):
     name = "fast-paxos"
     summary = "Clients send to all acceptors; two message delays to commit unless commands collide."
     paper = "Lamport, Fast Paxos, 2006"
+    write_cost = ("1.5", "N(N+1)")
 
     losses_max: int = parameter(
         default=2, at_least=0, doc="collisions that a command may lose before rounds turn classic"

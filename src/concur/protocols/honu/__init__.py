@@ -144,6 +144,7 @@ class Honu(SwimProtocol):
     name = "honu"
     summary = "Any replica answers at once; anti-entropy with bandits makes them converge."
     paper = "Bengfort, Xirogiannopoulos and Keleher, ICDCS 2018"
+    write_cost = ("1", "2")
     tags = Tags(consistency="eventual", ordering="none")
     serves = {
         "kv": ("Get", "Put", "Delete"),

@@ -130,6 +130,7 @@ class JITPaxos(ViewstampedReplication):
     name = "jit-paxos"
     summary = "Client timestamps order commands; one round trip to commit if a quorum agrees."
     paper = "kuujo, Just-In-Time Paxos (a TLA+ specification), 2020"
+    write_cost = ("1", "N+1")
     tags = Tags(leader=True, needs=("synchronized_clock",))
 
     sync_s: float = parameter(

@@ -97,6 +97,7 @@ class NOPaxos(LogProtocol):
     name = "nopaxos"
     summary = "A switch orders commands and clients count replies; replicas coordinate on loss."
     paper = "Li and others, Just Say NO to Paxos Overhead, OSDI 2016"
+    write_cost = ("1", "2N+1")
     tags = Tags(leader=True, durable=False, recovers_wiped=True, needs=("sequencer",))
 
     retry_s = 0.1

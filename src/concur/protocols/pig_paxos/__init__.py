@@ -86,6 +86,7 @@ class PigPaxos(MultiPaxos):
     name = "pig-paxos"
     summary = "Multi-Paxos for large clusters: rotating relays forward requests and merge replies."
     paper = "Charapko, Ailijiang and Demirbas, PigPaxos, SIGMOD 2021"
+    write_cost = ("3", "2N")
 
     relay_groups: int | None = parameter(
         default=None,

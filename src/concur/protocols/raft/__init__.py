@@ -150,6 +150,7 @@ class Raft(shared.HeartbeatProtocol):
     name = "raft"
     summary = "A leader elected by majority replicates its log; commands commit in log order."
     paper = "Ongaro and Ousterhout, USENIX ATC 2014; Ongaro's dissertation, 2014"
+    write_cost = ("2", "2N")
     tags = Tags(leader=True, membership=True, learners=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)

@@ -82,6 +82,7 @@ class TwoPhaseCommit(CommitProtocol):
     name = "two-phase-commit"
     summary = "Two-phase commit over Raft groups; commit wait lets reads go without locks."
     paper = "Corbett et al., OSDI 2012"
+    write_cost = ("2", "2N")
     tags = Tags(
         leader=True, consistency="strict-serializable", ordering="none", needs=("bounded_clock",)
     )

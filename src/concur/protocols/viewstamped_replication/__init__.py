@@ -169,6 +169,7 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
     name = "viewstamped-replication"
     summary = "Primary-backup with view changes; no disk, so a replica recovers from its peers."
     paper = "Liskov and Cowling, Viewstamped Replication Revisited, 2012"
+    write_cost = ("2", "2N")
     tags = Tags(leader=True, durable=False, recovers_wiped=True, membership=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)

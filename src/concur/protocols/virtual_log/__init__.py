@@ -118,6 +118,7 @@ class VirtualLog(shared.HeartbeatProtocol):
     name = "virtual-log"
     summary = "A chain of logs, each with its own protocol, which can be switched while it runs."
     paper = "Balakrishnan and others, Virtual Consensus in Delos, OSDI 2020"
+    write_cost = ("2", "2N")
     tags = Tags(
         leader=True,
         membership=True,

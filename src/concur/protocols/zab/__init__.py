@@ -112,6 +112,7 @@ class Zab(shared.HeartbeatProtocol):
     name = "zab"
     summary = "ZooKeeper's atomic broadcast: each client's pipelined commands keep their order."
     paper = "Junqueira, Reed and Serafini, Zab, DSN 2011"
+    write_cost = ("2", "2N")
     tags = Tags(leader=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)

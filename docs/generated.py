@@ -1,0 +1,113 @@
+"""An MkDocs hook that replaces each `<!-- generated:NAME -->` with text derived from the code."""
+
+import re
+from collections.abc import Iterator
+from html import escape
+from pathlib import Path
+from typing import Any
+
+from typer.main import get_command
+
+from concur.cli import app
+from concur.cli.list import guarantee, runs_in
+from concur.protocols import all_protocols, exhibits
+
+DOCS = Path(__file__).parent
+EXPLAINED = {
+    "explanation/paxos-raft-vr.md": "multi-paxos paxos raft viewstamped-replication "
+    "viewstamped-replication-on-disk",
+    "explanation/more-protocols.md": "abd chain-replication compartmentalized-paxos craq epaxos "
+    "fast-paxos pig-paxos weighted-abd zab",
+    "explanation/jit-paxos.md": "jit-paxos jit-paxos-2020 nezha",
+    "explanation/mu.md": "mu",
+    "explanation/network-ordered.md": "hydra mrtom nopaxos",
+    "explanation/transaction-protocols.md": "eiger port ramp two-phase-commit u2pc",
+    "explanation/eventual.md": "dynamo honu",
+    "explanation/which-protocol.md": "unreplicated",
+    "guides/virtual-log.md": "virtual-log",
+    "guides/adaptive-log.md": "adaptive-log",
+}
+"""The protocols that each page explains."""
+
+
+def protocols() -> Iterator[str]:
+    """Yield the lines of the table of protocols, and of the list of their ideas and papers."""
+    pages = {name: page for page, names in EXPLAINED.items() for name in names.split()}
+    found = [kind() for kind in (*all_protocols(), *exhibits())]
+    links = [
+        f"[{one.name}](../{pages[one.name]})" if one.name in pages else one.name for one in found
+    ]
+    yield from _head("protocol", "guarantee", "round trips", "messages", "leader", "runs in")
+    for link, one in zip(links, found, strict=True):
+        leader = "yes" if one.tags.leader else "no"
+        yield _row(link, guarantee(one), *one.write_cost, leader, ", ".join(runs_in(one)))
+    yield "\n## Ideas and papers\n"
+    for link, one in zip(links, found, strict=True):
+        needs = f" Needs: {', '.join(one.tags.needs).replace('_', ' ')}." * bool(one.tags.needs)
+        yield f"* **{link}**. {_text(one.summary)}{needs} Paper: {_text(one.paper)}."
+
+
+def commands(command: Any = None, parent: Any = None) -> Iterator[str]:
+    """Yield the lines of the reference of a command, by default `concur`, and its subcommands."""
+    command = command or get_command(app)
+    context = command.context_class(command, parent, command.name, **command.context_settings)
+    path = context.command_path
+    yield f"\n{'#' * max(2, len(path.split()))} {path}\n"
+    yield f"```text\n{path} {' '.join(command.collect_usage_pieces(context))}\n```\n"
+    yield _text(command.help) + "\n"
+    params = [p for p in command.get_params(context) if p.name != "help" and not p.hidden]
+    if params:
+        yield from _head("argument or option", "meaning")
+        yield from (_parameter(param, context) for param in params)
+    members = getattr(command, "commands", {})
+    if members:
+        yield ""
+        yield from _head("command", "purpose")
+    for name, member in members.items():
+        link = f"[{name}](#{path.replace(' ', '-')}-{name})"
+        yield _row(link, _text(member.help.partition("\n\n")[0]))
+    yield from _examples(command.epilog or "")
+    for member in members.values():
+        yield from commands(member, context)
+
+
+def _parameter(param: Any, context: Any) -> str:
+    if param.param_type_name == "argument":
+        names = param.metavar or param.name.upper()
+    else:
+        value = param.display_type_rich(context) or ""
+        names = f"{', '.join((*param.opts, *param.secondary_opts))} {value}".strip()
+    meaning = _text(param.help or "")
+    if param.required:
+        meaning += " Required."
+    elif param.show_default and param.default is not False and param.default != "":
+        meaning += f" Default: `{param.default}`."
+    return _row(f"<code>{_text(names)}</code>", meaning)
+
+
+def _examples(epilog: str) -> Iterator[str]:
+    """Yield an epilog's commands as one block, and then its sentences."""
+    paragraphs = [text for text in epilog.split("\n\n") if text not in ("", "Examples:")]
+    if shell := [text for text in paragraphs if not text[0].isupper()]:
+        yield "\n".join(("\n```sh", *shell, "```"))
+    yield from (f"\n{_text(text)}" for text in paragraphs if text not in shell)
+
+
+def _text(plain: str) -> str:
+    """Escape plain text for Markdown, also within a table."""
+    plain = escape(plain.replace("\\[", "["), quote=False)  # help escapes brackets for rich
+    return re.sub(r"[|_\[\\]|\*(?! )", lambda found: f"&#{ord(found[0])};", plain)
+
+
+def _head(*names: str) -> tuple[str, str]:
+    return _row(*names), _row(*["---"] * len(names))
+
+
+def _row(*cells: str) -> str:
+    return f"| {' | '.join(' '.join(cell.split()) for cell in cells)} |"
+
+
+def on_page_markdown(markdown: str, **_: Any) -> str:
+    """Fill in the markers of a page. MkDocs calls this."""
+    makers = {"protocols": protocols, "cli": commands}
+    return re.sub(r"<!-- generated:(\w+) -->", lambda name: "\n".join(makers[name[1]]()), markdown)
