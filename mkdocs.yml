@@ -48,6 +48,7 @@ nav:
       - Replicate a class: guides/objects.md
       - Simulate your program: guides/simulated-programs.md
       - Honu: guides/honu.md
+      - Operate Honu sites: guides/honu-sites.md
       - Local clusters: guides/local-clusters.md
       - Deploy a cluster: guides/deploy.md
       - Runbook: guides/runbook.md
@@ -68,6 +69,8 @@ nav:
       - Node file: reference/node-file.md
       - Admin endpoint: reference/admin.md
       - Redis compatibility: reference/redis.md
+      - Honu engines and limits: reference/honu.md
+      - History formats: reference/histories.md
       - Node contract: contract.md
       - Benchmarks: benchmarks.md
       - Python API:
