@@ -47,6 +47,8 @@ DEADLINE_PASSED = "deadline passed"
 CONFLICT = "aborted by conflicts"
 """The prefix of the error of a transaction that aborted too often."""
 
+FULL = Definite(f"{OVERLOADED}: {IN_FLIGHT_MAX} commands outstanding")
+
 _OPENING = -1  # id of the client's own operation that opens a session
 
 
@@ -204,7 +206,7 @@ class Client(Node[C]):
         read = self.reads_bypass_log() and self._read_only(body)
         operations = self.operations
         if operations and self.is_full():
-            self.complete(op, Definite(f"{OVERLOADED}: {IN_FLIGHT_MAX} commands outstanding"))
+            self.complete(op, FULL)
             return
         until_ns = self.uptime + seconds(self.params.deadline_s)
         if read:

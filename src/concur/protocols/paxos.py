@@ -70,6 +70,7 @@ from concur.errors import BadInput
 from concur.exercises import CONFLICT, Exercise, standard_exercises
 from concur.messages import Command, Count, Message
 from concur.node import Node, durable, invariant, on, seconds
+from concur.parts.admission import set_retry_timer
 from concur.quorums import majority
 from concur.values import Map, Set
 
@@ -428,8 +429,7 @@ class PaxosClient(Node["Paxos"]):
         members = self.config.members
         to = members[operation.target % len(members)]
         self.send(to, Propose(self.session, op, operation.command))
-        left = max(operation.until_ns - self.uptime, 0)
-        self.set_timer(("retry", op), min(seconds(self.params.retry_s), left))
+        set_retry_timer(self, op, operation.until_ns)
 
     @on(Timer("retry"))
     def on_retry_timeout(self, op: int) -> None:

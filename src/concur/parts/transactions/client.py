@@ -16,10 +16,10 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from concur.effects import Definite, Indefinite, Invoke, Ok, Outcome
-from concur.errors import BadInput
 from concur.messages import decode, encode
 from concur.node import invariant, on, seconds
-from concur.parts.client import CONFLICT, DEADLINE_PASSED, OVERLOADED
+from concur.parts.admission import admit
+from concur.parts.client import CONFLICT, DEADLINE_PASSED
 from concur.parts.transactions.commit import C, Committer
 from concur.parts.transactions.messages import Get, Values, Version
 from concur.parts.transactions.protocol import S
@@ -61,18 +61,11 @@ class Client(Rounds[S]):
     @on(Invoke)
     def invoke(self, op: int, body: bytes) -> None:
         """Start operation `op`, unless its command `body` cannot be served."""
-        try:
-            command = self.machine.recall(body)
-            self.params.require_served(self.machine.name, (type(command),))
-        except BadInput as error:
-            self.complete(op, Definite(str(error)))
-            return
-        if self.is_full():
-            self.complete(op, Definite(f"{OVERLOADED}: {IN_FLIGHT_MAX} commands outstanding"))
+        if not admit(self, op, body, full=self.is_full()):
             return
         for task in [task for task in self.tasks.values() if task.op is None][BACKGROUND_MAX:]:
             self.end_task(task)
-        _, _, steps = self.machine.event(command)
+        _, _, steps = self.machine.event(self.machine.recall(body))
         keys = tuple([key for kind, key, _ in steps if kind == "r"])
         writes = tuple([(k, Version((0, ""), encode(v))) for kind, k, v in steps if kind == "w"])
         task = replace(self.new_task(), op=op, keys=keys, writes=writes, started_ns=self.uptime)

@@ -7,10 +7,10 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.effects import Definite, Indefinite, Invoke, Ok, Outcome, Timer
-from concur.errors import BadInput
 from concur.messages import encode
 from concur.node import invariant, on, seconds
-from concur.parts.client import DEADLINE_PASSED, OVERLOADED
+from concur.parts.admission import admit, result_after, set_retry_timer
+from concur.parts.client import DEADLINE_PASSED
 from concur.parts.incarnations import Incarnations
 from concur.protocols.abd.messages import (
     UNWRITTEN,
@@ -65,15 +65,9 @@ class Client(Incarnations[A]):
     @on(Invoke)
     def invoke(self, op: int, body: bytes) -> None:
         """Start phase 1 of operation `op`, unless its command `body` cannot be served."""
-        try:
-            command = self.machine.recall(body)
-            self.params.require_served(self.machine.name, (type(command),))
-        except BadInput as error:
-            self.complete(op, Definite(str(error)))
+        if not admit(self, op, body, full=len(self.operations) >= IN_FLIGHT_MAX):
             return
-        if len(self.operations) >= IN_FLIGHT_MAX:
-            self.complete(op, Definite(f"{OVERLOADED}: {IN_FLIGHT_MAX} commands outstanding"))
-            return
+        command = self.machine.recall(body)
         self.last_request += 1
         key, read = encode(self.machine.key(command)), self.machine.read_only(command)
         operation = Operation(op, body, key, read, self.uptime + seconds(self.params.deadline_s))
@@ -88,8 +82,7 @@ class Client(Incarnations[A]):
             self.broadcast(missing, Store(request, operation.key, operation.entry))
         else:
             self.broadcast(missing, Query(request, operation.key, not operation.read))
-        left_ns = max(operation.until_ns - self.uptime, 0)
-        self.set_timer(("retry", request[1]), min(seconds(self.params.retry_s), left_ns))
+        set_retry_timer(self, request[1], operation.until_ns)
 
     @on(Timer("retry"))
     def retry(self, number: int) -> None:
@@ -175,11 +168,7 @@ class Client(Incarnations[A]):
 
     def result(self, operation: Operation) -> bytes:
         """Return the machine's result. A write overwrites its key, so no earlier one matters."""
-        state = self.machine_state  # the initial state: a client never changes it
-        if operation.read and operation.entry.body:
-            state, _ = self.machine.run(state, operation.entry.body)
-        result: bytes = self.machine.run(state, operation.body)[1]
-        return result
+        return result_after(self, operation.entry.body if operation.read else b"", operation.body)
 
     def finish(self, request: RequestId, outcome: Outcome) -> None:
         self.cancel_timer(("retry", request[1]))

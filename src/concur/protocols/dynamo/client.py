@@ -6,10 +6,10 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.effects import Definite, Indefinite, Invoke, Ok, Timer
-from concur.errors import BadInput
 from concur.messages import digest, encode
 from concur.node import Node, invariant, on, seconds
-from concur.parts.client import DEADLINE_PASSED, OVERLOADED
+from concur.parts.admission import admit, result_after, set_retry_timer
+from concur.parts.client import DEADLINE_PASSED
 from concur.protocols.dynamo.messages import (
     Coordinate,
     Queried,
@@ -86,15 +86,9 @@ class Client(Node["Dynamo"]):
     @on(Invoke)
     def invoke(self, op: int, body: bytes) -> None:
         """Start operation `op`, unless its command `body` cannot be served."""
-        try:
-            command = self.machine.recall(body)
-            self.params.require_served(self.machine.name, (type(command),))
-        except BadInput as error:
-            self.complete(op, Definite(str(error)))
+        if not admit(self, op, body, full=self.is_full()):
             return
-        if self.is_full():
-            self.complete(op, Definite(f"{OVERLOADED}: {IN_FLIGHT_MAX} commands outstanding"))
-            return
+        command = self.machine.recall(body)
         self.last_request += 1
         self.outstanding += 1
         key, read = encode(self.machine.key(command)), self.machine.read_only(command)
@@ -117,8 +111,7 @@ class Client(Node["Dynamo"]):
 
     def wait(self, request: RequestId, operation: Operation) -> None:
         self.operations = self.operations.put(request, operation)
-        left_ns = max(operation.until_ns - self.uptime, 0)
-        self.set_timer(("retry", request[1]), min(seconds(self.params.retry_s), left_ns))
+        set_retry_timer(self, request[1], operation.until_ns)
 
     @on(Queried, paper="SOSP07, 4.5")
     def handle_queried(self, source: str, m: Queried) -> None:
@@ -185,11 +178,8 @@ class Client(Node["Dynamo"]):
 
     def result(self, operation: Operation) -> bytes:
         """Return the machine's result. A write overwrites its key, so no earlier one matters."""
-        state = self.machine_state  # the initial state: a client never changes it
-        if operation.read and (body := operation.found().winner.body):
-            state, _ = self.machine.run(state, body)
-        result: bytes = self.machine.run(state, operation.body)[1]
-        return result
+        write = operation.found().winner.body if operation.read else b""
+        return result_after(self, write, operation.body)
 
     def close(self, request: RequestId, operation: Operation) -> None:
         """Drop an operation. A read first repairs the hosts whose reply lacked a version."""

@@ -1,14 +1,15 @@
 """The client of a simulated Honu cluster. It uses one replica at a time, and may carry a ticket."""
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
 
 from concur.effects import Definite, Indefinite, Invoke, Ok, Outcome, Timer
-from concur.errors import BadInput
 from concur.node import Node, invariant, on, seconds
-from concur.parts.client import DEADLINE_PASSED, OVERLOADED
+from concur.parts.admission import admit, set_retry_timer
+from concur.parts.client import DEADLINE_PASSED
 from concur.protocols.honu.messages import Behind, Locate, Located, Request, RequestId, Response
 from concur.protocols.honu.replica import key_of
 from concur.protocols.honu.tickets import Ticket
@@ -52,13 +53,8 @@ class Client(Node["Honu"]):
     @on(Invoke)
     def invoke(self, op: int, body: bytes) -> None:
         """Send the command `body` as operation `op`, unless it cannot be served."""
-        try:
-            key_of(self.machine, self.params, body)
-        except BadInput as error:
-            self.complete(op, Definite(str(error)))
-            return
-        if len(self.operations) >= IN_FLIGHT_MAX:
-            self.complete(op, Definite(f"{OVERLOADED}: {IN_FLIGHT_MAX} commands outstanding"))
+        check = partial(key_of, self.machine, self.params)
+        if not admit(self, op, body, full=len(self.operations) >= IN_FLIGHT_MAX, check=check):
             return
         self.last_request += 1
         operation = Operation(op, body, self.uptime + seconds(self.params.deadline_s))
@@ -90,8 +86,7 @@ class Client(Node["Honu"]):
         self.operations = self.operations.put(request, replace(operation, replica=self.replica))
         if self.replica:
             self.send(self.replica, Request(request, operation.body, self.ticket))
-        left_ns = max(operation.until_ns - self.uptime, 0)
-        self.set_timer(("retry", request[1]), min(seconds(self.params.retry_s), left_ns))
+        set_retry_timer(self, request[1], operation.until_ns)
 
     @on(Timer("retry"))
     def retry(self, number: int) -> None:
