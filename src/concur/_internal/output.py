@@ -1,9 +1,59 @@
-"""Write result files atomically, and check their paths before a long run starts."""
+"""Replace files atomically, and check the paths of results before a long run starts."""
 
 import os
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
+from typing import Self
 
 from concur.errors import BadInput
+
+
+class AtomicFile:
+    """A temporary `file` beside `path`, which takes that name once it is complete.
+
+    A `with` block commits unless it raises, and leaves no temporary file. With `sync`, the data is
+    durable before the rename; a caller that needs a durable name also syncs the directory. Without
+    `overwrite`, an existing `path` is an error. All failures raise OSError.
+    """
+
+    def __init__(
+        self, path: str | Path, *, mode: int = 0o666, sync: bool = False, overwrite: bool = True
+    ) -> None:
+        self.path, self._sync, self._overwrite = Path(path), sync, overwrite
+        self.scratch = self.path.parent / f".{self.path.name[:50]}.{os.urandom(4).hex()}.part"
+        self.file = open(self.scratch, "xb", opener=partial(os.open, mode=mode))  # noqa: SIM115
+
+    def commit(self) -> None:
+        """Close the file and move it into place."""
+        if self._sync:
+            self.file.flush()
+            os.fsync(self.file.fileno())
+        self.file.close()
+        if not self._overwrite:
+            try:
+                os.link(self.scratch, self.path)  # unlike a rename, this fails if `path` exists
+                return
+            except OSError:
+                if os.path.lexists(self.path):  # otherwise the file system has no hard links
+                    raise
+        self.scratch.replace(self.path)
+
+    def discard(self) -> None:
+        """Remove the temporary file. This does not undo a commit."""
+        with suppress(OSError):  # on a full disk, closing fails to write what is buffered
+            self.file.close()
+        self.scratch.unlink(missing_ok=True)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        try:
+            if kind is None:
+                self.commit()
+        finally:
+            self.discard()
 
 
 def check_target(what: str, path: str | Path) -> None:
@@ -30,12 +80,8 @@ def write_whole(what: str, path: str | Path, text: str) -> None:
     `what` names the result in errors. On failure, removes the temporary file and raises BadInput.
     """
     check_target(what, path)
-    target = Path(path)
-    scratch = target.with_name(f".{target.name}.{os.getpid()}.part")
     try:
-        scratch.write_text(text, "utf-8")
-        scratch.replace(target)
+        with AtomicFile(path) as out:
+            out.file.write(text.encode())
     except OSError as error:
         raise BadInput(f"{what} {path}: {error.strerror}, expected a writable file") from None
-    finally:
-        scratch.unlink(missing_ok=True)

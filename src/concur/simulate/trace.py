@@ -8,7 +8,6 @@ first difference.
 """
 
 import hashlib
-import os
 from collections.abc import Callable, Iterator
 from itertools import zip_longest
 from pathlib import Path
@@ -18,6 +17,7 @@ import msgspec
 
 import concur
 from concur._internal.inputs import parse_json
+from concur._internal.output import AtomicFile
 from concur.base import Protocol
 from concur.effects import (
     CancelTimer,
@@ -145,26 +145,22 @@ class FileRecorder(Recorder):
 
     def __init__(self, path: str | Path) -> None:
         self.path = Path(path)
-        self._scratch = self.path.with_name(f".{self.path.name}.{os.getpid()}.part")
         try:
-            self._file: IO[bytes] = self._scratch.open("wb")
+            self._out = AtomicFile(path)
         except OSError as error:
             raise BadInput(f"trace {path}: {error.strerror}, expected a writable file") from None
         super().__init__(self._write)
 
     def _write(self, line: bytes) -> None:
-        self._file.write(line)
-        self._file.write(b"\n")
+        self._out.file.write(line + b"\n")
 
     def end(self, simulation: "Simulation") -> None:
         super().end(simulation)
-        self._file.close()
-        self._scratch.replace(self.path)
+        self._out.commit()
 
     def discard(self) -> None:
         """Delete the incomplete file. Does nothing after the trace is complete."""
-        self._file.close()
-        self._scratch.unlink(missing_ok=True)
+        self._out.discard()
 
 
 def header(

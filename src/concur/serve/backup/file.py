@@ -8,7 +8,6 @@ CHECKSUM              32 bytes: SHA-256 of everything before them
 
 import os
 import re
-import tempfile
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from hashlib import sha256
@@ -18,6 +17,7 @@ from typing import Annotated, Any, BinaryIO, NamedTuple
 
 import msgspec
 
+from concur._internal.output import AtomicFile
 from concur._internal.steps import finish
 from concur.errors import BadInput
 from concur.machines.base import Machine
@@ -142,31 +142,12 @@ def save(pieces: Iterable[bytes], path: Path, overwrite: bool = False) -> Backup
 
     Raises Corrupt if `pieces` are not a whole backup, and BadInput if the file cannot be written.
     """
-    scratch = None
     try:
-        descriptor, name = tempfile.mkstemp(".part", f".{path.name[:50]}.", path.parent)
-        scratch = Path(name)
-        with os.fdopen(descriptor, "wb") as file:
-            file.writelines(pieces)
-            file.flush()
-            os.fsync(descriptor)
-        backup = verify(scratch, f"the data for {path}")
-        _publish(scratch, path, overwrite)
+        with AtomicFile(path, mode=0o600, sync=True, overwrite=overwrite) as out:
+            out.file.writelines(pieces)
+            out.file.flush()
+            backup = verify(out.scratch, f"the data for {path}")
         Disk(path.parent).sync_names()
     except OSError as error:
         raise BadInput(f"{path}: cannot write the backup: {error.strerror}") from None
-    finally:
-        if scratch is not None:
-            scratch.unlink(missing_ok=True)
     return backup._replace(path=path)
-
-
-def _publish(scratch: Path, path: Path, overwrite: bool) -> None:
-    if not overwrite:
-        try:
-            os.link(scratch, path)  # unlike a rename, this fails if `path` has appeared meanwhile
-            return
-        except OSError:
-            if os.path.lexists(path):  # otherwise the file system has no hard links
-                raise
-    os.replace(scratch, path)

@@ -27,7 +27,6 @@ Every request must have a `Host` header that names this endpoint, which defeats 
 import asyncio
 import hmac
 import logging
-import os
 import secrets
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -35,6 +34,7 @@ from typing import TYPE_CHECKING, Any
 
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
+from concur._internal.output import AtomicFile
 from concur.effects import Definite, Ok
 from concur.errors import BadInput, DefiniteError, IndefiniteError
 from concur.parts.membership import ChangeMembers, Order, TransferLeadership
@@ -333,13 +333,9 @@ def _indefinite(why: str) -> Response:
 def make_token(path: Path) -> str:
     """Generate a token and write it to a file that only its owner can read. Raises BadInput."""
     token = secrets.token_urlsafe(32)
-    scratch = path.with_name(f".{path.name}.part")
     try:
-        scratch.unlink(missing_ok=True)
-        descriptor = os.open(scratch, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with os.fdopen(descriptor, "w", encoding="ascii") as file:
-            file.write(f"{token}\n")
-        os.replace(scratch, path)
+        with AtomicFile(path, mode=0o600) as out:
+            out.file.write(f"{token}\n".encode())
     except OSError as error:
         raise BadInput(f"{path}: {error.strerror}, expected a writable directory") from None
     return token

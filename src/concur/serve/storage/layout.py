@@ -27,7 +27,7 @@ _SNAPSHOT = r"snapshot-.+-\d{12,}"
 _OWN = re.compile(
     rf"(?:{re.escape(IDENTITY)}|{re.escape(CLUSTER_ID)}|{_JOURNAL}|{_SNAPSHOT})(?:\.part)?"
     rf"|(?:{re.escape(LINEAGE)}|{re.escape(RELEASES)})(?:\.part)?"
-    rf"|{TOKEN}|\.{TOKEN}\.part|\.{re.escape(SEED)}\.\w+\.part"
+    rf"|{TOKEN}|\.{TOKEN}(?:\.\w+)?\.part|\.{re.escape(SEED)}\.\w+\.part"
     rf"|{OUTGOING}[0-9a-f]+(?:\.part)?"
 )
 _SIGNATURES = (
