@@ -10,7 +10,8 @@ from pathlib import Path
 
 import concur
 from concur._internal.drawing.layout import letters
-from concur._internal.drawing.palette import DASHES, Look, style_of
+from concur._internal.drawing.page import html_page
+from concur._internal.drawing.palette import DASHES, Look
 from concur._internal.output import write_whole
 from concur.comparison import conditions
 from concur.comparison.failure_tables import Table, failure_tables
@@ -80,17 +81,9 @@ def html(found: Results, *, command: str = "") -> str:
 
 def document(title: str, parts: list[str]) -> str:
     """Return a page with the report's style and script around the HTML fragments `parts`."""
-    style = style_of("report.css")
     script = (files("concur.comparison.report") / "report.js").read_text("utf-8")
-    return (
-        '<!DOCTYPE html>\n<html lang="en">\n<head>\n<meta charset="utf-8"/>\n'
-        '<meta name="viewport" content="width=device-width, initial-scale=1"/>\n'
-        f"<title>{escape(title)}</title>\n<style>\n{style}</style>\n</head>\n<body>\n"
-        + "\n".join(filter(None, parts))
-        + f"\n<footer>Written by Concur {escape(concur.__version__)}. All runs are "
-        "simulated; the same command gives the same report.</footer>\n"
-        f"<script>\n{script}</script>\n</body>\n</html>\n"
-    )
+    note = "All runs are simulated; the same command gives the same report."
+    return html_page(title, "\n".join(filter(None, parts)), note=note, script=script)
 
 
 # --- header and findings --------------------------------------------------------------------------

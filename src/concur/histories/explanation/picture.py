@@ -11,7 +11,7 @@ from importlib.resources import files
 from typing import TYPE_CHECKING
 
 from concur._internal.drawing.layout import width
-from concur._internal.drawing.palette import style_of
+from concur._internal.drawing.page import titled_page
 from concur.histories.explanation import phrases
 from concur.histories.explanation.bars import Layout, chosen, foot
 from concur.histories.formats.base import plain
@@ -63,21 +63,7 @@ def html(found: "Explanation") -> str:
         f'<div class="wide" tabindex="0" role="region" aria-label="Timeline">\n'
         f"{_drawn(found, STYLE)}</div>\n</section>\n"
     )
-    return page(found.title, sections, PAGE_STYLE)
-
-
-def page(title: str, sections: str, style: str) -> str:
-    """Return an HTML document with the markup `sections` under a title, and with extra CSS."""
-    import concur
-
-    return (
-        '<!DOCTYPE html>\n<html lang="en">\n<head>\n<meta charset="utf-8"/>\n'
-        '<meta name="viewport" content="width=device-width, initial-scale=1"/>\n'
-        f"<title>{_escaped(title)}</title>\n"
-        f"<style>\n{style_of('report.css')}{style}</style>\n</head>\n<body>\n"
-        f"<header><h1>{_escaped(title)}</h1></header>\n<main>\n{sections}</main>\n"
-        f"<footer>Written by Concur {_escaped(concur.__version__)}.</footer>\n</body>\n</html>\n"
-    )
+    return titled_page(plain(found.title), sections, PAGE_STYLE)
 
 
 def _paragraphs(found: "Explanation") -> list[str]:

@@ -5,7 +5,7 @@ from html import escape
 from importlib.resources import files
 from math import cos, pi, sin
 
-from concur.histories.explanation.picture import page
+from concur._internal.drawing.page import titled_page
 from concur.histories.formats.base import plain
 from concur.histories.transactions.anomaly import Anomaly, Edge
 
@@ -35,7 +35,7 @@ def html(title: str, anomalies: Sequence[Anomaly]) -> str:
             f'<section><h2>{heading}</h2>\n<div class="wide">{picture}</div>\n'
             f'<div class="verdict bad"><pre>{evidence}</pre></div>\n</section>\n'
         )
-    return page(title, "".join(sections), PAGE_STYLE)
+    return titled_page(plain(title), "".join(sections), PAGE_STYLE)
 
 
 def svg(anomalies: Sequence[Anomaly]) -> str:

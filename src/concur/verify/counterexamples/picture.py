@@ -10,7 +10,7 @@ from html import escape
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from concur._internal.drawing.palette import style_of
+from concur._internal.drawing.page import titled_page
 from concur._internal.output import check_target, write_whole
 from concur.diagrams.diagram import BROKEN, draw
 from concur.diagrams.recorder import (
@@ -214,20 +214,13 @@ def write_picture(example: "Counterexample", path: str | Path) -> None:
 
 
 def _page(example: "Counterexample", drawn: str) -> str:
-    import concur
-
     title = f"{example.scenario.protocol.label}: violation of {example.property}"
     explanation = "\n".join(conclusion(example))
     bounds = ", ".join(f"{name} {value}" for name, value in example.scenario.bounds().items())
-    return (
-        '<!DOCTYPE html>\n<html lang="en">\n<head>\n<meta charset="utf-8"/>\n'
-        '<meta name="viewport" content="width=device-width, initial-scale=1"/>\n'
-        f"<title>{escape(title)}</title>\n<style>\n{style_of('report.css')}</style>\n</head>\n"
-        f"<body>\n<header><h1>{escape(title)}</h1></header>\n<main>\n"
+    sections = (
         f'<section class="verdict bad"><p>{escape(" ".join(headline(example)))}</p>\n'
         f"<pre>{escape(explanation)}</pre>\n<p>{escape(bounds)}</p></section>\n"
         f'<section><h2>Space-time diagram</h2>\n<div class="wide">{drawn}</div></section>\n'
         f"<section><h2>Transcript</h2>\n<pre>{escape(transcript(example))}</pre></section>\n"
-        f"</main>\n<footer>Written by Concur {escape(concur.__version__)}.</footer>\n"
-        "</body>\n</html>\n"
     )
+    return titled_page(title, sections)
