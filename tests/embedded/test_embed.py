@@ -14,8 +14,8 @@ import pytest
 import trustme
 
 import concur
+from concur._internal.loop_thread import Call, LoopThread
 from concur.embedded.leases import AsyncLease
-from concur.embedded.loop_thread import Call, LoopThread
 from concur.embedded.tcp import TcpConnection
 from concur.serve.config import NodeConfig
 from concur.serve.server import Server

@@ -9,10 +9,10 @@ import inspect
 from collections.abc import Callable
 from typing import Any, ParamSpec
 
+from concur._internal.loop_thread import Call
 from concur.embedded import entry
 from concur.embedded.cluster import AsyncClusterNode, AsyncConnectedNode, AsyncEmbeddedNode
 from concur.embedded.leases import AsyncLease
-from concur.embedded.loop_thread import Call
 from concur.embedded.objects.client import AsyncObject
 from concur.embedded.proxies import FORMS, Blocking, BlockingNode
 from concur.embedded.recipes import containers, cron, locks, queue, registry, topic

@@ -9,9 +9,10 @@ from functools import cache, partial, wraps
 from types import GenericAlias
 from typing import Any, Self, TypeVar
 
+from concur._internal.loop_thread import Call, LoopThread
+from concur.embedded.block import Block
 from concur.embedded.cluster import AsyncClusterNode
 from concur.embedded.leases import AsyncLease
-from concur.embedded.loop_thread import Block, Call, LoopThread
 from concur.embedded.recipes.containers import MISSING, AsyncDict, AsyncSet
 from concur.embedded.recipes.locks import AsyncHold
 

@@ -18,14 +18,13 @@ have taken effect, may do so later, or may never do so.
 """
 
 import asyncio
-import threading
-from collections.abc import Coroutine
 from functools import partial
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import msgspec
 from msgspec.structs import replace
 
+from concur._internal.loop_thread import Call, LoopThread
 from concur.base import Protocol
 from concur.effects import Definite, Indefinite, Ok, Outcome, Persist, SaveSnapshot, Start
 from concur.errors import BadInput, ClusterReplaced, between
@@ -71,8 +70,6 @@ from concur.serve.submission import batch_submitter, node_machine
 from concur.serve.system.environment import env
 from concur.serve.topology import as_seen_by_clients, reconfigure, replicas_among
 from concur.sessions import IN_FLIGHT_MAX
-
-T = TypeVar("T")
 
 DEADLINE_S_MAX = 86_400.0
 WAITING_MAX = 100_000
@@ -681,24 +678,22 @@ class Client:
         token: str | None = None,
         machine: Machine[Any, Any] | None = None,
     ) -> None:
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(
-            target=self._loop.run_forever, name="concur-client", daemon=True
-        )
+        async def connect() -> None:
+            self._client = await AsyncClient.connect(
+                where, protocol=protocol, tls=tls, name=name, token=token, machine=machine
+            )
+
+        self._thread = LoopThread(self._close, "client")
         self._thread.start()
         try:
-            self._client = self._wait(
-                AsyncClient.connect(
-                    where, protocol=protocol, tls=tls, name=name, token=token, machine=machine
-                )
-            )
+            self._thread.run(Call(connect))
         except BaseException:
-            self._stop_loop()
+            self.close()
             raise
 
     def propose(self, command: Any, *, deadline_s: float | None = None) -> Any:
         """Execute `command` once and return its result. See `AsyncClient.propose`."""
-        return self._wait(self._client.propose(command, deadline_s=deadline_s))
+        return self._thread.run(Call(partial(self._client.propose, command, deadline_s=deadline_s)))
 
     def read(
         self,
@@ -709,26 +704,16 @@ class Client:
         deadline_s: float | None = None,
     ) -> Any:
         """Execute the read-only `command` and return its result. See `AsyncClient.read`."""
-        return self._wait(
-            self._client.read(command, consistency=consistency, node=node, deadline_s=deadline_s)
-        )
+        read = partial(self._client.read, consistency=consistency, node=node, deadline_s=deadline_s)
+        return self._thread.run(Call(lambda: read(command)))
 
     def close(self) -> None:
         """Close all links and stop the background thread."""
-        if self._thread.is_alive():
-            self._wait(self._client.close())
-            self._stop_loop()
+        self._thread.stop()
 
-    def _wait(self, work: "Coroutine[Any, Any, T]") -> T:
-        if not self._thread.is_alive():
-            work.close()
-            raise DefiniteError("the client is closed")
-        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
-
-    def _stop_loop(self) -> None:
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join()
-        self._loop.close()
+    async def _close(self) -> None:
+        if hasattr(self, "_client"):  # not if connecting has failed
+            await self._client.close()
 
     def __enter__(self) -> Self:
         return self

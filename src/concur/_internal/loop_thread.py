@@ -1,4 +1,4 @@
-"""The thread on which the blocking API runs the asyncio API, and calls that survive interrupts.
+"""The thread on which a blocking API runs an asyncio API, and calls that survive interrupts.
 
 A signal handler can raise in the calling thread between almost any two instructions. The caller
 therefore owns no state and takes no lock that the loop needs. It only posts messages: "start this
@@ -12,15 +12,16 @@ import logging
 import os
 import selectors
 import threading
-import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
-from concur.embedded.background import CLOSE_S, CLOSED
 from concur.errors import DefiniteError, IndefiniteError
 
 log = logging.getLogger("concur.embed")
+
+HURRIED_CLOSE_S = 1.0
+"""How much longer `close` may take after an interrupt."""
 
 
 class Call:
@@ -40,17 +41,17 @@ class Call:
         self.work, self.undo, self.releases = work, undo, releases
         self.task: asyncio.Task[None] | None = None
         self.result: Any = None
-        self.error: BaseException | None = DefiniteError(CLOSED)  # unless it starts
+        self.error: BaseException | None = None
         self.running = threading.Lock()  # an interrupt can corrupt a Condition or an Event
         self.running.acquire()
 
-    async def execute(self) -> None:
+    async def execute(self, owner: str) -> None:
         try:
             result = self.work()
             self.result = await result if inspect.iscoroutine(result) else result
             self.error = None
         except asyncio.CancelledError:
-            self.error = IndefiniteError("the node was closed during the call")
+            self.error = IndefiniteError(f"the {owner} was closed during the call")
         except BaseException as error:  # SystemExit would otherwise stop the loop
             self.error = error
         self.running.release()
@@ -59,11 +60,11 @@ class Call:
 class LoopThread:
     """An event loop on a daemon thread, on which other threads run calls and wait for them.
 
-    `close` is awaited on the loop before it stops.
+    `close` is awaited on the loop before it stops. Errors name the `owner`.
     """
 
-    def __init__(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        self._close, self._pid = close, os.getpid()
+    def __init__(self, close: Callable[[], Coroutine[Any, Any, None]], owner: str = "node") -> None:
+        self._close, self._owner, self._pid = close, owner, os.getpid()
         # A fork shares an epoll object with its parent, and would empty it when it exits.
         selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
         self._loop = asyncio.SelectorEventLoop(selector())
@@ -92,9 +93,10 @@ class LoopThread:
         """Wait for `call`, and return its result."""
         if self.forked:
             raise DefiniteError(
-                "this node was opened before the process forked; call concur.connect after the fork"
+                f"this {self._owner} was opened before the process forked; connect after the fork"
             )
         self._check_thread()
+        call.error = DefiniteError(f"the {self._owner} is closed")  # unless the call starts
         try:
             self._calls.add(call)  # before the check: `_main` ends the calls that it finds here
             if not self._stopped:
@@ -135,7 +137,9 @@ class LoopThread:
 
     def _check_thread(self) -> None:
         if threading.get_ident() == self._thread.ident and not (self._stopped or self.forked):
-            raise RuntimeError("a blocking call from the node's own thread would never return")
+            raise RuntimeError(
+                f"a blocking call from the {self._owner}'s own thread would never return"
+            )
 
     # --- on the loop's thread ---------------------------------------------------------------------
 
@@ -149,7 +153,7 @@ class LoopThread:
 
     def _begin(self, call: Call) -> None:
         if call.task is None and not self._stopped:
-            call.task = self.spawn(call.execute())
+            call.task = self.spawn(call.execute(self._owner))
 
     def _abandon(self, call: Call) -> None:
         self._calls.discard(call)
@@ -172,7 +176,7 @@ class LoopThread:
                 try:
                     self._loop.run_forever()
                 except (SystemExit, KeyboardInterrupt):
-                    log.exception("a task on the node's thread tried to end the program")
+                    log.exception("a task on the %s's thread tried to end the program", self._owner)
             self._loop.close()
             for call in self._calls.copy():
                 if call.running.locked():
@@ -181,7 +185,7 @@ class LoopThread:
     async def _serve(self) -> None:
         async def hurried() -> None:
             await self._hurry.wait()
-            await asyncio.sleep(CLOSE_S)
+            await asyncio.sleep(HURRIED_CLOSE_S)
 
         await self._stop.wait()
         closing = [asyncio.create_task(self._close()), asyncio.create_task(hurried())]
@@ -192,64 +196,3 @@ class LoopThread:
                 task.cancel()
             await asyncio.wait(tasks)
         await self._loop.shutdown_asyncgens()
-
-
-class Block:
-    """One `with` block. A task of its own enters and exits it, as `async with` would.
-
-    It is in `blocks` while it is open. `statement` refers to an object that lives as long as the
-    `with` statement does; if that dies first, an interrupt has kept `__exit__` from running.
-    """
-
-    def __init__(
-        self,
-        manager: Any,
-        thread: LoopThread,
-        blocks: list["Block"],
-        statement: Callable[[], object],
-    ) -> None:
-        self._manager, self._thread = manager, thread
-        self._blocks, self._statement = blocks, statement
-        self._watch: weakref.ref[object] | None = None
-        self.owner = threading.get_ident()
-        self.is_held = False  # between its `__enter__` and its `__exit__`, in the callers' view
-
-    async def enter(self) -> Any:
-        loop = asyncio.get_running_loop()
-        entered, self._exit = loop.create_future(), loop.create_future()
-        self._task = self._thread.spawn(self._run(entered))
-        self._blocks.append(self)
-        if (statement := self._statement()) is not None:
-            self._watch = weakref.ref(statement, lambda _: self._thread.post(self.abandon))
-        del statement
-        try:
-            await asyncio.wait([entered, self._task], return_when=asyncio.FIRST_COMPLETED)
-            return entered.result() if entered.done() else self._task.result()
-        except BaseException:
-            self.abandon()
-            if not entered.done():
-                self._task.cancel()
-            raise
-
-    def abandon(self) -> None:
-        """Exit as a cancelled block does, unless the block has ended."""
-        self._end((asyncio.CancelledError, asyncio.CancelledError(), None))
-
-    async def exit(self, exc_info: tuple[Any, ...]) -> Any:
-        self._end(exc_info)
-        return await self._task
-
-    def _end(self, exc_info: tuple[Any, ...]) -> None:
-        if not self._exit.done():
-            self._watch = None
-            self._blocks.remove(self)
-            self._exit.set_result(exc_info)
-
-    async def _run(self, entered: "asyncio.Future[Any]") -> Any:
-        entered.set_result(await self._manager.__aenter__())
-        try:
-            exc_info = await asyncio.shield(self._exit)
-        except asyncio.CancelledError as error:
-            await self._manager.__aexit__(type(error), error, error.__traceback__)
-            raise
-        return await self._manager.__aexit__(*exc_info)
