@@ -18,7 +18,7 @@ from concur.faults.schedule import RANDOM, Schedule, schedule, spares_for, topol
 from concur.histories import History, Verdict
 from concur.histories.declared import check_declared, needs_registers
 from concur.histories.verdict import NOTHING_COMPLETED
-from concur.machines import Machine, MachineError, machine
+from concur.machines import Machine, MachineError, all_machines, machine
 from concur.machines.transactions import Transactions
 from concur.node import SECOND, seconds
 from concur.properties import STANDARD, Property, Violation
@@ -222,7 +222,9 @@ class Simulation:
         net, specification = self._resolve()
         if workload is None:
             plain = needs_registers(self.protocol.tags.consistency)
-            workload = default_workload(specification.name, plain=plain, protocol=self.protocol)
+            has_preset = any(known.name == specification.name for known in all_machines())
+            subject = specification.name if has_preset else specification
+            workload = default_workload(subject, plain=plain, protocol=self.protocol)
         requests = _workload(workload, specification)
         require_served(self.protocol, requests)
         between("seconds", seconds, 0.0, SECONDS_MAX)
