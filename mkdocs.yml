@@ -43,6 +43,7 @@ nav:
       - Search: guides/search.md
       - Calibrate: guides/calibrate.md
       - Dask and Ray: guides/scale-out.md
+      - Embed in an application: guides/embedding.md
       - Data, locks and elections: guides/coordination.md
       - Queues, topics and sagas: guides/recipes.md
       - Replicate a class: guides/objects.md
@@ -54,6 +55,7 @@ nav:
       - Runbook: guides/runbook.md
       - Upgrades: guides/upgrades.md
       - Python clients: guides/clients.md
+      - Write a state machine: guides/machines.md
       - Switch protocols: guides/virtual-log.md
       - Switch automatically: guides/adaptive-log.md
       - Consistency models: guides/consistency.md
@@ -100,6 +102,7 @@ nav:
       - Transaction protocols: explanation/transaction-protocols.md
       - Without consensus: explanation/eventual.md
       - Starting a node: explanation/lifecycle.md
+      - Security: explanation/security.md
       - Storage: explanation/storage.md
       - Divergence: explanation/divergence.md
       - Histories explained: explanation/explained.md
