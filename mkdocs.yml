@@ -13,6 +13,8 @@ validation:
   omitted_files: warn
   unrecognized_links: warn
   anchors: warn
+markdown_extensions:
+  - sane_lists  # so that the contract's rules keep their numbers across headings
 plugins:
   - search
   - mkdocstrings:
