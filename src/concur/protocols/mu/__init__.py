@@ -72,6 +72,10 @@ node, which builds on `concur.parts.memory`.
 * Replicas that lost their memory rejoin. Membership is fixed.
 * `heartbeats="push"` is an addition, in which the leader writes its counter to the other memories.
 
+**Model checking.** `verify` exhausts the takeover of a running leader, without commands, given
+`Mu(permission_s=0.0, pipeline_max=1, batch_max=1)`, `commands=0`, `timeouts_max="look=1"`,
+`strategy="breadth-first"` and `prologue=("r1 timer look", "quiet", *("r2 timer look",) * 15)`.
+
 **Limits.** A leader queues `queue_max` commands and as many reads, and then replies `Overloaded`.
 The queue grows once `pipeline_max` slots are in flight, or `log_slots` slots are not yet executed
 by all followers. A follower that blocks the others for `silence_s` is dropped, if a majority

@@ -1,4 +1,9 @@
-"""Read a matrix of round trips, whole or as a triangle."""
+"""Read a matrix of round trips, whole or as a triangle.
+
+A row and a column may differ by a part in brackets, or share a code with a digit: `Ohio us-east-2`
+pairs with `us-east-2`, but `New York` does not pair with `York`. A square of numbers without names,
+with zeros on its diagonal, has the regions `1`, `2` and so on.
+"""
 
 import re
 

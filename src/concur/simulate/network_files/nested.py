@@ -1,4 +1,9 @@
-"""Flatten round trips in JSON to a table with one pair of regions in each row."""
+"""Flatten round trips in JSON to a table with one pair of regions in each row.
+
+The key around the table is the heading of its numbers, unless its records have their own, such as
+`rtt_ms`. Other strings of the envelope, and lines above the JSON, are a title, which may give a
+unit. A Markdown code fence is skipped, and a key that occurs twice in one object is an error.
+"""
 
 import csv
 import io
