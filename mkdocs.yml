@@ -40,6 +40,7 @@ nav:
       - Check a history: check.md
       - Add a protocol: add-a-protocol.md
   - Guides:
+      - Simulate and replay: guides/simulation.md
       - Draw a run: guides/diagrams.md
       - Compare protocols: guides/compare.md
       - Search: guides/search.md
@@ -77,6 +78,7 @@ nav:
       - History formats: reference/histories.md
       - Node contract: contract.md
       - Benchmarks: benchmarks.md
+      - Glossary: reference/glossary.md
       - Python API:
           - reference/api/core.md
           - reference/api/values.md
