@@ -544,3 +544,10 @@ def test_a_file_may_have_a_byte_order_mark_and_its_text_is_printed_as_text(tmp_p
     done = concur("replay", str(path), "--protocol", "tests.mutants.raft:R3")
     assert done.exit_code == 0, done.output
     assert "[/red]\\x1b[2J" in done.stdout
+
+
+def test_a_long_counterexample_is_read_back(tmp_path: Path) -> None:
+    example = walked(RIGHT["Raft"], 0, 5)
+    long = msgspec.structs.replace(example, events=example.events * 5000)
+    long.save(tmp_path / "example.json")
+    assert Counterexample.load(tmp_path / "example.json").events == long.events

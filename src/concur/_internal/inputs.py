@@ -20,8 +20,16 @@ from concur.errors import BadInput
 BYTES_MAX = 1 << 20
 """Default size limit of a file; enough for any configuration."""
 
+OUTPUT_BYTES_MAX = 1 << 30
+"""Size limit of a result that Concur writes and reads back, or of one line of a trace."""
+
+ANSWER_BYTES_MAX = 64 << 20
+"""Size limit of what a node says about its cluster. That repeats parts of its configuration, and so
+must have room for a multiple of `BYTES_MAX`.
+"""
+
 DEPTH_MAX = 100
-"""Deepest nesting of arrays, objects and tables."""
+"""Deepest nesting of arrays, objects and tables, and of values that are stored."""
 
 KEY_PARTS_MAX = 32
 """Most parts of a dotted TOML key; `tomllib` needs quadratic time and memory for them."""

@@ -22,7 +22,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from concur._internal.inputs import read_json
+from concur._internal.inputs import OUTPUT_BYTES_MAX, read_json
 from concur._internal.output import write_whole
 from concur.errors import BadInput
 from concur.histories.explain import describe, phrase
@@ -36,7 +36,6 @@ from concur.histories.places import citing
 
 SHOWN_MAX = 24
 """The most lines that `verify` returns."""
-FILE_BYTES_MAX = 1 << 30
 
 
 def merged(orders: Sequence[Sequence[int]], timeline: Timeline) -> list[int]:
@@ -178,7 +177,7 @@ def load_certificate(path: Path, history: History, model: str, kind: type[C]) ->
         path,
         str(path),
         kind,
-        bytes_max=FILE_BYTES_MAX,
+        bytes_max=OUTPUT_BYTES_MAX,
         expected="a certificate of `concur check`",
     )
     if found.model != model:

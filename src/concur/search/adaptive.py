@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from concur._internal.inputs import read_json
+from concur._internal.inputs import OUTPUT_BYTES_MAX, read_json
 from concur.base import parse_value
 from concur.errors import BadInput
 from concur.protocols.adaptive_log import AdaptiveLog
@@ -61,7 +61,9 @@ def warm_start(results: "str | os.PathLike[str] | SearchResult", **params: Any) 
         where, output = "search results", _Output(str(results.objective), results.columns())
     else:
         where = f"search results {os.fspath(results)}"
-        output = read_json(os.fspath(results), where, _Output, expected=EXPECTED)
+        output = read_json(
+            os.fspath(results), where, _Output, bytes_max=OUTPUT_BYTES_MAX, expected=EXPECTED
+        )
     if len({len(column) for column in output.results.values()}) > 1:
         raise BadInput(f"{where}: columns of different lengths, expected {EXPECTED}")
     cells = zip(*output.results.values(), strict=True)

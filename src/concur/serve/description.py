@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import astuple
 
-from concur._internal.inputs import parse_json
+from concur._internal.inputs import ANSWER_BYTES_MAX, parse_json
 from concur._internal.threads import in_thread
 from concur.base import Protocol
 from concur.errors import BadInput
@@ -37,7 +37,6 @@ from concur.serve.system.paths import expand
 TlsFiles = tuple[str | Path, str | Path, str | Path]
 Where = str | Path | Iterable[str]
 
-STATUS_BYTES_MAX = 1 << 20
 STATUS_S_MAX = 10.0
 EXPECTED = (
     "expected the admin address of a node, such as http://127.0.0.1:8001, its configuration, "
@@ -254,7 +253,7 @@ def describe(
             context = client_context(*tls) if tls else verifying_context(None)
         try:
             with urllib.request.urlopen(request, timeout=STATUS_S_MAX, context=context) as response:
-                return decode_status(response.read(STATUS_BYTES_MAX), text)
+                return decode_status(response.read(ANSWER_BYTES_MAX), text)
         except (OSError, ValueError, HTTPException) as error:  # ValueError: an invalid token
             reason = "not HTTP" if type(error) is BadStatusLine else getattr(error, "reason", error)
             raise NoNodeAnswers(f"{text}: {reason}, expected the admin address of a node") from None

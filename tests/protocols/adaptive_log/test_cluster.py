@@ -266,3 +266,9 @@ def test_advice_is_shown_by_status_and_in_the_log(tmp_path: Path, caplog):
 
     shown = asyncio.run(asyncio.wait_for(run(), 2 * GENEROUS_S))
     assert re.search(r"^advice: (keep|switch to) .*latency_ms_mean is ", shown, re.MULTILINE)
+
+
+def test_results_may_be_larger_than_a_configuration(tmp_path):
+    found = json.loads(results()) | {"finalists": ["x" * 1000] * 2000}
+    (tmp_path / "found.json").write_text(json.dumps(found))
+    assert warm_start(tmp_path / "found.json").priors == (3.0,)

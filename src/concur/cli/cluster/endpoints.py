@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from concur._internal.inputs import parse_json
+from concur._internal.inputs import ANSWER_BYTES_MAX, parse_json
 from concur.errors import BadInput, ConcurError
 
 ANSWER_S_MAX = 5.0
@@ -18,7 +18,6 @@ ACTION_S_MAX = 120.0
 """Timeout of admin actions. A leadership transfer may take the operator's whole deadline, and a
 snapshot may wait for a slow disk.
 """
-ANSWER_BYTES_MAX = 4 << 20
 TOKEN_BYTES_MAX = 4096
 
 NODES = "Nodes"

@@ -8,6 +8,7 @@ import asyncio
 import os
 import ssl
 
+from concur._internal.inputs import ANSWER_BYTES_MAX
 from concur.errors import BadInput, ConcurError
 from concur.serve.net.addresses import split_address
 from concur.serve.net.frames import HEADER_BYTES, Answer, Query, control, decode_control
@@ -15,7 +16,6 @@ from concur.serve.net.resolve import dial
 from concur.serve.net.tls import certificate_names
 
 ANSWER_S_MAX = 2.0
-ANSWER_BYTES_MAX = 1 << 20
 
 
 class NoAnswer(ConcurError):

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, get_type_hints
 import msgspec
 
 import concur
-from concur._internal.inputs import decode_text, parse_json, read_bytes
+from concur._internal.inputs import OUTPUT_BYTES_MAX, decode_text, parse_json, read_bytes
 from concur._internal.output import write_whole
 from concur.base import Protocol
 from concur.errors import BadInput
@@ -33,9 +33,6 @@ if TYPE_CHECKING:
 
 FORMAT = "concur counterexample"
 VERSION = 1
-BYTES_MAX = 16 << 20
-"""The largest file that is read. Counterexamples take a few kilobytes."""
-EVENTS_MAX = 10_000
 HEAD_BYTES = 200
 """The format name must appear within this many bytes."""
 CONVERTED = ("protocol", "machine", "commands", "properties")
@@ -136,8 +133,6 @@ def load(
     """Return the fields of the counterexample in a file. Raises BadInput if it is invalid."""
     where = f"counterexample {path}"
     saved = _read(path, where)
-    if len(saved.events) > EVENTS_MAX:
-        raise BadInput(f"{where}: {len(saved.events):,} events, expected at most {EVENTS_MAX:,}")
     if not 0 <= saved.start <= BOUND_MAX:
         raise BadInput(f"{where}: start {saved.start}, expected a whole number up to {BOUND_MAX}")
     given = None if protocol is None else as_protocol(protocol)
@@ -173,7 +168,7 @@ def load(
 
 
 def _read(path: str | Path, where: str) -> Saved:
-    text = decode_text(read_bytes(path, where, BYTES_MAX), where)
+    text = decode_text(read_bytes(path, where, OUTPUT_BYTES_MAX), where)
     expected = "a counterexample as JSON"
     head = parse_json(text, where, dict[str, Any], expected=expected)
     if head.get("format") != FORMAT:
