@@ -188,7 +188,8 @@ class Search:
         self.budget.spend(len(self.assignment) // 8)
         while True:
             self.solver.conf_budget(CONFLICTS_PER_CALL)
-            satisfiable = self.solver.solve_limited()
+            # Otherwise PySAT takes over SIGINT, and reports Ctrl-C as an error of its own.
+            satisfiable = self.solver.solve_limited(expect_interrupt=True)
             if satisfiable:
                 model = self.solver.get_model()
                 return [-old for old in constrained if model[abs(old) - 1] != old]
