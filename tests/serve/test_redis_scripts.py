@@ -334,3 +334,14 @@ def test_finished_scripts_leave_nothing_for_the_garbage_collector() -> None:
         with_client(use)
     finally:
         gc.enable()
+
+
+def test_the_memory_limit_counts_what_a_script_holds_and_not_its_garbage() -> None:
+    code = "local v, t = ('x'):rep(2^20), {} for i = 1, %d do t[i %% %d] = v .. i end return 1"
+
+    async def use(client: Any) -> None:
+        assert await client.eval(code % (60, 4), 0) == 1
+        with pytest.raises(Exception, match="8 MiB of memory"):
+            await client.eval(code % (12, 12), 0)
+
+    with_client(use, script_bytes_max=8 << 20)

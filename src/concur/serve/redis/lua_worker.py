@@ -23,6 +23,11 @@ from msgspec import msgpack
 OVERHEAD_BYTES = 256 << 20
 """Memory that the process may use for Python, besides a multiple of the limit for Lua."""
 
+HEADROOM = 3
+"""The multiple of the limit at which an allocation fails. Lua 5.1 does not collect garbage first,
+so this leaves room for garbage and one operation; `sandbox.lua` limits what a script holds.
+"""
+
 MORE_ESCAPES = str.maketrans({"/": "\\/", "\x7f": "\\u007f"})
 
 
@@ -94,7 +99,7 @@ def serve(instructions_max: int, bytes_max: int, cpu_s: float) -> None:
     """Run the parent's scripts until it closes the connection."""
     lua = lua51.LuaRuntime(
         encoding=None, register_eval=False, register_builtins=False, attribute_filter=deny,
-        unpack_returned_tuples=True, max_memory=bytes_max,
+        unpack_returned_tuples=True, max_memory=HEADROOM * bytes_max,
     )  # fmt: skip
     no_memory = f"it used more than {bytes_max / (1 << 20):g} MiB of memory"
 
@@ -113,7 +118,7 @@ def serve(instructions_max: int, bytes_max: int, cpu_s: float) -> None:
         Path(__file__).with_name("sandbox.lua").read_bytes(), call, convert,
         lambda text: hashlib.sha1(text, usedforsecurity=False).hexdigest().encode(),
         lambda: abort(f"it ran more than {instructions_max:,} instructions"),
-        lambda: abort(no_memory), instructions_max, int.from_bytes(os.urandom(3)),
+        lambda: abort(no_memory), instructions_max, bytes_max, int.from_bytes(os.urandom(3)),
     )  # fmt: skip
     while True:
         sha, code, load, keys, arguments, protocol = receive()
@@ -133,7 +138,7 @@ def main() -> None:
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     with suppress(ValueError, OSError):  # a lower limit is set, or the platform has none
-        resource.setrlimit(resource.RLIMIT_DATA, (OVERHEAD_BYTES + 4 * bytes_max,) * 2)
+        resource.setrlimit(resource.RLIMIT_DATA, (OVERHEAD_BYTES + (HEADROOM + 3) * bytes_max,) * 2)
     with suppress(ConnectionError):
         serve(instructions_max, bytes_max, cpu_s)
 

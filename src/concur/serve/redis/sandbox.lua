@@ -3,7 +3,7 @@
 -- A script sees only fresh copies of what `library` lists, so it cannot affect the next one. Nothing
 -- there loads code, or reaches an environment, an upvalue or a Python object.
 
-local call, convert_json, sha1, out_of_instructions, out_of_memory, instructions_max, seed = ...
+local call, convert_json, sha1, out_of_instructions, out_of_memory, instructions_max, bytes_max, seed = ...
 
 local STEP = 1000 -- instructions between two calls of the hook
 local DEPTH_MAX = 100 -- of nested tables in a reply
@@ -22,6 +22,17 @@ local function count()
   left = left - STEP
   if left < 0 then out_of_instructions() end
 end
+
+-- The finalizer of a dropped proxy runs at the end of each collection, when only live data remains.
+-- It schedules the next collection for when that has doubled, or sooner near the limit.
+local function watch_memory()
+  local held = collectgarbage("count") * 1024
+  if held > bytes_max then out_of_memory() end
+  collectgarbage("setpause", math.max(110, math.min(200, 100 * bytes_max / held)))
+  getmetatable(newproxy(true)).__gc = watch_memory
+end
+collectgarbage("setstepmul", 0) -- whole collections: incremental ones fall behind large strings
+watch_memory()
 
 -- Every function that catches errors passes them through this one. Lua reports a failed allocation
 -- as an ordinary error; in a Python function, it becomes an exception object.
@@ -218,6 +229,6 @@ return function(sha, code, only_compile, keys, arguments, resp3)
   end
   local reply = render(value, resp3, 0)
   script, environment, value = nil, nil, nil
-  if collectgarbage("count") > 4096 then collectgarbage() end -- or it would count for the next one
+  if collectgarbage("count") > 4096 then collectgarbage() end
   return true, reply
 end
