@@ -1,11 +1,14 @@
 """The cron launches each scheduled run at most once, and makes up missed runs as configured."""
 
+import re
 from datetime import datetime
+from itertools import groupby, islice, product
+from zoneinfo import ZoneInfo
 
 import pytest
 
 from concur.embedded import codec
-from concur.embedded.recipes.cron import AsyncCron
+from concur.embedded.recipes.cron import AsyncCron, _matches
 from concur.errors import BadInput
 from concur.machines.coordination import Compare
 from tests.embedded.recipes.harness import FAULTS, mutation_test, until
@@ -165,3 +168,30 @@ def test_time_zones_and_bad_schedules(simulate):
             node.cron("c", "@daily").running(None)
 
     simulate(program)
+
+
+@pytest.mark.parametrize(
+    ("zone", "change"),
+    [
+        ("Australia/Lord_Howe", "2025-10-04T15:30Z"), ("Australia/Lord_Howe", "2025-04-05T15:00Z"),
+        ("Pacific/Chatham", "2025-09-27T14:00Z"), ("Antarctica/Troll", "2025-10-26T01:00Z"),
+        ("Pacific/Apia", "2011-12-30T10:00Z"), ("America/Havana", "2025-11-02T05:00Z"),
+    ],
+)  # fmt: skip
+def test_a_schedule_runs_whenever_the_local_time_matches_however_the_clocks_move(zone, change):
+    zone, change_s = ZoneInfo(zone), int(datetime.fromisoformat(change).timestamp())
+    quarters = range(change_s - 3 * 86400, change_s + 3 * 86400, 900)
+    local = {at_s: f"{datetime.fromtimestamp(at_s, zone):%H:%M}" for at_s in quarters}
+    schedules = {"0 0 9 * * *": "09:00", "45 * * * *": ":45", "*/30 0-3 * * *": "0[0-3]:[03]0"}
+    starts = range(change_s - 3 * 3600 + 1, change_s + 3 * 3600, 1800)
+    for (schedule, pattern), start_s in product(schedules.items(), starts):
+        due = [at_s for at_s in quarters if re.search(pattern, local[at_s])]
+        for reverse in (False, True):
+            ahead = start_s.__gt__ if reverse else start_s.__lt__
+            found = (at_s for at_s, _ in groupby(_matches(schedule, zone, start_s, reverse)))
+            expected = sorted(filter(ahead, due), reverse=reverse)[:8]
+            assert list(islice(filter(ahead, found), len(expected))) == expected
+
+
+def test_a_schedule_of_only_skipped_times_ends():
+    assert not list(_matches("0 30 2 * 3 0L", ZoneInfo("Europe/Paris"), 1.8e9))

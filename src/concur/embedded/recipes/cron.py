@@ -6,9 +6,10 @@ the job was called, so it skips that run unless the job is idempotent or can be 
 """
 
 import asyncio
+import heapq
 from collections.abc import Callable, Iterator
 from contextlib import AbstractAsyncContextManager, suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta, tzinfo
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
 from zoneinfo import ZoneInfo
@@ -31,6 +32,9 @@ Missed: TypeAlias = Literal["latest", "all", "skip"]
 
 SLEEP_S_MAX = 10.0
 """The leader reads the wall clock at least this often, because that clock can jump."""
+
+YEARS_MAX = 50
+"""A schedule ends if for this long it matches only local times that the clocks skip."""
 
 _ALIASES = {
     "@hourly": "0 * * * *",
@@ -192,8 +196,7 @@ class AsyncCron(Recipe):
             await asyncio.sleep(min(at_s - now_s, SLEEP_S_MAX))
         if self._missed == "all":
             return at_s
-        start = datetime.fromtimestamp(int(now_s) + 1, self._zone)
-        earlier = (int(time.timestamp()) for time in CronSim(self._schedule, start, reverse=True))
+        earlier = _matches(self._schedule, self._zone, int(now_s) + 1, reverse=True)
         latest_s = next((time_s for time_s in earlier if time_s <= now_s), at_s)
         if latest_s > at_s:
             log.warning(
@@ -202,11 +205,10 @@ class AsyncCron(Recipe):
         return max(at_s, latest_s)
 
     def _after(self, start_s: float) -> Iterator[int]:
-        # In an hour that occurs twice, cronsim can return a time in its first occurrence.
-        times = CronSim(self._schedule, datetime.fromtimestamp(start_s, self._zone))
-        for time in times:
-            if time.timestamp() > start_s:
-                yield (start_s := int(time.timestamp()))
+        # Where local times occur twice, a match can precede the start.
+        for time_s in _matches(self._schedule, self._zone, start_s):
+            if time_s > start_s:
+                yield (start_s := time_s)
 
     async def _launch(self, term: AsyncHold, job: Job, at_s: int) -> None:
         run, status = await self._record(term, at_s, "running"), "done"
@@ -237,6 +239,29 @@ class AsyncCron(Recipe):
     def _run(self, at_s: int, token: int, status: str) -> Run:
         scheduled = datetime.fromtimestamp(at_s, self._zone)
         return Run(f"{self.name}@{_iso(at_s)}", scheduled, token, status)
+
+
+def _matches(schedule: str, zone: tzinfo, start_s: float, reverse: bool = False) -> Iterator[int]:
+    """Return the times of a schedule from about `start_s`, in order and possibly repeated."""
+    start, fields = datetime.fromtimestamp(start_s, zone), schedule.split()
+    if len(fields) == 5 and "*" not in (fields[0][0], fields[1][0]):
+        # For these, cronsim follows Debian: it moves a skipped time, and omits a repeated one.
+        return (int(time.timestamp()) for time in CronSim(schedule, start, reverse))
+
+    # For others, cronsim assumes that clocks move by whole hours, so it gets only local times.
+    def occurrences(fold: int) -> Iterator[int]:
+        shift = start.replace(fold=fold).timestamp() - start.timestamp()
+        begin = start.replace(tzinfo=None) - timedelta(seconds=shift)
+        year = begin.year
+        for local in CronSim(schedule, begin, reverse):
+            time_s = int(local.replace(tzinfo=zone, fold=fold).timestamp())
+            if datetime.fromtimestamp(time_s, zone).replace(tzinfo=None) == local:
+                year = local.year
+                yield time_s
+            elif abs(local.year - year) > YEARS_MAX:
+                return
+
+    return heapq.merge(occurrences(0), occurrences(1), reverse=reverse)
 
 
 def _iso(at_s: int) -> str:
