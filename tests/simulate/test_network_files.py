@@ -226,3 +226,13 @@ def test_unclear_pings_are_rejected(tmp_path, name, content, message):
 def test_a_unit_in_its_own_column_or_below_the_table_counts(tmp_path, text):
     (tmp_path / "rtt.csv").write_text(text)
     assert network(tmp_path / "rtt.csv").one_way_ns[0][1] == 15_500_000
+
+
+def test_every_entry_of_a_ping_folder_is_read_or_mentioned(tmp_path):
+    write(tmp_path / "Lima.txt", linux("quito", 31.5) + linux("sao-paulo", 44))
+    write(tmp_path / "Quito.txt", linux("sao-paulo", 70))
+    write(tmp_path / ".Cusco.txt", linux("lima", 9))
+    (tmp_path / "old" / "monday").mkdir(parents=True)
+    (tmp_path / "link.txt").symlink_to("gone")
+    note = read(tmp_path)[1][0]
+    assert all(name in note for name in (".Cusco.txt", "old/monday", "link.txt"))

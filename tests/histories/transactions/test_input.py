@@ -2,6 +2,7 @@
 
 import json
 import re
+import struct
 from itertools import count, permutations
 from pathlib import Path
 from random import Random
@@ -436,3 +437,20 @@ def test_any_value_can_be_an_element(name, put, take, value):
             for f, *values in calls for kind, shown in zip(("invoke", "ok"), values, strict=True)
         ))  # fmt: skip
         assert concur_json(*check, "--model", name, status=status)["completed"] == 2
+
+
+@pytest.mark.parametrize(
+    ("file", "data"),
+    [
+        ("h", struct.pack("<11Q", *[0] * 8, 1, 1, 20) + bytes(18) * 20 + b"\1"),
+        ("logs/T1.log", b"S" + bytes(8) + struct.pack(">c4Q", b"R", 0, 0x23332333, 0, 0) * 20),
+        ("h", b"w 1 1\n" + b"---\n" * 20),
+    ],
+    ids=["dbcop", "cobra", "awdit"],
+)
+def test_skipped_steps_count_towards_the_limit(file, data, monkeypatch):
+    monkeypatch.setattr("concur.histories.formats.transactions.STEPS_MAX", 10)
+    Path("logs").mkdir()
+    Path(file).write_bytes(data)
+    with pytest.raises(BadInput, match="more than 10 "), open_history(Path(file).parts[0]) as found:
+        list(found[1])

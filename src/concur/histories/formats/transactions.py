@@ -48,15 +48,16 @@ class _File:
         self._room = STEPS_MAX
 
     def begin(self, session: int, outcome: CompletionType = "ok") -> _Transaction:
-        self._count()
+        self.count()
         self.transactions.append(_Transaction(session, outcome, self.source.line))
         return self.transactions[-1]
 
     def add(self, transaction: _Transaction, kind: str, key: int, value: int | None) -> None:
-        self._count()
+        self.count()
         transaction.steps.append((kind, key, value))
 
-    def _count(self) -> None:
+    def count(self) -> None:
+        """Count one step towards the limit. Skipped steps count too, as they take time."""
         self._room -= 1
         if self._room < 0:
             problem = f"more than {STEPS_MAX:,} transactions, reads and writes, expected fewer"
@@ -117,6 +118,8 @@ def awdit_events(source: Source) -> Iterator[Event]:
             transaction = transaction or file.begin(session)
             file.add(transaction, found[1].decode(), int(found[2]), int(found[3]))
         else:
+            if transaction is None:
+                file.count()
             transaction = None
             session += b"=" in found[0]
     yield from file.events()
@@ -183,6 +186,7 @@ def dbcop_events(source: Source) -> Iterator[Event]:
                 if succeeded:
                     file.add(transaction, "w" if writes else "r", key, value)
                 else:
+                    file.count()
                     source.note("reads and writes that did not succeed are skipped")
             (committed,) = binary.unpack("<B", "a transaction's outcome")
             if committed > 1:
@@ -260,6 +264,7 @@ def _read_cobra_log(file: _File, session: int, binary: _Binary) -> None:
                 raise binary.bad(f"expected the record R, W or C, found {tag!r}")
             write, key = binary.unpack(">8x2Q8x" if tag == b"R" else ">2Q8x", "a whole record")
             if tag == b"R" and write in COBRA_GC:
+                file.count()
                 file.source.note("skipped reads of the garbage collector's flag")
                 continue
             value = None if write in COBRA_INITIAL else write

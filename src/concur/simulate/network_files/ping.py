@@ -42,7 +42,8 @@ def read_ping_folder(folder: Path, where: str) -> tuple[dict[str, Any], list[str
     for path in _files(folder, where):
         relative = path.relative_to(folder)
         here = f"{where}/{one_line(relative.as_posix())}"
-        data = read_bytes(path, here, _FILE_BYTES_MAX)
+        is_read = path.is_file() and not any(part.startswith(".") for part in relative.parts)
+        data = read_bytes(path, here, _FILE_BYTES_MAX) if is_read else b""
         if short := _SHORT.findall(data):
             pings += [_Ping(here, path.stem, to.decode(), "", float(ms)) for ms, to in short]
             continue
@@ -81,9 +82,7 @@ def read_ping_folder(folder: Path, where: str) -> tuple[dict[str, Any], list[str
 def _files(folder: Path, where: str) -> list[Path]:
     files: list[Path] = []
     for entry in folder.iterdir():
-        if not entry.name.startswith("."):
-            inner = entry.iterdir() if entry.is_dir() else [entry]
-            files += [path for path in inner if path.is_file() and not path.name.startswith(".")]
+        files += entry.iterdir() if entry.is_dir() and not entry.name.startswith(".") else [entry]
         if len(files) > _FILES_MAX:
             reject(where, f"over {_FILES_MAX} files", "a folder of ping summaries only")
     return sorted(files)
