@@ -13,12 +13,14 @@ from contextlib import suppress
 from datetime import UTC, date, datetime, timezone
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from enum import Enum
+from itertools import repeat
 from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import msgspec
 
+from concur._internal.nesting import check_depth, on_any_stack
 from concur.embedded import enums
 from concur.errors import BadInput
 from concur.machines.coordination.commands import REQUEST_BYTES_MAX
@@ -54,7 +56,7 @@ _PARSERS: dict[int, Callable[..., Any]] = {
 }  # fmt: skip
 
 
-def encode(value: Any, kind: Any = None) -> bytes:
+def encode(value: Any, kind: Any = None, *, is_new: bool = True) -> bytes:
     """Return the encoding of `value`. Raises BadInput unless `decode` will accept it.
 
     Parameters
@@ -65,6 +67,9 @@ def encode(value: Any, kind: Any = None) -> bytes:
         of its fields.
     kind : type, optional
         The type that the value must fit, such as a dataclass or `list[int]`.
+    is_new : bool, default True
+        Whether to limit nesting to 100 levels. Release 0.2 stored deeper values, which must remain
+        usable as keys to look up, values to compare and records to continue.
 
     Examples
     --------
@@ -72,11 +77,9 @@ def encode(value: Any, kind: Any = None) -> bytes:
     {'at': (1, 2.5), 'tags': {'a'}}
     """
     try:
-        packer = _Packer()
-        packed = packer.pack(value)
-        if kind is not None or type(packed) is list:
-            _convert(_unpack(packed, kind), kind)
-        data = packer.version + _encode(packed)
+        if is_new:
+            check_depth(value)
+        data = on_any_stack(_write, value, kind)
     except _ERRORS as error:
         problem = "it is nested too deeply" if isinstance(error, RecursionError) else error
         raise BadInput(f"cannot store this {type(value).__name__}: {problem}") from None
@@ -88,6 +91,14 @@ def encode(value: Any, kind: Any = None) -> bytes:
     return data
 
 
+def _write(value: Any, kind: Any) -> bytes:
+    packer = _Packer()
+    packed = packer.pack(value)
+    if kind is not None or type(packed) is list:
+        _convert(_unpack(packed, kind), kind)
+    return packer.version + _encode(packed)
+
+
 def decode(data: bytes, kind: Any = None) -> Any:
     """Return the value in `data`, converted to the type `kind` if that is given.
 
@@ -96,22 +107,22 @@ def decode(data: bytes, kind: Any = None) -> Any:
     if data[:1] not in (_PLAIN, _RICH):
         raise BadInput(f"stored value {data[:20]!r}: not written by a recipe of this version")
     try:
-        return _convert(_unpack(_decode(data[1:]), kind), kind)
+        return on_any_stack(lambda: _convert(_unpack(_decode(data[1:]), kind), kind))
     except _ERRORS as error:
         raise BadInput(f"cannot read a stored value: {error}") from None
 
 
-def encode_key(key: Any) -> bytes:
+def encode_key(key: Any, is_new: bool = True) -> bytes:
     """Encode the key of a dict or the member of a set. Strings stay readable, and sort first."""
     try:
         hash(key)
-        return key.encode() if type(key) is str else b"\xff" + _checked_key(key)
+        return key.encode() if type(key) is str else b"\xff" + _checked_key(key, is_new)
     except (TypeError, UnicodeError, OverflowError) as error:
         raise BadInput(f"cannot use this {type(key).__name__} as a key: {error}") from None
 
 
-def _checked_key(key: Any) -> bytes:
-    data = encode(key)
+def _checked_key(key: Any, is_new: bool) -> bytes:
+    data = encode(key, is_new=is_new)
     if decode(data) != key:
         raise TypeError("it would not read back equal; use a str, a number or a tuple")
     return data if data[:1] == _PLAIN else _RICH + _encode(_KeyPacker().pack(key))
@@ -184,7 +195,7 @@ class _KeyPacker(_Packer):
 def _unpack(packed: Any, kind: Any) -> Any:
     if type(packed) is not list:
         return packed
-    tag, parts = packed[0], [_unpack(part, kind) for part in packed[1:]]
+    tag, parts = packed[0], [*map(_unpack, packed[1:], repeat(kind))]  # one frame for each level
     if tag in _CONTAINERS:
         return _CONTAINERS[tag](parts)
     if tag == _DICT:

@@ -21,7 +21,6 @@ exception's type name and message. That result is as deterministic as the code t
 """
 
 import re
-import threading
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from functools import cached_property, lru_cache
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeAlias, TypeVar, Union, get_type_hints
@@ -29,6 +28,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeAlias, TypeVar, Un
 import msgspec
 
 from concur import messages
+from concur._internal.nesting import check_depth, on_any_stack, on_fresh_stack
 from concur.errors import BadInput, ConcurError
 from concur.features import FIRST
 
@@ -216,6 +216,8 @@ class Machine(Generic[S, C]):
             raise BadInput(f"command {self.name}: {_short(command)}, expected one of {names}")
         self.validate(command)
         try:
+            if not type(self).__module__.startswith("concur."):  # ours check each field's type
+                check_depth(command)
             return _encode(command)
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
             raise BadInput(f"command {self.name}: {error}, got {_short(command)}") from None
@@ -223,7 +225,7 @@ class Machine(Generic[S, C]):
     def decode(self, body: bytes) -> C:
         """Decode a command. Raises BadInput if `body` is malformed or a field is out of range."""
         try:
-            command: C = self._decoder.decode(body)
+            command: C = on_any_stack(self._decoder.decode, body)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             # Omit msgspec's message: it varies by version, and this error becomes a result.
             names = ", ".join(kind.__name__ for kind in self.commands)
@@ -283,10 +285,9 @@ class Machine(Generic[S, C]):
         malformed.
         """
         try:
-            result = _decode(data)
+            return on_any_stack(_read_result, data)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise BadInput(f"result of {self.name}: {error}, expected an encoded value") from None
-        return _tuples(result) if type(result) is list else result
 
     def encode_error(self, error: BaseException) -> bytes:
         """Encode `error` as a `MachineError` result that is identical in every process."""
@@ -338,7 +339,7 @@ class Machine(Generic[S, C]):
 
     def snapshot(self, state: S) -> bytes:
         """Encode `state` canonically: equal states must give equal bytes."""
-        return messages.encode(state)
+        return on_any_stack(messages.encode, state)
 
     def snapshot_at(self, state: S, level: int) -> bytes:
         """Like `snapshot`, in a format that replicas at the feature level `level` can restore."""
@@ -430,26 +431,19 @@ class Machine(Generic[S, C]):
         A command that succeeds on a deep stack also succeeds on an empty one, so replicas agree
         whether or not they had to retry.
         """
-        outcome: list[tuple[S, bytes] | BaseException] = []
 
-        def attempt() -> None:
-            try:
-                after, result = self.apply(state, self.decode(body))
-                outcome.append((after, _encode(result)))
-            except BaseException as error:
-                outcome.append(error)
+        def attempt() -> tuple[S, bytes]:
+            after, result = self.apply(state, self.decode(body))
+            return after, _encode(result)
 
-        thread = threading.Thread(target=attempt)
-        thread.start()
-        thread.join()
-        first = outcome[0]
-        if not isinstance(first, BaseException):
-            return first
-        if isinstance(first, RecursionError):
+        try:
+            return on_fresh_stack(attempt)
+        except (MemoryError, RolledBack):
+            raise
+        except RecursionError:
             return state, self.encode_error(RecursionError("nested too deeply"))
-        if isinstance(first, Exception) and not isinstance(first, MemoryError | RolledBack):
-            return state, self.encode_error(first)
-        raise first
+        except Exception as error:
+            return state, self.encode_error(error)
 
     def __getstate__(self) -> dict[str, Any]:
         derived = ("_union", "_decoder", "_cached_decode", "_state_type")
@@ -533,6 +527,11 @@ def _error_hook(code: int, data: memoryview) -> Any:
 
 _decode_error = msgspec.msgpack.Decoder(MachineError).decode
 _decode = msgspec.msgpack.Decoder(ext_hook=_error_hook).decode
+
+
+def _read_result(data: bytes) -> Any:
+    result = _decode(data)
+    return _tuples(result) if type(result) is list else result
 
 
 def _tuples(value: Any) -> Any:

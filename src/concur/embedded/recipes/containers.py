@@ -48,8 +48,8 @@ class Snapshot(NamedTuple):
 class _Keyed(Recipe):
     """A container with one key in the store for each of its keys or members."""
 
-    def _key(self, key: Any) -> bytes:
-        return self.prefix + codec.encode_key(key)
+    def _key(self, key: Any, is_new: bool = False) -> bytes:
+        return self.prefix + codec.encode_key(key, is_new)
 
     def _decode(self, data: bytes) -> Any:
         return None
@@ -140,7 +140,9 @@ class AsyncDict(_Keyed):
             raise BadInput(f"{self}: {len(entries)} entries, expected at most {OPERATIONS_MAX}")
         if not isinstance(guard, Compare | None):
             raise BadInput(f"guard: a {type(guard).__name__}, expected `held.guard` of a held lock")
-        puts = [Put(self._key(k), codec.encode(v, self._type)) for k, v in entries.items()]
+        puts = [
+            Put(self._key(k, is_new=True), codec.encode(v, self._type)) for k, v in entries.items()
+        ]
         result = await self._store.txn([guard] if guard else [], puts)
         if not result.succeeded:
             raise DefiniteError(f"{self}: nothing was written, because the guard no longer holds")
@@ -157,7 +159,7 @@ class AsyncDict(_Keyed):
 
     async def setdefault(self, key: Any, default: Any = None) -> Any:
         """Set `key` to `default` if it is absent, and return its value."""
-        stored = self._key(key)
+        stored = self._key(key, is_new=True)
         put = Put(stored, codec.encode(default, self._type))
         result = await self._store.txn([_absent(stored)], [put], [Range(stored)])
         return default if result.succeeded else self._decode(result.results[0].items[0].value)
@@ -167,11 +169,11 @@ class AsyncDict(_Keyed):
 
         `MISSING` as `expected` requires an absent key, and as `value` deletes the key.
         """
-        stored = self._key(key)
+        stored = self._key(key, is_new=True)
         write = Delete(stored) if value is MISSING else Put(stored, codec.encode(value, self._type))
         if expected is MISSING:
             return (await self._store.txn([_absent(stored)], [write])).succeeded
-        data = codec.encode(expected, self._type)
+        data = codec.encode(expected, self._type, is_new=False)
         while True:
             same = Compare(stored, "value", "==", data)
             result = await self._store.txn([same], [write], [Range(stored)])
@@ -208,7 +210,7 @@ class AsyncSet(_Keyed):
 
     async def add(self, member: Any) -> bool:
         """Add `member` if it is absent. Of several concurrent callers, exactly one gets True."""
-        key = self._key(member)
+        key = self._key(member, is_new=True)
         return (await self._store.txn([_absent(key)], [Put(key, b"")])).succeeded
 
     async def discard(self, member: Any) -> bool:

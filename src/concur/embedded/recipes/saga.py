@@ -102,7 +102,7 @@ class AsyncSaga(Recipe):
         If `id` exists, this waits for that execution, resumes it, or returns its stored outcome.
         After an `IndefiniteError`, call it again with the same arguments.
         """
-        new = _checked(_Record(list(self._steps), input, {}))
+        new = _checked(_Record(list(self._steps), input, {}), input)
         while True:
             try:
                 with suppress(LeaseLost):
@@ -172,7 +172,8 @@ class AsyncSaga(Recipe):
                 raise BadInput(f"{self}: {id!r} was started with other steps: {record.steps}")
             backoff_s = RETRY_S
             while 0 <= record.at < len(record.steps):
-                data = codec.encode(record)  # an error may take it past RECORD_BYTES_MAX
+                # An error may take the record past RECORD_BYTES_MAX.
+                data = codec.encode(record, is_new=False)
                 revision = await self._log(owner.guard, Put(active, data))
                 key = b"/".join(segment("key", p) for p in (self.name, id, record.steps[record.at]))
                 copy, guard = _Record(**codec.decode(data)), Compare(active, "mod", "==", revision)
@@ -183,7 +184,8 @@ class AsyncSaga(Recipe):
                     record, backoff_s = replace(record, at=record.at - 1), RETRY_S
                 else:
                     await asyncio.sleep(backoff_s := min(2 * backoff_s, BACKOFF_S_MAX))
-            await self._log(owner.guard, Delete(active), Put(done, codec.encode(record)))
+            data = codec.encode(record, is_new=False)
+            await self._log(owner.guard, Delete(active), Put(done, data))
             return record.outcome
 
     async def _log(self, owner: Compare, *writes: Put | Delete) -> int:
@@ -197,7 +199,7 @@ class AsyncSaga(Recipe):
         try:
             result = await self._node.run_callback(self._steps[name][0], step)
             results = {**record.results, name: result}
-            return _checked(replace(record, results=results, at=record.at + 1))
+            return _checked(replace(record, results=results, at=record.at + 1), result)
         except Exception as error:
             log.info("%s failed", step.key, exc_info=True)
             return replace(record, error=f"{name}: {error!r:.1000}")
@@ -212,8 +214,12 @@ class AsyncSaga(Recipe):
         return True
 
 
-def _checked(record: _Record) -> _Record:
-    """Return `record` as a successor would read it. Raises BadInput if it cannot be stored."""
-    if len(data := codec.encode(record)) > RECORD_BYTES_MAX:
+def _checked(record: _Record, added: Any) -> _Record:
+    """Return `record` as a successor would read it. Raises BadInput if it cannot be stored.
+
+    `added` is its new input or result, to which the limit on nesting applies.
+    """
+    codec.encode(added)
+    if len(data := codec.encode(record, is_new=False)) > RECORD_BYTES_MAX:
         raise BadInput(f"a saga's input and results take {len(data):,} bytes, expected up to 1 MiB")
     return _Record(**codec.decode(data))

@@ -318,7 +318,7 @@ class AsyncBatch:
         """Set `key` in the dict `target` when the batch commits."""
         if not isinstance(target, AsyncDict):
             raise BadInput(f"put: {target!r:.60}, expected node.dict(...) before the key")
-        put = Put(target._key(key), codec.encode(value, target._type))
+        put = Put(target._key(key, is_new=True), codec.encode(value, target._type))
         self._puts[put.key] = put
 
     async def commit(self, *operations: Operation) -> bool:

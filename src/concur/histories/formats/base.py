@@ -21,6 +21,7 @@ from typing import Any, BinaryIO
 import msgspec
 
 from concur._internal.inputs import encoding_of
+from concur._internal.text import plain as plain
 from concur.errors import BadInput
 from concur.histories.history import Event
 from concur.histories.places import Places
@@ -43,11 +44,11 @@ LONE_SURROGATE = re.compile("[\ud800-\udfff]")
 """Matches a lone surrogate, which is not a character and cannot be written to a file."""
 
 
-def plain(text: str) -> str:
-    """Return `text` with unprintable characters escaped, so that it cannot control a terminal."""
-    if text.isprintable():
-        return text
-    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
+def deeper(depth: int) -> int:
+    """Return the depth of the items of an array at `depth`. Raises BadInput beyond the limit."""
+    if depth >= NESTING_MAX:
+        raise BadInput(f"expected arrays at most {NESTING_MAX} deep, found more")
+    return depth + 1
 
 
 class Source:

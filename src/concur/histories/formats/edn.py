@@ -37,6 +37,7 @@ from concur.histories.formats.base import (
     LONE_SURROGATE,
     NESTING_MAX,
     Source,
+    deeper,
     opened,
 )
 from concur.histories.formats.jepsen import jepsen_events
@@ -376,9 +377,9 @@ def _steps(value: Any) -> str:
     if type(value) is not tuple:
         return to_edn(value)
     steps = (
-        f"[{' '.join([_name(step[0]), *map(to_edn, step[1:])])}]"
+        f"[{' '.join([_name(step[0]), *(to_edn(item, 2) for item in step[1:])])}]"
         if type(step) is tuple and step and type(step[0]) is str
-        else to_edn(step)
+        else to_edn(step, 1)
         for step in value
     )
     return f"[{' '.join(steps)}]"
@@ -394,7 +395,7 @@ def _quoted(text: str) -> str:
     return to_edn(f":{text}" if text.startswith(":") else text)
 
 
-def to_edn(value: Any) -> str:
+def to_edn(value: Any, depth: int = 0) -> str:
     kind = type(value)
     if value is None:
         return "nil"
@@ -409,7 +410,8 @@ def to_edn(value: Any) -> str:
     if kind is bytes:
         return f'#base64 "{base64.b64encode(value).decode()}"'
     if kind is tuple or kind is list:
-        return f"[{' '.join(map(to_edn, value))}]"
+        depth = deeper(depth)
+        return f"[{' '.join([to_edn(item, depth) for item in value])}]"
     if kind is Opaque:
         return _json_to_edn(parse_json(value.text, "a value of the history"))
     raise unsupported(value)

@@ -26,7 +26,7 @@ import msgspec
 
 from concur._internal.inputs import DEPTH_MAX, check_json_depth
 from concur.errors import BadInput
-from concur.histories.formats.base import TIME_MAX, TIME_MIN, Source, opened
+from concur.histories.formats.base import TIME_MAX, TIME_MIN, Source, deeper, opened
 from concur.histories.formats.keys import split_keys
 from concur.histories.formats.members import (
     STANDARD,
@@ -225,12 +225,13 @@ def _value(source: Source, value: Any) -> Any:
         raise source.bad(str(error)) from None
 
 
-def _to_json(value: Any) -> Any:
+def _to_json(value: Any, depth: int = 0) -> Any:
     kind = type(value)
     if kind is str or kind is int or value is None or kind is bool:
         return value
     if kind is tuple or kind is list:
-        return [_to_json(item) for item in value]
+        depth = deeper(depth)
+        return [_to_json(item, depth) for item in value]
     if kind is Opaque:
         return msgspec.Raw(value.text.encode())
     if kind is bytes:

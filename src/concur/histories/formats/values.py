@@ -13,7 +13,7 @@ import math
 from typing import Any
 
 from concur.errors import BadInput
-from concur.histories.formats.base import LONE_SURROGATE, NESTING_MAX
+from concur.histories.formats.base import LONE_SURROGATE, NESTING_MAX, deeper
 from concur.histories.opaque import Opaque
 
 SCALARS = frozenset({str, int, bytes, bool, type(None)})
@@ -77,16 +77,15 @@ def from_json(value: Any, depth: int = 0) -> Any:
         return value
     if kind is float:
         return _float(value)
-    if depth == NESTING_MAX:
-        raise BadInput(f"expected arrays at most {NESTING_MAX} deep, found more")
+    depth = deeper(depth)
     if kind is list:
-        return tuple([from_json(item, depth + 1) for item in value])
+        return tuple([from_json(item, depth) for item in value])
     if value.keys() == {"base64"} and type(value["base64"]) is str:
         try:
             return base64.b64decode(value["base64"], validate=True)
         except (binascii.Error, ValueError):
             raise BadInput(f"expected base64, found {value['base64'][:40]!r}") from None
-    return _object({from_json(name): from_json(item, depth + 1) for name, item in value.items()})
+    return _object({from_json(name): from_json(item, depth) for name, item in value.items()})
 
 
 def json_text(value: Any) -> str:
