@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from concur._internal.text import toml_text
 from concur.machines.kv import Get, Put
 from concur.protocols.raft import Raft
 from concur.serve.client import AsyncClient
-from concur.serve.config import toml
 from concur.serve.local import make
 from tests.cli.helpers import concur, concur_json, refused
 from tests.cli.test_process import CONCUR
@@ -30,7 +30,7 @@ PROGRAM, *ARGUMENTS = shlex.split(re.findall(r"ExecStart=(.*)", UNIT)[0])
 def configure(folder, names):
     listed = dict(zip(names, addresses(len(names)), strict=True))
     values = {"cluster": "c", "node": names[0], "protocol": "raft", "directory": "storage"}
-    (folder / "node.toml").write_text(toml(values | {"nodes": listed}))
+    (folder / "node.toml").write_text(toml_text(values | {"nodes": listed}))
     return str(folder / "node.toml")
 
 

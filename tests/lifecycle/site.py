@@ -9,10 +9,10 @@ from contextlib import closing, nullcontext
 from dataclasses import replace
 from random import Random
 
+from concur._internal.text import toml_text
 from concur.machines import Redis
 from concur.machines.redis.commands import KeysLike
 from concur.serve.backup.file import verify
-from concur.serve.config import toml
 from concur.serve.net.addresses import split_address
 from tests.lifecycle.files import read_image, write_image
 from tests.lifecycle.hosts import Backup, Host, Restore, Storage
@@ -102,7 +102,7 @@ class Site:
             "parameters": {"snapshot_every": (20, 100, 1000)[self.schedule.seed % 3]},
             "listen": listen, "security": {"token_file": "token"},
         }  # fmt: skip
-        host.config.write_text(toml(values))
+        host.config.write_text(toml_text(values))
 
     # --- processes --------------------------------------------------------------------------------
 

@@ -88,6 +88,13 @@ def test_node_files_describe_the_recommendation(reads, tmp_path):
         reads.write_config(tmp_path / "nodes")
 
 
+def test_node_files_take_any_folder_name_that_is_text(reads, tmp_path):
+    assert read(reads.write_config(tmp_path / 'a\x7f"\nb')[0]).cluster == 'a\x7f"\nb'
+    with pytest.raises(BadInput, match="not valid Unicode"):
+        reads.write_config(tmp_path / "caf\udce9")
+    assert len(list(tmp_path.iterdir())) == 1
+
+
 def test_a_violation_is_reported_and_never_recommended():
     search = fit([Forgetful, "multi-paxos"], minimize="read_latency_ms_p50", placements=1)
     assert search.best_.row.protocol == "multi-paxos"

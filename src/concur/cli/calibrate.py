@@ -1,11 +1,11 @@
 """`concur calibrate`: fit the simulator's costs to a real cluster on this machine."""
 
-import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from concur._internal.text import shell_command
 from concur.cli.options import OUTPUT, RUN, Json, Replicas
 
 if TYPE_CHECKING:
@@ -87,7 +87,7 @@ def calibrate(
             "machine, or with more --seconds",
             soft_wrap=True,
         )
-    usage = shlex.join(["concur", "compare", "--costs", str(output)])
+    usage = shell_command("concur", "compare", "--costs", output)
     err().print(f"wrote {output}; use it as in: {usage}", soft_wrap=True)
     return 0
 

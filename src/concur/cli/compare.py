@@ -1,11 +1,11 @@
 """`concur compare`: run protocols side by side."""
 
-import shlex
 import sys
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from concur._internal.text import shell_command
 from concur.cli.comparison_options import (
     PLACEMENT,
     CheckSMax,
@@ -208,7 +208,7 @@ def compare(
     if html is not None:
         from concur.comparison.report.page import write_report
 
-        write_report(found, html, command=shlex.join(["concur", *sys.argv[1:]]))
+        write_report(found, html, command=shell_command("concur", *sys.argv[1:]))
         err().print(f"wrote {html}", soft_wrap=True)
     return {True: 0, False: 1, "unknown": 3}[found.valid]
 

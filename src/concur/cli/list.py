@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from concur._internal.text import shell_command
 from concur.cli.options import Json, plain_parameters
 from concur.errors import BadInput
 
@@ -142,5 +143,5 @@ def _print(protocol: "Protocol") -> None:
         indented(f"accepts {declared.describe()}", 6, "dim")
     console.print()
     example = f"{protocol.label}:{next(iter(parameters))}=VALUE"
-    indented(f"To set one: concur compare {example}", 2)
+    indented(f"To set one: {shell_command('concur', 'compare', example)}", 2)
     console.print()

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
+from concur._internal.text import shell_command
 from concur.cli.options import OUTPUT, RUN, Json
 from concur.errors import BadInput
 
@@ -236,7 +237,7 @@ def _protocol(name: str | None) -> "Protocol | None":
     if settings:
         raise BadInput(
             f"--protocol {name}: a replay takes its parameters from the file, expected "
-            f"--protocol {bare}"
+            f"--protocol {shell_command(bare)}"
         )
     return as_protocol(name)
 

@@ -1,7 +1,6 @@
 """`concur search`: find the best protocol, settings and placement."""
 
 import re
-import shlex
 import sys
 import textwrap
 import warnings
@@ -10,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from concur._internal.text import shell_command
 from concur.cli.comparison_options import (
     PLACEMENT,
     CheckSMax,
@@ -425,7 +425,7 @@ def _write_outputs(searcher: "ProtocolSearch", folder: Path | None, html: Path |
     if html is not None:
         from concur.search import report
 
-        command = shlex.join(["concur", *sys.argv[1:]])
+        command = shell_command("concur", *sys.argv[1:])
         write_whole("report", html, report.html(searcher.result_, command=command))
         err().print(f"wrote {html}", soft_wrap=True)
     if folder is not None and searcher.best_ is None:

@@ -4,6 +4,7 @@ import math
 import statistics
 from collections import Counter
 
+from concur._internal.text import shell_command
 from concur.comparison.formatting import counted, figure, listed, names, satisfies, undecided_advice
 from concur.comparison.losses import TOO_FEW_REQUESTS
 from concur.comparison.phases import FAILED_SHARE_MAX
@@ -311,7 +312,7 @@ def _weaker(found: Results, rows: list[Row]) -> list[str]:
     model = rows[0].guarantee
     return [
         f"Not ranked against stronger guarantees: {names(rows)} ({model} consistency). "
-        f"--consistency {model} ranks {'them' if rows[1:] else 'it'} with those.",
+        f"--consistency {shell_command(model)} ranks {'them' if rows[1:] else 'it'} with those.",
         *(f"With {model} consistency: {line}" for line in _ranking(found, rows)),
     ]
 

@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NoReturn
 
+from concur._internal.loggers import get_logger
 from concur.embedded import control
 from concur.embedded.control import (
     Answer,
@@ -44,7 +45,7 @@ from concur.serve.switching import switch
 from concur.serve.system.fd_limits import raise_files_max
 from concur.serve.system.process import EXIT_FAILED, run_loop, serve
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 POLL_S = 0.02
 PARENT_CHECK_S = 0.1
@@ -189,7 +190,9 @@ def watch_over(loop: asyncio.AbstractEventLoop, parent: int, channel: int) -> No
             stack = traceback.extract_stack(sys._current_frames()[main_thread])
             at = next((f for f in reversed(stack) if not f.filename.startswith(PACKAGE)), stack[-1])
             where = f"{at.name} ({at.filename}, line {at.lineno})"
-            log.error("no progress for %g s, in:\n%s", STALL_S, "".join(stack.format()))
+            log.error("no progress for %g s, in:", STALL_S)
+            for line in "".join(stack.format()).splitlines():
+                log.error("%s", line)
             control.send_now(channel, Stalled(f"it has been busy for {STALL_S:g} s, in {where}"))
         time.sleep(PARENT_CHECK_S)
     os._exit(0)

@@ -2,12 +2,12 @@
 
 import asyncio
 import itertools
-import logging
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
+from concur._internal.loggers import get_logger
 from concur.base import Protocol
 from concur.embedded.background import CLOSED
 from concur.embedded.control import Launch
@@ -24,7 +24,7 @@ from concur.serve.description import Description, NoNodeAnswers, TlsFiles, Where
 from concur.serve.storage import layout
 from concur.serve.switching import specification
 
-log = logging.getLogger("concur.embed")
+log = get_logger("concur.embed")
 
 RETRY_S = 0.1
 LINGER_WARN_CHECKS = 40

@@ -7,7 +7,6 @@ delay heartbeats. The child is a new interpreter, not a fork, and exits as soon 
 
 import asyncio
 import itertools
-import logging
 import os
 import socket
 import subprocess
@@ -17,12 +16,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from concur._internal.loggers import get_logger
 from concur.embedded import control
 from concur.embedded.control import Answer, Call, Launch, Notice, Ready, Stalled, Stopped, Waiting
 from concur.errors import BadInput, ConcurError, DefiniteError, IndefiniteError
 from concur.serve.description import Description
 
-log = logging.getLogger("concur.embed")
+log = get_logger("concur.embed")
 
 RESTART_AFTER_S, RESTART_AFTER_S_MAX = 0.25, 10.0
 STOP_S_MAX = 5.0

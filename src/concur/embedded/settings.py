@@ -1,6 +1,5 @@
 """Turn the arguments of `concur.embed` into the configuration of a cluster node."""
 
-import logging
 import os
 from collections.abc import Mapping, Sequence
 from importlib.util import find_spec
@@ -9,16 +8,18 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.loggers import get_logger
+from concur._internal.text import toml_text
 from concur.base import Protocol
 from concur.embedded.machine import Embedded
 from concur.errors import BadInput
 from concur.protocols import as_protocol
-from concur.serve.config import DERIVED_FIELDS, NodeConfig, check, toml
+from concur.serve.config import DERIVED_FIELDS, NodeConfig, check
 from concur.serve.description import TlsFiles
 from concur.serve.local import explicit_parameters, free_ports, name_of
 from concur.serve.storage.disk import Disk, replace
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 SINGLE_NODE = "local"
 """The name of a node that is started without `nodes`."""
@@ -107,10 +108,10 @@ def save_config(config: NodeConfig) -> None:
     path = Path(config.base) / CONFIG
     plain = {k: v for k, v in msgspec.to_builtins(config).items() if k not in DERIVED_FIELDS}
     plain["listen"] = {k: v for k, v in plain["listen"].items() if v}
-    text = HEADER + toml({k: v for k, v in plain.items() if v not in (None, {})})
     try:
+        text = HEADER + toml_text({k: v for k, v in plain.items() if v not in (None, {})})
         before = path.read_text(errors="replace") if path.exists() else HEADER
         if before.startswith(HEADER) and before != text:
             replace(Disk(path.parent), CONFIG, text.encode())
-    except OSError as error:
-        log.warning("cannot write %s: %s", path, error.strerror)
+    except (OSError, BadInput) as error:
+        log.warning("cannot write %s: %s", path, getattr(error, "strerror", error))

@@ -5,8 +5,9 @@ import secrets
 from collections.abc import Sequence
 from pathlib import Path
 
+from concur._internal.text import toml_text
 from concur.errors import BadInput
-from concur.serve.config import NodeConfig, read, toml
+from concur.serve.config import NodeConfig, read
 from concur.serve.local import free_ports
 from concur.serve.server import Server
 
@@ -45,7 +46,7 @@ def localise(originals: Sequence[NodeConfig], folder: Path) -> list[NodeConfig]:
         values |= {"members": len(config.founders), "nodes": nodes, "listen": listen}
         path = folder / config.node / "node.toml"
         path.parent.mkdir()
-        path.write_text(toml(values), encoding="utf-8")
+        path.write_text(toml_text(values), encoding="utf-8")
         copies.append(read(path))
         Server(copies[-1]).make_store()
     return copies

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from concur._internal.output import write_whole
+from concur._internal.text import shell_command, toml_comment, toml_text
 from concur.comparison.setting import Setting
 from concur.errors import BadInput
 from concur.machines import Machine, all_machines
@@ -19,35 +20,25 @@ from concur.search.gateway import check_gateway, has_gateway
 from concur.search.recommendation import client_paths
 from concur.search.results import SearchResult, Trial
 from concur.search.space import Deployment
-from concur.serve.config import runs_on_tcp, toml
+from concur.serve.config import runs_on_tcp
 from concur.serve.topology import host_regions
 
 PEER_PORT, REDIS_PORT, ADMIN_PORT = 7101, 6401, 8001
 """The first node's ports. Each node has its own, so that all can be tried on one machine."""
 
-HEADER = """\
-# Node {node}, to run in {region}. Written by concur search.
-#
-# 1. In every file, replace the hosts in [nodes] with your own, or with 127.0.0.1 to try it locally.
-# 2. Beyond loopback, fill in [security]; see docs/guides/deploy.md.
-# 3. Run concur serve --config {node}.toml, with --init the first time only.
-"""
+STEPS = (
+    "1. In every file, replace the hosts in [nodes] with your own, or with 127.0.0.1 to try it "
+    "locally.",
+    "2. Beyond loopback, fill in [security].",
+)
 CLIENTS = "The Python client is concur.serve.client.Client, given any of the addresses in [nodes]."
-CHAIN = """\
-# The chain, from head to tail: {members}.
-# It follows the order of these names, and returns to it after a failure.
-"""
-OWN_CODE = "# It imports {names}, which must be found from the directory in which it runs.\n"
-SECURITY = """
-# [security]
-# certificate = "{node}.pem"
-# key = "{node}.key"
-# authority = "ca.pem"
-"""
+CHAIN = "It follows the order of these names, and returns to it after a failure."
+OWN_CODE = "It imports {names}, which must be found from the directory in which it runs."
 
 
 def check_directory(directory: Path) -> None:
     """Raise BadInput unless node files can be written to `directory` without replacing any."""
+    toml_text({"cluster": directory.resolve().name}, f"configuration folder {directory}")
     if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
         raise BadInput(f"configuration folder {directory}: is not empty, expected a new folder")
     existing = next(path for path in (directory, *directory.absolute().parents) if path.exists())
@@ -80,12 +71,13 @@ def write_deployment(
     gateway = has_gateway(protocol, setting)
     machine = "redis" if gateway else _name(setting.machine)
     paths = " ".join((*client_paths(protocol, setting, behind), CLIENTS))
-    notes = "#\n" + "".join(f"# {line}\n" for line in textwrap.wrap(paths, 98))
+    notes = ["", *textwrap.wrap(paths, 98)]
     if isinstance(protocol, ChainReplication):
         chain = config.members[: protocol.length(len(config.members))]
-        notes += CHAIN.format(members=", ".join(f"{name} ({region_of[name]})" for name in chain))
+        members = ", ".join(f"{name} ({region_of[name]})" for name in chain)
+        notes += [f"The chain, from head to tail: {members}.", CHAIN]
     if own := [name.rpartition(":")[0] for name in (best.name, machine) if ":" in name]:
-        notes += OWN_CODE.format(names=" and ".join(own))
+        notes.append(OWN_CODE.format(names=" and ".join(own)))
     directory.mkdir(parents=True, exist_ok=True)
     for i, node in enumerate(nodes):
         values: dict[str, Any] = {"cluster": directory.resolve().name or "concur", "node": node}
@@ -103,8 +95,15 @@ def write_deployment(
             "redis": f"127.0.0.1:{REDIS_PORT + i}" if gateway and node in config.members else "",
             "admin": f"127.0.0.1:{ADMIN_PORT + i}",
         }
-        text = HEADER.format(node=node, region=region_of[node]) + notes + "\n" + toml(values)
-        write_whole("configuration", directory / f"{node}.toml", text + SECURITY.format(node=node))
+        start = shell_command("concur", "serve", "--config", Path(f"{node}.toml"))
+        header = toml_comment(
+            f"Node {node}, to run in {region_of[node]}. Written by concur search.", "", *STEPS,
+            f"3. Run {start}, with --init the first time only.", *notes,
+        )  # fmt: skip
+        security = {"certificate": f"{node}.pem", "key": f"{node}.key", "authority": "ca.pem"}
+        footer = toml_comment(*toml_text({"security": security}).splitlines())
+        text = "\n".join((header, toml_text(values), footer))
+        write_whole("configuration", directory / f"{node}.toml", text)
     return [directory / f"{node}.toml" for node in nodes]
 
 

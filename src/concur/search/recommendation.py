@@ -4,6 +4,7 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from concur._internal.text import shell_command
 from concur.base import Protocol
 from concur.comparison.conditions import round_trips
 from concur.comparison.failure_tables import Table, loss_table
@@ -69,7 +70,7 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
     protocol, regions, goal = best.deployment.protocol, best.deployment.regions, found.objective
     yield f"{'Run' if found.complete else 'Best so far:'} {name(best)}."
     if best.deployment.parameters:
-        yield f"  Settings: {shlex.quote(specification(best))}"
+        yield f"  Settings: {shell_command(specification(best))}"
     overall = (one.metric for one in goal.requirements if one.region is None)
     metrics = dict.fromkeys(
         (goal.metric, *overall, "latency_ms_p50", "latency_ms_p99", "throughput")

@@ -1,13 +1,13 @@
 """Write the `concur compare` command that measures a finalist exactly as the search did."""
 
 import os
-import shlex
 import warnings
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
 
+from concur._internal.text import shell_command
 from concur.comparison.faults import shared_schedule
 from concur.comparison.losses import EACH_REGION
 from concur.comparison.setting import Setting
@@ -68,7 +68,7 @@ def compare_command(trial: Trial, evaluator: Evaluator, conditions: Mapping[str,
     for name, value in options.items():
         if value is not None:
             words += [f"--{name.replace('_', '-')}", _word(name, value)]
-    return shlex.join([*words, "--gateway"] if conditions["gateway"] else words)
+    return shell_command(*words, *(["--gateway"] if conditions["gateway"] else []))
 
 
 def _word(name: str, value: Any) -> str:

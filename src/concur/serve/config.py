@@ -427,22 +427,3 @@ def _check_members(config: NodeConfig, where: str) -> None:
             f"{where}: members {members} of {nodes} nodes, but {config.protocol} never changes its "
             "members: expected all"
         )
-
-
-def toml(values: dict[str, Any]) -> str:
-    """Format plain values and tables as TOML. The standard library only reads it."""
-    plain = [f"{k} = {_value(v)}" for k, v in values.items() if not isinstance(v, dict)]
-    for name, table in values.items():
-        if isinstance(table, dict):
-            plain += ["", f"[{name}]", *(f"{_key(k)} = {_value(v)}" for k, v in table.items())]
-    return "\n".join(plain) + "\n"
-
-
-def _key(key: str) -> str:
-    return key if re.fullmatch(r"[A-Za-z0-9_-]+", key) else _value(key)
-
-
-def _value(value: Any) -> str:
-    if isinstance(value, dict):
-        return "{" + ", ".join(f"{_key(k)} = {_value(v)}" for k, v in value.items()) + "}"
-    return msgspec.json.encode(value).decode()  # JSON scalars and arrays are valid TOML

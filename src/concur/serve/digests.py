@@ -11,11 +11,11 @@ commands. Some protocols execute speculatively, so the work starts only once the
 
 import asyncio
 import gc
-import logging
 import sys
 from collections.abc import Callable, Generator
 from typing import Any
 
+from concur._internal.loggers import get_logger
 from concur._internal.steps import advance
 from concur.effects import Decide, Observe
 from concur.machines import Machine
@@ -24,7 +24,7 @@ from concur.messages import Command, digest, encode
 from concur.serve.system.environment import env
 from concur.sessions import Sessions
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 BARRIER = b"\xc1digest"
 """The start of a barrier's body. MessagePack never uses the first byte."""

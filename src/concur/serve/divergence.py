@@ -9,11 +9,11 @@ barrier (`concur.serve.digests`) to all nodes, and each node draws its own concl
 """
 
 import asyncio
-import logging
 from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 
+from concur._internal.loggers import get_logger
 from concur.effects import Decide, Observe
 from concur.features import ANNOUNCED
 from concur.machines.digest import DIGEST_BYTES, digest_of
@@ -26,7 +26,7 @@ from concur.serve.system.environment import env
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 INTERVAL_S = 20.0
 """The time between barriers, unless the digests cost more than `CPU_SHARE` of it."""

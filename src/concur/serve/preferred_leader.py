@@ -6,16 +6,16 @@ leadership. A change of leader pauses requests briefly, so repeated attempts bac
 """
 
 import asyncio
-import logging
 from typing import TYPE_CHECKING
 
+from concur._internal.loggers import get_logger
 from concur.parts.membership import ClaimLeadership, Order, TransferLeadership
 from concur.serve.ops.readiness import Readiness
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 CHECK_S = 0.5
 BACK_OFF_S_MAX = 60.0

@@ -1,7 +1,6 @@
 """Assemble one cluster node from its storage, transport, host, Redis gateway and admin endpoint."""
 
 import asyncio
-import logging
 import ssl
 from collections.abc import Coroutine
 from contextlib import AsyncExitStack
@@ -11,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
+from concur._internal.loggers import get_logger
 from concur.base import Role
 from concur.effects import Decide, Observe, Outcome, Start
 from concur.errors import BadInput, ConcurError
@@ -66,7 +66,7 @@ from concur.status import ReplicaStatus
 if TYPE_CHECKING:
     from concur.serve.redis.server import RedisServer
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 
 class Server:

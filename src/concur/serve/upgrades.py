@@ -11,7 +11,6 @@ already refuses such nodes. One that was downgraded or misjudged is shut out unt
 """
 
 import asyncio
-import logging
 from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -19,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import astuple, replace
 
+from concur._internal.loggers import get_logger
 from concur.compiled import BUILD
 from concur.errors import BadInput
 from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, SNAPSHOTS
@@ -38,7 +38,7 @@ from concur.sessions import NotUnderstood
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 POLL_S = 1.0
 

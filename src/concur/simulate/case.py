@@ -1,6 +1,5 @@
 """Describe a simulated run as one value, and give the shell command that reproduces it."""
 
-import shlex
 from collections.abc import Callable
 from typing import Any
 
@@ -8,6 +7,7 @@ import msgspec
 
 from concur._internal.notebook import is_frame, plain_fields
 from concur._internal.parameters import changed_parameters
+from concur._internal.text import plain, shell_command
 from concur.base import Protocol
 from concur.faults.schedule import Schedule, read_schedule
 from concur.machines import Machine, machine
@@ -96,7 +96,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
             words += ["--costs", self.costs]
         words += ["--machine", _label(self.machine), "--faults", spec]
         words += ["--seconds", f"{self.seconds:.12g}", "--seed", str(self.seed)]
-        return shlex.join(words) + self._comment()
+        return shell_command(*words) + plain(self._comment())
 
     def _comment(self) -> str:
         default = Case(protocol=self.protocol)

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from concur._internal.inputs import read_toml
+from concur._internal.text import toml_comment, toml_text
 from concur.errors import BadInput, InputWarning
 from concur.simulate.costs import Costs, Cpu, Disk, Gateway
 from concur.simulate.networks import Network
@@ -53,9 +54,9 @@ KEYS = {
 }
 SECTION_COMMENTS = {
     "gateway": "Clients connect to the nearest replica, whose gateway batches their commands.\n"
-    "# Delete this table to let each client run the protocol's client itself.",
+    "Delete this table to let each client run the protocol's client itself.",
     "one_machine": "These apply only on a network with one region.\n"
-    "# Delete this table if each server has a machine of its own.",
+    "Delete this table if each server has a machine of its own.",
 }
 
 
@@ -140,18 +141,19 @@ def costs_text(costs: Costs, heading: str) -> str:
 
     The file holds the costs of servers, not those of clients, switches and remote memory.
     """
-    lines = [*(f"# {line}".rstrip() for line in heading.splitlines()), f"format = {FORMAT}"]
+    parts = [toml_comment(*heading.split("\n")), toml_text({"format": FORMAT})]
     for name, keys in KEYS.items():
         rows = []
         for text, key in keys.items():
             value = getattr(getattr(costs, key.part) if key.part else costs, key.field, None)
             if value is not None:
-                shown = f"{value / key.scale:.12g}" if key.scale else str(value).lower()
-                rows.append(f"{f'{text} = {shown}':<23} # {key.comment}")
+                if key.scale:
+                    value = value / key.scale if value % key.scale else value // key.scale
+                rows.append(f"{toml_text({text: value}).strip():<23} {toml_comment(key.comment)}")
         if rows:
-            comment = [f"# {SECTION_COMMENTS[name]}"] if name in SECTION_COMMENTS else []
-            lines += ["", *comment, f"[{name}]", *rows]
-    return "\n".join(lines) + "\n"
+            comment = toml_comment(*SECTION_COMMENTS.get(name, "").splitlines())
+            parts += ["\n", comment, toml_text({name: {}}), *rows]
+    return "".join(parts)
 
 
 def with_cpu_budget(costs: Costs, cores: int) -> Costs:

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 import concur as library
+from concur._internal.text import toml_text
 from concur.errors import BadInput
 from concur.machines.kv import Get, Put
 from concur.serve.client import Client
-from concur.serve.config import toml
 from tests.cli.helpers import concur, concur_json, refused
 from tests.cli.test_process import CONCUR
 from tests.cli.test_serve_bootstrap import ARGUMENTS
@@ -40,7 +40,7 @@ class Machines:
             values |= {"directory": "storage", "listen": {"admin": free.pop()}}
             values["nodes"] = {n: at for n, at in peers.items() if (n == "db4") == (name == "db4")}
             values["join"] = [peers["db1"]] if name == "db4" else []
-            (root / name / "node.toml").write_text(toml(values))
+            (root / name / "node.toml").write_text(toml_text(values))
 
     def run(self, host, line):
         folder = self.root / host

@@ -1,7 +1,6 @@
 """`concur admin backup` and `concur restore`."""
 
 import http.client
-import shlex
 from collections.abc import Generator
 from contextlib import closing, nullcontext
 from pathlib import Path
@@ -10,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 import typer
 
+from concur._internal.text import plain, shell_command
 from concur.cli.cluster.admin import BAD_INPUT
 from concur.cli.cluster.endpoints import (
     Addresses,
@@ -203,7 +203,7 @@ def restore(
 
 def _after_restore(node: "NodeConfig", path: Path) -> str:
     """Return the next steps, and which cluster they lead `node` into."""
-    start = shlex.join(["concur", "serve", "--config", str(path), "--bootstrap"])
+    start = shell_command("concur", "serve", "--config", path, "--bootstrap")
     result = f"It founds a new cluster of {', '.join(node.nodes)}"
     if node.join:
         result = (
@@ -220,7 +220,7 @@ def up_command(found: "Backup", directory: Path) -> str:
     """Return the command that starts a local cluster which was restored in `directory`."""
     header = found.header
     machine = [] if header.machine == "redis" else ["--machine", header.machine]
-    return shlex.join(["concur", "up", header.protocol, *machine, "--dir", str(directory)])
+    return shell_command("concur", "up", header.protocol, *machine, "--dir", directory)
 
 
 def facts_of(found: "Backup") -> dict[str, Any]:
@@ -230,14 +230,10 @@ def facts_of(found: "Backup") -> dict[str, Any]:
 
 def say(*lines: str) -> None:
     """Print lines that may hold text from a file or a node."""
-    from concur.histories.formats import plain
-
     for line in lines:
         out().print(plain(line), soft_wrap=True)
 
 
 def warn(line: str) -> None:
     """Like `say`, on stderr."""
-    from concur.histories.formats import plain
-
     err().print(plain(f"concur: {line}"), soft_wrap=True)

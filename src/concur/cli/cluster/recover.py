@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from concur._internal.text import shell_command
 from concur.cli.cluster.backup import facts_of, say, up_command, warn
 from concur.cli.options import Json
 from concur.cli.terminal import print_json, ticking
@@ -132,10 +133,10 @@ def recover(
             ) from None
     steps = [f"run {up_command(saved, root)}" for root in set(roots.values())]
     if alone:
+        restore = shell_command("concur", "restore", target, "--config", "FILE")
         steps.append(
             "list exactly the new cluster's nodes in each configuration (or embed call), without "
-            f"`join`; run concur restore {target} --config FILE (or --dir) for each of the "
-            "others; and start them all"
+            f"`join`; run {restore} (or --dir) for each of the others; and start them all"
         )
     if json:
         print_json({"done": True, "kept": list(map(str, kept)), "next": steps} | facts_of(saved))

@@ -1,6 +1,5 @@
 """`concur verify`: model-check a protocol from the command line."""
 
-import shlex
 import sys
 from functools import partial
 from pathlib import Path
@@ -8,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from concur._internal.text import shell_command
 from concur.cli.options import RUN, WORLD, Json, Seed, Settings, seeds_of, with_settings
 from concur.cli.verify.progress import Search, search_many
 from concur.cli.verify.report import Report, print_report, readable
@@ -395,5 +395,5 @@ def _replay(example: "Counterexample", path: Path) -> str:
     from concur.simulate.trace import address
 
     protocol = address(example.scenario.protocol)
-    own = f" --protocol {protocol}" if ":" in protocol else ""
-    return f"concur replay {shlex.quote(str(path))}{own}"
+    own = ["--protocol", protocol] if ":" in protocol else []
+    return shell_command("concur", "replay", path, *own)

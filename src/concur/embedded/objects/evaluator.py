@@ -6,13 +6,13 @@ changed nothing, and queries run on the state that a linearizable read has named
 """
 
 import asyncio
-import logging
 import typing
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
 
+from concur._internal.loggers import get_logger
 from concur.embedded.objects import stored
 from concur.embedded.objects.evaluation import Evaluation, Job
 from concur.embedded.objects.execution import OK, Executor, MissingCode
@@ -29,7 +29,7 @@ from concur.embedded.objects.worker import Stopped, Worker
 from concur.errors import CommandRefused, DefiniteError, IndefiniteError
 from concur.messages import encode
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 ABANDONED_S = 3.0
 """A caller repeats its request every second, until it gives up or asks another node."""

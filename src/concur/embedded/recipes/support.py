@@ -1,11 +1,11 @@
 """Keys, waiting and background work that several recipes share."""
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
 from typing import Any
 
+from concur._internal.loggers import get_logger
 from concur.embedded.background import Background
 from concur.embedded.errors import Compacted
 from concur.embedded.recipes.base import NAME_LENGTH_MAX
@@ -14,7 +14,7 @@ from concur.embedded.watch import AsyncWatch
 from concur.errors import BadInput
 from concur.machines.coordination import Compare, Range, prefix_end
 
-log = logging.getLogger("concur.recipes")
+log = get_logger("concur.recipes")
 
 
 def segment(what: str, name: str) -> bytes:

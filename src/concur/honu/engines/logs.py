@@ -6,7 +6,6 @@ commit therefore proves that the bad one was acknowledged. Damage to the very la
 a torn tail, and cannot be detected.
 """
 
-import logging
 import mmap
 import re
 import struct
@@ -15,6 +14,7 @@ from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
 
+from concur._internal.loggers import get_logger
 from concur.honu.directory import mixed, sync
 from concur.honu.errors import StorageError
 
@@ -36,7 +36,7 @@ def report_damage(log: Path) -> None:
             f"start again in an empty directory, or create the file {log.parent / UNSYNCED} to "
             "keep only the writes before the damage"
         )
-    logging.getLogger("concur.honu").warning("%s: is damaged; its last writes are lost", log)
+    get_logger("concur.honu").warning("%s: is damaged; its last writes are lost", log)
 
 
 def mark_log(directory: Path, synced: bool, *logs: Path) -> None:

@@ -4,12 +4,12 @@ A site dials an address when it has a message for it and no link in either direc
 usually share one connection, and it is enough that one of them can reach the other.
 """
 
-import logging
 from collections import deque
 from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.honu.replication.abridge import Abridger
 from concur.honu.replication.options import DIAL_ONLY, Options, canonical
@@ -31,7 +31,7 @@ GREETING_PAUSE_S_MAX = 15.0
 """The longest pause between greetings on a connection whose answers are overdue."""
 RELEASE = f"Honu format {FORMAT}"
 
-log = logging.getLogger("concur.honu")
+log = get_logger("concur.honu")
 
 
 class Network(Transport):

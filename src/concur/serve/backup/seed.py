@@ -15,13 +15,13 @@ nodes.
 """
 
 import asyncio
-import logging
 import tempfile
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from concur._internal.loggers import get_logger
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.machines.base import Machine
@@ -41,7 +41,7 @@ from concur.serve.system.environment import env
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 FILE = layout.SEED
 CHUNK_BYTES = ANSWER_BYTES_MAX // 2

@@ -10,12 +10,12 @@ A lost disk is different: its replacement starts as wiped, and the protocol read
 """
 
 import asyncio
-import logging
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import msgspec
 from msgspec.structs import replace
 
+from concur._internal.loggers import get_logger
 from concur.errors import ConcurError
 from concur.messages import Count, decode, encode
 from concur.serve.config import NODES_MAX
@@ -29,7 +29,7 @@ from concur.serve.system.environment import env
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 FORMAT = 1
 RUNS_MAX = 1000

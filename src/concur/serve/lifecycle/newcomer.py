@@ -1,10 +1,10 @@
 """Poll the other nodes, and answer their queries, until the table says more than to wait."""
 
 import asyncio
-import logging
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.messages import decode, encode
 from concur.serve.cluster_id import seed_of
@@ -28,7 +28,7 @@ from concur.serve.system.environment import env
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 POLL_S, POLL_S_MAX = 0.02, 0.25
 LISTEN_S = 1.25

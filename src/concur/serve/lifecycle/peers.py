@@ -20,12 +20,12 @@ without IDs announce nothing and are admitted. The check is per group, because g
 (`_why_wrong`), so that not even local reads are served.
 """
 
-import logging
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from concur._internal.loggers import get_logger
 from concur.messages import Codec, encode
 from concur.parts.client import Request
 from concur.serve import cluster_id
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
     from concur.serve.server import Server
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 ROUTE = "/cluster-id"
 """Appended to a group's name to route its announcements."""

@@ -1,12 +1,12 @@
 """Gather the facts that `concur.serve.lifecycle.table` needs, and carry out its decision."""
 
 import asyncio
-import logging
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from concur._internal.loggers import get_logger
 from concur.errors import BadInput, DefiniteError
 from concur.messages import decode, encode
 from concur.serve import cluster_id
@@ -35,7 +35,7 @@ from concur.serve.system.environment import env
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 
 class Arrival(NamedTuple):

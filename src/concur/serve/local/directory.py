@@ -21,11 +21,12 @@ from typing import Annotated, Any
 import msgspec
 
 from concur._internal.inputs import read_toml
+from concur._internal.text import shell_command, toml_text
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.runtime.addresses import server_hosts
 from concur.serve.backup import seed
-from concur.serve.config import NODES_MAX, NodeConfig, read, toml
+from concur.serve.config import NODES_MAX, NodeConfig, read
 from concur.serve.local.parameters import (
     THRIFTY_S,
     explicit_parameters,
@@ -166,7 +167,7 @@ def _check_unused(folder: Path) -> None:
 
 def _write_toml(path: Path, values: dict[str, Any]) -> None:
     """Write a file atomically and durably: a cluster cannot restart without it."""
-    replace(Disk(path.parent), path.name, toml(values).encode())
+    replace(Disk(path.parent), path.name, toml_text(values, str(path)).encode())
 
 
 def _read_plan(directory: Path) -> Plan:
@@ -245,10 +246,10 @@ def load(
         ("machine", first.machine, machine),
     ):
         if existing != wanted:
-            argument = existing if what == "protocol" else f"--{what} {existing}"
+            option = [] if what == "protocol" else [f"--{what}"]
             raise BadInput(
                 f"--dir {directory}: {what} {wanted}, but it was made with {existing}; "
-                f"pass {argument}"
+                f"pass {shell_command(*option, str(existing))}"
             )
     return configs
 

@@ -9,13 +9,13 @@ failure of the node that accepted it.
 
 import asyncio
 import errno
-import logging
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from concur._internal.loggers import get_logger
 from concur.effects import Ok
 from concur.errors import BadInput, DefiniteError, IndefiniteError
 from concur.features import COLLECTIONS
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from concur.serve.members.gossip import Directory
     from concur.serve.server import Server
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 TIMEOUT_S = 30.0
 POLL_S = 0.02

@@ -5,12 +5,12 @@ It stores a book before it sends it, so a peer's `Gossip` also acknowledges all 
 """
 
 import asyncio
-import logging
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.messages import decode, encode
 from concur.serve.lifecycle.peers import Met
@@ -24,7 +24,7 @@ from concur.serve.topology import companion
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 LEAVE_S = 0.2
 """How long a removed node keeps running, to answer the request that removed it."""

@@ -27,6 +27,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.net.dialler import Dialler
@@ -137,7 +138,7 @@ class Transport:
         client_tls: ssl.SSLContext | None = None,
         verify_names: bool = True,
         insecure: bool = False,
-        log: logging.Logger = logging.getLogger("concur.serve.transport"),  # noqa: B008  # shared
+        log: logging.Logger = get_logger("concur.serve.transport"),  # noqa: B008  # shared
         answer: Callable[[bytes, frozenset[str] | None], bytes] | None = None,
         restored: str | None = None,
         release: str = "",

@@ -6,7 +6,6 @@ a response is closed, so idle connections cannot lock operators out.
 """
 
 import asyncio
-import logging
 import os
 import ssl
 from collections import Counter
@@ -18,10 +17,11 @@ from urllib.parse import parse_qsl, urlsplit
 import h11
 import msgspec
 
+from concur._internal.loggers import get_logger
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.system.environment import env
 
-log = logging.getLogger("concur.serve.admin")
+log = get_logger("concur.serve.admin")
 
 HEAD_BYTES_MAX = 16 << 10
 """Size limit of the request line and the headers together."""

@@ -1,13 +1,13 @@
 """Start the Redis gateway of a node, and decide when it proposes a tick to expire keys."""
 
 import asyncio
-import logging
 import ssl
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
 import msgspec
 
+from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.machines import Redis
 from concur.machines.redis import Tick
@@ -22,7 +22,7 @@ from concur.serve.system.fd_limits import files_max
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 CLOCK_AHEAD_S = 60
 """Warn when the replicated time is this far ahead of the local clock."""

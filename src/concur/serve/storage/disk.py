@@ -17,7 +17,6 @@ second sync may succeed although nothing reached the disk. The process must stop
 import contextlib
 import errno
 import fcntl
-import logging
 import os
 import threading
 import time
@@ -25,6 +24,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+from concur._internal.loggers import get_logger
 from concur.errors import BadInput, ConcurError
 from concur.serve.storage import layout
 from concur.serve.system.environment import env
@@ -56,7 +56,7 @@ others, and a node must stop if its journal cannot create the next segment.
 
 _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)  # macOS only
 
-_log = logging.getLogger("concur.serve.disk")
+_log = get_logger("concur.serve.disk")
 
 
 class Damaged(ConcurError):

@@ -21,7 +21,6 @@ work. If the disk or `env` is not `concurrent`, snapshots are saved synchronousl
 
 import contextlib
 import gc
-import logging
 import os
 import re
 import signal
@@ -36,6 +35,7 @@ from urllib.parse import quote, unquote
 
 import msgspec
 
+from concur._internal.loggers import get_logger
 from concur._internal.steps import finish
 from concur.effects import Snapshot
 from concur.errors import ConcurError
@@ -65,7 +65,7 @@ _HEAD = struct.Struct(f">{len(_MAGIC)}s16s16sQ")
 """The file header: magic string, digest of the file name, digest and length of the snapshot."""
 _NAME = re.compile(r"snapshot-(.+)-(\d{12,})")
 
-_log = logging.getLogger("concur.serve.snapshots")
+_log = get_logger("concur.serve.snapshots")
 
 
 class Unloadable(ConcurError):

@@ -30,12 +30,12 @@ that it reported durable. The node's peers do (`concur.serve.lifecycle.lineage`)
 """
 
 import errno
-import logging
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from concur._internal.loggers import get_logger
 from concur.effects import Persist, SaveSnapshot, Snapshot
 from concur.errors import BadInput
 from concur.machines.base import Machine
@@ -56,7 +56,7 @@ SEGMENT_BYTES_MAX = 64 << 20
 SET_ASIDE = layout.SET_ASIDE
 GIB = 1 << 30
 
-log = logging.getLogger("concur.serve.store")
+log = get_logger("concur.serve.store")
 
 Kinds = Mapping[str, type[Node[Any]]]
 

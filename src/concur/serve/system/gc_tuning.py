@@ -13,12 +13,13 @@ state of steady size never pauses.
 
 import asyncio
 import gc
-import logging
 import sys
 import time
 from typing import NoReturn
 
-log = logging.getLogger("concur.serve")
+from concur._internal.loggers import get_logger
+
+log = get_logger("concur.serve")
 
 YOUNG_INTERVAL_S = 0.05
 FULL_INTERVAL_S = 24 * 3600.0

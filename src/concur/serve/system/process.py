@@ -11,6 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from concur._internal.loggers import get_logger
 from concur.errors import BadInput, ConcurError
 from concur.serve.config import NodeConfig
 from concur.serve.lifecycle.remedies import WrongCluster
@@ -20,7 +21,7 @@ from concur.serve.storage.disk import SyncFailed
 from concur.serve.system.fd_limits import raise_files_max
 from concur.serve.system.gc_tuning import collect_periodically
 
-log = logging.getLogger("concur.serve")
+log = get_logger("concur.serve")
 
 FULL = (errno.ENOSPC, errno.EDQUOT)
 EXIT_FAILED = 1
