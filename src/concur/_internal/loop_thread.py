@@ -8,7 +8,6 @@ interrupts, then cancels the call, or undoes it if it has already succeeded.
 
 import asyncio
 import inspect
-import logging
 import os
 import selectors
 import threading
@@ -16,9 +15,10 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
+from concur._internal.loggers import get_logger
 from concur.errors import DefiniteError, IndefiniteError
 
-log = logging.getLogger("concur.embed")
+log = get_logger("concur.embed")
 
 HURRIED_CLOSE_S = 1.0
 """How much longer `close` may take after an interrupt."""

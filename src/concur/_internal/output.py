@@ -6,6 +6,7 @@ from functools import partial
 from pathlib import Path
 from typing import Self
 
+from concur._internal.inputs import OUTPUT_BYTES_MAX
 from concur.errors import BadInput
 
 
@@ -80,8 +81,10 @@ def write_whole(what: str, path: str | Path, text: str) -> None:
     `what` names the result in errors. On failure, removes the temporary file and raises BadInput.
     """
     check_target(what, path)
+    if len(data := text.encode()) > OUTPUT_BYTES_MAX:
+        raise BadInput(f"{what} {path}: too large, expected at most {OUTPUT_BYTES_MAX >> 30} GiB")
     try:
         with AtomicFile(path) as out:
-            out.file.write(text.encode())
+            out.file.write(data)
     except OSError as error:
         raise BadInput(f"{what} {path}: {error.strerror}, expected a writable file") from None

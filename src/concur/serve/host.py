@@ -19,7 +19,6 @@ more (rules 1 and 5). `Host.failed` then holds the exception.
 """
 
 import asyncio
-import logging
 import math
 import time
 from collections import Counter, deque
@@ -27,6 +26,7 @@ from collections.abc import Callable, Mapping
 from operator import itemgetter
 from typing import Any, Protocol
 
+from concur._internal.loggers import get_logger
 from concur._internal.rng import Stream
 from concur.base import Role
 from concur.effects import (
@@ -62,7 +62,7 @@ from concur.serve.system.environment import env
 from concur.serve.thrifty import ThriftySender
 from concur.status import OVERLOADED
 
-log = logging.getLogger("concur.serve.host")
+log = get_logger("concur.serve.host")
 
 TURN_END = TurnEnd()
 TURN_EVENTS_MAX = 1000

@@ -16,8 +16,9 @@ from typing import IO, TYPE_CHECKING, Any
 import msgspec
 
 import concur
-from concur._internal.inputs import parse_json
+from concur._internal.inputs import OUTPUT_BYTES_MAX, parse_json
 from concur._internal.output import AtomicFile
+from concur._internal.text import shell_command
 from concur.base import Protocol
 from concur.effects import (
     CancelTimer,
@@ -60,8 +61,7 @@ if TYPE_CHECKING:
     from concur.simulate.world import World
 
 FORMAT = 1
-LINE_BYTES_MAX = 64 << 20
-"""The maximum length of a line. A file with a longer line is rejected."""
+
 
 _encoder = msgspec.json.Encoder(enc_hook=encode_collection)
 
@@ -219,7 +219,7 @@ def protocol_of(where: str, parameters: dict[str, Any], given: Protocol | str | 
         if ":" in where:
             raise BadInput(
                 f"the file names {where}, which is not one of Concur's protocols; "
-                f"expected --protocol {where} to allow importing it"
+                f"expected --protocol {shell_command(where)} to allow importing it"
             )
         given = find_protocol(where)()
     given = as_protocol(given)
@@ -327,7 +327,7 @@ def _open(path: str | Path) -> IO[bytes]:
 
 
 def _line(path: str | Path, file: IO[bytes], number: int) -> bytes:
-    line = file.readline(LINE_BYTES_MAX)
+    line = file.readline(OUTPUT_BYTES_MAX)
     if not line.endswith(b"\n"):
         raise BadInput(
             f"trace {path}, line {number}: the file is truncated, expected steps and a closing line"

@@ -216,3 +216,11 @@ def test_an_unsupported_value_is_not_written(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
     with pytest.raises(BadInput, match=r"No such file .*, expected a writable path"):
         sample().write_jsonl(str(tmp_path / "none" / "h.jsonl"))
+
+
+def test_an_event_that_is_too_large_to_read_is_not_written(tmp_path):
+    history = History()
+    history.invoke(0, "write", None, "x" * base.LINE_BYTES_MAX, 0)
+    with pytest.raises(BadInput, match="too large, expected at most 4 MiB"):
+        write_jsonl(history, str(tmp_path / "history"))
+    assert not list(tmp_path.iterdir())

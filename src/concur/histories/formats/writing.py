@@ -5,7 +5,7 @@ from typing import Self
 
 from concur._internal.output import AtomicFile
 from concur.errors import BadInput
-from concur.histories.formats.base import plain
+from concur.histories.formats.base import LINE_BYTES_MAX, plain
 from concur.histories.history import Event
 
 
@@ -29,6 +29,9 @@ class HistoryWriter:
         """Append `events` to the file. Raises BadInput if they cannot be written."""
         try:
             for chunk in self.encode(events):
+                if len(chunk) > LINE_BYTES_MAX <= max(map(len, chunk.split(b"\n"))):
+                    problem = f"an event is too large, expected at most {LINE_BYTES_MAX >> 20} MiB"
+                    raise BadInput(plain(f"{self.path}: {problem}"))
                 self._out.file.write(chunk)
         except OSError as error:
             raise self._failure(error) from None

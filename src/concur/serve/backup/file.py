@@ -17,6 +17,7 @@ from typing import Annotated, Any, BinaryIO, NamedTuple
 
 import msgspec
 
+from concur._internal.inputs import ANSWER_BYTES_MAX
 from concur._internal.output import AtomicFile
 from concur._internal.steps import finish
 from concur.errors import BadInput
@@ -25,7 +26,6 @@ from concur.serve.storage.disk import PIECE_BYTES, Disk
 from concur.serve.system.environment import env
 
 FORMAT = 1
-HEADER_BYTES_MAX = 64 << 10
 CHECKSUM_BYTES = 32
 
 
@@ -112,7 +112,7 @@ def _verify(file: BinaryIO, path: Path, name: object) -> Backup:
         raise BadInput(f"{name}: not a backup, expected a file from concur admin backup")
     if int(first[1]) != FORMAT:
         raise BadInput(f"{name}: backup format {int(first[1])}, expected {FORMAT}; upgrade Concur")
-    line, advice = file.readline(HEADER_BYTES_MAX), "use another copy"
+    line, advice = file.readline(ANSWER_BYTES_MAX), "use another copy"
     try:
         header = msgspec.json.decode(line, type=Header)
     except (ValueError, msgspec.DecodeError, RecursionError):

@@ -26,7 +26,6 @@ Every request must have a `Host` header that names this endpoint, which defeats 
 
 import asyncio
 import hmac
-import logging
 import secrets
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -34,6 +33,7 @@ from typing import TYPE_CHECKING, Any
 
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
+from concur._internal.loggers import get_logger
 from concur._internal.output import AtomicFile
 from concur.effects import Definite, Ok
 from concur.errors import BadInput, DefiniteError, IndefiniteError
@@ -54,7 +54,7 @@ from concur.serve.system.environment import env
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-log = logging.getLogger("concur.serve.admin")
+log = get_logger("concur.serve.admin")
 
 TOKEN_FILE = layout.TOKEN
 """Written to the node's storage directory if no `token_file` is configured."""
