@@ -32,7 +32,7 @@ from concur.serve.backup.file import Backup
 from concur.serve.config import NodeConfig
 from concur.serve.description import Question
 from concur.serve.lifecycle.remedies import Remedy
-from concur.serve.net.query import ANSWER_BYTES_MAX, NoAnswer, query
+from concur.serve.net.query import NoAnswer, query
 from concur.serve.net.tls import client_context
 from concur.serve.storage import layout
 from concur.serve.storage.disk import Damaged, Disk, Mismatch, make_directories
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 log = get_logger("concur.serve")
 
 FILE = layout.SEED
-CHUNK_BYTES = ANSWER_BYTES_MAX // 2
+CHUNK_BYTES = 512 << 10  # nodes of release 0.2 accept answers of at most 1 MiB
 RETRY_S = 0.25
 _TIME_DIGITS = 12
 
