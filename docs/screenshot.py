@@ -28,7 +28,7 @@ def main() -> None:
             check=True,
         )  # fmt: skip
         top = Image.open(shot).convert("RGB").crop((0, 0, WIDTH, HEIGHT))
-        top.quantize(256).save(PICTURE, optimize=True)
+        top.quantize(256, Image.Quantize.MAXCOVERAGE).save(PICTURE, optimize=True)
 
 
 if __name__ == "__main__":
