@@ -1,5 +1,7 @@
 """Register the commands of `concur`, and turn errors and warnings into lines on stderr."""
 
+import atexit
+import gc
 import io
 import re
 import sys
@@ -27,22 +29,37 @@ INTERNAL_ERROR = 70
 """EX_SOFTWARE. Python's own status for an exception is 1, which here means a violation."""
 INTERRUPTED = 130
 
+
+def _each(group: str, names: str, module: str) -> dict[str, str]:
+    return {f"{group} {name}": module for name in names.split()}
+
+
 MODULES = {
-    **{name: name for name in ("list", "compare", "search", "calibrate", "simulate", "replay")},
-    **{name: name for name in ("verify", "check")},
-    **{name: f"cluster.{name}" for name in ("up", "serve", "status")},
-    "restore": "cluster.backup",
-    **{name: f"cluster.{name}" for name in ("recover", "inspect", "bench", "admin")},
-    **{f"admin {name}": "cluster.admin" for name in ("add", "move", "remove", "leader", "members")},
-    "admin switch": "cluster.switch",
-    "admin snapshot": "cluster.admin",
-    "admin backup": "cluster.backup",
-    "honu": "honu.commands",
-    "honu serve": "honu.serve",
-    **{f"honu {name}": "honu.commands" for name in ("get", "put", "delete", "history", "status")},
-    **{f"honu {name}": "honu.commands" for name in ("accept", "rejoin", "backup", "remove")},
+    "list": "concur.cli.list",
+    "compare": "concur.cli.compare",
+    "search": "concur.cli.search",
+    "calibrate": "concur.cli.calibrate",
+    "simulate": "concur.cli.simulate",
+    "replay": "concur.cli.replay",
+    "verify": "concur.cli.verify",
+    "check": "concur.cli.check",
+    "up": "concur.cli.cluster.up",
+    "serve": "concur.cli.cluster.serve",
+    "status": "concur.cli.cluster.status",
+    "restore": "concur.cli.cluster.backup",
+    "recover": "concur.cli.cluster.recover",
+    "inspect": "concur.cli.cluster.inspect",
+    "bench": "concur.cli.cluster.bench",
+    "admin": "concur.cli.cluster.admin",
+    **_each("admin", "add move remove leader members snapshot", "concur.cli.cluster.admin"),
+    "admin switch": "concur.cli.cluster.switch",
+    "admin backup": "concur.cli.cluster.backup",
+    "honu": "concur.cli.honu.commands",
+    "honu serve": "concur.cli.honu.serve",
+    **_each("honu", "get put delete history status", "concur.cli.honu.commands"),
+    **_each("honu", "accept rejoin backup remove", "concur.cli.honu.commands"),
 }
-"""The module below `concur.cli` of each command, in the order of `--help`.
+"""The module of each command, in the order of `--help`.
 
 It has a function named after the command's last word, and examples in `WORD_EXAMPLES` or else
 `EXAMPLES`. It is imported only when the command runs, or its help is shown.
@@ -60,8 +77,8 @@ INSTEAD = {
 """Advice for an option that belongs to a related command."""
 
 
-class _PlainHelp:
-    """Keeps Python out of --help: placeholders such as `N` for types, and no "default: None"."""
+class _PlainParameters:
+    """Adjusts typer's parameters: cheap conversion, and no Python types or "None" in --help."""
 
     def get_params(self, ctx: Any) -> Any:
         params = super().get_params(ctx)  # type: ignore[misc]
@@ -72,18 +89,17 @@ class _PlainHelp:
                 kind = param.bare_type().lower() if hasattr(param, "bare_type") else ""
                 shown = param.metavar or PLACEHOLDERS.get(kind, "TEXT")
             param.display_type_rich = lambda ctx, shown=shown: shown
+            if hasattr(param, "type_descriptor"):
+                param.process_value = partial(_convert, param)
         return params
 
 
-class Command(_PlainHelp, TyperCommand):
+class Command(_PlainParameters, TyperCommand):
     """A command of `concur`. Its help is wrapped at the terminal's width, not the docstring's."""
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self.help = re.sub(r"(?<=\S)\n(?=[^\s*-])", " ", self.help or "")
-        for param in self.params:
-            if hasattr(param, "type_descriptor") and param.callback is None:
-                param.process_value = partial(_convert, param)  # type: ignore[method-assign]
 
 
 def _convert(param: Any, ctx: Any, value: Any) -> Any:
@@ -92,20 +108,17 @@ def _convert(param: Any, ctx: Any, value: Any) -> Any:
     Recent versions of typer import pydantic to convert any value, even an absent one. That takes
     longer than all the rest of `concur check` on a short history.
     """
-    kind = param.type_descriptor.annotation
-    if value is None and not (param.required or param.multiple or param.nargs != 1):
-        return None
-    if (
-        value is not None
-        and kind in (str, list[str], float)
-        and not param.type_descriptor.is_ranged
-    ):
+    kind, absent = param.type_descriptor.annotation, value is None
+    if absent and not (param.required or param.multiple or param.nargs != 1):
+        return param.callback and param.callback(ctx, param, None)
+    plain = kind in (str, list[str], float) and not param.type_descriptor.is_ranged
+    if plain and not absent and not param.callback:
         with suppress(ValueError):
             return kind(value)
     return type(param).process_value(param, ctx, value)
 
 
-class Group(_PlainHelp, TyperGroup):
+class Group(_PlainParameters, TyperGroup):
     """A group of commands, each of which is loaded on first use."""
 
     def __init__(self, **options: Any) -> None:
@@ -135,7 +148,7 @@ class _Members(Mapping[str, Any]):
 @cache
 def _load(path: str) -> Any:
     """Import and build the command or group at `path`, such as "admin add"."""
-    module, name = import_module(f"concur.cli.{MODULES[path]}"), path.split()[-1]
+    module, name = import_module(MODULES[path]), path.split()[-1]
     epilog = getattr(module, f"{name.upper()}_EXAMPLES", None) or module.EXAMPLES
     one = typer.Typer(name=name, rich_markup_mode="rich", add_completion=False)
     if path in GROUPS:
@@ -236,6 +249,7 @@ def main() -> None:
     """
     from concur.cli.terminal import TRANSLITERATE
 
+    atexit.register(gc.freeze)  # a last collection of all modules would add a fifth to a short run
     if "" not in sys.path:
         sys.path.insert(0, "")
     for stream in (sys.stdout, sys.stderr):

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from concur._internal.gc_pause import gc_paused
 from concur.cli.options import OUTPUT, Json
 from concur.errors import BadInput, between
 
@@ -176,9 +177,10 @@ def check(
     Several files are checked independently, each with the whole budget, and get one line each. The
     status is then 1 if any is invalid, else 2 if any is malformed, else 3 if any is undecided.
     """
-    from concur.cli.check.modes import LINEARIZABLE, Options, choose_mode
-    from concur.cli.check.run import Case, run, run_all
-    from concur.histories.transactions.levels import TRANSACTION_MODELS
+    with gc_paused():  # imports create many objects and no garbage
+        from concur.cli.check.modes import LINEARIZABLE, Options, choose_mode
+        from concur.cli.check.run import Case, run, run_all
+        from concur.histories.transactions.levels import TRANSACTION_MODELS
 
     between("--budget-s", budget_s, 0.0, BUDGET_S_MAX)
     if certificate is not None and verify_certificate is not None:

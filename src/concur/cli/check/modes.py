@@ -1,4 +1,7 @@
-"""The modes of `concur check`, one class each, and their selection from the options."""
+"""The modes of `concur check`, one class each, and their selection from the options.
+
+A checker that only some modes or verdicts need is imported when it is first used.
+"""
 
 import sys
 from functools import partial
@@ -6,18 +9,16 @@ from pathlib import Path
 from time import perf_counter
 from typing import Any, NamedTuple
 
+from concur import histories
 from concur._internal.inputs import parse_json
 from concur.errors import BadInput
-from concur.histories import Explanation, History, Specification, Valid, Verdict, check, explain
+from concur.histories import History, Specification, Valid, Verdict, check
 from concur.histories.certificate import read_certificate, verify, write_certificate
 from concur.histories.check import steps_within
 from concur.histories.formats import Format
 from concur.histories.formats.values import from_json, json_text
-from concur.histories.initial import find_initial
-from concur.histories.jepsen import CHECKERS
 from concur.histories.models import DROPPED, UNSET, model
 from concur.histories.verdict import outcomes_in
-from concur.histories.weaker import Spectrum, check_consistency, parse, spectrum
 
 LINEARIZABLE = "linearizable"
 SPECTRUM = "spectrum"
@@ -65,15 +66,17 @@ class Mode:
 
     def valid_initial(self, history: History, verdict: Verdict) -> str | None:
         """Return the JSON of an `--initial` that makes the history valid, if one is found."""
+        from concur.histories.initial import find_initial
+
         check_against = partial(self.check_against, history)
         found = find_initial(history, self.machine, verdict, check_against, self.options.budget_s)
         return None if found is UNSET else json_text(found)
 
-    def explain(self, history: History, verdict: Verdict) -> Explanation | None:
+    def explain(self, history: History, verdict: Verdict) -> "histories.Explanation | None":
         """Return the explanation of a violation; None if the verdict is not one."""
         if verdict.valid is not False:
             return None
-        return explain(history, self.machine, verdict, self.options.budget_s)
+        return histories.explain(history, self.machine, verdict, self.options.budget_s)
 
     def table(self) -> list[str]:
         """Return the lines to print instead of the headline, if the mode checked several models."""
@@ -131,17 +134,19 @@ class Weaker(Mode):
 
     def check_against(self, history: History, machine: Specification, budget_s: float) -> Verdict:
         options = self.options
-        return check_consistency(history, machine, options.consistency, budget_s, options.steps_max)
+        return histories.check_consistency(
+            history, machine, options.consistency, budget_s, options.steps_max
+        )
 
 
 class AllModels(Mode):
     """`--consistency spectrum`: check every consistency model."""
 
     streams = False
-    spectrum: Spectrum
+    spectrum: "histories.Spectrum"
 
     def decide(self, history: History) -> Verdict:
-        self.spectrum = spectrum(
+        self.spectrum = histories.spectrum(
             history, self.machine, self.options.budget_s, self.options.steps_max
         )
         strongest, broken = self.spectrum[LINEARIZABLE], self.spectrum.first_broken
@@ -159,7 +164,7 @@ class AllModels(Mode):
             caveat=self.spectrum.caveat,
         )
 
-    def explain(self, history: History, verdict: Verdict) -> Explanation | None:
+    def explain(self, history: History, verdict: Verdict) -> "histories.Explanation | None":
         """Explain the violation of the weakest model that is violated."""
         broken = self.spectrum.first_broken
         if broken is None or broken.verdict is None:
@@ -183,6 +188,8 @@ class JepsenChecker(Mode):
     streams = False
 
     def __init__(self, options: Options) -> None:
+        from concur.histories.jepsen import CHECKERS
+
         if options.checker not in CHECKERS:
             names = ", ".join(CHECKERS)
             raise BadInput(f"--checker {options.checker!r}: unknown, expected one of {names}")
@@ -242,9 +249,11 @@ def choose_mode(options: Options) -> Mode:
         return WriteCertificate(options, machine)
     if options.consistency == SPECTRUM:
         return AllModels(options, machine)
-    if parse(options.consistency).name == LINEARIZABLE:
+    if options.consistency == LINEARIZABLE:
         return Mode(options, machine)
-    return Weaker(options, machine)
+    from concur.histories.weaker import parse
+
+    return (Mode if parse(options.consistency).name == LINEARIZABLE else Weaker)(options, machine)
 
 
 def parse_initial(text: str | None) -> Any:

@@ -1,7 +1,6 @@
 """Run `concur check`: read each file, decide it, and print the verdict and its explanation."""
 
 import re
-import shlex
 import shutil
 import sys
 import textwrap
@@ -16,10 +15,11 @@ import typer
 from msgspec import to_builtins
 
 from concur._internal.output import check_target, write_whole
+from concur._internal.text import shell_command
 from concur.cli.check.modes import LINEARIZABLE, Mode
 from concur.cli.terminal import Advance, err, out, print_json, progress, say
 from concur.errors import BadInput
-from concur.histories import Event, History, Verdict
+from concur.histories import Event, History, Verdict, formats
 from concur.histories.formats import Source, format_of, open_history, plain, reading, writer
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.transactions.anomaly import TransactionVerdict
@@ -133,7 +133,7 @@ class Case:
 
     def __init__(self, file: str, format: str, keyed: bool | None, mode: Mode) -> None:
         self.file = file
-        self.format = format
+        self.format = format and formats.format_named(format).name
         self.keyed = keyed
         self.mode = mode
         self.source: Source | None = None
@@ -271,7 +271,7 @@ def _details(case: Case, verdict: Verdict, explanation: "Explanation | None") ->
         if shown:
             lines.append(plain(", ".join(f"process {n} is {names[n]!r}" for n in shown)))
     if case.valid_initial is not None:
-        option = f"--initial {shlex.quote(case.valid_initial)}"
+        option = shell_command("--initial", case.valid_initial)
         lines.append(plain(f"The history is valid with {option}."))
     if source.file_order:
         lines.append("Events are ordered as in the file, and times are their positions in it.")

@@ -4,9 +4,10 @@ import sys
 from time import perf_counter
 from typing import Any
 
+from concur import histories
 from concur.cli.check.modes import SPECTRUM, Mode, Options, parse_initial
 from concur.errors import BadInput
-from concur.histories import Explanation, History, Verdict, explain
+from concur.histories import History, Verdict
 from concur.histories.formats.values import json_text
 from concur.histories.models import DROPPED, UNSET
 from concur.histories.transactions.anomaly import TransactionVerdict
@@ -91,8 +92,8 @@ class Transactional(Mode):
         value, *others = {value for _, key, value in steps if (key, value) not in written}
         return None if others or self._check(history, value).valid is not True else json_text(value)
 
-    def explain(self, history: History, verdict: Verdict) -> Explanation | None:
-        return explain(history, self.model, verdict) if verdict.valid is False else None
+    def explain(self, history: History, verdict: Verdict) -> "histories.Explanation | None":
+        return histories.explain(history, self.model, verdict) if verdict.valid is False else None
 
     def table(self) -> list[str]:
         verdict = self.verdict

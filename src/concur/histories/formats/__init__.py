@@ -149,12 +149,17 @@ def events_of(source: Source, format: str = "") -> Iterator[Event]:
     return format_of(source, format).events(source)
 
 
+def format_named(name: str) -> Format:
+    """Return the format called `name`. Raises BadInput if there is none."""
+    if name not in FORMATS:
+        raise BadInput(f"format {plain(name)!r}: unknown, expected one of {', '.join(FORMATS)}")
+    return FORMATS[name]
+
+
 def format_of(source: Source, name: str = "") -> Format:
     """Return the format called `name`, or else detect that of `source`. Raises BadInput if none."""
     if name:
-        if name not in FORMATS:
-            raise BadInput(f"format {plain(name)!r}: unknown, expected one of {', '.join(FORMATS)}")
-        return FORMATS[name]
+        return format_named(name)
     if source.is_folder:
         return FORMATS["cobra"]
     for found in FORMATS.values():

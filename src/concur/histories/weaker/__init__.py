@@ -4,17 +4,6 @@
 defines the models, with examples.
 """
 
-from concur.histories.weaker.catalogue import CONSISTENCIES, Consistency, implies, parse
-from concur.histories.weaker.checker import check_consistency
-from concur.histories.weaker.spectrum import Placement, Spectrum, spectrum
+from concur._internal.exports import export_lazily
 
-__all__ = [
-    "CONSISTENCIES",
-    "Consistency",
-    "Placement",
-    "Spectrum",
-    "check_consistency",
-    "implies",
-    "parse",
-    "spectrum",
-]
+export_lazily(__name__)
