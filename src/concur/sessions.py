@@ -91,7 +91,7 @@ class Sessions(msgspec.Struct, frozen=True, array_like=True):
         if result is NOT_UNDERSTOOD:  # other replicas execute it, so skipping it would diverge
             raise NotUnderstood(
                 f"command {seq} of session {name} in the log needs a later release of Concur or of "
-                "the state machine; upgrade this node and start it again (docs/guides/upgrades.md)"
+                "the state machine; upgrade this node and start it again"
             )
         table, large = self.table.put(name, Session(passed, results)), self.large
         if len(result) >= LARGE:

@@ -9,6 +9,7 @@ import time
 import cloudpickle
 import pytest
 
+from concur._internal.extras import install_extra
 from concur.backends import shipping, workers
 from concur.backends.user_modules import sources_for
 from concur.backends.worker import entry_point
@@ -55,7 +56,7 @@ def test_bad_options_get_one_line(words, start):
 def test_a_missing_extra_gets_one_line(backend, package, monkeypatch):
     monkeypatch.setitem(sys.modules, package, None)
     line = refused("simulate", "raft", "--backend", backend)
-    assert line.endswith(f"pip install 'concur-consensus[{backend}]'")
+    assert line.endswith(install_extra(backend))
 
 
 def test_a_worker_without_concur_says_so():

@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from concur._internal.extras import install_extra
 from concur.simulate.cost_file import read_costs
 from tests.cli.helpers import concur_json, refused
 from tests.processes import hear_ctrl_c
@@ -52,7 +53,7 @@ def test_bad_input_is_rejected_before_anything_runs(arguments: list[str], error:
 
 def test_a_missing_extra_gives_the_install_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "scipy", None)
-    assert refused("calibrate").endswith("pip install 'concur-consensus[calibrate]'")
+    assert refused("calibrate").endswith(install_extra("calibrate"))
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="finds the servers in /proc")

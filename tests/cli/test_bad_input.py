@@ -116,7 +116,7 @@ def test_a_missing_matplotlib_is_found_before_anything_runs(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
-    assert "concur-consensus[plots]" in refused("compare", "--html", "report.html")
+    assert "-m pip install 'matplotlib" in refused("compare", "--html", "report.html")
 
 
 @pytest.mark.parametrize("kept", [1, 3, -1])

@@ -281,7 +281,7 @@ def test_an_unwritable_path_is_rejected(tmp_path: Path) -> None:
 
 def test_a_missing_matplotlib_is_one_clear_line(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
-    with pytest.raises(BadInput, match=r"pip install 'concur-consensus\[plots\]'$"):
+    with pytest.raises(BadInput, match=r"-m pip install 'matplotlib\S+'$"):
         require_matplotlib()
 
 

@@ -1,11 +1,13 @@
 """The engines keep their contract, and the conformance suite catches those that do not."""
 
+import re
 import sys
 from contextlib import closing, nullcontext
 
 import pytest
 
 from concur import BadInput, honu
+from concur._internal.extras import install_extra
 from concur.honu.engines import engine_class
 from concur.honu.engines.sqlite import INLINE_BYTES_MAX, SQLite
 from concur.parts.engine import MemoryTable
@@ -122,7 +124,7 @@ def test_a_database_runs_on_the_users_engine_and_needs_it_again(open_db):
 def test_a_missing_extra_gives_the_install_command(engine, module, monkeypatch, tmp_path):
     monkeypatch.setitem(sys.modules, module, None)
     monkeypatch.delitem(sys.modules, f"concur.honu.engines.{engine}", raising=False)
-    with pytest.raises(BadInput, match=rf"pip install 'concur-consensus\[{engine}\]'$"):
+    with pytest.raises(BadInput, match=re.escape(install_extra(engine)) + "$"):
         honu.open(tmp_path / "data", engine=engine)
     assert not (tmp_path / "data").exists()
 

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from importlib.util import find_spec
 
+from concur._internal.extras import install_extra
 from concur._internal.parallel import unwinding
 from concur.backends.jobs import either_jobs
 from concur.backends.pool import Workers
@@ -102,6 +103,4 @@ def _check(backend: str, jobs: int | None, address: str | None) -> None:
     if backend == "local" and address is not None:
         raise BadInput(f"address {address!r}: the local backend has none, expected dask or ray")
     if not all(map(find_spec, _PACKAGES.get(backend, ()))):
-        raise BadInput(
-            f"backend {backend}: not installed; run pip install 'concur-consensus[{backend}]'"
-        )
+        raise BadInput(f"backend {backend}: not installed; run: {install_extra(backend)}")

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 import concur
+from concur._internal.extras import install_extra
 from concur._internal.output import write_whole
 from concur.base import Protocol
 from concur.calibration.points import FITTED_LOADS, Match, Point
@@ -192,8 +193,7 @@ def _check_environment() -> None:
     for module in REQUIRED:
         if find_spec(module) is None:
             raise BadInput(
-                f"calibrate: {module} is not installed, expected: pip install "
-                "'concur-consensus[calibrate]'"
+                f"calibrate: {module} is not installed; run: {install_extra('calibrate')}"
             )
     try:
         asyncio.get_running_loop()

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 import concur
+from concur._internal.extras import install
 from concur.comparison.findings import findings
 from concur.comparison.formatting import counted
 from concur.comparison.losses import OUTAGES
@@ -160,4 +161,4 @@ def data_frames(name: str) -> Any:
     try:
         return importlib.import_module(name)
     except ImportError:
-        raise BadInput(f"to_{name}: {name} is not installed, expected pip install {name}") from None
+        raise BadInput(f"to_{name}: {name} is not installed; run: {install(name)}") from None

@@ -15,6 +15,7 @@ from html import escape
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from concur._internal.drawing.palette import GRID, INK, MUTED, PAPER, VARIABLES
+from concur._internal.extras import install_extra
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -67,9 +68,7 @@ class Chart(NamedTuple):
 def require_matplotlib() -> None:
     """Raise BadInput with the install command if matplotlib is missing."""
     if importlib.util.find_spec("matplotlib") is None:
-        raise BadInput(
-            "charts: matplotlib is not installed, expected pip install 'concur-consensus[plots]'"
-        )
+        raise BadInput(f"charts: matplotlib is not installed; run: {install_extra('plots')}")
 
 
 @contextmanager

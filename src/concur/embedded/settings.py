@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.extras import install_extra
 from concur._internal.loggers import get_logger
 from concur._internal.text import toml_text
 from concur.base import Protocol
@@ -62,7 +63,7 @@ def node_config(
     if tls is not None and (not isinstance(tls, tuple | list) or len(tls) != 3):
         raise BadInput(f"tls={tls!r}, expected the paths (certificate, key, authority)")
     if admin and not (find_spec("h11") and find_spec("prometheus_client")):
-        raise BadInput("admin= needs the serve extra: pip install 'concur-consensus[serve]'")
+        raise BadInput(f"admin= needs the serve extra; run: {install_extra('serve')}")
     files = [os.path.abspath(path) for path in tls] if tls else ["", "", ""]
     chosen = _with_defaults(protocol)
     fields = {

@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.extras import install_extra
 from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.search.evaluator import Evaluator
@@ -127,8 +128,5 @@ def strategy_named(name: str) -> Callable[[Screening], None]:
     if name not in STRATEGIES:
         raise BadInput(f"strategy {name!r}: unknown, expected one of {', '.join(STRATEGIES)}")
     if name == "optuna" and importlib.util.find_spec("optuna") is None:
-        raise BadInput(
-            "strategy optuna: optuna is not installed, expected pip install "
-            "'concur-consensus[optuna]'"
-        )
+        raise BadInput(f"strategy optuna: optuna is not installed; run: {install_extra('optuna')}")
     return STRATEGIES[name]

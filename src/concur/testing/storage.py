@@ -53,7 +53,7 @@ SEGMENT_BYTES = 16 * 1024
 RUN_STEPS = 40
 CRASHES = 150
 """The number of power losses to try at an effort of 1."""
-START_KINDS = "see docs/contract.md, rule 19"
+START_KINDS = "see rule 19 of the node contract"
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True):
@@ -291,7 +291,7 @@ def a_failed_sync_is_final(open: Open, times: int) -> None:
                 call()
             except SyncFailed:
                 continue
-            _fail("a call after a failed sync succeeded", "see docs/contract.md, rule 5")
+            _fail("a call after a failed sync succeeded", "see rule 5 of the node contract")
         _crash_and_reopen(model, draws)
         model.resume()
         _close(model)

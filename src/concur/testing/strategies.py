@@ -20,6 +20,7 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.extras import install_extra
 from concur._internal.rng import Stream
 from concur.base import Parameter, Protocol
 from concur.errors import BadInput
@@ -34,7 +35,7 @@ try:
     from hypothesis.strategies import SearchStrategy
 except ImportError:  # pragma: no cover - the tests have it
     raise ImportError(
-        "concur.testing.strategies needs Hypothesis: pip install 'concur-consensus[testing]'"
+        f"concur.testing.strategies needs Hypothesis; run: {install_extra('testing')}"
     ) from None
 
 FAULTS_MAX = 6

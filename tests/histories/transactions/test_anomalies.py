@@ -151,7 +151,7 @@ def test_without_the_solver_only_hard_histories_are_unknown(monkeypatch):
     monkeypatch.setitem(sys.modules, "pysat.solvers", None)
     verdict = check_transactions(written(*NEEDS_SOLVER))
     assert verdict.valid == "unknown"
-    assert "pip install 'concur-consensus[transactions]'" in verdict.reason
+    assert "-m pip install 'python-sat" in verdict.reason
     level = "strong-session-serializable"
     assert check_transactions(multiversion_store(0, 500, 5, level), "", level).valid is True
 

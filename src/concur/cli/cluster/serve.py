@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from concur._internal.extras import install_extra
 from concur.cli.options import OUTPUT
 from concur.errors import BadInput
 
@@ -103,7 +104,6 @@ def serve(
         status = run(node, initialise=init, group=group, verbose=verbose, while_stdin=while_stdin)
     except ImportError as error:
         raise BadInput(
-            f"concur serve: {error.name} is not installed, expected: pip install "
-            "'concur-consensus[serve]'"
+            f"concur serve: {error.name} is not installed; run: {install_extra('serve')}"
         ) from None
     raise typer.Exit(status)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from concur._internal.extras import install_extra
 from concur.base import REPLICAS_MAX
 from concur.cli.options import Settings, with_settings
 from concur.cli.terminal import err
@@ -175,8 +176,7 @@ def up(
         from concur.serve.system import paths
     except ImportError as error:
         raise BadInput(
-            f"concur up: {error.name} is not installed, expected: pip install "
-            "'concur-consensus[serve]'"
+            f"concur up: {error.name} is not installed; run: {install_extra('serve')}"
         ) from None
 
     folder = (

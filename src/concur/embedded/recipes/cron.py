@@ -16,6 +16,7 @@ from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
+from concur._internal.extras import install
 from concur.embedded import codec
 from concur.embedded.errors import LeaseLost
 from concur.embedded.leases import RETRY_S
@@ -96,7 +97,7 @@ class AsyncCron(Recipe):
         except (LookupError, OSError, TypeError, ValueError):
             raise BadInput(
                 f"zone: {zone!r:.60}, expected a name such as 'Europe/Paris'; if this system has "
-                "no time zone database, run: pip install tzdata"
+                f"no time zone database, run: {install('tzdata')}"
             ) from None
         self._schedule = _ALIASES.get(str(schedule).strip().lower(), str(schedule))
         try:

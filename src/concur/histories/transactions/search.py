@@ -13,15 +13,14 @@ or shows that there is none. Each cycle adds a new clause, so the search ends.
 from collections import deque
 from typing import Any
 
+from concur._internal.extras import install_extra
 from concur.histories.transactions.anomaly import Violation
 from concur.histories.transactions.polygraph import Chain, Polygraph
 from concur.histories.weaker.budget import Budget, Undecided
 
 CONFLICTS_PER_CALL = 2_000
 """The solver returns after this many conflicts, so that the budget is checked."""
-NO_SOLVER = (
-    "the order of some writes needs a SAT solver: pip install 'concur-consensus[transactions]'"
-)
+NO_SOLVER = "the order of some writes needs a SAT solver"
 
 
 class Search:
@@ -177,7 +176,7 @@ class Search:
             try:
                 from pysat.solvers import Minisat22
             except ImportError:
-                raise Undecided(NO_SOLVER) from None
+                raise Undecided(f"{NO_SOLVER}; run: {install_extra('transactions')}") from None
             self.solver = Minisat22(bootstrap_with=self.clauses)
         constrained = [
             literal

@@ -2,6 +2,7 @@
 
 import importlib
 
+from concur._internal.extras import install_extra
 from concur.errors import BadInput
 from concur.honu.engines.base import Engine, Snapshot
 
@@ -30,7 +31,6 @@ def engine_class(engine: str | type[Engine]) -> type[Engine]:
         if engine == "sqlite":
             raise BadInput("engine sqlite: this Python was built without sqlite3") from error
         raise BadInput(
-            f"engine {engine}: {error.name} is not installed, expected: pip install "
-            f"'concur-consensus[{engine}]'"
+            f"engine {engine}: {error.name} is not installed; run: {install_extra(engine)}"
         ) from None
     return found

@@ -17,6 +17,7 @@ from typing import Any
 
 from msgspec import msgpack
 
+from concur._internal.extras import install_extra
 from concur.serve.redis.limits import Limits
 from concur.serve.redis.transactions import Script
 
@@ -101,7 +102,7 @@ class Interpreter:
             return self._streams
         self.stop()
         if find_spec("lupa") is None:
-            raise ScriptAborted("scripts need lupa: pip install 'concur-consensus[serve]'")
+            raise ScriptAborted(f"scripts need lupa; on the server, run: {install_extra('serve')}")
         limits = self._limits
         bounds = limits.script_instructions_max, limits.script_bytes_max, limits.script_cpu_s
         ours, theirs = socket.socketpair()

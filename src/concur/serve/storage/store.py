@@ -437,7 +437,7 @@ class Store:
         if self.snapshot_bytes > SNAPSHOT_BYTES_MAX // 2:
             log.warning(
                 "%s is %.1f GiB; above %.1f GiB it cannot be transferred, so lagging or wiped "
-                "replicas cannot catch up (docs/explanation/storage.md)",
+                "replicas cannot catch up",
                 name, self.snapshot_bytes / GIB, SNAPSHOT_BYTES_MAX / GIB,
             )  # fmt: skip
 

@@ -90,7 +90,7 @@ def _wipe_and_crash(subject: Subject, seed: int) -> None:
         subject.fail(
             f"no command completed while {other} was down, so {lost} has not recovered ({where})",
             'on Start(kind="wiped"), learn what was promised and chosen before voting again '
-            '(docs/contract.md, rule 19), then observe("recovered"); or set recovers_wiped=False',
+            '(node contract, rule 19), then observe("recovered"); or set recovers_wiped=False',
         )
 
 

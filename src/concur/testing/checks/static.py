@@ -247,7 +247,7 @@ def messages_are_declared_right(subject: Subject) -> None:
         for kind in kinds:
             check_message(kind)
     except (TypeError, ValueError) as wrong:
-        subject.fail(str(wrong), "use unique names and value types (docs/contract.md, rule 2)")
+        subject.fail(str(wrong), "use unique names and value types (node contract, rule 2)")
     for kind in kinds:
         for field in msgspec.structs.fields(kind):
             if field.type is Any:

@@ -199,7 +199,7 @@ class StepChecker:
                         self.report(
                             "records_add_up_to_the_durable_fields",
                             f"{where}: the record of {change.field} cannot be encoded: {error}",
-                            "keep only values in durable fields (docs/contract.md, rule 2)",
+                            "keep only values in durable fields (node contract, rule 2)",
                         )
         message = getattr(event, "message", None)
         if isinstance(message, Message):

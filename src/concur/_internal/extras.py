@@ -1,0 +1,45 @@
+"""The commands that error messages suggest for installing an optional dependency."""
+
+import re
+import shutil
+import sys
+from importlib.util import find_spec
+
+from concur._internal.text import shell_command
+
+PROJECT = "concur-consensus"
+
+
+def install_extra(extra: str) -> str:
+    """Return a shell command that installs an extra's requirements for the running interpreter.
+
+    The command does not name Concur itself, which no package index has. Only sources that were
+    never installed, and so have no metadata, are installed from the clone.
+    """
+    from importlib.metadata import PackageNotFoundError, requires  # slow to import
+
+    def of(extra: str) -> list[str]:
+        found = []
+        for line in requires(PROJECT) or ():
+            if re.search(f"""extra == ['"]{extra}['"]""", line):
+                nested = re.match(rf"{PROJECT}\[(.*?)\]", line)
+                own = [line.partition(";")[0].strip()]
+                found += (
+                    [one for name in nested[1].split(",") for one in of(name)] if nested else own
+                )
+        return found
+
+    try:
+        return install(*of(extra))
+    except PackageNotFoundError:
+        return f"{install(f'.[{extra}]')} (in Concur's source folder)"
+
+
+def install(*requirements: str) -> str:
+    """Return a shell command that installs `requirements` for the running interpreter."""
+    python, words = shell_command(sys.executable), shell_command(*requirements)
+    if find_spec("pip"):
+        return f"{python} -m pip install {words}"
+    if shutil.which("uv"):
+        return f"uv pip install --python {python} {words}"
+    return f"{python} -m ensurepip && {python} -m pip install {words}"
