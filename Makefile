@@ -7,6 +7,9 @@
 PYTEST_ARGS ?=
 BIN := .venv/bin
 SMOKE := .venv-smoke
+# $(call pins,python) gives pip's options. Some versions in constraints.txt have no wheels for Python
+# 3.15, so there pip takes the newest that have.
+pins = $$("$(1)" -c 'import sys; print("-c constraints.txt" if sys.version_info < (3, 15) else "--prefer-binary")')
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
@@ -51,6 +54,7 @@ $(SMOKE)/bin/python -m pip install -qq --disable-pip-version-check $(2)
 $(SMOKE)/bin/python tests/smoke.py run $(3)
 endef
 SMOKE_EXTRAS := [plots,serve,testing]
+SMOKE_PINS = $(call pins,$(SMOKE)/bin/python)
 COMPILED := $(if $(filter 1,$(CONCUR_PURE)),,--compiled)
 
 # Uses the oldest supported Python by default, because old releases of the dependencies have no
@@ -64,14 +68,14 @@ test-lowest:
 
 test-python:
 	rm -rf build
-	$(call smoke,$(or $(PYTHON),python3),'.$(SMOKE_EXTRAS)' -c constraints.txt,$(COMPILED))
+	$(call smoke,$(or $(PYTHON),python3),'.$(SMOKE_EXTRAS)' $(SMOKE_PINS),$(COMPILED))
 
 # The wheel is built from the sdist, so it has nothing that the sdist lacks.
 dist: env-dev
 	rm -rf dist
 	$(BIN)/python -m build --quiet
-	$(call smoke,$(BIN)/python,"$$(echo dist/*.whl)$(SMOKE_EXTRAS)" -c constraints.txt,$(COMPILED))
-	$(call smoke,$(BIN)/python,"$$(echo dist/*.tar.gz)$(SMOKE_EXTRAS)" -c constraints.txt,$(COMPILED))
+	$(call smoke,$(BIN)/python,"$$(echo dist/*.whl)$(SMOKE_EXTRAS)" $(SMOKE_PINS),$(COMPILED))
+	$(call smoke,$(BIN)/python,"$$(echo dist/*.tar.gz)$(SMOKE_EXTRAS)" $(SMOKE_PINS),$(COMPILED))
 
 docs: env-dev
 	$(BIN)/mkdocs build
@@ -137,7 +141,7 @@ clean:
 # different Python version than PYTHON. pip prints errors only (-qq), and takes the package index
 # from your own pip configuration.
 
-PYTHONS := $(if $(PYTHON),$(PYTHON),python3 python3.13 python3.12 python3.11 python)
+PYTHONS := $(if $(PYTHON),$(PYTHON),python3 python3.15 python3.14 python3.13 python3.12 python3.11 python)
 OLD := import sys; sys.exit(sys.version_info < (3, 11))
 TYPED := $(sort $(wildcard src/concur/compiled/*.pxd))
 TRANSLATED := $(TYPED) $(wildcard src/concur/compiled/*.pyx src/concur/compiled/*.h) \
@@ -177,7 +181,7 @@ fi; \
 echo "Installing Concur and what it needs into .venv ($(4), once)"; \
 rm -f .venv/concur-*.stamp && touch .venv/concur-unfinished || exit 1; \
 $(3) $(BIN)/python -m pip install -qq --disable-pip-version-check \
-  -e '.[$(1)]' -c constraints.txt || exit 1; \
+  -e '.[$(1)]' $(call pins,$(BIN)/python) || exit 1; \
 echo "$$want" > .venv/concur-$(1).stamp && rm .venv/concur-unfinished
 endef
 
