@@ -17,7 +17,7 @@ import tempfile
 from pathlib import Path
 from statistics import median
 
-OPERATIONS = {
+OPERATIONS: dict[str, list[tuple[str, object]]] = {
     "register": [("write", 1), ("read", 1), ("write", 2), ("read", 2), ("write", 3)],
     "list-append": [("txn", [["append", 1, n]]) for n in range(5)],
 }

@@ -8,7 +8,7 @@ import time
 import unicodedata
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TextIO
 
 import msgspec
 import typer
@@ -45,9 +45,15 @@ def _pipe_closed() -> None:
     raise SystemExit(PIPE_CLOSED) from None
 
 
+def is_terminal(stream: TextIO) -> bool:
+    """Return whether to treat a stream as a terminal, by rich's rule but without importing rich."""
+    forced = os.environ.get("TTY_COMPATIBLE") or (os.environ.get("FORCE_COLOR") and "1")
+    return forced == "1" if forced else stream.isatty()
+
+
 def say(text: str, colour: str = "") -> None:
     """Print text on stdout as it is; on a terminal, in bold `colour` if one is given."""
-    if colour and sys.stdout.isatty() and not os.environ.get("NO_COLOR"):
+    if colour and is_terminal(sys.stdout) and not os.environ.get("NO_COLOR"):
         text = typer.style(text, fg=colour, bold=True)
     try:
         print(text, flush=True)
@@ -92,7 +98,7 @@ def progress(what: str) -> Iterator[Advance]:
 
     Yields a function to call with (items done, total items, name of the last item).
     """
-    if not sys.stderr.isatty():
+    if not is_terminal(sys.stderr):
         yield _Lines(what).advance
         return
     from rich.progress import (
@@ -126,12 +132,12 @@ def ticking(what: str) -> Iterator[Callable[[str], None]]:
     On a terminal one line of stderr is updated in place; otherwise a line is printed every 30
     seconds.
     """
+    if not is_terminal(sys.stderr):
+        yield _Lines(what).report
+        return
     from rich.text import Text
 
     console = err()
-    if not console.is_terminal:
-        yield _Lines(what).report
-        return
     with console.status(Text(what), refresh_per_second=4) as status:
         yield lambda text: status.update(Text(printable(text, console.encoding)))
 

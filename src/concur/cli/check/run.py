@@ -17,7 +17,7 @@ from msgspec import to_builtins
 from concur._internal.output import check_target, write_whole
 from concur._internal.text import shell_command
 from concur.cli.check.modes import LINEARIZABLE, Mode
-from concur.cli.terminal import Advance, err, out, print_json, progress, say
+from concur.cli.terminal import Advance, err, is_terminal, out, print_json, progress, say
 from concur.errors import BadInput
 from concur.histories import Event, History, Verdict, formats
 from concur.histories.formats import Source, format_of, open_history, plain, reading, writer
@@ -195,7 +195,7 @@ class Case:
     @contextmanager
     def working(self, what: str) -> Iterator[None]:
         """Show a status on a terminal, and escape the control characters of a BadInput."""
-        shown = self.alone and self.events > BRIEF_EVENTS and sys.stderr.isatty()
+        shown = self.alone and self.events > BRIEF_EVENTS and is_terminal(sys.stderr)
         try:
             with err().status(what) if shown else nullcontext():
                 yield
