@@ -1,7 +1,6 @@
 """A faster `check_machine` for tests that do not depend on comparing two processes."""
 
-import pickle
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 from unittest import mock
 
@@ -17,10 +16,9 @@ def quick_check(machine: Any, commands: Iterable[Any] | None = None) -> None:
         return
     # Hypothesis registers a garbage collector callback that reads a clock, which the probe
     # would attribute to the machine.
-    with gc_paused(), mock.patch.object(check, "_run", _run_here):
+    with gc_paused(), mock.patch.object(check, "under_hash_seeds", _run_here):
         check_machine(machine, commands, seeds=[0])
 
 
-def _run_here(job: bytes, where: str, timeout_s: float) -> list[probe.Report]:
-    parts = pickle.loads(job)
-    return [probe.run(parts["machine"], parts["sequences"])] * 2
+def _run_here(work: Callable[[], probe.Report], *_: object) -> list[probe.Report]:
+    return [work()] * 2

@@ -50,6 +50,7 @@ CHECKS_MACHINES = {"concur.machines.check", "concur.machines.probe"}
 # Never on a wire or a disk. check_machine and check_protocol hand what they check to processes
 # of their own, and check that a protocol survives it.
 PICKLES = CHECKS_MACHINES | {"concur.testing.checks.static", "concur.testing.checks.hash_seeds"}
+PICKLES.add("concur._internal.children")  # the jobs of those checks
 PICKLES.add("concur.backends.shipping")  # tasks, for workers that the user started or trusts
 PICKLES.add("concur.embedded.objects.shipping")  # classes, from a program to its own child
 PICKLES.add("concur.embedded.objects.evaluation")  # only writes pickles, to compare them

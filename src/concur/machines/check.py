@@ -11,23 +11,20 @@ import pickle
 import subprocess
 import sys
 from collections.abc import Iterable
+from functools import partial
 from itertools import islice
 from typing import Any
 
-import msgspec
-
+from concur._internal.children import ChildFailed, under_hash_seeds
 from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.machines.base import Machine
 from concur.machines.load import load
-from concur.machines.probe import DIGEST_HINT, Report, show
+from concur.machines.probe import DIGEST_HINT, Report, run, show
 from concur.machines.sampling import Sampler
 
 SEQUENCE_COMMANDS = 150
 """Number of random commands generated for each seed."""
-
-HASH_SEEDS = ("1", "2")
-TIME_ZONES = ("UTC", "Asia/Kathmandu")
 
 
 class CheckFailed(AssertionError):
@@ -87,8 +84,19 @@ def check_machine(
     subject = load(machine)
     where = f"machine {subject.name}"
     sequences = _sequences(subject, commands, seeds)
-    job = _job(subject, sequences)
-    reports = _run(job, where, timeout_s)
+    pickled, main = _pickled(subject)
+    try:
+        reports = under_hash_seeds(partial(run, pickled, sequences), Report, timeout_s, main)
+    except subprocess.TimeoutExpired:
+        raise CheckFailed(
+            f"{where}: applying the commands took longer than {timeout_s} s. "
+            "Look for an infinite loop in apply, or raise timeout_s."
+        ) from None
+    except ChildFailed as error:
+        raise CheckFailed(
+            f"{where}: a process that applied commands {error}. The machine has to be importable, "
+            "and apply must not end the process."
+        ) from None
     for report in reports:
         if report.failure:
             raise CheckFailed(f"{where}: {report.failure}")
@@ -146,7 +154,8 @@ def _sequences(
     return sequences
 
 
-def _job(machine: Machine[Any, Any], sequences: list[list[bytes]]) -> bytes:
+def _pickled(machine: Machine[Any, Any]) -> tuple[bytes, str | None]:
+    """Return the machine's pickle, and the file of the main script if the pickle needs it."""
     main_file = getattr(sys.modules.get("__main__"), "__file__", None)
     try:
         pickled = pickle.dumps(machine)
@@ -162,68 +171,4 @@ def _job(machine: Machine[Any, Any], sequences: list[list[bytes]]) -> bytes:
             f"machine {machine.name}: defined in an interactive session, which other processes "
             "cannot import, expected a class in a module file"
         )
-    path = [os.path.abspath(entry) for entry in sys.path]
-    main = main_file if uses_main else None
-    return pickle.dumps({"path": path, "main": main, "machine": pickled, "sequences": sequences})
-
-
-def _run(job: bytes, where: str, timeout_s: float) -> list[Report]:
-    """Run the job in two concurrent subprocesses. Both have exited when this returns or raises."""
-    source = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-    start = f"import sys; sys.path.insert(0, {source!r})\n"
-    start += "from concur.machines import probe; probe.main()"
-    children = []
-    try:
-        for hash_seed, zone in zip(HASH_SEEDS, TIME_ZONES, strict=True):
-            environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "TZ": zone}
-            child = subprocess.Popen(
-                [sys.executable, "-c", start],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.PIPE,
-                env=environment,
-            )
-            children.append(child)
-        outputs = _communicate(children, job, where, timeout_s)
-    finally:
-        for child in children:
-            if child.poll() is None:
-                child.kill()
-                child.wait()
-    reports = []
-    for child, (output, errors) in zip(children, outputs, strict=True):
-        try:
-            reports.append(msgspec.msgpack.decode(output, type=Report))
-        except msgspec.DecodeError:
-            lines = errors.decode("utf-8", "replace").strip().splitlines() or ["no message"]
-            raise CheckFailed(
-                f"{where}: a process that applied commands ended with status {child.returncode} "
-                f"before it could report: {lines[-1]}. The machine has to be importable, and "
-                "apply must not end the process."
-            ) from None
-    return reports
-
-
-def _communicate(
-    children: "list[subprocess.Popen[bytes]]", job: bytes, where: str, timeout_s: float
-) -> list[tuple[bytes, bytes]]:
-    # Send the job to both children before waiting for either, so that they run concurrently. A job
-    # exceeds the pipe buffer, but a child reads all of it first, so the writes cannot deadlock.
-    for child in children:
-        assert child.stdin is not None
-        try:
-            child.stdin.write(job)
-            child.stdin.close()
-        except BrokenPipeError:
-            pass
-        child.stdin = None
-    outputs = []
-    for child in children:
-        try:
-            outputs.append(child.communicate(timeout=timeout_s))
-        except subprocess.TimeoutExpired:
-            raise CheckFailed(
-                f"{where}: applying the commands took longer than {timeout_s} s. "
-                "Look for an infinite loop in apply, or raise timeout_s."
-            ) from None
-    return outputs
+    return pickled, main_file if uses_main else None

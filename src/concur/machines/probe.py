@@ -6,7 +6,6 @@ so detects the use of clocks, randomness and I/O.
 """
 
 import copy
-import os
 import pickle
 import sys
 from collections.abc import Callable, Iterable
@@ -52,18 +51,6 @@ class Report(msgspec.Struct):
 
 class Failure(Exception):
     """A check failed. The message describes the defect and how to fix it."""
-
-
-def main() -> None:
-    """Read a job from stdin and write a report to stdout. Other output is redirected to stderr."""
-    report_pipe = os.fdopen(os.dup(1), "wb")
-    os.dup2(2, 1)
-    job = pickle.load(sys.stdin.buffer)  # trusted: written by the parent process
-    sys.path[:] = job["path"]
-    if job["main"]:
-        _import_main(job["main"])
-    with report_pipe:
-        report_pipe.write(msgspec.msgpack.encode(run(job["machine"], job["sequences"])))
 
 
 def run(pickled_machine: bytes, sequences: list[list[bytes]]) -> Report:
@@ -560,13 +547,3 @@ def show(value: Any) -> str:
 
 def kind_of(command: Any) -> str:
     return str(command[0]) if isinstance(command, tuple) else type(command).__name__
-
-
-def _import_main(path: str) -> None:
-    """Import the parent's main script without running its main block, as multiprocessing does."""
-    import runpy
-    import types
-
-    module = types.ModuleType("__main__")
-    module.__dict__.update(runpy.run_path(path, run_name="__mp_main__"))
-    sys.modules["__main__"] = sys.modules["__mp_main__"] = module

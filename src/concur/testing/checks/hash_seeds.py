@@ -7,15 +7,15 @@ simulated run, and report a digest of every step. The first step that differs is
 
 import contextlib
 import hashlib
-import os
 import pickle
 import subprocess
 import sys
+from functools import partial
 from typing import Any
 
 import msgspec
 
-import concur
+from concur._internal.children import ChildFailed, under_hash_seeds
 from concur.base import Protocol
 from concur.effects import Effect, Event
 from concur.simulate.simulation import Simulation
@@ -24,7 +24,6 @@ from concur.testing.checks.subject import Subject
 from concur.testing.walk import Walk
 from concur.workloads import default_machine, default_workload
 
-HASH_SEEDS = ("1", "2")
 WALKS = 2
 WALK_STEPS = 600
 RUN_S = 1.0
@@ -33,7 +32,6 @@ DIGEST_BYTES = 8
 
 
 class Job(msgspec.Struct, frozen=True):
-    path: list[str]
     protocol: bytes
     replicas: int
     walks: int
@@ -57,9 +55,7 @@ def runs_are_the_same_under_two_hash_seeds(subject: Subject) -> None:
         "the protocol is defined in __main__, which other processes cannot import; move it to "
         "its own module",
     )
-    job = Job(
-        [os.path.abspath(p) for p in sys.path], frozen, subject.replicas, subject.times(WALKS)
-    )
+    job = Job(frozen, subject.replicas, subject.times(WALKS))
     ours, theirs = _both(subject, job)
     for run, (one, other) in enumerate(zip(ours.digests, theirs.digests, strict=True)):
         if one == other:
@@ -83,54 +79,17 @@ def _digest(digests: bytes, step: int) -> bytes:
 
 
 def _both(subject: Subject, job: Job) -> list[Report]:
-    data = msgspec.msgpack.encode(job)
-    children = []
     try:
-        for seed in HASH_SEEDS:
-            child = subprocess.Popen(
-                [sys.executable, "-c", "from concur.testing.checks.hash_seeds import main; main()"],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.PIPE,
-                env={**os.environ, "PYTHONHASHSEED": seed, "PYTHONPATH": _source()},
-            )
-            children.append(child)
-            assert child.stdin is not None
-            try:
-                child.stdin.write(data)
-                child.stdin.close()
-            except BrokenPipeError:
-                pass
-            child.stdin = None
-        return [_report(subject, child) for child in children]
-    finally:
-        for child in children:
-            if child.poll() is None:
-                child.kill()
-                child.wait()
-
-
-def _source() -> str:
-    here = os.path.dirname(os.path.dirname(os.path.abspath(concur.__file__)))
-    return os.pathsep.join(filter(None, (here, os.environ.get("PYTHONPATH"))))
-
-
-def _report(subject: Subject, child: "subprocess.Popen[bytes]") -> Report:
-    try:
-        output, errors = child.communicate(timeout=TIMEOUT_S)
+        reports = under_hash_seeds(partial(_report, job), Report, TIMEOUT_S)
     except subprocess.TimeoutExpired:
         subject.fail(f"the runs took longer than {TIMEOUT_S:g} s", "look for an infinite loop")
-    try:
-        report = msgspec.msgpack.decode(output, type=Report)
-    except msgspec.DecodeError:
-        lines = errors.decode("utf-8", "replace").strip().splitlines() or ["no message"]
-        subject.fail(
-            f"a child process exited with status {child.returncode}: {lines[-1]}",
-            "define the protocol at the top level of an importable module",
-        )
-    if report.failure:
-        subject.fail(f"a child process failed: {report.failure}")
-    return report
+    except ChildFailed as error:
+        fix = "define the protocol at the top level of an importable module"
+        subject.fail(f"a child process {error}", fix)
+    for report in reports:
+        if report.failure:
+            subject.fail(f"a child process failed: {report.failure}")
+    return reports
 
 
 # --- in the child process -------------------------------------------------------------------------
@@ -165,15 +124,11 @@ class Digests:
         pass
 
 
-def main() -> None:
-    """Read a Job from stdin, and write a Report to stdout."""
-    job = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Job)
-    sys.path[:] = job.path
+def _report(job: Job) -> Report:
     try:
-        report = _work(job)
+        return _work(job)
     except Exception as error:
-        report = Report([], failure=f"{type(error).__name__}: {error}")
-    sys.stdout.buffer.write(msgspec.msgpack.encode(report))
+        return Report([], failure=f"{type(error).__name__}: {error}")
 
 
 def _work(job: Job) -> Report:

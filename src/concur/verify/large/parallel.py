@@ -13,7 +13,6 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -25,6 +24,7 @@ from typing import Any
 import msgspec
 from joblib import wrap_non_picklable_objects
 
+from concur._internal.children import child_command
 from concur._internal.parallel import unwinding
 from concur._internal.plural import counted
 from concur.errors import BadInput, whole
@@ -40,7 +40,7 @@ from concur.verify.exploration import (
 from concur.verify.explore import explore
 from concur.verify.large.fingerprints import fingerprints
 from concur.verify.large.owners import choose
-from concur.verify.large.partition import NO_PARENT, Done, Failed, Found, Halted, Hello
+from concur.verify.large.partition import NO_PARENT, Done, Failed, Found, Halted, Hello, serve
 from concur.verify.large.state_exchange import exchange
 from concur.verify.model import Model
 
@@ -343,15 +343,10 @@ def _workers(processes: int) -> "Iterator[list[Connection]]":
             ours, theirs = socket.socketpair()
             workers.append(Connection(ours.detach()))
             with theirs:
-                program = (
-                    f"import sys; sys.path[:] = {sys.path!r}\n"
-                    "from concur.verify.large.partition import serve\n"
-                    f"serve({theirs.fileno()})"
-                )
                 # A separate session keeps Ctrl-C from the worker; the coordinator stops it.
                 started.append(
                     subprocess.Popen(
-                        [sys.executable, "-c", program],
+                        child_command(serve, theirs.fileno()),
                         pass_fds=[theirs.fileno()],
                         stdin=subprocess.DEVNULL,
                         start_new_session=True,

@@ -1,0 +1,87 @@
+"""Run the user's code in fresh processes on this machine, which import it as this one does.
+
+The pickles here pass only from a process to its own children.
+"""
+
+import os
+import pickle
+import runpy
+import subprocess
+import sys
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from subprocess import PIPE
+from types import ModuleType
+from typing import TypeVar
+
+import msgspec
+
+T = TypeVar("T")
+
+ENVIRONMENTS = (
+    {"PYTHONHASHSEED": "1", "TZ": "UTC"},
+    {"PYTHONHASHSEED": "2", "TZ": "Asia/Kathmandu"},
+)
+
+
+class ChildFailed(Exception):
+    """A child ended without a result. The message gives its status and its last line of errors."""
+
+
+def child_command(function: Callable[..., object], *literals: object) -> list[str]:
+    """Return the command that calls `function(*literals)` with this process's module path."""
+    path = [os.path.abspath(entry) for entry in (*sys.path, Path(__file__).parents[2])]
+    program = (
+        f"import sys; sys.path[:] = {path!r}\n"
+        f"from {function.__module__} import {function.__name__} as main; main(*{literals!r})"
+    )
+    return [sys.executable, "-c", program]
+
+
+def under_hash_seeds(
+    work: Callable[[], T], result: type[T], timeout_s: float, main: str | None = None
+) -> list[T]:
+    """Return the results of `work` in two processes with different hash seeds and time zones.
+
+    `work` is pickled. `main` is the file of the main script, if `work` needs its classes. Raises
+    ChildFailed or `subprocess.TimeoutExpired`. No child outlives the call.
+    """
+    job, command, children = pickle.dumps(work), child_command(_run_job, main), []
+    with ExitStack() as stack:
+        for extra in ENVIRONMENTS:
+            env = os.environ | extra
+            child = subprocess.Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=env)
+            children.append(stack.enter_context(child))
+            stack.callback(child.kill)
+        for child in children:  # a child first reads its whole job, so this cannot deadlock
+            assert child.stdin is not None
+            with suppress(BrokenPipeError), child.stdin:
+                child.stdin.write(job)
+            child.stdin = None
+        return [_result(child, result, timeout_s) for child in children]
+
+
+def _result(child: "subprocess.Popen[bytes]", result: type[T], timeout_s: float) -> T:
+    output, errors = child.communicate(timeout=timeout_s)
+    try:
+        return msgspec.msgpack.decode(output, type=result)
+    except msgspec.DecodeError:
+        lines = errors.decode("utf-8", "replace").strip().splitlines() or ["no message"]
+        status = child.returncode
+        raise ChildFailed(
+            f"ended with status {status} before it could report: {lines[-1]}"
+        ) from None
+
+
+def _run_job(main: str | None) -> None:
+    """Read a job from stdin and write its result to stdout. Other output goes to stderr."""
+    results = os.fdopen(os.dup(1), "wb")
+    os.dup2(2, 1)
+    job = sys.stdin.buffer.read()
+    if main:  # import the script without running its main block, as multiprocessing does
+        module = ModuleType("__main__")
+        module.__dict__.update(runpy.run_path(main, run_name="__mp_main__"))
+        sys.modules["__main__"] = sys.modules["__mp_main__"] = module
+    with results:
+        results.write(msgspec.msgpack.encode(pickle.loads(job)()))
