@@ -52,6 +52,10 @@ CHEAP_RESTART_MAX = 25_000
 COMPARED_MAX = 16
 """A new state is compared with at most this many recent states that have the same local states."""
 
+Layer = list[tuple[int, int]]
+"""The states of one depth, each with the events to wake in it, or 0 to expand it fully."""
+Visit = Callable[[int, int, int | None], None]
+
 
 class _Stop(Exception):
     """Ends the search before the state space is exhausted."""
@@ -154,8 +158,8 @@ class Search:
     def update_dead(self, mid_search: bool = False) -> None:
         """Recompute the dead messages.
 
-        Raise _Afresh if a removed message turns out to be live. Early in the search, when a restart
-        is cheap, also raise it if the dead messages have changed at all.
+        Raise _Restart if a removed message turns out to be live. Early in the search, when a
+        restart is cheap, also raise it if the dead messages have changed at all.
         """
         if self.dead is None:
             return
@@ -172,20 +176,30 @@ class Search:
             group[0] = ~clear
 
     def layers(self) -> None:
-        """Search layer by layer. The loop is inlined because calls would dominate its cost."""
-        system, meter = self.system, self.meter
-        packing, answers = system.packing, system.answers
-        actors, width, marks = len(system.behaviours), packing.width, answers.marks
+        """Search layer by layer."""
+        following: Layer = []
+        visit = self.visitor(following)
+        for state in self.system.initial():
+            self.transitions += 1
+            visit(state, 0, None)
+        expanded = 0
+        while following:
+            layer = following.copy()
+            following.clear()
+            expanded = self.expand(layer, visit, expanded)
+            self.complete = self.depth
+            if following:
+                self.depth += 1
+
+    def visitor(self, following: Layer) -> Visit:
+        """Return the function that stores a reached state, and queues it in `following`."""
+        system, packing = self.system, self.system.packing
+        actors = len(system.behaviours)
         move_bits = (1 << actors) - 1
-        to_key, key_mask = packing.bounds_width, packing.key_mask
-        budget_mask, to_observer = packing.budget_mask, packing.observer
-        folds, targets, deliveries = system.folds, answers.targets, answers.deliveries
+        to_key, key_mask, budget_mask = packing.bounds_width, packing.key_mask, packing.budget_mask
         canonical, present_in = system.canonical, system.present
-        trimmed = system.trimmed
         parents, kept, asleep, waiting = self.parents, self.kept, self.asleep, self.waiting
         symmetry, sleeps, dominates = self.symmetry, self.sleeps, self.dominates
-        following: list[tuple[int, int]] = []
-        """The next layer: each state with the events to wake in it, or 0 to expand it fully."""
 
         def wake(cover: int, sleeping: int) -> None:
             """Schedule the events that sleep in `cover` but not in the new sleep set `sleeping`."""
@@ -247,104 +261,110 @@ class Search:
             if self.pending or system.any_broken:
                 self.check_state(state)
 
-        for state in system.initial():
-            self.transitions += 1
-            visit(state, 0, None)
-        expanded = 0
-        while following:
-            layer, following = following, []
-            for state, woken in layer:
-                if state not in asleep:
-                    continue  # dominated since it was queued
-                if not woken:
-                    waiting.discard(state)
-                    expanded += 1
-                    self.expanded += 1
-                if system.ends(state):
+        return visit
+
+    def expand(self, layer: Layer, visit: Visit, expanded: int) -> int:
+        """Visit the successors of `layer`, and return `expanded` plus the states expanded.
+
+        The loop is inlined because calls would dominate its cost.
+        """
+        system, meter = self.system, self.meter
+        packing, answers = system.packing, system.answers
+        actors, width, marks = len(system.behaviours), packing.width, answers.marks
+        budget_mask, to_observer = packing.budget_mask, packing.observer
+        folds, targets, deliveries = system.folds, answers.targets, answers.deliveries
+        present_in, trimmed = system.present, system.trimmed
+        parents, asleep, waiting, sleeps = self.parents, self.asleep, self.waiting, self.sleeps
+        for state, woken in layer:
+            if state not in asleep:
+                continue  # dominated since it was queued
+            if not woken:
+                waiting.discard(state)
+                expanded += 1
+                self.expanded += 1
+            if system.ends(state):
+                continue
+            present = present_in(state)
+            sleeping = asleep[state]
+            inherited = sleeping
+            moving = ~sleeping
+            if woken:
+                moving = woken
+            elif not sleeps:
+                moving = -1
+            present &= moving >> actors
+            budget = (state & budget_mask) << LOCAL_BITS
+            observed = ((state >> to_observer) & LOCAL_MASK) << LOCAL_BITS
+            visible = costly = 0  # among the events already explored by this loop
+            mover = 0
+            while True:
+                if present:
+                    low = present & -present
+                    present ^= low
+                    trigger = low.bit_length() - 1
+                    shift, cache = deliveries[trigger]
+                    mark = low << actors
+                elif mover < len(answers.movers):
+                    actor, shift, cache = answers.movers[mover]
+                    mover += 1
+                    if not moving >> actor & 1:
+                        continue
+                    trigger, mark = ~actor, 1 << actor
+                else:
+                    break
+                key = (state >> shift) & LOCAL_MASK | budget
+                deltas = cache.get(key)
+                if deltas is None:
+                    deltas = cache[key] = answers.answer(trigger, key)
+                if not deltas:
                     continue
-                present = present_in(state)
-                sleeping = asleep[state]
-                inherited = sleeping
-                moving = ~sleeping
-                if woken:
-                    moving = woken
-                elif not sleeps:
-                    moving = -1
-                present &= moving >> actors
-                budget = (state & budget_mask) << LOCAL_BITS
-                observed = ((state >> to_observer) & LOCAL_MASK) << LOCAL_BITS
-                visible = costly = 0  # among the events already explored by this loop
-                mover = 0
-                while True:
-                    if present:
-                        low = present & -present
-                        present ^= low
-                        trigger = low.bit_length() - 1
-                        shift, cache = deliveries[trigger]
-                        mark = low << actors
-                    elif mover < len(answers.movers):
-                        actor, shift, cache = answers.movers[mover]
-                        mover += 1
-                        if not moving >> actor & 1:
-                            continue
-                        trigger, mark = ~actor, 1 << actor
-                    else:
-                        break
-                    key = (state >> shift) & LOCAL_MASK | budget
-                    deltas = cache.get(key)
-                    if deltas is None:
-                        deltas = cache[key] = answers.answer(trigger, key)
-                    if not deltas:
-                        continue
-                    self.transitions += len(deltas)
-                    if not sleeps:
-                        for delta, emitted, more in deltas:
-                            new = state + delta
-                            if emitted:
-                                fold = folds.get(observed | emitted)
-                                new += system.fold(observed | emitted) if fold is None else fold
-                            visit(trimmed(new | more), 0, state)
-                        continue
-                    actor = targets[trigger // width] if trigger >= 0 else ~trigger
-                    sleepers = sleeping & ~marks[actor]
-                    is_visible = costs = dropped_copy = False
+                self.transitions += len(deltas)
+                if not sleeps:
                     for delta, emitted, more in deltas:
-                        asleep_there = sleepers
                         new = state + delta
-                        if (new ^ state) & budget_mask:
-                            asleep_there &= ~(costly | inherited)
-                            costs = True
                         if emitted:
                             fold = folds.get(observed | emitted)
                             new += system.fold(observed | emitted) if fold is None else fold
-                            asleep_there &= ~(visible | inherited)
-                            is_visible = True
-                        new |= more
-                        fitting = trimmed(new)
-                        if fitting != new:  # a copy was dropped, so the order of events matters
-                            dropped_copy, asleep_there = True, 0
-                        visit(fitting, asleep_there, state)
-                    if not dropped_copy:
-                        sleeping |= mark
-                        visible |= mark if is_visible else 0
-                        costly |= mark if costs else 0
-                for new in system.mishaps(state):
-                    self.transitions += 1
-                    visit(trimmed(new), 0, state)
-                if self.expanded >= meter.next_check or len(parents) > meter.states_max:
-                    queue = len(waiting)
-                    stopped_by = meter.exceeded(
-                        self.expanded, len(parents), self.transitions, queue, self.depth
-                    )
-                    if stopped_by:
-                        self.stopped_by = stopped_by
-                        raise _Stop
-                if expanded >= self.update_at and self.dead is not None:
-                    self.update_at *= UPDATE_FACTOR
-                    self.update_dead(mid_search=True)
-            self.complete = self.depth
-            if following:
-                self.depth += 1
+                        visit(trimmed(new | more), 0, state)
+                    continue
+                actor = targets[trigger // width] if trigger >= 0 else ~trigger
+                sleepers = sleeping & ~marks[actor]
+                is_visible = costs = dropped_copy = False
+                for delta, emitted, more in deltas:
+                    asleep_there = sleepers
+                    new = state + delta
+                    if (new ^ state) & budget_mask:
+                        asleep_there &= ~(costly | inherited)
+                        costs = True
+                    if emitted:
+                        fold = folds.get(observed | emitted)
+                        new += system.fold(observed | emitted) if fold is None else fold
+                        asleep_there &= ~(visible | inherited)
+                        is_visible = True
+                    new |= more
+                    fitting = trimmed(new)
+                    if fitting != new:  # a copy was dropped, so the order of events matters
+                        dropped_copy, asleep_there = True, 0
+                    visit(fitting, asleep_there, state)
+                if not dropped_copy:
+                    sleeping |= mark
+                    visible |= mark if is_visible else 0
+                    costly |= mark if costs else 0
+            for new in system.mishaps(state):
+                self.transitions += 1
+                visit(trimmed(new), 0, state)
+            if self.expanded >= meter.next_check or len(parents) > meter.states_max:
+                queue = len(waiting)
+                stopped_by = meter.exceeded(
+                    self.expanded, len(parents), self.transitions, queue, self.depth
+                )
+                if stopped_by:
+                    self.stopped_by = stopped_by
+                    raise _Stop
+            if expanded >= self.update_at and self.dead is not None:
+                self.update_at *= UPDATE_FACTOR
+                self.update_dead(mid_search=True)
+        return expanded
 
     def to_clear(self, state: int) -> int:
         """Return a mask of the counters of messages that are dead in these local states."""
