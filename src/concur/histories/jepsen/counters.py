@@ -1,0 +1,121 @@
+"""Check the bounds of a counter, and that generated ids are distinct."""
+
+from collections import Counter
+from typing import Any
+
+from concur.histories.explain import phrase
+from concur.histories.history import History, Operation
+from concur.histories.identity import identity
+from concur.histories.jepsen.tally import SHOWN_MAX, Report, Tally, in_order
+from concur.histories.linearizability.timeline import loose
+from concur.histories.places import bad_event, cite, citing
+
+
+@citing
+def counter(history: History, initial: int = 0) -> Tally:
+    """Check that every read lies between the counter's lowest and highest possible total.
+
+    An add certainly counts if it returned before the read was called, and may count if it was
+    called before the read returned. An uncertain negative amount lowers the lower bound. This
+    condition is necessary for linearizability, but not sufficient.
+
+    Parameters
+    ----------
+    history : History
+        `add` and `read` operations.
+    initial : int, default 0
+        The total before any operation.
+
+    Returns
+    -------
+    Tally
+        The figures are `adds`, `reads`, `errors` and `error_max` (the largest distance of a read
+        from its bounds).
+
+    Raises
+    ------
+    BadInput
+        For any other operation, or an amount or result that is not an integer.
+    """
+    report = Report(history, "counter", ("add", "read"))
+    figures = Counter[str]()
+    worst = 0
+    for part in report.by_key():
+        operations = [op for op in part if op.type == "ok" or (op.type == "info" and op.f == "add")]
+        timeline = loose(operations)
+        events: list[tuple[int, int, bool]] = []
+        for i, op in enumerate(operations):
+            number = op.value if op.f == "add" else op.result
+            if type(number) is not int:
+                raise bad_event(op.index, f"{op.f} of {phrase(number)}, expected an integer")
+            events.append((timeline.calls[i], i, False))
+            if op.return_ns is not None:
+                events.append((timeline.returns[i], i, True))
+        certain = initial  # the total after the adds that have returned
+        open_adds = {False: 0, True: 0}  # sums of the open adds, keyed by whether they are positive
+        at_call: dict[int, tuple[int, int]] = {}
+        wrong = []
+        for _, i, returns in sorted(events):
+            op = operations[i]
+            if op.f == "read" and not returns:
+                at_call[i] = certain, certain
+            elif op.f == "read":
+                low, high = at_call.pop(i)
+                low, high = low + open_adds[False], high + open_adds[True]
+                figures["reads"] += 1
+                if not low <= op.result <= high:
+                    worst = max(worst, low - op.result, op.result - high)
+                    wrong.append((op, low, high))
+            elif not returns:
+                open_adds[op.value > 0] += op.value
+            else:
+                open_adds[op.value > 0] -= op.value
+                certain += op.value
+                for read, (low, high) in at_call.items():  # for open reads this add stays uncertain
+                    at_call[read] = low + min(op.value, 0), high + max(op.value, 0)
+        figures["adds"] += sum(op.f == "add" for op in operations)
+        figures["errors"] += len(wrong)
+        report.add("reads are out of bounds", [op for op, _, _ in wrong])
+        report.anomaly += [
+            f"  {cite(op.index)} must be from {low} to {high}"
+            for op, low, high in wrong[:SHOWN_MAX]
+        ]
+    counts = in_order(figures, "adds reads errors")
+    counts["error_max"] = worst
+    return report.tally("every read is within its bounds", "", counts)
+
+
+@citing
+def unique_ids(history: History) -> Tally:
+    """Check that all generated ids are distinct.
+
+    Parameters
+    ----------
+    history : History
+        `generate` operations.
+
+    Returns
+    -------
+    Tally
+        The figures are `attempts`, `acknowledged` and `duplicated` (ids that were returned more
+        than once).
+
+    Raises
+    ------
+    BadInput
+        For any other operation.
+    """
+    report = Report(history, "unique-ids", ("generate",))
+    given: dict[Any, list[Operation]] = {}
+    for op in report.operations:
+        if op.type == "ok":
+            given.setdefault((identity(op.key), identity(op.result)), []).append(op)
+    twice = [ops for ops in given.values() if len(ops) > 1]
+    for ops in twice[:SHOWN_MAX]:
+        report.add(f"id {phrase(ops[0].result)} was generated more than once", ops)
+    figures = {
+        "attempts": len(report.operations),
+        "acknowledged": sum(map(len, given.values())),
+        "duplicated": len(twice),
+    }
+    return report.tally("all ids are distinct", "", figures)

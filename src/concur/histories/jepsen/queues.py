@@ -1,0 +1,143 @@
+"""Check that a queue returns the values that were enqueued, and no others."""
+
+from collections import Counter
+from typing import Any
+
+from concur.histories.history import History, Operation
+from concur.histories.identity import identity
+from concur.histories.jepsen.tally import Moment, Report, Tally, elements_of, in_order, moments
+from concur.histories.places import citing
+
+
+@citing
+def queue_(history: History) -> Tally:
+    """Check that every dequeue can be matched with its own enqueue, called before it returned.
+
+    FIFO order is not checked. An enqueue counts from its call onwards, unless it failed.
+
+    Parameters
+    ----------
+    history : History
+        `enqueue` and `dequeue` operations.
+
+    Returns
+    -------
+    Tally
+        The figures are `enqueues`, `dequeues`, `unexpected` and `left` (values that may have been
+        enqueued and were not dequeued).
+
+    Raises
+    ------
+    BadInput
+        For any other operation.
+    """
+    report = Report(history, "queue", ("enqueue", "dequeue"))
+    figures = Counter[str]()
+    wrong = []
+    for operations in report.by_key():
+        events: list[tuple[Moment, Operation]] = []
+        for op, called, returned in moments(operations):
+            if op.f == "enqueue":
+                events.append((called, op))
+            elif op.type == "ok" and op.result is not None:
+                events.append((returned, op))
+        inside = Counter[Any]()
+        for _, op in sorted(events, key=lambda event: event[0]):
+            figures[op.f + "s"] += 1
+            if op.f == "enqueue":
+                inside[identity(op.value)] += 1
+            elif inside[identity(op.result)]:
+                inside[identity(op.result)] -= 1
+            else:
+                wrong.append(op)
+        figures["left"] += inside.total()
+    figures["unexpected"] = len(wrong)
+    report.add("dequeued values were not in the queue", wrong)
+    counts = in_order(figures, "enqueues dequeues unexpected left")
+    return report.tally("every dequeued value had been enqueued", "", counts)
+
+
+@citing
+def total_queue(history: History, exactly_once: bool = False) -> Tally:
+    """Check that every enqueued value is dequeued, and that no other value is.
+
+    Parameters
+    ----------
+    history : History
+        `enqueue`, `dequeue` and `drain` operations. A `drain` returns the list of values that it
+        took.
+    exactly_once : bool, default False
+        Whether a value that is dequeued more often than it was enqueued makes the history invalid.
+
+    Returns
+    -------
+    Tally
+        "unknown" if values are left that may still be in the queue, or may have been taken by a
+        pending dequeue. The figures are `attempts`, `acknowledged`, `ok`, `lost`, `left`,
+        `unexpected`, `duplicated` and `recovered`.
+
+    Raises
+    ------
+    BadInput
+        For any other operation, or a drain whose result is not a list.
+    """
+    report = Report(history, "total-queue", ("enqueue", "dequeue", "drain"))
+    figures = Counter[str]()
+    for operations in report.by_key():
+        tried, acknowledged, dequeued = Counter[Any](), Counter[Any](), Counter[Any]()
+        where: dict[Any, Operation] = {}
+        puts: dict[Any, list[tuple[Moment, Operation]]] = {}
+        seen_empty: Moment = (-1, 0)
+        pending_takes = 0
+        for op, called, returned in moments(operations):
+            if op.f == "enqueue":
+                tried[identity(op.value)] += 1
+                if op.type == "ok":
+                    acknowledged[identity(op.value)] += 1
+                    puts.setdefault(identity(op.value), []).append((returned, op))
+                continue
+            if op.type == "info":
+                pending_takes = len(operations) if op.f == "drain" else pending_takes + 1
+            empty = op.type == "fail"
+            taken: tuple[Any, ...] = ()
+            if op.type == "ok":
+                taken = elements_of(op) if op.f == "drain" else (op.result,)
+                empty = op.f == "drain" or op.result is None
+            if empty:
+                seen_empty = max(seen_empty, called)
+            for value in taken:
+                if value is not None:
+                    dequeued[identity(value)] += 1
+                    where[identity(value)] = op
+        missing = acknowledged - dequeued
+        gone = [
+            op
+            for name, count in missing.items()
+            for returned, op in sorted(puts[name], key=lambda put: put[0])[:count]
+            if returned < seen_empty
+        ]
+        # A pending dequeue takes at most one value, so any further values are certainly lost.
+        lost = gone if len(gone) > pending_takes else []
+        note = (
+            f", of which pending dequeues may have taken {pending_takes}" if pending_takes else ""
+        )
+        report.add("enqueued values were never dequeued", lost, note)
+        unexpected = [name for name in dequeued if name not in tried]
+        report.add("dequeued values were never enqueued", [where[n] for n in unexpected])
+        duplicated = {n: count for n, count in (dequeued - tried).items() if n in tried}
+        if exactly_once:
+            report.add("values were dequeued too often", [where[n] for n in duplicated])
+        figures["attempts"] += tried.total()
+        figures["acknowledged"] += acknowledged.total()
+        figures["ok"] += (dequeued & tried).total()
+        figures["lost"] += len(lost) and len(lost) - pending_takes
+        figures["left"] += missing.total() - (len(lost) and len(lost) - pending_takes)
+        figures["unexpected"] += sum(dequeued[name] for name in unexpected)
+        figures["duplicated"] += sum(duplicated.values())
+        figures["recovered"] += ((dequeued & tried) - acknowledged).total()
+    left = figures["left"]
+    return report.tally(
+        "every enqueued value was dequeued",
+        f"{left} values were not dequeued, but may still be in the queue" if left else "",
+        in_order(figures, "attempts acknowledged ok lost left unexpected duplicated recovered"),
+    )

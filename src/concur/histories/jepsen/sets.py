@@ -1,0 +1,243 @@
+"""Check that a set keeps the elements that were added to it, and no others."""
+
+from collections import Counter
+from collections.abc import Container, Iterable
+from typing import Any
+
+from concur.histories.history import History, Operation
+from concur.histories.identity import identity
+from concur.histories.jepsen.tally import (
+    Moment,
+    Report,
+    Tally,
+    elements_of,
+    in_order,
+    moments,
+    some,
+)
+from concur.histories.places import citing
+
+
+@citing
+def set_(history: History) -> Tally:
+    """Check that the last read contains every element added before it, and no others.
+
+    Parameters
+    ----------
+    history : History
+        `add` and `read` operations.
+
+    Returns
+    -------
+    Tally
+        "unknown" if a set was never read, if its final read did not succeed, or if no acknowledged
+        add was checked. The figures are `attempts`, `acknowledged`, `ok` (read, and its add did not
+        fail), `lost`, `unexpected` and `recovered` (read, although its add is
+        pending).
+
+    Raises
+    ------
+    BadInput
+        For any other operation, or a read whose result is not a list.
+    """
+    report = Report(history, "set", ("add", "read"))
+    figures = Counter[str]()
+    never_read, coverage = False, _Coverage()
+    for operations in report.by_key():
+        adds = [op for op in operations if op.f == "add"]
+        reads = [op for op in operations if op.f == "read" and op.type == "ok"]
+        figures["attempts"] += len(adds)
+        figures["acknowledged"] += sum(op.type == "ok" for op in adds)
+        if not reads:
+            never_read = True
+            continue
+        last = max(reads, key=lambda op: (op.return_ns, op.return_index))
+        found = set(map(identity, elements_of(last)))
+        coverage.add(operations, last, found)
+        possible = {identity(op.value) for op in adds if op.type != "fail"}
+        certain = {identity(op.value) for op in adds if op.type == "ok"}
+        figures["ok"] += len(found & possible)
+        figures["recovered"] += len((found & possible) - certain)
+        lost = _once(
+            op
+            for op in adds
+            if op.type == "ok" and _ended_before(op, last) and identity(op.value) not in found
+        )
+        figures["lost"] += len(lost)
+        report.add("added elements are missing from the last read", lost)
+        unexpected = [v for v in _distinct(elements_of(last)) if identity(v) not in possible]
+        figures["unexpected"] += len(unexpected)
+        if unexpected:
+            report.add(f"the last read has {some(unexpected)}, never added", [last])
+    return report.tally(
+        "the last read contains every element added before it, and no others",
+        "the set was never read" if never_read else coverage.unknown,
+        in_order(figures, "attempts acknowledged ok lost unexpected recovered"),
+    ).with_caveat(*coverage.caveat)
+
+
+@citing
+def set_full(history: History, linearizable: bool = False) -> Tally:
+    """Check every element of a set against all reads.
+
+    An element is *known* once its add, or a read that contains it, has returned. It is *lost* if it
+    is missing from a read that was called after it was known and after all reads that contain it
+    had returned. Otherwise it is *stable* if it was read, and *never read* if not. A stable element
+    is *stale* if it is missing from a read that was called after it was known.
+
+    Parameters
+    ----------
+    history : History
+        `add` and `read` operations.
+    linearizable : bool, default False
+        Whether a stale element makes the history invalid.
+
+    Returns
+    -------
+    Tally
+        Invalid if an element is lost, was never added, or appears twice in one read. "unknown" if
+        no element is stable, or half went unread. The figures are `attempts`, `stable`, `lost`,
+        `never_read`, `stale`, `unexpected`, `duplicated`, `stale_ns_p50` and `stale_ns_max`. The
+        last two are taken over the stable elements, and measure the time from when an element was
+        known to the call of the last read that missed it.
+
+    Raises
+    ------
+    BadInput
+        For any other operation, or a read whose result is not a list.
+    """
+    report = Report(history, "set-full", ("add", "read"))
+    figures = Counter[str]()
+    delays: list[int] = []
+    coverage = _Coverage()
+    for operations in report.by_key():
+        elements = _Elements(operations)
+        reads = (op for op in operations if op.f == "read" and op.type == "ok")
+        coverage.add(
+            operations, max(reads, key=lambda op: op.call_ns, default=None), elements.last_seen
+        )
+        lost, stale = [], []
+        for name, add in elements.added.items():
+            outcome, delay = elements.outcome(name)
+            figures[outcome] += 1
+            if outcome == "lost":
+                lost.append(add)
+            elif outcome == "stable":
+                delays.append(delay or 0)
+                if delay is not None:
+                    stale.append(add)
+        figures["attempts"] += len(elements.added)
+        figures["stale"] += len(stale)
+        report.add("elements that were acknowledged or read are lost", lost)
+        if linearizable:
+            report.add("elements were missed by a read after they were known", stale)
+        figures["unexpected"] += len(elements.unexpected)
+        report.add("reads contain elements that were never added", elements.unexpected)
+        figures["duplicated"] += len(elements.duplicated)
+        report.add("a read contains an element twice", elements.duplicated)
+    counts = in_order(figures, "attempts stable lost never_read stale unexpected duplicated")
+    delays.sort()
+    counts["stale_ns_p50"] = delays[len(delays) // 2] if delays else 0
+    counts["stale_ns_max"] = delays[-1] if delays else 0
+    # Reads run throughout this test, so one that is cut off at its end leaves little unchecked.
+    coverage.final_read_failed &= 2 * coverage.unchecked >= coverage.acknowledged
+    return report.tally(
+        "no known element was lost",
+        coverage.unknown if figures["stable"] else "no element was ever read",
+        counts,
+    ).with_caveat(*coverage.caveat)
+
+
+class _Coverage:
+    """Counts the acknowledged adds that no read of their set could have found missing."""
+
+    def __init__(self) -> None:
+        self.acknowledged = self.unchecked = 0
+        self.final_read_failed = False
+
+    def add(
+        self, operations: list[Operation], last: Operation | None, seen: Container[Any]
+    ) -> None:
+        """Count one set's adds, given its `last` successful read and the elements `seen`."""
+        adds = [op for op in operations if op.f == "add" and op.type == "ok"]
+        late = [op for op in adds if last is None or not _ended_before(op, last)]
+        unchecked = [op for op in late if identity(op.value) not in seen]
+        self.acknowledged += len(adds)
+        self.unchecked += len(unchecked)
+        reads = (op for op in operations if op.f == "read")
+        final = max(reads, key=lambda op: (op.call_ns, op.index), default=None)
+        if final is not None and final.type != "ok":
+            self.final_read_failed |= any(_ended_before(op, final) for op in unchecked)
+
+    @property
+    def caveat(self) -> list[str]:
+        return [f"{self._summary}."] if self.unchecked else []
+
+    @property
+    def unknown(self) -> str:
+        """The reason why the reads decide nothing, or ""."""
+        if self.final_read_failed:
+            return f"the final read did not succeed: {self._summary}"
+        return self._summary if 0 < self.unchecked == self.acknowledged else ""
+
+    @property
+    def _summary(self) -> str:
+        return f"{self.unchecked:,} of {self.acknowledged:,} acknowledged adds were never checked"
+
+
+class _Elements:
+    """For each element of one set: when it became known, and which reads contain or miss it."""
+
+    def __init__(self, operations: Iterable[Operation]) -> None:
+        self.added: dict[Any, Operation] = {}
+        self.known: dict[Any, Moment] = {}
+        self.last_seen: dict[Any, Moment] = {}  # the latest return of a read that contains it
+        self.reads: list[tuple[Moment, set[Any]]] = []  # (call, elements), latest first
+        self.unexpected: list[Operation] = []
+        self.duplicated: list[Operation] = []
+        reads: list[tuple[Operation, Moment, set[Any]]] = []
+        for op, called, returned in moments(operations):
+            if op.f == "add":
+                name = identity(op.value)
+                self.added.setdefault(name, op)
+                if op.type == "ok":
+                    self.known[name] = min(returned, self.known.get(name, returned))
+            elif op.type == "ok":
+                names = list(map(identity, elements_of(op)))
+                held = set(names)
+                self.reads.append((called, held))
+                reads.append((op, returned, held))
+                if len(held) < len(names):
+                    self.duplicated.append(op)
+        for op, returned, held in reads:
+            if not self.added.keys() >= held:
+                self.unexpected.append(op)
+            for name in held:
+                self.known[name] = min(returned, self.known.get(name, returned))
+                self.last_seen[name] = max(returned, self.last_seen.get(name, returned))
+        self.reads.sort(key=lambda read: read[0], reverse=True)
+
+    def outcome(self, name: Any) -> tuple[str, int | None]:
+        """Classify an element. If it is stale, also return its staleness in nanoseconds."""
+        missed = next((called for called, held in self.reads if name not in held), None)
+        known, seen = self.known.get(name), self.last_seen.get(name)
+        if known is not None and missed is not None and missed > known:
+            if seen is None or missed > seen:
+                return "lost", None
+            return "stable", missed[1] - known[1]
+        return ("never_read" if seen is None else "stable"), None
+
+
+def _ended_before(op: Operation, other: Operation) -> bool:
+    if op.process == other.process:
+        return op.index < other.index
+    return op.return_ns is not None and op.return_ns < other.call_ns
+
+
+def _once(operations: Iterable[Operation]) -> list[Operation]:
+    """Return one operation for each distinct value."""
+    return list({identity(op.value): op for op in operations}.values())
+
+
+def _distinct(values: Iterable[Any]) -> list[Any]:
+    return list({identity(value): value for value in values}.values())

@@ -1,0 +1,117 @@
+"""What all of these checkers share: the verdict with counts, and the order of operations."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from time import perf_counter
+from typing import Any
+
+import msgspec
+
+from concur.histories.explain import describe, phrase
+from concur.histories.history import History, Operation
+from concur.histories.identity import identity
+from concur.histories.linearizability.timeline import loose
+from concur.histories.places import bad_event, bad_operation
+from concur.histories.verdict import Valid, Verdict
+
+SHOWN_MAX = 8
+"""The most elements or reads that an anomaly lists. The counts include all of them."""
+
+
+Moment = tuple[int, int]  # rank, and time in nanoseconds
+
+
+class Tally(Verdict, frozen=True, kw_only=True):
+    """A Verdict with `figures`: counts by name and, for `set_full`, latencies in nanoseconds."""
+
+    figures: dict[str, int]
+
+    def details(self) -> tuple[str, ...]:
+        counts = ", ".join(f"{name} {value}" for name, value in self.figures.items())
+        return (*self.anomaly, counts, *self.caveat)
+
+
+class Report:
+    """Validates the operation names, collects anomalies, and builds the Tally."""
+
+    def __init__(self, history: History, name: str, known: Iterable[str]) -> None:
+        self.started = perf_counter()
+        self.name = name
+        self.operations = history.operations()
+        for number, op in enumerate(self.operations):
+            if op.f == "broadcast" and name.startswith("set"):  # Maelstrom's name for an add
+                self.operations[number] = msgspec.structs.replace(op, f="add")
+            elif op.f not in known:
+                raise bad_operation(op.index, op, f"{op.f}, expected {', '.join(known)} ({name})")
+        self.anomaly: list[str] = []
+
+    def add(self, what: str, operations: Sequence[Operation], note: str = "") -> None:
+        """Record an anomaly, with one operation for each occurrence. Do nothing if there is
+        none.
+        """
+        if not operations:
+            return
+        self.anomaly.append(f"{what} ({len(operations)}{note}):")
+        self.anomaly += ["  " + describe(op) for op in operations[:SHOWN_MAX]]
+        if len(operations) > SHOWN_MAX:
+            self.anomaly.append(f"  and {len(operations) - SHOWN_MAX} more")
+
+    def tally(self, reason: str, unknown: str, figures: dict[str, int]) -> Tally:
+        """Return the verdict: invalid after an anomaly, else unknown if `unknown` gives a
+        reason.
+        """
+        valid: Valid = True
+        if self.anomaly:
+            valid, reason = False, self.anomaly[0].rstrip(":")
+        elif unknown:
+            valid, reason = "unknown", unknown
+        return Tally(
+            valid=valid,
+            reason=reason,
+            algorithm=self.name,
+            operations=len(self.operations),
+            steps=0,
+            seconds=perf_counter() - self.started,
+            anomaly=tuple(self.anomaly),
+            consistency=self.name,
+            figures=figures,
+        ).given(Counter((op.f, op.type) for op in self.operations))
+
+    def by_key(self) -> list[list[Operation]]:
+        parts: dict[Any, list[Operation]] = {}
+        for op in self.operations:
+            parts.setdefault(identity(op.key), []).append(op)
+        return list(parts.values())
+
+
+def elements_of(read: Operation) -> tuple[Any, ...]:
+    if not isinstance(read.result, tuple | list):
+        raise bad_event(
+            read.return_index,
+            f"{read.f} returned {phrase(read.result)}, expected a list of elements",
+        )
+    return tuple(read.result)
+
+
+def moments(operations: Iterable[Operation]) -> Iterator[tuple[Operation, Moment, Moment]]:
+    """Yield (operation, call, return) for each one that may have happened or saw an empty queue.
+
+    If the order of two moments is known, the earlier one compares smaller.
+    """
+    kept = [op for op in operations if op.type != "fail" or _saw_empty(op)]
+    timeline = loose(kept)
+    for op, call, end in zip(kept, timeline.calls, timeline.returns, strict=True):
+        yield op, (call, op.call_ns), (end, op.return_ns or 0)
+
+
+def _saw_empty(op: Operation) -> bool:
+    return op.f in ("dequeue", "drain") and op.error in ("empty", ":empty")
+
+
+def some(values: Sequence[Any]) -> str:
+    shown = ", ".join(map(phrase, values[:SHOWN_MAX]))
+    return shown + (f" and {len(values) - SHOWN_MAX} more" if len(values) > SHOWN_MAX else "")
+
+
+def in_order(figures: Counter[str], names: str) -> dict[str, int]:
+    return {name: figures[name] for name in names.split()}
