@@ -19,6 +19,8 @@ from xxhash import xxh3_128_digest
 
 from concur.values import _convert, encode_collection
 
+__all__ = ["Base", "Leadership", "Log", "LogDelta", "Mark"]
+
 E = TypeVar("E")
 
 Mark = tuple[int, str]

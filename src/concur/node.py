@@ -15,6 +15,7 @@ call `send`, `set_timer`, `decide` and the like, which only record an effect.
                 self.promised = m.ballot
                 self.send(source, Promise(m.ballot))
 
+Protocol authors need only `Node`. Its base class, `Steppable`, has the methods that drivers call.
 "Rule N" in this module refers to docs/contract.md.
 """
 
@@ -145,41 +146,17 @@ def _declare(cls: "type[Node[Any]]", /, **kwargs: Any) -> None:
     collect_handlers(cls)
 
 
-class Node(Slotted, Generic[P]):
-    """The base class of all roles. The module docstring has an example.
+class Steppable(Slotted):
+    """The half of a `Node` that drivers use: stepping it, and reading or restoring its state.
 
-    Parameters
-    ----------
-    id : str
-        The node's address, such as "r1".
-    params : Protocol
-        The protocol, with its parameters.
-    config : Config
-        The ids of all nodes.
-    machine : Machine, optional
-        The replicated state machine.
-    durable : dict, optional
-        What survived a crash: journalled values by (path, field), and each descendant's snapshot by
-            (path, ""). Every node takes its own entries when it is created.
-    parent : Node, optional
-        Set by `child`.
+    A role never calls these methods. `Node`, below, is the only direct subclass.
     """
-
-    # The machine state, the sessions and `executed` are volatile (rule 8): a restart rebuilds them
-    # from the saved snapshot and the log.
-    machine_state: Any = None
-    sessions: Sessions = Sessions()
-    executed: int = 0
-    incarnation: int = 0
-    began: str = ""  # this incarnation's `Start.kind` (rule 19)
 
     fields_: ClassVar[tuple[str, ...]] = ()
     durable_: ClassVar[tuple[str, ...]] = ()
     defaults_: ClassVar[dict[str, Any]] = {}
     body_: ClassVar[dict[str, Any]]  # the class body, before slots replaced the defaults
-    _declared: ClassVar[dict[str, bool]] = dict.fromkeys(
-        ("machine_state", "sessions", "executed", "incarnation", "began"), False
-    )
+    _declared: ClassVar[dict[str, bool]] = {}  # the annotations below are not fields
     invariants_: ClassVar[tuple[tuple[str, Callable[[Any], bool]], ...]] = ()
     unsafe_: ClassVar[frozenset[str]] = frozenset()  # set only by concur.testing.unsafe (rule 6)
     _messages: ClassVar[dict[type, Callable[..., None]]] = {}
@@ -188,59 +165,28 @@ class Node(Slotted, Generic[P]):
     _from_child: ClassVar[dict[type, Callable[..., None]]] = {}
     _get_fields: "ClassVar[staticmethod[[Any], tuple[Any, ...]]]"
 
-    __init_subclass__: ClassVar[Any] = classmethod(_declare)  # Cython rejects a `def` of it
-
-    def __init__(
-        self,
-        id: str,
-        params: P,
-        config: Config,
-        machine: Any = None,
-        *,
-        durable: "dict[tuple[str, str], Any] | None" = None,
-        parent: "Node[Any] | None" = None,
-    ) -> None:
-        self.id = id
-        self.params = params
-        self.config = config
-        self.machine = machine
-        self._parent = parent
-        self._root: Node[Any] = parent._root if parent is not None else self
-        self._path = id.partition("/")[2]
-        self._children: dict[str, Node[Any]] = {}
-        if parent is None:
-            self._out: list[Effect] = []  # this step's effects, descendants' included
-            self._pending: list[tuple[Node[Any], Any, Any]] = []
-            self._dropped: list[str] = []
-            self._ahead = 0  # how many of them need not wait for this step's `Persist`
-            self._image: Map[tuple[str, str], Any] = Map(durable or {})
-        else:
-            self._pending = self._root._pending
-        self._failed = False
-        self._has_turn_end = TurnEnd in self._events
-        # Every step looks these up, which takes three times as long on the class.
-        self._handlers: dict[type, Callable[..., None]] = {
-            **dict.fromkeys(_EVENTS, type(self)._dispatch),
-            **self._messages,
-        }
-        self._persisted: tuple[tuple[str, Any], ...] = ()
-        self._inputs: Inputs = None if parent is None else parent._inputs  # type: ignore[assignment]
-        self._execute: Execute = Sessions.execute
-        self._parts: Parts | None = None
-        if parent is not None:
-            self._execute, self._parts = parent._execute, parent._parts
-        for field, default in self.defaults_.items():
-            setattr(self, field, default)
-        if machine is not None:
-            self.machine_state = machine.initial()
-        image = self._root._image
-        share = [field for field in self.durable_ if (self._path, field) in image]
-        for field in share:
-            setattr(self, field, image[self._path, field])
-        self._root._image = image.without((self._path, field) for field in share)
-        self._restored = bool(share)
-        self._persisted = self._durable()
-        """The durable fields as of the last step; replaying the journal must give these values."""
+    # `Node` provides these.
+    id: str
+    params: Any
+    config: Config
+    machine: Any
+    observe: Callable[..., None]
+    turn_end_due: Callable[..., bool]
+    _parent: "Node[Any] | None"
+    _path: str
+    _children: "dict[str, Node[Any]]"
+    _handlers: dict[type, Callable[..., None]]
+    _has_turn_end: bool
+    _persisted: tuple[tuple[str, Any], ...]  # the durable fields as of the last step
+    _inputs: Inputs
+    _execute: Execute
+    _parts: Parts | None
+    _failed: bool
+    _out: list[Effect]  # this step's effects, descendants' included
+    _ahead: int  # how many of them need not wait for this step's `Persist`
+    _pending: "list[tuple[Node[Any], Any, Any]]"
+    _dropped: list[str]
+    _image: Map[tuple[str, str], Any]
 
     # --- steps ------------------------------------------------------------------------------------
 
@@ -334,6 +280,17 @@ class Node(Slotted, Generic[P]):
         self._persisted = tuple(persisted)
         return changes
 
+    def _has_rebound(self) -> bool:
+        """Return whether this step has rebound a durable field of this node or a descendant."""
+        for field, value in self._persisted:
+            if getattr(self, field) is not value:
+                return True
+        if self._children:
+            for child in self._children.values():
+                if child._has_rebound():
+                    return True
+        return False
+
     def _cascade(self) -> None:
         """Handle messages to self (rule 15) and child events (rule 16) within the same step."""
         pending = self._pending
@@ -352,10 +309,6 @@ class Node(Slotted, Generic[P]):
         if pending:
             raise RuntimeError(f"{self.id}: over {STEP_CASCADE_MAX} messages to itself in a step")
 
-    def turn_end_due(self) -> bool:
-        """Return False only if `TurnEnd` would have no effect here, so that drivers may skip it."""
-        return True
-
     def needs_turn_end(self) -> bool:
         """Return whether the driver must deliver `TurnEnd` now, for this node or a descendant."""
         if self._has_turn_end and self.turn_end_due():
@@ -364,6 +317,11 @@ class Node(Slotted, Generic[P]):
             if child.needs_turn_end():
                 return True
         return False
+
+    @property
+    def wants_turn_end(self) -> bool:
+        """Whether this node or a descendant has a handler for `TurnEnd`."""
+        return TurnEnd in self._events or any(c.wants_turn_end for c in self._children.values())
 
     def _dispatch(self, source: str, event: Event) -> None:
         kind = type(event)
@@ -403,6 +361,184 @@ class Node(Slotted, Generic[P]):
                 else:  # a child's peers have the child's own path
                     child._dispatch("", kind(f"{event.peer}/{name}"))  # type: ignore[union-attr]
 
+    # --- structure --------------------------------------------------------------------------------
+
+    def descendant_at(self, path: str) -> "Node[Any] | None":
+        """Return the descendant at `path` ("" is this node), or None if there is none."""
+        node: Any = self
+        if path:
+            for name in path.split("/"):
+                node = node._children.get(name) if node is not None else None
+        return node  # type: ignore[no-any-return]
+
+    def with_descendants(self) -> "list[Node[Any]]":
+        """Return this node and all its descendants, parents first."""
+        found: list[Any] = [self]
+        for child in self._children.values():
+            found += child.with_descendants()
+        return found
+
+    @classmethod
+    def has_handler(cls, kind: type) -> bool:
+        """Return whether this role has a handler for a message or event class."""
+        return kind in cls._messages or kind in cls._events
+
+    # --- state ------------------------------------------------------------------------------------
+
+    def snapshot(self) -> tuple[Any, ...]:
+        """Return the whole state as a hashable tuple of references; nothing is copied (rule 3)."""
+        children = tuple(
+            (name, type(child), child.params, child.machine, child.snapshot())
+            for name, child in self._children.items()
+        )
+        return self._get_fields(self), children, self._image if self._parent is None else None
+
+    def restore(self, snapshot: tuple[Any, ...]) -> None:
+        """Return to a state that `snapshot` took of a node with the same id and parameters."""
+        values, children, image = snapshot
+        for field, value in zip(self.fields_, values, strict=True):
+            setattr(self, field, value)
+        self._persisted = self._durable()
+        if self._parent is None:
+            self._out.clear()
+            self._pending.clear()
+            self._dropped.clear()
+            self._ahead = 0
+            self._failed = False
+            self._image = Map()  # so that the children created below take nothing from it
+        self._children = {}
+        for name, role, params, machine, below in children:
+            address = f"{self.id}/{name}"
+            child = role(address, params, self.config.below(name), machine, parent=self)
+            child.restore(below)
+            self._children[name] = child
+        if self._parent is None:
+            self._image = Map() if image is None else image  # only a root has one
+
+    def clone(self) -> Self:
+        """Return an independent node in the same state."""
+        role: Callable[..., Self] = type(self)
+        twin = role(self.id, self.params, self.config, self.machine)
+        twin.restore(self.snapshot())
+        return twin
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Copy and pickle a node as `clone` does."""
+        return type(self), (self.id, self.params, self.config, self.machine), self.snapshot()
+
+    def __setstate__(self, snapshot: tuple[Any, ...]) -> None:
+        self.restore(snapshot)
+
+    def persisted(self) -> dict[tuple[str, str], Any]:
+        """Return all durable fields by (path, field), as replaying the journal must give them."""
+        return {key: value for key, value in self._image.items() if key[1]} | {
+            (node._path, field): getattr(node, field)
+            for node in self.with_descendants()
+            for field in node.durable_
+        }
+
+    def state(self) -> dict[str, Any]:
+        """Return the fields by name."""
+        return {field: getattr(self, field) for field in self.fields_}
+
+    def broken_invariants(self) -> list[str]:
+        """Return the names of the invariants that this node or a descendant violates."""
+        broken = []
+        for name, holds in self.invariants_:  # runs after every step; a comprehension is slower
+            if not holds(self):
+                broken.append(name)
+        for child in self._children.values():
+            broken += child.broken_invariants()
+        return broken
+
+
+class Node(Steppable, Generic[P]):
+    """The base class of all roles, with the methods that their handlers call.
+
+    Declare fields by annotation, with `durable` for those that survive a crash, and mark handlers
+    with `on`. A driver creates the nodes, and steps them through the private base class.
+
+    Parameters
+    ----------
+    id : str
+        The node's address, such as "r1".
+    params : Protocol
+        The protocol, with its parameters.
+    config : Config
+        The ids of all nodes.
+    machine : Machine, optional
+        The replicated state machine.
+    durable : dict, optional
+        What survived a crash: journalled values by (path, field), and each descendant's snapshot by
+            (path, ""). Every node takes its own entries when it is created.
+    parent : Node, optional
+        Set by `child`.
+    """
+
+    # The machine state, the sessions and `executed` are volatile (rule 8): a restart rebuilds them
+    # from the saved snapshot and the log.
+    machine_state: Any = None
+    sessions: Sessions = Sessions()
+    executed: int = 0
+    incarnation: int = 0
+    began: str = ""  # this incarnation's `Start.kind` (rule 19)
+
+    _declared: ClassVar[dict[str, bool]] = dict.fromkeys(
+        ("machine_state", "sessions", "executed", "incarnation", "began"), False
+    )
+    __init_subclass__: ClassVar[Any] = classmethod(_declare)  # Cython rejects a `def` of it
+
+    def __init__(
+        self,
+        id: str,
+        params: P,
+        config: Config,
+        machine: Any = None,
+        *,
+        durable: "dict[tuple[str, str], Any] | None" = None,
+        parent: "Node[Any] | None" = None,
+    ) -> None:
+        self.id = id
+        self.params: P = params
+        self.config = config
+        self.machine = machine
+        self._parent = parent
+        self._root: Node[Any] = parent._root if parent is not None else self
+        self._path = id.partition("/")[2]
+        self._children = {}
+        if parent is None:
+            self._out = []
+            self._pending = []
+            self._dropped = []
+            self._ahead = 0
+            self._image = Map(durable or {})
+        else:
+            self._pending = self._root._pending
+        self._failed = False
+        self._has_turn_end = TurnEnd in self._events
+        # Every step looks these up, which takes three times as long on the class.
+        self._handlers = {
+            **dict.fromkeys(_EVENTS, type(self)._dispatch),
+            **self._messages,
+        }
+        self._persisted = ()
+        self._inputs = None if parent is None else parent._inputs  # type: ignore[assignment]
+        self._execute = Sessions.execute
+        self._parts = None
+        if parent is not None:
+            self._execute, self._parts = parent._execute, parent._parts
+        for field, default in self.defaults_.items():
+            setattr(self, field, default)
+        if machine is not None:
+            self.machine_state = machine.initial()
+        image = self._root._image
+        share = [field for field in self.durable_ if (self._path, field) in image]
+        for field in share:
+            setattr(self, field, image[self._path, field])
+        self._root._image = image.without((self._path, field) for field in share)
+        self._restored = bool(share)
+        self._persisted = self._durable()
+
     # --- effects ----------------------------------------------------------------------------------
 
     def release(self) -> None:
@@ -415,17 +551,6 @@ class Node(Slotted, Generic[P]):
         root = self._root
         if not root._dropped and not root._has_rebound():
             root._ahead = len(root._out)
-
-    def _has_rebound(self) -> bool:
-        """Return whether this step has rebound a durable field of this node or a descendant."""
-        for field, value in self._persisted:
-            if getattr(self, field) is not value:
-                return True
-        if self._children:
-            for child in self._children.values():
-                if child._has_rebound():
-                    return True
-        return False
 
     def send(self, to: str, message: Message) -> None:
         """Send `message` to the address `to`. A message to self is handled at the end of this
@@ -617,87 +742,11 @@ class Node(Slotted, Generic[P]):
         """
         self._dispatch("", Invoke(op, body))
 
-    def descendant_at(self, path: str) -> "Node[Any] | None":
-        """Return the descendant at `path` ("" is this node), or None if there is none."""
-        node: Node[Any] | None = self
-        if path:
-            for name in path.split("/"):
-                node = node._children.get(name) if node is not None else None
-        return node
+    # --- hooks that a role may override -----------------------------------------------------------
 
-    def with_descendants(self) -> "list[Node[Any]]":
-        """Return this node and all its descendants, parents first."""
-        found: list[Node[Any]] = [self]
-        for child in self._children.values():
-            found += child.with_descendants()
-        return found
-
-    @classmethod
-    def has_handler(cls, kind: type) -> bool:
-        """Return whether this role has a handler for a message or event class."""
-        return kind in cls._messages or kind in cls._events
-
-    # --- state --------------------------------------------------------------------------------
-
-    def snapshot(self) -> tuple[Any, ...]:
-        """Return the whole state as a hashable tuple of references; nothing is copied (rule 3)."""
-        children = tuple(
-            (name, type(child), child.params, child.machine, child.snapshot())
-            for name, child in self._children.items()
-        )
-        return self._get_fields(self), children, self._image if self._parent is None else None
-
-    def restore(self, snapshot: tuple[Any, ...]) -> None:
-        """Return to a state that `snapshot` took of a node with the same id and parameters."""
-        values, children, image = snapshot
-        for field, value in zip(self.fields_, values, strict=True):
-            setattr(self, field, value)
-        self._persisted = self._durable()
-        if self._parent is None:
-            self._out.clear()
-            self._pending.clear()
-            self._dropped.clear()
-            self._ahead = 0
-            self._failed = False
-            self._image = Map()  # so that the children created below take nothing from it
-        self._children = {}
-        for name, role, params, machine, below in children:
-            address = f"{self.id}/{name}"
-            child = role(address, params, self.config.below(name), machine, parent=self)
-            child.restore(below)
-            self._children[name] = child
-        if self._parent is None:
-            self._image = Map() if image is None else image  # only a root has one
-
-    def clone(self) -> Self:
-        """Return an independent node in the same state."""
-        twin = type(self)(self.id, self.params, self.config, self.machine)
-        twin.restore(self.snapshot())
-        return twin
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        """Copy and pickle a node as `clone` does."""
-        return type(self), (self.id, self.params, self.config, self.machine), self.snapshot()
-
-    def __setstate__(self, snapshot: tuple[Any, ...]) -> None:
-        self.restore(snapshot)
-
-    def persisted(self) -> dict[tuple[str, str], Any]:
-        """Return all durable fields by (path, field), as replaying the journal must give them."""
-        return {key: value for key, value in self._image.items() if key[1]} | {
-            (node._path, field): getattr(node, field)
-            for node in self.with_descendants()
-            for field in node.durable_
-        }
-
-    def state(self) -> dict[str, Any]:
-        """Return the fields by name."""
-        return {field: getattr(self, field) for field in self.fields_}
-
-    @property
-    def wants_turn_end(self) -> bool:
-        """Whether this node or a descendant has a handler for `TurnEnd`."""
-        return TurnEnd in self._events or any(c.wants_turn_end for c in self._children.values())
+    def turn_end_due(self) -> bool:
+        """Return False only if `TurnEnd` would have no effect here, so that drivers may skip it."""
+        return True
 
     def replica_status(self) -> ReplicaStatus:
         """Return what drivers and operators need to know about this replica.
@@ -731,16 +780,6 @@ class Node(Slotted, Generic[P]):
         checks `leader_completeness`.
         """
         return None
-
-    def broken_invariants(self) -> list[str]:
-        """Return the names of the invariants that this node or a descendant violates."""
-        broken = []
-        for name, holds in self.invariants_:  # runs after every step; a comprehension is slower
-            if not holds(self):
-                broken.append(name)
-        for child in self._children.values():
-            broken += child.broken_invariants()
-        return broken
 
 
 def change_of(path: str, field: str, old: Any, new: Any) -> Change | None:

@@ -15,6 +15,8 @@ from concur.messages import Command
 from concur.status import LEADER
 from concur.values import Map
 
+__all__ = ["Agreement", "Broken", "LeaderUniqueness", "Property", "Violation"]
+
 WINDOW_MAX = 100_000
 """`Agreement` remembers this many slots below the highest, which bounds the memory of a long
 run.

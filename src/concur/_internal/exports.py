@@ -33,7 +33,7 @@ class LazyPackage(ModuleType):
         if home.__name__ == submodule:
             # The function hides its module. Sharing the namespace keeps `campaign.Run` working.
             vars(home).update(vars(value))
-            value.__dict__ = vars(home)
+            value.__dict__ = vars(home)  # type: ignore[misc]
         return value
 
     def __setattr__(self, name: str, value: Any) -> None:

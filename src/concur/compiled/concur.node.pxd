@@ -5,9 +5,9 @@ from libc.math cimport rint
 from concur._internal.slots cimport Slotted
 from concur.values cimport Map
 
-cdef class Node(Slotted):
+cdef class Steppable(Slotted):
     # No __dict__ here: the interpreter is quickest with the one that it gives to subclasses.
-    cdef readonly Node _root, _parent
+    cdef readonly Steppable _root, _parent
     cdef readonly dict _children
     cdef readonly object _path
     cdef dict _handlers
@@ -17,17 +17,19 @@ cdef class Node(Slotted):
     cdef Py_ssize_t _ahead
     cdef bint _failed, _has_turn_end
 
-    @cython.locals(node=Node)
+    @cython.locals(node=Steppable)
     cpdef list deliver(self, source, what, path=*)
     cdef tuple _durable(self)
-    @cython.locals(node=Node)
+    @cython.locals(node=Steppable)
     cdef list _changes(self)
     @cython.locals(at=Py_ssize_t)
     cdef list _own_changes(self)
-    @cython.locals(child=Node)
+    @cython.locals(child=Steppable)
     cdef bint _has_rebound(self) except -1
-    @cython.locals(child=Node)
+    @cython.locals(child=Steppable)
     cpdef bint needs_turn_end(self) except -1
+
+cdef class Node(Steppable):
     cdef _report(self, effect)
 
 cpdef change_of(path, field, old, new)

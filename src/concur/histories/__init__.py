@@ -7,11 +7,6 @@ operations, and `assert_consistent` does both in a test. See docs/check.md.
 `check_transactions` and `isolation_levels` check transactions. See docs/guides/transactions.md.
 """
 
-import concur
 from concur._internal.exports import export_lazily
-from concur.histories.history import hooks
 
 export_lazily(__name__)
-hooks.recorder = lambda model: concur.histories.Recorder(model)
-hooks.encode_events = lambda events: concur.histories.encode_events(events)
-hooks.write_jsonl = lambda history, path: concur.histories.write_jsonl(history, path)

@@ -13,7 +13,7 @@ from concur.histories.formats import (
     write_history as write_history,
     write_jsonl as write_jsonl,
 )
-from concur.histories.formats.jsonl import encode_events  # noqa: F401
+from concur.histories.formats.jsonl import encode_events as encode_events
 from concur.histories.history import (
     CompletionType as CompletionType,
     Event as Event,

@@ -5,12 +5,13 @@ keeps recording cheap and gives the garbage collector few objects to traverse.
 """
 
 from array import array
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Literal, Self
 
 import msgspec
 
+from concur import histories  # lazy: its recorder and file formats build on this module
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -107,21 +108,6 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
     return_index: int | None
 
 
-class Hooks:
-    """The implementations of `History.record`, `History.digest` and `History.write_jsonl`.
-
-    They live in the recorder and the file formats, which are built on this module. The package's
-    `__init__` installs them, so that this module depends on neither.
-    """
-
-    recorder: Callable[[str], "Recorder"]
-    encode_events: Callable[[Iterable[Event]], Iterator[bytes]]
-    write_jsonl: Callable[["History", str], None]
-
-
-hooks = Hooks()
-
-
 class History:
     """An append-only record of operations, in the order in which their events happened.
 
@@ -175,7 +161,7 @@ class History:
     @staticmethod
     def record(model: str = "") -> "Recorder":
         """Return a `Recorder` for the model named `model`, to wrap the calls of your own client."""
-        return hooks.recorder(model)
+        return histories.Recorder(model)
 
     @classmethod
     def of(cls, operations: Iterable[Operation], model: str = "") -> Self:
@@ -333,13 +319,13 @@ class History:
     def digest(self) -> str:
         """Return a hash of the history's JSON lines file, as 32 hexadecimal digits."""
         digest = blake2b(digest_size=16)
-        for chunk in hooks.encode_events(self.events()):
+        for chunk in histories.encode_events(self.events()):
             digest.update(chunk)
         return digest.hexdigest()
 
     def write_jsonl(self, path: str) -> None:
         """Write the history to `path` as JSON lines, atomically. Raises BadInput on failure."""
-        hooks.write_jsonl(self, path)
+        histories.write_jsonl(self, path)
 
 
 def filled(history: History, events: Iterable[Event]) -> History:
