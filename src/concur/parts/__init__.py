@@ -31,3 +31,7 @@ conflicting commands. `admission` serves clients that run a protocol's rounds th
 
 Parts supply mechanics only. Each safety rule stays in its protocol.
 """
+
+from concur._internal.exports import export_lazily
+
+export_lazily(__name__)

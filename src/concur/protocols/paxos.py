@@ -74,6 +74,8 @@ from concur.parts.admission import set_retry_timer
 from concur.quorums import majority
 from concur.values import Map, Set
 
+__all__ = ["Paxos"]
+
 Ballot = tuple[Count, str]
 """(round, proposer id). Ballots are totally ordered, and each belongs to one proposer."""
 
