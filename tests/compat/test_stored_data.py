@@ -9,8 +9,12 @@ from pathlib import Path
 import pytest
 import redis
 
+from concur import embed, honu
+from concur.crdts import Counter
 from tests.cli.helpers import concur
 from tests.cli.test_up import up
+from tests.compat.bank import Bank
+from tests.honu.helpers import ENGINES
 
 DATA = Path(__file__).with_name("data")
 
@@ -32,6 +36,12 @@ def test_a_counterexample_is_still_replayed():
     assert "BROKEN agreement" in done.stdout
 
 
+def unpacked(name, folder):
+    with tarfile.open(DATA / name) as archive:
+        archive.extractall(folder, filter="data")
+    return folder / "data"
+
+
 def free_ports(count):
     with ExitStack() as stack:
         held = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
@@ -49,9 +59,8 @@ def set_keys(file, values):
 @pytest.mark.parametrize("protocol", ["raft", "multi-paxos"])
 def test_cluster_storage_opens_whole(protocol, tmp_path):
     """The stored nodes hold k0 to k699 in a snapshot, and k700 to k999 in the journal."""
-    with tarfile.open(DATA / f"cluster-{protocol}.tar.gz") as archive:
-        archive.extractall(tmp_path, filter="data")
-    directory, nodes, ports = tmp_path / "data", ("r1", "r2", "r3"), free_ports(9)
+    directory = unpacked(f"cluster-{protocol}.tar.gz", tmp_path)
+    nodes, ports = ("r1", "r2", "r3"), free_ports(9)
     gateways, admins, peers = ports[:3], ports[3:6], dict(zip(nodes, ports[6:], strict=True))
     for node, gateway, admin in zip(nodes, gateways, admins, strict=True):
         listeners = {**peers, "redis": gateway, "admin": admin}
@@ -64,3 +73,54 @@ def test_cluster_storage_opens_whole(protocol, tmp_path):
             with redis.Redis("127.0.0.1", port) as client:
                 values = client.mget([f"k{i}" for i in range(1000)])
             assert values == [b"v%d" % i for i in range(1000)]
+
+
+def assert_redis_data_of_0_2(port):
+    script = "return redis.call('hget', KEYS[1], 'f3')"
+    with redis.Redis("127.0.0.1", port) as client:
+        assert client.mget([f"k{i}" for i in range(60)]) == [b"v%d" % i for i in range(60)]
+        assert client.hgetall("hash") == {b"f%d" % i: b"%d" % i for i in range(60)}
+        assert client.lrange("list", 0, -1) == [b"%d" % i for i in range(60)]
+        assert client.ttl("expires") > 86400
+        assert client.evalsha(client.register_script(script).sha, 1, "hash") == b"3"
+    with redis.Redis("127.0.0.1", port, db=3) as client:
+        assert client.get("k0") == b"in database 3"
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("processes")
+@pytest.mark.parametrize("protocol", ["raft", "epaxos", "zab", "craq", "virtual-log"])
+def test_a_cluster_of_0_2_opens_whole(protocol, tmp_path):
+    """It has 40 rounds of writes before a snapshot (or a switch of protocols), and 20 after it."""
+    directory = unpacked(f"75eacb2-{protocol}.tar.xz", tmp_path)
+    with up(protocol, "--dir", str(directory), "--new-ports") as cluster:
+        assert_redis_data_of_0_2(cluster.port)
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("processes")
+def test_a_backup_of_0_2_is_restored_whole(tmp_path):
+    backup, nodes = unpacked("75eacb2-backup.tar.xz", tmp_path) / "redis.backup", tmp_path / "nodes"
+    done = concur("restore", str(backup), "--dir", str(nodes))
+    assert done.exit_code == 0, done.output
+    with up("raft", "--dir", str(nodes), "--new-ports") as cluster:
+        assert_redis_data_of_0_2(cluster.port)
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_honu_store_of_0_2_opens_whole(engine, tmp_path):
+    with honu.open(unpacked(f"75eacb2-honu-{engine}.tar.xz", tmp_path), name="paris") as db:
+        assert (len(list(db.iter("k"))), db.get("k1"), db.get("k2")) == (49, b"newer", None)
+        assert db.get_at("k1", db.history("k1")[1].version) == b"v1"
+        assert db.namespace("other").get("k1") == b"elsewhere"
+        assert db.get_crdt("counts/visits", Counter()).value == 7
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("processes")
+def test_an_embedded_node_of_0_2_opens_whole(tmp_path):
+    directory = unpacked("75eacb2-embedded.tar.xz", tmp_path)
+    with embed(directory=directory, objects={"bank": Bank}) as node:
+        assert node.dict("config")["limits"] == {"sizes": [1, 2.5, None]}
+        assert (node.counter("starts").add(0), node.queue("jobs").size()) == (41, 1)
+        assert node["bank"].deposit("ann", 0) == 5
