@@ -79,22 +79,26 @@ nav:
       - Node contract: contract.md
       - Benchmarks: benchmarks.md
       - Glossary: reference/glossary.md
+      - Compatibility: reference/compatibility.md
       - Python API:
           - reference/api/core.md
-          - reference/api/values.md
-          - reference/api/parts.md
+          - reference/api/errors.md
           - reference/api/protocols.md
           - reference/api/machines.md
           - reference/api/simulate.md
-          - reference/api/verify.md
-          - reference/api/histories.md
-          - reference/api/testing.md
+          - reference/api/faults.md
+          - reference/api/workloads.md
+          - reference/api/comparison.md
+          - reference/api/search.md
           - reference/api/clients.md
           - reference/api/embed.md
-          - reference/api/coordination.md
-          - reference/api/recipes.md
-          - reference/api/objects.md
           - reference/api/honu.md
+          - reference/api/histories.md
+          - reference/api/verify.md
+          - reference/api/testing.md
+          - reference/api/parts.md
+          - reference/api/values.md
+          - reference/api/properties.md
   - Explanation:
       - Which protocol wins: explanation/which-protocol.md
       - Paxos, Raft and VR: explanation/paxos-raft-vr.md

@@ -23,8 +23,7 @@ from typing import Any
 
 import psycopg
 
-from concur.histories import History, Recorder, isolation_levels
-from concur.histories.record import TransactionRecording
+from concur.histories import History, Recorder, TransactionRecording, isolation_levels
 
 LEVELS = ("READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE")
 ABORTS = (psycopg.errors.SerializationFailure, psycopg.errors.DeadlockDetected)

@@ -11,13 +11,11 @@ safely, which is the natural first extension of this file.
 
 from collections.abc import Iterable
 
-from concur import Map, Role, Tags, parameter
+from concur import Map, Node, Role, Tags, durable, invariant, on, parameter, seconds
 from concur.effects import SnapshotSaved, Start, Timer
 from concur.logs import Log
 from concur.messages import Command, Message
-from concur.node import Node, durable, invariant, on, seconds
-from concur.parts.client import Client, NotLeader, Overloaded, Reply, Request
-from concur.parts.parameters import LogProtocol
+from concur.parts import Client, LogProtocol, NotLeader, Overloaded, Reply, Request
 
 
 class Append(Message, frozen=True):

@@ -12,7 +12,7 @@ import asyncio
 from contextlib import suppress
 
 import concur
-from concur.embedded.handle import AsyncNode
+from concur.embedded import AsyncNode
 
 
 def factors(number: int) -> list[int]:
