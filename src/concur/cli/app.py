@@ -172,7 +172,9 @@ class Commands(Group):
     def invoke(self, ctx: Any) -> Any:
         try:
             return super().invoke(ctx)
-        except (KeyboardInterrupt, typer.Abort):
+        except (KeyboardInterrupt, Exception) as error:
+            if not _is_interruption(error):
+                raise
             print("concur: stopped", file=sys.stderr)
             return INTERRUPTED
 
@@ -187,6 +189,15 @@ class Commands(Group):
         if extra.get("standalone_mode", True):
             sys.exit(status or 0)
         return status
+
+
+def _is_interruption(error: BaseException | None) -> bool:
+    """Return whether `error` is Ctrl-C, or what a library made of it, such as an ImportError."""
+    while error is not None and not isinstance(error, BadInput | typer.Exit):
+        if isinstance(error, KeyboardInterrupt | typer.Abort):
+            return True
+        error = error.__cause__ or error.__context__
+    return False
 
 
 @contextmanager
