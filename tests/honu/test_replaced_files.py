@@ -10,6 +10,7 @@ from contextlib import closing
 import pytest
 
 from concur import honu
+from concur.honu import directory
 from concur.honu.directory import USED
 from concur.honu.engines import engine_class
 from concur.protocols.honu.records import qualify
@@ -125,6 +126,20 @@ def test_housekeeping_does_not_stop_writes(open_db, tmp_path, engine):
         (path / USED).unlink()
         db.put("cleaned", b"1")
     assert len(dict(open_db().iter())) == 2
+
+
+@pytest.mark.parametrize("copy_out", [shutil.copy, shutil.copy2])
+@pytest.mark.parametrize("copy_back", [shutil.copy, shutil.copy2])
+def test_a_copy_from_the_same_open_stops_writes(db, tmp_path, monkeypatch, copy_out, copy_back):
+    monkeypatch.setattr(directory, "TOKEN_S", 0)
+    path, copy = tmp_path / "data", tmp_path / "copy"
+    db.put("k", b"1")
+    shutil.copytree(path, copy, copy_function=copy_out)
+    db.put("k", b"2")
+    contents(copy)  # sets the times of the last access
+    shutil.copytree(copy, path, copy_function=copy_back, dirs_exist_ok=True)
+    with pytest.raises(honu.StorageError, match="removed or replaced"):
+        db.put("k", b"3")
 
 
 def test_a_copy_that_replaces_files_by_renaming_stops_writes(open_db, tmp_path):

@@ -12,8 +12,10 @@ its owner may have opened it to others on purpose.
 import fcntl
 import os
 import shutil
+import threading
 from contextlib import suppress
 from pathlib import Path
+from time import monotonic
 
 import msgspec
 
@@ -28,8 +30,10 @@ DRAFT = "honu.json.new"
 PARTIAL = "honu.json.partial"
 ENGINE = "engine"
 USED = "honu.used"
-"""Each `open` writes a random token to this file, so that a copy over it is noticed. The identity
-of the files follows it, so that a copy elsewhere is noticed before the engine reads it."""
+"""Writes keep replacing a random token in this file, so that a copy over it is noticed. The
+identity of the files follows it, so that a copy elsewhere is noticed before the engine reads it."""
+TOKEN_S = 0.001
+"""Writes share a token for this long, since replacing it takes three system calls."""
 UNCHECKED = "unchecked"
 """An operator creates this file in the engine's directory to open a copy without the audit."""
 IGNORED = {"lost+found", ".DS_Store", USED}
@@ -155,40 +159,55 @@ class Guard:
         self._lost = False
         self.files = directory.identify(engine)
         used = directory.path / USED
-        self._root, self._token = directory.descriptor, None
-        with suppress(OSError):  # on a full disk, only the file's time tells
-            used.touch(0o600)
-            with used.open("r+b") as file:
-                file.write(token := os.urandom(8).hex().encode() + self.files)
-            self._token = token
+        self._root, self._lock, self._renew_at = directory.descriptor, threading.RLock(), 0.0
         data = self._engine_path / LASTING_FILES.get(engine, "")
         self._descriptors: list[int] = []
+        with suppress(OSError):  # on a full disk, only the times of a file tell
+            self._descriptors.append(os.open(used, os.O_RDWR | os.O_CREAT, 0o600))
         try:
-            for path in (used, data, self._engine_path):
+            for path in (used, data, self._engine_path)[len(self._descriptors) :]:
                 found = path if path.exists() else directory.path / MANIFEST
                 self._descriptors.append(os.open(found, os.O_RDONLY))
+            self._used, self._data, self.folder = self._descriptors
+            self._token = os.pread(self._used, 64, 0)
+            self._renew()
         except BaseException:
             self.close()
             raise
-        self._used, self._data, self.folder = self._descriptors
-        self._used_ns = os.fstat(self._used).st_mtime_ns
 
-    def is_lost(self) -> bool:
-        """Return whether a write would miss the files that the next `open` reads."""
-        self._lost = self._lost or not os.fstat(self._data).st_nlink or self._was_copied_over()
-        return self._lost
+    def is_lost(self, writes: bool = False) -> bool:
+        """Return whether a write would miss the files that the next `open` reads.
 
-    def _was_copied_over(self) -> bool:
-        found = os.fstat(self._used)
+        With `writes`, the caller is about to commit, which makes all copies so far out of date.
+        """
+        with self._lock:
+            is_due = writes and monotonic() >= self._renew_at
+            self._lost = (
+                self._lost or not os.fstat(self._data).st_nlink or self._was_copied_over(is_due)
+            )
+            if is_due and not self._lost:
+                self._renew()
+                self._renew_at = monotonic() + TOKEN_S
+            return self._lost
+
+    def _renew(self) -> None:
+        token = os.urandom(8).hex().encode() + self.files
+        with suppress(OSError):
+            written = os.pwrite(self._used, token, 0)
+            self._token = token[:written] + self._token[written:]
+        self._seen = os.fstat(self._used)
+
+    def _was_copied_over(self, reads_token: bool) -> bool:
+        found, seen = os.fstat(self._used), self._seen
         if not found.st_nlink:  # rsync replaces a file, and does not write into it
             return os.access(USED, os.F_OK, dir_fd=self._root)
-        if found.st_mtime_ns == self._used_ns:
+        if found.st_ctime_ns == seen.st_ctime_ns and not reads_token:
             return False
-        # `touch` also sets the time of the last access, and a write does not.
-        if found.st_atime_ns < found.st_mtime_ns or os.pread(self._used, 64, 0) != self._token:
-            return True
-        self._used_ns = found.st_mtime_ns
-        return False
+        self._seen = found
+        # `touch` also sets the time of the last access, and a write does not. A copy that sets
+        # both times looks like `touch` or `chmod`, and only its token tells.
+        is_written = found.st_mtime_ns != seen.st_mtime_ns and found.st_atime_ns < found.st_mtime_ns
+        return is_written or os.pread(self._used, 64, 0) != self._token
 
     def error(self) -> StorageError:
         return StorageError(

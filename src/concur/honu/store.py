@@ -243,7 +243,7 @@ class Store:
                 if self._seals and table.has_new_state:
                     table.seal_state((records or Records(table)).head)
                 stepped = Records(table).settings if self._has_writer and not records else None
-                if writes and self._guard and self._guard.is_lost():
+                if writes and self._guard and self._guard.is_lost(True):
                     raise self._guard.error()
                 engine.commit()
             except BaseException:
