@@ -11,10 +11,10 @@ from concur.honu.directory import UNCHECKED
 from concur.honu.engines import engine_class
 from concur.parts.engine import walk
 from concur.protocols.honu.records import Records, Settings, configure, qualify
-from tests.honu.helpers import ENGINES, replicate
+from tests.honu.helpers import ENGINES, replicate, run
 from tests.honu.test_replaced_files import contents, overlay
 
-TORN = r"^[^\n]*copied while it was being written[^\n]*`concur honu backup`$"
+TORN = r"^[^\n]*copied while it was being written[^\n]*`concur honu backup`[^\n]*unchecked[^\n]*$"
 
 
 def rows(db):
@@ -158,6 +158,30 @@ def test_a_mix_of_two_states_without_stamps_is_refused(tmp_path, engine):
         elif file.name == "data.sqlite":
             file.write_bytes(file.read_bytes()[:60] + bytes(4) + file.read_bytes()[64:])
     refuse(tmp_path / "mixed")
+
+
+@pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
+def test_a_lack_of_resources_is_not_called_damage(open_db, tmp_path, engine):
+    with open_db(engine=engine) as db:
+        db.put("k", b"1")
+    script = """
+        import resource
+        honu.open(sys.argv[1]).close()  # imports the engine
+        _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        for limit in range(4, 64):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+            try:
+                with honu.open(sys.argv[2]) as db:
+                    print(db.get("k"))
+                break
+            except honu.StorageError as error:
+                print(error)
+    """
+    copy = shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    *errors, value = run(script, tmp_path / "data", copy)
+    assert value == "b'1'"
+    assert errors
+    assert all("try again" in each for each in errors), errors
 
 
 def test_a_copy_whose_feed_has_wrapped_opens(tmp_path):

@@ -14,6 +14,7 @@ import msgspec
 from concur.errors import BadInput
 from concur.honu.directory import UNCHECKED, torn
 from concur.honu.engines import BUILT_IN, Engine
+from concur.honu.engines.base import is_damage
 from concur.honu.errors import StorageError
 from concur.honu.seals import SEAL, STATE, UNSEALED_BYTES_MAX, checksum
 from concur.parts.engine import MemoryTable, Table, walk
@@ -44,7 +45,7 @@ def audit(kind: type[Engine], directory: Path) -> None:
                 for problem in _problems(Records(table)):
                     raise torn(directory, problem)
     except StorageError as error:
-        if error.__cause__ is None or isinstance(error.__cause__, OSError):
+        if error.__cause__ is None or not is_damage(error.__cause__):
             raise
         raise torn(directory, str(error.__cause__)) from error
     except (BadInput, IndexError, TypeError, ValueError) as error:

@@ -249,7 +249,8 @@ def torn(path: Path, evidence: str) -> StorageError:
     return StorageError(
         f"{path}: is damaged, mixes two states, or was copied while it was being written "
         f"({' '.join(evidence.split())}); restore another copy, and take copies with `db.backup` "
-        "or `concur honu backup`"
+        "or `concur honu backup`. To salvage values, which may be wrong, create the file "
+        f"{ENGINE}/{UNCHECKED} in a copy of it, and open that without `listen` and `peers`"
     )
 
 

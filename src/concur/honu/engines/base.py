@@ -18,6 +18,8 @@ _DAMAGE = re.compile(
     r"malformed|not a database|Corruption:|MDB_(CORRUPTED|INVALID|PAGE_NOTFOUND)|was truncated"
 )
 """How SQLite, RocksDB, LMDB and msgspec describe damaged data."""
+_NO_ACCESS = re.compile(r"Too many open files|Permission denied")
+"""RocksDB also reports corruption if it cannot open a table."""
 
 
 class Snapshot(Protocol):
@@ -106,10 +108,18 @@ class Engine(ABC):
         return "read_snapshot" in next(vars(k) for k in type(self).__mro__ if reads & set(vars(k)))
 
 
+def is_damage(error: BaseException) -> bool:
+    """Return whether a library's `error` is about the data, and not about access or resources."""
+    text = str(error)
+    return not (isinstance(error, OSError) or _NO_ACCESS.search(text)) and bool(
+        _DAMAGE.search(text)
+    )
+
+
 def failure(directory: Path, error: BaseException) -> StorageError:
     """Return the StorageError that reports the underlying library's `error`."""
     advice = "Check that the disk is writable and not full, then try again or reopen the database"
-    if not isinstance(error, OSError) and _DAMAGE.search(str(error)):
+    if is_damage(error):
         advice = "The files are damaged: restore a backup, or start again in an empty directory"
     return StorageError(f"{directory}: {error}. {advice}")
 

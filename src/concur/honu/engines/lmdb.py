@@ -185,7 +185,9 @@ class LMDB(Engine):
                 _require_all_pages(file, environment)
                 with environment.begin() as transaction:
                     yield _Reader(directory, transaction)
-        except (lmdb.Error, VerifyError, struct.error) as error:
+        except (VerifyError, struct.error) as error:
+            raise torn(directory, str(error)) from None
+        except lmdb.Error as error:
             raise failure(directory, error) from error
 
     def get(self, key: bytes) -> bytes | None:
