@@ -3,12 +3,15 @@
 import shutil
 import tarfile
 from pathlib import Path
+from zlib import crc32
 
 import pytest
 
 from concur import crdts, honu
 from concur.honu.replication.network import Network
+from concur.protocols.honu.records import Records
 from tests.honu.helpers import DEADLINE_S, ENGINES
+from tests.honu.sites import until
 
 
 @pytest.mark.parametrize("engine", ENGINES)
@@ -59,11 +62,29 @@ def test_stored_sites_replicate_again_under_one_identity(tmp_path, monkeypatch, 
             assert (db.get("deleted"), db.get_crdt("hits", crdts.Counter()).value) == (None, 4)
             assert [peer.state for peer in db.status().peers].count("removed") == 1
             assert db._store.read(lambda records: records.state.is_upgraded)
+        until(lambda: a._store.read(Records.roots) == b._store.read(Records.roots) != ())
+
+
+@pytest.mark.parametrize("site", ["a", "b"], ids=["sqlite", "lmdb"])
+def test_stored_seals_and_hash_trees_are_what_this_release_computes(tmp_path, site):
+    with tarfile.open(Path(__file__).with_name("data") / "honu-2.tar.gz") as archive:
+        archive.extractall(tmp_path, filter="data")
+
+    def check(records):
+        assert records.table.get(b"~d\0large") == crc32(records.table.get(b"d\0large")).to_bytes(4)
+        stored = records.roots()
+        records.rebuild_trees()
+        while records.summarise():
+            pass
+        assert records.roots() == stored != ()
+
+    with honu.open(tmp_path / site) as db:  # the audit checks every seal
+        db._store.write(check)
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
 def test_stored_stamps_and_positions_are_still_understood(tmp_path, engine):
-    with tarfile.open(Path(__file__).with_name("data") / "honu-2-stamps.tar.gz") as archive:
+    with tarfile.open(Path(__file__).with_name("data") / "honu-2.tar.gz") as archive:
         archive.extractall(tmp_path, filter="data")
     for state in ("crashed", "closed"):
         shutil.copytree(tmp_path / engine / state, tmp_path / "mixed", dirs_exist_ok=True)

@@ -143,10 +143,10 @@ def test_a_migration_reaches_the_tree_where_an_earlier_release_finds_it(tmp_path
 
 
 def test_a_stored_journal_is_still_read(tmp_path):
-    with tarfile.open(ARCHIVES / "honu-2-journal.tar.gz") as archive:
+    with tarfile.open(ARCHIVES / "honu-2.tar.gz") as archive:
         archive.extractall(tmp_path, filter="data")
     for _ in range(2):  # closing folds it
-        with honu.open(tmp_path / "crashed", maintenance_interval_s=None) as db:
+        with honu.open(tmp_path / "journal", maintenance_interval_s=None) as db:
             assert dict(db.iter()) == {"ann": b"90", "bob": b"110", "large": bytes(5000)}
             new, old = db.history("ann")
             assert (new.version.batch, old.value) == (db.history("bob")[0].version.batch, b"100")
