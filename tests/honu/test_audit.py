@@ -137,19 +137,20 @@ def test_a_rocksdb_copy_that_missed_a_flush_is_refused(open_db, tmp_path):
         log.unlink()
     refuse(copy)
     db._store.engine._database.flush()
-    ignore = shutil.ignore_patterns("*.sst")
-    refuse(shutil.copytree(tmp_path / "data", tmp_path / "table", ignore=ignore))
+    for name, missing in (("table", "*.sst"), ("manifest", "MANIFEST-*")):
+        ignore = shutil.ignore_patterns(missing)
+        refuse(shutil.copytree(tmp_path / "data", tmp_path / name, ignore=ignore))
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
 def test_a_mix_of_two_states_without_stamps_is_refused(tmp_path, engine):
     path = tmp_path / "data"
-    for run in range(3):
+    for turn in range(3):
         with honu.open(path, engine=engine, durable=False) as db:
-            db.batch({f"{run}/{number}": bytes(100) for number in range(100)})
-            if run == 2:
+            db.batch({f"{turn}/{number}": bytes(100) for number in range(100)})
+            if turn == 2:
                 overlay(path, tmp_path / "mixed")
-        if run == 0:
+        if turn == 0:
             overlay(path, tmp_path / "old")
     overlay(tmp_path / "old", tmp_path / "mixed")
     for file in (tmp_path / "mixed/engine").iterdir():
@@ -160,7 +161,7 @@ def test_a_mix_of_two_states_without_stamps_is_refused(tmp_path, engine):
     refuse(tmp_path / "mixed")
 
 
-@pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
+@pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.long)])
 def test_a_lack_of_resources_is_not_called_damage(open_db, tmp_path, engine):
     with open_db(engine=engine) as db:
         db.put("k", b"1")
@@ -172,7 +173,8 @@ def test_a_lack_of_resources_is_not_called_damage(open_db, tmp_path, engine):
             resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
             try:
                 with honu.open(sys.argv[2]) as db:
-                    print(db.get("k"))
+                    value = db.get("k")
+                print(value)
                 break
             except honu.StorageError as error:
                 print(error)

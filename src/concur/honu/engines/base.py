@@ -16,6 +16,7 @@ Method = TypeVar("Method", bound=Callable[..., Any])
 
 _DAMAGE = re.compile(
     r"malformed|not a database|Corruption:|MDB_(CORRUPTED|INVALID|PAGE_NOTFOUND)|was truncated"
+    r"|MANIFEST-\d+: No such file"
 )
 """How SQLite, RocksDB, LMDB and msgspec describe damaged data."""
 _NO_ACCESS = re.compile(r"Too many open files|Permission denied")
