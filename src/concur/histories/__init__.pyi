@@ -13,6 +13,7 @@ from concur.histories.formats import (
     write_history as write_history,
     write_jsonl as write_jsonl,
 )
+from concur.histories.formats.base import Source as Source
 from concur.histories.formats.jsonl import encode_events as encode_events
 from concur.histories.history import (
     CompletionType as CompletionType,

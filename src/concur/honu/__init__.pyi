@@ -8,6 +8,7 @@ from concur.honu.aio import (
 )
 from concur.honu.database import Database as Database, Status as Status, open as open
 from concur.honu.engines import Engine as Engine
+from concur.honu.engines.base import Snapshot as Snapshot
 from concur.honu.engines.check import check_engine as check_engine
 from concur.honu.errors import (
     Closed as Closed,

@@ -2,6 +2,7 @@
 
 from concur.verify.budget import Budget as Budget, Progress as Progress
 from concur.verify.counterexamples.counterexample import Counterexample as Counterexample
+from concur.verify.counterexamples.replay import TraceState as TraceState
 from concur.verify.engine.behaviour import (
     Behaviour as Behaviour,
     Observer as Observer,
@@ -10,7 +11,11 @@ from concur.verify.engine.behaviour import (
 )
 from concur.verify.engine.packing import UNBOUNDED as UNBOUNDED
 from concur.verify.engine.system import Action as Action, Parts as Parts, System as System
-from concur.verify.exercising import Exercised as Exercised, run_exercises as run_exercises
+from concur.verify.exercising import (
+    Exercised as Exercised,
+    Outcome as Outcome,
+    run_exercises as run_exercises,
+)
 from concur.verify.exploration import (
     Exploration as Exploration,
     Inconsistent as Inconsistent,
@@ -18,7 +23,7 @@ from concur.verify.exploration import (
     Trace as Trace,
 )
 from concur.verify.explore import explore as explore
-from concur.verify.growth import Growth as Growth, grow as grow
+from concur.verify.growth import Attempt as Attempt, Growth as Growth, grow as grow
 from concur.verify.liveness import (
     AlwaysEventually as AlwaysEventually,
     Eventually as Eventually,
