@@ -12,7 +12,7 @@ from concur.embedded import codec
 from concur.errors import BadInput
 from concur.histories import History, read_history
 from concur.histories.formats import write_edn, write_jsonl
-from concur.histories.formats.base import NESTING_MAX
+from concur.histories.history import NESTING_MAX
 from concur.machines.base import Machine, MachineCommand
 
 

@@ -25,12 +25,24 @@ PLAIN = frozenset({type(None), bool, int, str, bytes})
 """The types that a history can hold, besides tuples of them."""
 
 
-def held(value: Any) -> Any:
-    """Return `value` with lists converted to tuples. Raises BadInput for an unsupported type."""
+NESTING_MAX = 64
+"""The deepest nesting of a key or a value. A list of transactions needs four levels."""
+
+
+def deeper(depth: int) -> int:
+    """Return the depth of the items of an array at `depth`. Raises BadInput beyond the limit."""
+    if depth >= NESTING_MAX:
+        raise BadInput(f"expected arrays at most {NESTING_MAX} deep, found more")
+    return depth + 1
+
+
+def held(value: Any, depth: int = 0) -> Any:
+    """Return `value` with lists as tuples. Raises BadInput unless a history can hold it."""
     if value.__class__ in PLAIN:
         return value
     if isinstance(value, tuple | list):
-        return tuple(map(held, value))
+        depth = deeper(depth)
+        return tuple([held(item, depth) for item in value])
     raise unsupported(value)
 
 

@@ -362,7 +362,7 @@ class TransactionRecording(Recording):
 
     def _step(self, kind: str, key: Any, value: R) -> R:
         _, _, op = self._in_progress()
-        step = kind, held(key), held(value)
+        step = kind, held(key, 2), held(value, 2)  # in a step, in a list of steps
         asked = (kind, step[1], None) if kind == "r" else step
         self._steps.append(step)
         self._value += (asked,)

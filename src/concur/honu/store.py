@@ -5,7 +5,6 @@ lock, so they do not wait for a commit. A thread that needs both takes the write
 """
 
 import atexit
-import logging
 import os
 import threading
 import time
@@ -14,6 +13,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
+from concur._internal.loggers import get_logger
 from concur.errors import BadInput, ConcurError
 from concur.honu import identity
 from concur.honu.audit import audit
@@ -29,7 +29,7 @@ from concur.protocols.honu.records import Records, Settings, Ticket, configure, 
 
 T = TypeVar("T")
 
-log = logging.getLogger("concur.honu")
+log = get_logger("concur.honu")
 
 TURNSTILE_S = 0.1
 """The longest that a write gives way to a step, which may itself be waiting for the same thread."""

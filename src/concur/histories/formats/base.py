@@ -31,8 +31,6 @@ LINE_BYTES_MAX = 4 << 20
 """The longest line or event. No real client produces more."""
 NAME_CHARS_MAX = 1000
 """The longest name of an operation or a process."""
-NESTING_MAX = 64
-"""The deepest nesting of arrays. A list of transactions needs four levels."""
 INTEGER_DIGITS_MAX = 4000
 """Python rejects more than 4300 digits, because the conversion takes quadratic time."""
 MESSAGE_CHARS_MAX = 300
@@ -42,13 +40,6 @@ BLOCK_BYTES = 1 << 20
 TIME_MIN, TIME_MAX = -(1 << 63), (1 << 63) - 1
 LONE_SURROGATE = re.compile("[\ud800-\udfff]")
 """Matches a lone surrogate, which is not a character and cannot be written to a file."""
-
-
-def deeper(depth: int) -> int:
-    """Return the depth of the items of an array at `depth`. Raises BadInput beyond the limit."""
-    if depth >= NESTING_MAX:
-        raise BadInput(f"expected arrays at most {NESTING_MAX} deep, found more")
-    return depth + 1
 
 
 class Source:

@@ -35,16 +35,14 @@ from concur.histories.formats.base import (
     INTEGER_DIGITS_MAX,
     LINE_BYTES_MAX,
     LONE_SURROGATE,
-    NESTING_MAX,
     Source,
-    deeper,
     opened,
 )
 from concur.histories.formats.jepsen import jepsen_events
 from concur.histories.formats.reading import admitted, whole
 from concur.histories.formats.values import MAP, SYMBOL, EdnSet, Form
 from concur.histories.formats.writing import HistoryWriter
-from concur.histories.history import Event, History, unsupported
+from concur.histories.history import NESTING_MAX, Event, History, deeper, unsupported
 from concur.histories.opaque import Opaque
 
 CHUNK_EVENTS = 4096

@@ -26,7 +26,7 @@ import msgspec
 
 from concur._internal.inputs import DEPTH_MAX, check_json_depth
 from concur.errors import BadInput
-from concur.histories.formats.base import TIME_MAX, TIME_MIN, Source, deeper, opened
+from concur.histories.formats.base import TIME_MAX, TIME_MIN, Source, opened
 from concur.histories.formats.keys import split_keys
 from concur.histories.formats.members import (
     STANDARD,
@@ -37,7 +37,7 @@ from concur.histories.formats.members import (
 from concur.histories.formats.reading import admitted, whole
 from concur.histories.formats.values import SCALARS, from_json
 from concur.histories.formats.writing import HistoryWriter
-from concur.histories.history import Event, EventType, History, unsupported
+from concur.histories.history import Event, EventType, History, deeper, unsupported
 from concur.histories.opaque import Opaque
 
 NAMES_MAX = 1000

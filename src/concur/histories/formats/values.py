@@ -13,7 +13,8 @@ import math
 from typing import Any
 
 from concur.errors import BadInput
-from concur.histories.formats.base import LONE_SURROGATE, NESTING_MAX, deeper
+from concur.histories.formats.base import LONE_SURROGATE
+from concur.histories.history import NESTING_MAX, deeper
 from concur.histories.opaque import Opaque
 
 SCALARS = frozenset({str, int, bytes, bool, type(None)})
