@@ -634,3 +634,11 @@ def _name(kind: Any) -> str:
 def checked_properties(protocol: Protocol, given: tuple[Property, ...]) -> tuple[Property, ...]:
     """Resolve a driver's `properties` argument: its default, `STANDARD`, means the protocol's."""
     return protocol.properties() if given is STANDARD else given
+
+
+def import_name(protocol: Protocol) -> str:
+    """Return a protocol's name in commands and files: built-in, or `package.module:Class`."""
+    kind = type(protocol)
+    if kind.__module__.startswith("concur.protocols.") and kind.name:
+        return kind.name
+    return f"{kind.__module__}:{kind.__qualname__}"

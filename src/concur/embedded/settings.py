@@ -11,13 +11,13 @@ import msgspec
 from concur._internal.extras import install_extra
 from concur._internal.loggers import get_logger
 from concur._internal.text import toml_text
-from concur.base import Protocol
+from concur.base import Protocol, import_name
 from concur.embedded.machine import Embedded
 from concur.errors import BadInput
 from concur.protocols import as_protocol
 from concur.serve.config import DERIVED_FIELDS, NodeConfig, check
 from concur.serve.description import TlsFiles
-from concur.serve.local import explicit_parameters, free_ports, name_of
+from concur.serve.local import explicit_parameters, free_ports
 from concur.serve.storage.disk import Disk, replace
 
 log = get_logger("concur.serve")
@@ -67,7 +67,7 @@ def node_config(
     files = [os.path.abspath(path) for path in tls] if tls else ["", "", ""]
     chosen = _with_defaults(protocol)
     fields = {
-        "cluster": cluster, "node": name, "nodes": dict(nodes), "protocol": name_of(chosen),
+        "cluster": cluster, "node": name, "nodes": dict(nodes), "protocol": import_name(chosen),
         "parameters": explicit_parameters(chosen, ()), "machine": Embedded.name,
         "directory": "storage", "base": os.path.abspath(os.path.expanduser(directory)),
         "bootstrap": join is None, "join": [join] if isinstance(join, str) else join or [],

@@ -8,7 +8,7 @@ import msgspec
 from concur._internal.notebook import is_frame, plain_fields
 from concur._internal.parameters import changed_parameters
 from concur._internal.text import plain, shell_command
-from concur.base import Protocol
+from concur.base import Protocol, import_name
 from concur.faults.schedule import Schedule, read_schedule
 from concur.machines import Machine, machine
 from concur.protocols import as_protocol
@@ -83,7 +83,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
         have no command-line option, such as a `Costs` object, follow in a `#` comment.
         """
         spec = faults or (self.faults if isinstance(self.faults, str) else "SCHEDULE.json")
-        words = ["concur", "simulate", _name_of(self.protocol)]
+        words = ["concur", "simulate", import_name(self.protocol)]
         for name, value in changed_parameters(self.protocol).items():
             words += ["--param", f"{name}={_plain(value)}"]
         words += ["--replicas", str(self.replicas), "--clients", str(self.clients)]
@@ -159,19 +159,11 @@ def failures(simulation: Simulation) -> tuple[tuple[str, str], ...]:
     return tuple(found)
 
 
-def _name_of(protocol: Protocol) -> str:
-    """Return the command-line name: the short one if built in, otherwise `module:Class`."""
-    kind = type(protocol)
-    if kind.__module__.startswith("concur.protocols.") and protocol.name:
-        return protocol.name
-    return f"{kind.__module__}:{kind.__qualname__}"
-
-
 def _label(value: Any) -> str:
     return value if isinstance(value, str) else str(getattr(value, "name", value))
 
 
 def _plain(value: Any) -> str:
     if isinstance(value, Protocol):
-        return _name_of(value)
+        return import_name(value)
     return value if isinstance(value, str) else msgspec.json.encode(value).decode()

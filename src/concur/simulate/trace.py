@@ -19,7 +19,7 @@ import concur
 from concur._internal.inputs import OUTPUT_BYTES_MAX, parse_json
 from concur._internal.output import AtomicFile
 from concur._internal.text import shell_command
-from concur.base import Protocol
+from concur.base import Protocol, import_name
 from concur.effects import (
     CancelTimer,
     Deliver,
@@ -172,7 +172,7 @@ def header(
     return Header(
         concur=concur.__version__,
         trace=FORMAT,
-        protocol=address(protocol),
+        protocol=import_name(protocol),
         parameters=parameters_of(protocol),
         replicas=simulation.replicas,
         clients=simulation.clients,
@@ -191,18 +191,10 @@ def header(
     )
 
 
-def address(protocol: Protocol) -> str:
-    """Return a protocol's name on the command line: built-in, or `package.module:Class`."""
-    kind = type(protocol)
-    if kind.__module__.startswith("concur.protocols."):
-        return kind.name
-    return f"{kind.__module__}:{kind.__qualname__}"
-
-
 def parameters_of(protocol: Protocol) -> dict[str, Any]:
     """Return a protocol's parameters as JSON values, including those of nested protocols."""
     return {
-        name: {"protocol": address(value), "parameters": parameters_of(value)}
+        name: {"protocol": import_name(value), "parameters": parameters_of(value)}
         if isinstance(value, Protocol)
         else value
         for name, value in protocol.get_params(deep=False).items()
@@ -227,7 +219,7 @@ def protocol_of(where: str, parameters: dict[str, Any], given: Protocol | str | 
     for name, value in parameters.items():
         if isinstance(value, dict) and value.keys() == {"protocol", "parameters"}:
             known = getattr(given, name, None)
-            same = isinstance(known, Protocol) and address(known) == value["protocol"]
+            same = isinstance(known, Protocol) and import_name(known) == value["protocol"]
             below = str(value["protocol"]), dict(value["parameters"])
             values[name] = protocol_of(*below, known if same else None)
         else:

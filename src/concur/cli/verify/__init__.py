@@ -392,8 +392,8 @@ def _write(report: Report, files: dict[str, Path]) -> None:
 
 def _replay(example: "Counterexample", path: Path) -> str:
     """Return the command that replays a saved counterexample."""
-    from concur.simulate.trace import address
+    from concur.base import import_name
 
-    protocol = address(example.scenario.protocol)
+    protocol = import_name(example.scenario.protocol)
     own = ["--protocol", protocol] if ":" in protocol else []
     return shell_command("concur", "replay", path, *own)

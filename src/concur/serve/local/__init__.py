@@ -16,7 +16,6 @@ from concur.serve.local.parameters import (
     LOCAL_DEFAULTS,
     THRIFTY_S,
     explicit_parameters,
-    name_of,
     with_local_defaults,
 )
 from concur.serve.local.ports import PORTS, check_ports_free, free_ports
@@ -38,7 +37,6 @@ __all__ = [
     "locked",
     "make",
     "move_ports",
-    "name_of",
     "node_names",
     "restore_config",
     "wait_for_read",

@@ -22,7 +22,7 @@ import msgspec
 
 from concur._internal.inputs import read_toml
 from concur._internal.text import shell_command, toml_text
-from concur.base import Protocol
+from concur.base import Protocol, import_name
 from concur.errors import BadInput
 from concur.runtime.addresses import server_hosts
 from concur.serve.backup import seed
@@ -30,7 +30,6 @@ from concur.serve.config import NODES_MAX, NodeConfig, read
 from concur.serve.local.parameters import (
     THRIFTY_S,
     explicit_parameters,
-    name_of,
     with_local_defaults,
 )
 from concur.serve.local.ports import free_ports
@@ -111,7 +110,7 @@ def make(
         listing: dict[str, Any] = {
             "cluster": cluster,
             "node": name,
-            "protocol": name_of(protocol),
+            "protocol": import_name(protocol),
             "machine": machine,
             "directory": "storage",
             "members": members,
@@ -240,7 +239,7 @@ def load(
     configs += [config_of(name) for name in configs[0].nodes if not is_numbered(name)]
     first = configs[0]
     for what, existing, wanted in (
-        ("protocol", first.protocol, name_of(protocol)),
+        ("protocol", first.protocol, import_name(protocol)),
         ("replicas", plan.replicas, replicas),
         ("spares", plan.spares, spares),
         ("machine", first.machine, machine),

@@ -47,11 +47,3 @@ def with_local_defaults(
                 type(protocol)(**more).validate(members)
                 parameters = more
     return parameters
-
-
-def name_of(protocol: Protocol) -> str:
-    """Return the name by which a configuration file refers to the class of `protocol`."""
-    kind = type(protocol)
-    if kind.__module__.startswith("concur.protocols."):
-        return kind.name
-    return f"{kind.__module__}:{kind.__qualname__}"

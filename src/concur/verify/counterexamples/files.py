@@ -18,13 +18,13 @@ import msgspec
 import concur
 from concur._internal.inputs import OUTPUT_BYTES_MAX, decode_text, parse_json, read_bytes
 from concur._internal.output import write_whole
-from concur.base import Protocol
+from concur.base import Protocol, import_name
 from concur.errors import BadInput
 from concur.machines import Machine
 from concur.machines import machine as machine_named
 from concur.properties import STANDARD, Property
 from concur.protocols import as_protocol
-from concur.simulate.trace import address, parameters_of, protocol_of
+from concur.simulate.trace import parameters_of, protocol_of
 from concur.verify.bounds import BOUND_MAX
 from concur.verify.scenario import Scenario
 
@@ -95,7 +95,7 @@ def save(example: "Counterexample", path: str | Path) -> None:
         format=FORMAT,
         version=VERSION,
         concur=concur.__version__,
-        protocol=address(scenario.protocol),
+        protocol=import_name(scenario.protocol),
         parameters=parameters_of(scenario.protocol),
         machine=machine.name if type(machine).__module__.startswith("concur.machines.") else "",
         commands=commands,

@@ -105,7 +105,7 @@ def headline(example: "Counterexample") -> list[str]:
 
 
 def _start(example: "Counterexample") -> str:
-    from concur.simulate.trace import address
+    from concur.base import import_name
 
     scenario = example.scenario
     bounds = scenario.bounds()
@@ -113,7 +113,7 @@ def _start(example: "Counterexample") -> str:
     settings += [f"spares={scenario.spares}"] if scenario.spares else []
     settings.append(f"machine={scenario.replicated.name}")
     settings += [f"{name}={value}" for name, value in bounds["parameters"].items()]
-    return f"start {address(scenario.protocol)} {' '.join(settings)}"
+    return f"start {import_name(scenario.protocol)} {' '.join(settings)}"
 
 
 def conclusion(example: "Counterexample") -> list[str]:
