@@ -13,6 +13,7 @@ from pathlib import Path
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from concur._internal.event_loop import run_loop
 from concur.calibration.points import KEY_BYTES, KEYS, Measured, Point, Usage
 from concur.errors import BadInput, ConcurError
 from concur.serve import local
@@ -22,7 +23,6 @@ from concur.serve.load.measurements import Latencies
 from concur.serve.load.resp import RespWire
 from concur.serve.load.wire import Answer, Wire
 from concur.serve.net.addresses import split_address
-from concur.serve.system.process import run_loop
 
 WARMUP_SHARE = 0.25
 """The warm-up before each measurement, as a share of its length."""

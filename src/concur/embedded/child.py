@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NoReturn
 
+from concur._internal.event_loop import run_loop
 from concur._internal.loggers import get_logger
 from concur.embedded import control
 from concur.embedded.control import (
@@ -43,7 +44,7 @@ from concur.serve.ops.readiness import Readiness
 from concur.serve.server import Server
 from concur.serve.switching import switch
 from concur.serve.system.fd_limits import raise_files_max
-from concur.serve.system.process import EXIT_FAILED, run_loop, serve
+from concur.serve.system.process import EXIT_FAILED, serve
 
 log = get_logger("concur.serve")
 

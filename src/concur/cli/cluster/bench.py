@@ -1,6 +1,5 @@
 """`concur bench`: measure a Redis-compatible cluster under load, and check its replies."""
 
-import asyncio
 import math
 import os
 from pathlib import Path
@@ -167,14 +166,10 @@ def _targets(urls: list[str]) -> "tuple[Target, ...]":
 
 
 def _run(plan: "Plan", progress: Any) -> "Bench":
+    from concur._internal.event_loop import run_loop
     from concur.serve.load.bench import bench as run
 
-    try:
-        import uvloop
-    except ImportError:
-        return asyncio.run(run(plan, progress))
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        return runner.run(run(plan, progress))
+    return run_loop(lambda: run(plan, progress))
 
 
 # --- output ---------------------------------------------------------------------------------------

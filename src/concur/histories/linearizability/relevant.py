@@ -32,7 +32,7 @@ class Relevant:
             name = (op.f, op.key) if op.value is None and op.key.__class__ is str else None
             command = observing.get(name)
             if command is None:
-                command = _command(machine, op)
+                command = command_of(machine, op)
                 if name is not None:
                     observing[name] = command
             if op.type == "info" and machine.read_only(command):
@@ -44,7 +44,8 @@ class Relevant:
         self.several = None in self.keys and separate(machine, self.operations, self.commands)
 
 
-def _command(machine: Specification, op: Operation) -> Any:
+def command_of(machine: Specification, op: Operation) -> Any:
+    """Return the machine's command for `op`. Raises BadInput with the event's number."""
     try:
         return machine.command(op.f, op.key, op.value)
     except BadInput as error:

@@ -148,14 +148,6 @@ class Accesses:
         return list(parts.values())
 
 
-def command_of(machine: Specification, op: Operation) -> Any:
-    """Return the machine's command for `op`. Raises BadInput with the event's number."""
-    try:
-        return machine.command(op.f, op.key, op.value)
-    except BadInput as error:
-        raise bad_operation(op.index, op, error) from None
-
-
 def _initial_values(operations: Sequence[Operation], machine: Specification) -> dict[Any, Any]:
     """Return each key's initial value, and check that the machine behaves like registers."""
     initial: dict[Any, Any] = {}

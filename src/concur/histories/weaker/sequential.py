@@ -19,8 +19,9 @@ from collections.abc import Sequence
 from concur.histories.explain import describe
 from concur.histories.history import History, Operation
 from concur.histories.linearizability.admission import dropped
+from concur.histories.linearizability.relevant import command_of
 from concur.histories.linearizability.specification import Specification
-from concur.histories.weaker.accesses import Accesses, command_of
+from concur.histories.weaker.accesses import Accesses
 from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.frontier import Machines, Registers, advance
 from concur.histories.weaker.saturation import saturate

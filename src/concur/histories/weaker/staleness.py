@@ -24,12 +24,12 @@ from concur.histories.explain import describe
 from concur.histories.history import History, Operation
 from concur.histories.identity import holds_bool
 from concur.histories.linearizability.admission import Admitted, dropped
+from concur.histories.linearizability.relevant import command_of
 from concur.histories.linearizability.search import OutOfBudget as SearchOutOfBudget
 from concur.histories.linearizability.search import Search
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline, loose, strict
 from concur.histories.verdict import Verdict
-from concur.histories.weaker.accesses import command_of
 from concur.histories.weaker.budget import Budget, OutOfBudget, Undecided
 
 

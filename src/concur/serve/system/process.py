@@ -6,11 +6,11 @@ import gc
 import logging
 import signal
 import sys
-from collections.abc import Callable, Coroutine
 from typing import Any
 
 from msgspec.structs import replace
 
+from concur._internal.event_loop import run_loop
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput, ConcurError
 from concur.serve.config import NodeConfig
@@ -51,16 +51,6 @@ def run(
     if initialise and group is not None:
         server.make_store(group)
     return run_loop(lambda: serve(server, while_stdin))
-
-
-def run_loop(main: Callable[[], Coroutine[Any, Any, int]]) -> int:
-    """Run `main` on uvloop where it is installed, else on asyncio's own loop."""
-    try:
-        import uvloop
-    except ImportError:
-        return asyncio.run(main())
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        return runner.run(main())
 
 
 def _may_pass(error: BaseException | None) -> bool:
