@@ -31,7 +31,7 @@ class ChildFailed(Exception):
 
 def child_command(function: Callable[..., object], *literals: object) -> list[str]:
     """Return the command that calls `function(*literals)` with this process's module path."""
-    path = [os.path.abspath(entry) for entry in (*sys.path, Path(__file__).parents[2])]
+    path = [os.path.abspath(entry) for entry in (*sys.path, str(Path(__file__).parents[2]))]
     program = (
         f"import sys; sys.path[:] = {path!r}\n"
         f"from {function.__module__} import {function.__name__} as main; main(*{literals!r})"
