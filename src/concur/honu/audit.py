@@ -119,7 +119,7 @@ def _read_tree(table: Table, prefix: bytes, pending: set[bytes]) -> tuple[int, b
         for address, row in walk(table, rebuilt.index, page=256):
             key = address[len(rebuilt.index) + POSITION_DIGITS :]
             held = _dots(row)
-            if key not in pending:  # without the dot that `stamped` adds, which release 0.1 lacks
+            if key not in pending:  # without the dot that `stamped` adds, which release 0.2 lacks
                 summary ^= hash((key, tuple([dot for dot in held if dot[0]])))
             yield key, held
 

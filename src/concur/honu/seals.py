@@ -3,7 +3,7 @@
 SQLite and LMDB have no checksums of their own. A large value lies on several pages, and the
 replication state on another page than the data that it describes, so a copy may have each from a
 different moment. Each such row therefore gets a *seal*: a row `~KEY` with the CRC-32 of the value.
-The state's seal also has the feed's head. Rows that release 0.1 wrote have no seal.
+The state's seal also has the feed's head. Rows that release 0.2 wrote have no seal.
 """
 
 from zlib import crc32

@@ -38,7 +38,7 @@ class SQLiteStamp:
         """Raise StorageError, about the path `shown`, if the log belongs to another main file."""
         if self.has_log():
             stamp, markers = self._read(), self._markers()
-            # Without markers, the log is from release 0.1, or a copy has left out empty files.
+            # Without markers, the log is from release 0.2, or a copy has left out empty files.
             if self._marker(stamp) not in markers and (markers or stamp == _CLOSED):
                 problem = f"{self._log.name} does not continue {self._file.name}"
                 raise mixed(shown, problem, self._log.name)
@@ -50,7 +50,7 @@ class SQLiteStamp:
 
     def end_log(self, has_written: bool) -> None:
         sync(self._directory)  # a power loss must not bring the log back
-        # Release 0.1 can still open a file of its own that is unchanged, and leave a log.
+        # Release 0.2 can still open a file of its own that is unchanged, and leave a log.
         self._write(_UNSTAMPED if self._was_unstamped and not has_written else _CLOSED)
 
     def _marker(self, stamp: bytes) -> Path:
