@@ -117,7 +117,8 @@ def test_check_agrees_with_brute_force(name: str) -> None:
 def test_check_agrees_with_brute_force_on_any_seed(name: str, seed: int) -> None:
     history = small_history(name, seed)
     machine, _ = CASES[name]
-    assert check(history, machine, budget_s=1e9).valid is brute_force(history, machine)
+    expected = verdict_for(history, brute_force(history, machine))
+    assert check(history, machine, budget_s=1e9).valid == expected
 
 
 calls_of_hypothesis = st.lists(
