@@ -5,54 +5,35 @@ from concur.base import Protocol as Protocol, Role as Role, Tags as Tags, parame
 from concur.comparison.compare import compare as compare
 from concur.comparison.comparison import Comparison as Comparison
 from concur.embedded.blocking import (
-    BlockingConnectedNode as BlockingConnectedNode,
-    BlockingEmbeddedNode as BlockingEmbeddedNode,
-    BlockingNode as BlockingNode,
-    connect as connect,
-    embed as embed,
-)
+    BlockingConnectedNode as BlockingConnectedNode, BlockingEmbeddedNode as BlockingEmbeddedNode,
+    BlockingNode as BlockingNode, connect as connect, embed as embed,
+)  # fmt: skip
 from concur.embedded.errors import (
-    Compacted as Compacted,
-    LeaseLost as LeaseLost,
-    NotAcquired as NotAcquired,
-)
+    Compacted as Compacted, LeaseLost as LeaseLost, NotAcquired as NotAcquired,
+)  # fmt: skip
 from concur.embedded.objects.classes import (
-    command as command,
-    field as field,
-    query as query,
-    replicated as replicated,
-)
+    command as command, field as field, query as query, replicated as replicated,
+)  # fmt: skip
 from concur.embedded.objects.execution import CodeMismatch as CodeMismatch
 from concur.embedded.recipes.containers import MISSING as MISSING
 from concur.embedded.recipes.topic import ProducerFenced as ProducerFenced
 from concur.embedded.simulated import Program as Program
 from concur.errors import (
-    BadInput as BadInput,
-    ClusterReplaced as ClusterReplaced,
-    CommandRefused as CommandRefused,
-    ConcurError as ConcurError,
-    DefiniteError as DefiniteError,
-    IndefiniteError as IndefiniteError,
+    BadInput as BadInput, ClusterReplaced as ClusterReplaced, CommandRefused as CommandRefused,
+    ConcurError as ConcurError, DefiniteError as DefiniteError, IndefiniteError as IndefiniteError,
     NoQuorum as NoQuorum,
-)
+)  # fmt: skip
 from concur.histories import (
-    History as History,
-    Verdict as Verdict,
-    assert_consistent as assert_consistent,
-    check as check,
+    History as History, Verdict as Verdict, assert_consistent as assert_consistent, check as check,
     read_history as read_history,
-)
+)  # fmt: skip
 from concur.logs import Log as Log
 from concur.machines import Machine as Machine, all_machines as all_machines, machine as machine
 from concur.messages import Command as Command, Message as Message
 from concur.node import (
-    Config as Config,
-    Node as Node,
-    durable as durable,
-    invariant as invariant,
-    on as on,
+    Config as Config, Node as Node, durable as durable, invariant as invariant, on as on,
     seconds as seconds,
-)
+)  # fmt: skip
 from concur.protocols import all_protocols as all_protocols, protocol as protocol
 from concur.protocols.abd import ABD as ABD
 from concur.protocols.adaptive_log import AdaptiveLog as AdaptiveLog

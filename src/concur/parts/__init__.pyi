@@ -3,34 +3,25 @@
 from concur.parts.bandits import Bandit as Bandit
 from concur.parts.batching import Batching as Batching
 from concur.parts.client import (
-    Client as Client,
-    NotLeader as NotLeader,
-    Overloaded as Overloaded,
-    Read as Read,
-    Reply as Reply,
-    Request as Request,
-)
+    Client as Client, NotLeader as NotLeader, Overloaded as Overloaded, Read as Read,
+    Reply as Reply, Request as Request,
+)  # fmt: skip
 from concur.parts.conflicts import (
-    commute as commute,
-    execute_unordered as execute_unordered,
-    footprint_of as footprint_of,
-)
+    commute as commute, execute_unordered as execute_unordered, footprint_of as footprint_of,
+)  # fmt: skip
 from concur.parts.engine import EngineNode as EngineNode
 from concur.parts.execution import Execution as Execution, SlicedExecution as SlicedExecution
 from concur.parts.incarnations import Incarnations as Incarnations
 from concur.parts.leader_liveness import LeaderLiveness as LeaderLiveness
 from concur.parts.membership import (
-    OPERATOR as OPERATOR,
-    Operator as Operator,
-    OrderReplies as OrderReplies,
-)
+    OPERATOR as OPERATOR, Operator as Operator, OrderReplies as OrderReplies,
+)  # fmt: skip
 from concur.parts.memory import Memory as Memory
 from concur.parts.ordered import Receiver as Receiver, Sequencer as Sequencer, Stamped as Stamped
 from concur.parts.parameters import (
-    BatchedProtocol as BatchedProtocol,
-    HeartbeatProtocol as HeartbeatProtocol,
+    BatchedProtocol as BatchedProtocol, HeartbeatProtocol as HeartbeatProtocol,
     LogProtocol as LogProtocol,
-)
+)  # fmt: skip
 from concur.parts.pre_vote import PreCandidate as PreCandidate, PreVoter as PreVoter
 from concur.parts.reads import QuorumReads as QuorumReads
 from concur.parts.recovery import Recoverable as Recoverable, StoredLog as StoredLog
@@ -39,7 +30,6 @@ from concur.parts.reorder import ReorderBuffer as ReorderBuffer
 from concur.parts.swim import Swim as Swim, SwimProtocol as SwimProtocol
 from concur.parts.switching import SwitchingOperator as SwitchingOperator
 from concur.parts.transactions.protocol import (
-    CommitProtocol as CommitProtocol,
-    ShardedProtocol as ShardedProtocol,
-)
+    CommitProtocol as CommitProtocol, ShardedProtocol as ShardedProtocol,
+)  # fmt: skip
 from concur.parts.transfer import Snapshots as Snapshots

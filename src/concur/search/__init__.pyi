@@ -3,7 +3,5 @@
 from concur.search.adaptive import warm_start as warm_start
 from concur.search.estimator import ProtocolSearch as ProtocolSearch
 from concur.search.results import (
-    SearchResult as SearchResult,
-    SearchStopped as SearchStopped,
-    Trial as Trial,
-)
+    SearchResult as SearchResult, SearchStopped as SearchStopped, Trial as Trial,
+)  # fmt: skip

@@ -5,17 +5,12 @@ from concur.stepping.reach import Handler as Handler, Reach as Reach
 from concur.stepping.transcripts import run_transcript as run_transcript
 from concur.testing import strategies as strategies, unsafe as unsafe
 from concur.testing.check import (
-    CHECKS as CHECKS,
-    CheckSkipped as CheckSkipped,
-    Report as Report,
-    check_protocol as check_protocol,
-    killed_by as killed_by,
+    CHECKS as CHECKS, CheckSkipped as CheckSkipped, Report as Report,
+    check_protocol as check_protocol, killed_by as killed_by,
     parametrize_with_checks as parametrize_with_checks,
-)
+)  # fmt: skip
 from concur.testing.checks.subject import (
-    CheckFailed as CheckFailed,
-    Inapplicable as Inapplicable,
-    Subject as Subject,
-)
+    CheckFailed as CheckFailed, Inapplicable as Inapplicable, Subject as Subject,
+)  # fmt: skip
 from concur.testing.mutants import Catch as Catch, Mutant as Mutant, hunt as hunt
 from concur.testing.walk import Walk as Walk
