@@ -18,8 +18,18 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: any(mark.args == ("processes",) for mark in _groups(item)))
 
 
-def pytest_collection_finish() -> None:
-    """Exempt the imported modules and the collected tests from every later garbage collection."""
+def pytest_configure() -> None:
+    gc.set_threshold(20_000)
+
+
+@pytest.hookimpl(tryfirst=True)  # before the fixtures
+def pytest_runtest_setup() -> None:
+    """Free what the last test left, and exempt the rest from every later garbage collection.
+
+    Modules, collected tests and shared results would make each full collection take a second, and
+    the model checker runs several in each search.
+    """
+    gc.collect()
     gc.freeze()
 
 

@@ -5,7 +5,6 @@ import gc
 import ssl
 import weakref
 from collections import Counter
-from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -18,14 +17,6 @@ from concur.serve.redis.server import RedisServer
 from concur.serve.system import gc_tuning
 from tests.serve.servers import nodes
 from tests.serve.sites import Play, Site, on_each_loop, playing_on, until
-
-
-@pytest.fixture(autouse=True)
-def frozen_heap() -> Iterator[None]:
-    """Exclude the objects of other tests from full collections, which they would slow down."""
-    gc.freeze()
-    yield
-    gc.unfreeze()
 
 
 class Cycle:

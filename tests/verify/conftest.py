@@ -1,23 +1,14 @@
-"""Fixtures that keep searches fast, and make Ctrl-C end the pytest run even during a search.
+"""Make Ctrl-C end the pytest run even during a search.
 
 A search catches Ctrl-C and returns a partial result, so the test run would otherwise continue.
 """
 
-import gc
 import signal
 import threading
 from collections.abc import Iterator
 from types import FrameType
 
 import pytest
-
-
-@pytest.fixture(autouse=True, scope="module")
-def frozen_heap() -> Iterator[None]:
-    """Hide pytest's objects from the full collections that the checker runs between phases."""
-    gc.freeze()
-    yield
-    gc.unfreeze()
 
 
 @pytest.fixture(autouse=True)
