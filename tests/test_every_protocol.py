@@ -10,15 +10,23 @@ short suite runs the same checks with less effort. `tests/protocols/NAME/conform
 """
 
 import tomllib
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from itertools import chain, repeat
 from pathlib import Path
+from typing import Any
+from unittest import mock
 
 import pytest
+from joblib.externals.loky import ProcessPoolExecutor
 
+from concur._internal.children import ENVIRONMENTS
 from concur.base import Protocol
 from concur.protocols import all_protocols
 from concur.testing import Inapplicable, parametrize_with_checks
 from concur.testing.check import Check
-from concur.testing.checks import model_check, simulation, subject
+from concur.testing.checks import hash_seeds, model_check, simulation, subject
+from concur.verify import Verification
 from tests.scale import LONG, scaled
 
 TRANSCRIPTS = Path(__file__).parent / "protocols"
@@ -28,6 +36,22 @@ SETTINGS = {
 }
 UNREACHABLE = {name: own.get("unreachable", {}) for name, own in SETTINGS.items()}
 EFFORT = scaled(0.1, 1.0)
+STATES_FIRST, STATES_LATER = 1000, 300
+"""The short suite's budgets for the smallest bounds, which must be exhausted, and for the rest."""
+
+
+@pytest.fixture(autouse=True, scope="module")
+def shared_children() -> Iterator[None]:
+    """In the short suite, start one process per hash seed for all protocols, not two for each."""
+    with ExitStack() as stack:
+        if not LONG:
+            pools = [stack.enter_context(ProcessPoolExecutor(1, env=env)) for env in ENVIRONMENTS]
+
+            def in_both(work: Callable[[], Any], result: type, timeout_s: float) -> list[Any]:
+                return [run.result(timeout_s) for run in [pool.submit(work) for pool in pools]]
+
+            stack.enter_context(mock.patch.object(hash_seeds, "under_hash_seeds", in_both))
+        yield
 
 
 @pytest.fixture(autouse=True)
@@ -39,8 +63,14 @@ def minimum_effort(protocol: Protocol, short_checks: None, monkeypatch: pytest.M
         monkeypatch.setattr(subject, "WALKS", own["walks"] / EFFORT)
     if "growth_s" in own:
         monkeypatch.setattr(simulation, "GROWTH_S", own["growth_s"])
-    if "states" in own:
-        monkeypatch.setattr(model_check, "STATES", own["states"] / EFFORT)
+    budgets = chain([own.get("states", STATES_FIRST)], repeat(STATES_LATER))
+    search = model_check._search
+
+    def search_within_next_budget(*arguments: Any) -> Verification:
+        monkeypatch.setattr(model_check, "STATES", next(budgets) / EFFORT)
+        return search(*arguments)
+
+    monkeypatch.setattr(model_check, "_search", search_within_next_budget)
 
 
 @parametrize_with_checks(
