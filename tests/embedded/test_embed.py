@@ -19,35 +19,11 @@ from concur.embedded.leases import AsyncLease
 from concur.embedded.tcp import TcpConnection
 from concur.serve.config import NodeConfig
 from concur.serve.server import Server
+from tests.embedded.banks import Bank, OtherBank
 from tests.embedded.clusters import DEADLINE_S, addresses, cluster, until
 from tests.serve.named import Named
 
 pytestmark = pytest.mark.xdist_group("embedded")
-
-
-@concur.replicated
-class Bank:
-    balances: dict[str, int] = concur.field(dict)
-
-    @concur.command
-    def add(self, owner: str, amount: int) -> int:
-        self.balances[owner] = self.balances.get(owner, 0) + amount
-        if self.balances[owner] < 0:
-            raise ValueError("overdrawn")
-        return self.balances[owner]
-
-    @concur.query
-    def balance(self, owner: str) -> int:
-        return self.balances.get(owner, 0)
-
-
-@concur.replicated
-class OtherBank:
-    balances: dict[str, int] = concur.field(dict)
-
-    @concur.command
-    def add(self, owner: str, amount: int) -> int:
-        return 0
 
 
 @pytest.fixture(scope="module")

@@ -10,7 +10,7 @@ import pytest
 import concur
 from concur.embedded import blocking
 from tests.embedded import stubs
-from tests.embedded.test_embed import Bank, OtherBank
+from tests.embedded.banks import Bank, OtherBank
 from tests.processes import ROOT
 
 PROGRAM = """

@@ -17,8 +17,8 @@ from tests.cli.helpers import concur, concur_json, refused
 from tests.cli.test_process import CONCUR
 from tests.cli.test_serve_bootstrap import ARGUMENTS
 from tests.cli.test_up import GENEROUS_S, up
+from tests.embedded.banks import Bank
 from tests.embedded.clusters import until
-from tests.embedded.test_embed import Bank
 from tests.serve.backup.test_file import STORED
 from tests.serve.named import addresses
 
