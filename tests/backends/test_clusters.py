@@ -84,6 +84,9 @@ def test_a_pool_orders_bounds_raises_and_abandons(where, tmp_path, monkeypatch):
         assert list(pool.map(meet, [(c, d), (d, c)])) == [None, None]  # both workers are free
 
 
+@pytest.mark.parametrize(
+    "where", ["local", "dask", pytest.param("ray", marks=pytest.mark.long)], indirect=True
+)
 def test_a_search_that_loses_a_worker_gives_the_same_results(where, tmp_path, capfd):
     armed = tmp_path / "armed"
 

@@ -126,7 +126,11 @@ CAMPAIGN = ("-m", "concur.cli", "simulate", "unreplicated", "--seconds", "100000
 @pytest.mark.skipif(os.name == "nt" or shutil.which("ps") is None, reason="no ps here")
 @pytest.mark.parametrize(
     ("program", "number"),
-    [(CAMPAIGN, "SIGTERM"), (("-c", BUSY), "SIGTERM"), (("-c", BUSY), "SIGKILL")],
+    [
+        (CAMPAIGN, "SIGTERM"),
+        pytest.param(("-c", BUSY), "SIGTERM", marks=pytest.mark.long),
+        (("-c", BUSY), "SIGKILL"),
+    ],
     ids=["campaign-SIGTERM", "library-SIGTERM", "library-SIGKILL"],
 )
 def test_workers_exit_with_their_parent(

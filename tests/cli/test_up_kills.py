@@ -20,7 +20,7 @@ from tests.serve.test_redis_clients import tool
 
 pytestmark = pytest.mark.xdist_group("processes")
 
-PROTOCOLS = ("epaxos", "zab", "craq")
+PROTOCOLS = ("zab", *(pytest.param(name, marks=pytest.mark.long) for name in ("epaxos", "craq")))
 REPLICAS = ("r1", "r2", "r3")
 ROUNDS = scaled(2, 20)
 

@@ -95,12 +95,19 @@ async def main(name, nodes, path, fenced):
         await worker(node, Account(path, fenced), stop if name == "a" else None)
 
 
+PROCESSES = pytest.mark.xdist_group("processes")
+
+
 @pytest.mark.parametrize(
-    "run",
-    [run_simulated, pytest.param(run_in_processes, marks=pytest.mark.xdist_group("processes"))],
-)
-@pytest.mark.parametrize(
-    ("fenced", "deposits", "balance"), [(True, 2, 2), (False, 3, 1)], ids=["fenced", "unfenced"]
+    ("run", "fenced", "deposits", "balance"),
+    [
+        pytest.param(run_simulated, True, 2, 2, id="fenced, simulated"),
+        pytest.param(run_simulated, False, 3, 1, id="unfenced, simulated"),
+        pytest.param(run_in_processes, True, 2, 2, id="fenced", marks=PROCESSES),
+        pytest.param(
+            run_in_processes, False, 3, 1, id="unfenced", marks=[PROCESSES, pytest.mark.long]
+        ),
+    ],
 )
 def test_a_paused_holder_loses_deposits_unless_it_is_fenced(
     run, fenced, deposits, balance, tmp_path, request

@@ -4,6 +4,9 @@
 `-m campaign` adds the search from seed 0, and all seeds of the directed campaigns.
 """
 
+from collections.abc import Collection
+from typing import Any
+
 import pytest
 
 from concur.simulate.case import failures
@@ -14,21 +17,27 @@ from tests.mutants.hunt import MUTANTS, table
 from tests.mutants.raft import JOINTLY
 
 by_name = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
-with_seed = pytest.mark.parametrize(
-    "mutant", [m for m in MUTANTS if m.seed is not None], ids=lambda mutant: mutant.name
-)
 directed = pytest.mark.parametrize(
     "mutant",
     [m for m in (*MUTANTS, JOINTLY) if m.unbroken_seeds],
     ids=lambda mutant: f"{mutant.name}-{mutant.unbroken.name}",
 )
-# The short suite runs each correct protocol on the seed of its first mutant only.
-FIRST = {m.unbroken.name: m for m in reversed(MUTANTS) if m.seed is not None and m.unbroken}
-CONTROLS = [
-    pytest.param(m, id=m.name, marks=() if m is FIRST[m.unbroken.name] else pytest.mark.long)
-    for m in MUTANTS
-    if m.seed is not None and m.unbroken
-]
+SEEDED = [m for m in MUTANTS if m.seed is not None and m.unbroken]
+# The short suite catches one mutant for each protocol and set of broken properties. It runs each
+# correct protocol on the seed of its first mutant, unless that run takes seconds.
+CAUGHT = {(m.unbroken.name, m.breaks): m.name for m in reversed(SEEDED)}
+FIRST = {m.unbroken.name: m.name for m in reversed(SEEDED)}
+SLOW = {
+    f"mutant-{name}" for name in ("g1", "j1", "j3", "nezha-believes-one", "r1", "r1-direct", "v1")
+}
+
+
+def seeded(short: Collection[str]) -> list[Any]:
+    """Return the mutants with a seed as test parameters, marked `long` unless named in `short`."""
+    return [
+        pytest.param(m, id=m.name, marks=() if m.name in short else pytest.mark.long)
+        for m in SEEDED
+    ]
 
 
 def test_every_mutant_names_its_properties_and_its_base_protocol() -> None:
@@ -40,13 +49,13 @@ def test_every_mutant_names_its_properties_and_its_base_protocol() -> None:
         assert mutant.protocol.get_params() == mutant.unbroken.get_params(), mutant.name
 
 
-@with_seed
+@pytest.mark.parametrize("mutant", seeded(CAUGHT.values()))
 def test_mutant_is_caught_with_its_seed(mutant: Mutant) -> None:
     assert mutant.seed is not None
     assert caught_with(mutant, mutant.seed), f"{mutant.name}: {' '.join(mutant.breaks)} held"
 
 
-@pytest.mark.parametrize("mutant", CONTROLS)
+@pytest.mark.parametrize("mutant", seeded(set(FIRST.values()) - SLOW))
 def test_the_unbroken_protocol_raises_no_alarm_on_that_seed(mutant: Mutant) -> None:
     assert mutant.seed is not None
     assert alarms(mutant, [mutant.seed]) == ()

@@ -23,6 +23,7 @@ from concur.protocols.viewstamped_replication import (
 )
 from concur.simulate.campaign import REQUIRED_FROM, campaign
 from tests.scale import scaled
+from tests.verify.cases import cases
 
 FREQUENT: dict[str, Any] = {"heartbeat_s": 0.02, "election_timeout_s": (0.06, 0.12)}
 CASES: dict[str, tuple[Protocol, float, dict[str, float]]] = {
@@ -48,12 +49,14 @@ CASES: dict[str, tuple[Protocol, float, dict[str, float]]] = {
     "nezha": (Nezha(snapshot_every=100), 15, {}),
 }  # fmt: skip
 """The protocol, the virtual seconds, and the minimum mean count per run of its specific events."""
+VARIANTS = ("raft, nearby", "viewstamped-replication-on-disk", "hydra", "mrtom", "nezha")
+"""The cases that extend another, which the short suite runs in their place."""
 
 
 @pytest.mark.parametrize(
     "seeds", [scaled(2, 12), pytest.param(REQUIRED_FROM, marks=pytest.mark.campaign)]
 )
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize("name", cases(CASES, *VARIANTS))
 def test_seeds_with_every_kind_of_fault_break_nothing(name: str, seeds: int) -> None:
     protocol, seconds, expected = CASES[name]
     # Seeds 0 and 1 crash no switch of these two, so the short suite starts later.

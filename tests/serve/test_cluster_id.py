@@ -124,7 +124,7 @@ def test_without_a_majority_the_clusters_ignore_each_other(tmp_path):
     play(main)
 
 
-@pytest.mark.parametrize("name", cases(RECOVERING, "raft", "viewstamped-replication"))
+@pytest.mark.parametrize("name", cases(RECOVERING, "raft"))
 def test_a_wiped_node_adopts_the_id_after_its_session_has_expired(tmp_path, name, monkeypatch):
     monkeypatch.setattr("concur.sessions.SESSIONS_MAX", 2)
 

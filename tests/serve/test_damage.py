@@ -21,6 +21,7 @@ from concur.serve.storage.store import Damaged
 from tests.scale import scaled
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import Nodes, nodes
+from tests.verify.cases import protocol_cases
 
 DURABLE = [
     kind
@@ -48,7 +49,9 @@ def damage(cluster: Nodes, name: str, draws: Stream, how: str = "flipped") -> No
     journal.write_bytes(data)
 
 
-@pytest.mark.parametrize("kind", DURABLE, ids=lambda kind: kind.name)
+@pytest.mark.parametrize(
+    "kind", protocol_cases(DURABLE, "compartmentalized-paxos", "craq", "pig-paxos")
+)
 def test_one_damaged_disk_after_the_other_loses_nothing(
     kind: type[Protocol], tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -125,7 +125,9 @@ def test_a_copy_that_cannot_reach_its_original_does_not_displace_it(tmp_path, mo
     play(scenario)
 
 
-@pytest.mark.parametrize("since", ["writes", "restart", "wipe"])
+@pytest.mark.parametrize(
+    "since", ["writes", "restart", pytest.param("wipe", marks=pytest.mark.long)]
+)
 def test_storage_that_was_rolled_back_stops_for_good_and_the_advice_works(tmp_path, since):
     async def scenario():
         async with Named(tmp_path, ABC) as cluster:
@@ -263,7 +265,7 @@ def test_an_empty_founder_does_not_forget_a_member_that_has_called(tmp_path, mon
     play(scenario)
 
 
-@pytest.mark.parametrize("restored", [False, True])
+@pytest.mark.parametrize("restored", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_a_wiped_sole_founder_that_started_alone_stops_when_a_member_connects(tmp_path, restored):
     async def scenario():
         async with Named(tmp_path, ("a",)) as cluster:

@@ -122,7 +122,7 @@ def test_options_stay_fixed_even_at_their_defaults(tmp_path):
     assert header.parameters["heartbeat_s"] != 0.1, "the rest is drawn"
 
 
-@pytest.mark.parametrize("seed", scaled([3, 5], [0, 2, 3, 5, 6]))
+@pytest.mark.parametrize("seed", scaled([3], [0, 2, 3, 5, 6]))
 def test_the_replay_line_of_a_swarm_run_takes_the_same_steps(seed, tmp_path):
     first, second = str(tmp_path / "swarm.trace"), str(tmp_path / "replay.trace")
     swarm = ("simulate", "raft", "--faults", "all", "--seeds", f"{seed}:{seed + 1}")

@@ -11,6 +11,7 @@ from concur.verify import Budget, Scenario, verify_scenario
 from concur.verify.exercising import run_exercises
 from tests.cli.helpers import concur, concur_json
 from tests.mutants.raft import R3
+from tests.verify.cases import protocol_cases
 
 SMALL = ("--max-states", "700", "--budget-s", "1000")
 """A budget whose outcome does not depend on the speed of the machine."""
@@ -30,7 +31,9 @@ class Unreachable(ABD):
         return (Exercise("read", "get x", "no_such_observation", 0),)
 
 
-@pytest.mark.parametrize("kind", all_protocols(), ids=lambda kind: kind.name)
+@pytest.mark.parametrize(
+    "kind", protocol_cases(all_protocols(), "adaptive-log", "two-phase-commit")
+)
 def test_every_exercise_of_every_protocol_can_be_started(kind):
     def check(scenario, strategy, budget):
         return verify_scenario(scenario, budget=Budget(0), reductions="none")

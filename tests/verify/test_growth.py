@@ -14,6 +14,7 @@ from concur.verify.growth import SCRIPTS, STEPS, WRITE_THEN_READ, Step, grow
 from tests.cli.helpers import concur, concur_json
 from tests.mutants.raft import UnboundedLease
 from tests.scale import scaled
+from tests.verify.cases import protocol_cases
 
 SMALL = ("--max-states", "600", "--budget-s", "1000")
 """A budget whose outcome does not depend on the speed of the machine."""
@@ -25,7 +26,7 @@ def test_every_step_has_a_read_and_follows_the_smaller_steps():
         assert not any(later.within(step) for later in STEPS[position + 1 :])
 
 
-@pytest.mark.parametrize("protocol", all_protocols(), ids=lambda p: p.name)
+@pytest.mark.parametrize("protocol", protocol_cases(all_protocols(), "fast-paxos", "mu"))
 def test_every_protocol_exhausts_bounds_in_which_a_write_and_a_read_succeed(protocol, monkeypatch):
     steps = [step for step in STEPS if step[:2] == (2, WRITE_THEN_READ) and not step.crashes]
     monkeypatch.setattr(growth, "SAMPLED", ())

@@ -69,7 +69,14 @@ SMALL: dict[str, tuple[Protocol, dict[str, Any]]] = {
 
 
 @pytest.mark.parametrize(
-    "name", cases(SMALL, "Paxos, two proposers", "Multi-Paxos, a command", "Raft, an election")
+    "name",
+    cases(
+        SMALL,
+        "Paxos, two proposers",
+        "Multi-Paxos, a command",
+        "Raft, an election",
+        "VR, a command",
+    ),
 )
 def test_no_reduction_loses_a_combination_of_local_states_and_history(name: str) -> None:
     protocol, bounds = SMALL[name]

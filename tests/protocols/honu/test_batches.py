@@ -82,7 +82,7 @@ def run(seed):
 
 
 @pytest.mark.parametrize(
-    "seed", [0, 1, *[pytest.param(n, marks=pytest.mark.long) for n in range(2, 20)]]
+    "seed", [0, *[pytest.param(n, marks=pytest.mark.long) for n in range(1, 20)]]
 )
 def test_batches_are_whole_after_every_transaction(seed):
     line = run(seed)

@@ -47,7 +47,7 @@ async def put(cluster, key, value):
     await until(lambda: all(local(each, key) == value for each in cluster.servers.values()))
 
 
-@pytest.mark.parametrize("protocol", scaled(PROTOCOLS[:2], PROTOCOLS + MORE))
+@pytest.mark.parametrize("protocol", scaled(PROTOCOLS[:1], PROTOCOLS + MORE))
 def test_the_most_advanced_survivor_continues_with_its_snapshot_and_its_log(tmp_path, protocol):
     async def scenario():
         async with Named(tmp_path, tuple("abcde"), protocol=protocol) as cluster:
