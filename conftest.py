@@ -2,20 +2,29 @@
 
 import gc
 import os
+import sys
+from collections.abc import Generator
+from functools import cache
+from typing import Any
 
 import pytest
 
 pytest_plugins = ["concur.testing.plugin", "pytester"]
 
 
-@pytest.hookimpl(tryfirst=True)  # before xdist reads the groups
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+@pytest.hookimpl(wrapper=True)  # around xdist, which reads the groups
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
     """Keep each protocol's checks on one worker, since they share walks. Run the tests of real
-    processes last and one at a time, since they need the whole machine."""
+    processes one at a time, since they need the whole machine."""
     for item in items:
         if item.path.name == "test_every_protocol.py":
             item.add_marker(pytest.mark.xdist_group(item.callspec.params["protocol"].name))
     items.sort(key=lambda item: any(mark.args == ("processes",) for mark in _groups(item)))
+    yield
+    # xdist 3.8 appends the group to `_nodeid`. pytest 9.2 reads `_id`, so groups would be ignored.
+    for item in items:
+        if (grouped := getattr(item, "_nodeid", item.nodeid)) != item.nodeid:
+            item._id = item._id.parse(grouped)
 
 
 def pytest_configure() -> None:

@@ -22,6 +22,8 @@ from concur.search.space import Deployment
 from tests.cli.helpers import concur, concur_json
 from tests.search.helpers import fit
 
+pytestmark = pytest.mark.xdist_group("failures")  # share a search
+
 LIGHT = {"workload": "ycsb-a:rate_total=15,keys=5", "clients": 3}
 NEAR = LIGHT | {"network": "aws-15:regions=virginia+ohio+canada"}
 

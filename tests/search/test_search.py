@@ -15,6 +15,8 @@ from concur.serve.config import read
 from concur.serve.server import Server
 from tests.search.helpers import SMALL, Forgetful, SometimesForgetful, fit
 
+pytestmark = pytest.mark.xdist_group("search")  # share a search
+
 
 @pytest.fixture(scope="module")
 def reads():
