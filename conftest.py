@@ -59,6 +59,26 @@ def private_ports() -> None:
     ports._candidate_ports.cache_clear()
 
 
+@pytest.fixture(autouse=True, scope="session")
+def cached_entry_points() -> None:
+    """Scan the installed packages for protocols only after the module path or its folders change.
+
+    Each look-up of a protocol by name would otherwise read a file of every package.
+    """
+    from concur import protocols
+
+    scan = protocols.entry_points
+    cached = cache(lambda group, folders: scan(group=group))
+
+    def entry_points(group: str) -> Any:
+        folders = [os.path.abspath(entry) for entry in sys.path]
+        return cached(
+            group, tuple((f, os.stat(f).st_mtime_ns) for f in folders if os.path.isdir(f))
+        )
+
+    protocols.entry_points = entry_points
+
+
 @pytest.fixture
 def short_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     """In the short suite, shorten the simulated runs of `check_protocol`, as `effort` does not."""
