@@ -15,11 +15,12 @@ from concur.protocols.virtual_log import VirtualLog
 from concur.serve.client import AsyncClient
 from concur.serve.server import Server
 from concur.serve.switching import specification, switch
+from tests.scale import scaled
 from tests.serve.memory import GENEROUS_S
 from tests.serve.named import Named
 from tests.serve.servers import nodes
 
-LOGLETS = VirtualLog.tags.loglets
+LOGLETS = scaled(("raft", "epaxos", "native-loglet"), VirtualLog.tags.loglets)
 
 
 async def until(condition: Callable[[], bool]) -> None:
