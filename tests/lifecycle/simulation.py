@@ -274,6 +274,9 @@ class Simulation(ExitStack):
             self.current.output += text
         return len(text)
 
+    def isatty(self):
+        return False
+
     def flush(self):
         pass
 
