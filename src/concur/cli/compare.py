@@ -6,41 +6,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from concur._internal.text import shell_command
-from concur.cli.comparison_options import (
-    PLACEMENT,
-    CheckSMax,
-    ClientRegions,
-    Clients,
-    CpuBudget,
-    DiskSyncMs,
-    Gateway,
-    Html,
-    Jobs,
-    Leader,
-    SweepMax,
-    Warmup,
-)
-from concur.cli.options import (
-    OUTPUT,
-    RUN,
-    WORLD,
-    Address,
-    Backend,
-    CostsFile,
-    Faults,
-    Json,
-    Machine,
-    Network,
-    OneWay,
-    Replicas,
-    Seed,
-    Seeds,
-    Settings,
-    Spares,
-    Workload,
-    seeds_of,
-    with_settings,
-)
+from concur.cli import comparison_options, options
+from concur.cli.options import OUTPUT, RUN, WORLD
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -68,10 +35,10 @@ def compare(
             show_default=False,
         ),
     ] = None,
-    network: Network = "lan",
-    one_way: OneWay = False,
-    workload: Workload = None,
-    faults: Faults = "none",
+    network: options.Network = "lan",
+    one_way: options.OneWay = False,
+    workload: options.Workload = None,
+    faults: options.Faults = "none",
     lose: Annotated[
         list[str] | None,
         typer.Option(
@@ -81,24 +48,24 @@ def compare(
             metavar="REGION",
         ),
     ] = None,
-    replicas: Replicas = 5,
-    clients: Clients = None,
-    spares: Spares = None,
-    costs: CostsFile = None,
-    disk_sync_ms: DiskSyncMs = None,
-    cpu_budget: CpuBudget = None,
-    gateway: Gateway = False,
-    leader: Leader = None,
+    replicas: options.Replicas = 5,
+    clients: comparison_options.Clients = None,
+    spares: options.Spares = None,
+    costs: options.CostsFile = None,
+    disk_sync_ms: comparison_options.DiskSyncMs = None,
+    cpu_budget: comparison_options.CpuBudget = None,
+    gateway: comparison_options.Gateway = False,
+    leader: comparison_options.Leader = None,
     replica_regions: Annotated[
         str | None,
         typer.Option(
             help="Where replicas go, round robin. Default: the leader's region and the others, "
             "nearest first; spread out if that serves the protocol better.",
-            rich_help_panel=PLACEMENT,
+            rich_help_panel=comparison_options.PLACEMENT,
             metavar="A,B,...",
         ),
     ] = None,
-    client_regions: ClientRegions = None,
+    client_regions: comparison_options.ClientRegions = None,
     seconds: Annotated[
         float | None,
         typer.Option(
@@ -107,7 +74,7 @@ def compare(
             rich_help_panel=RUN,
         ),
     ] = None,
-    warmup: Warmup = None,
+    warmup: comparison_options.Warmup = None,
     consistency: Annotated[
         str,
         typer.Option(
@@ -125,16 +92,16 @@ def compare(
             rich_help_panel=RUN,
         ),
     ] = False,
-    sweep_max: SweepMax = None,
-    machine: Machine = None,
-    settings: Settings = None,
-    seed: Seed = None,
-    seeds: Seeds = None,
-    jobs: Jobs = None,
-    backend: Backend = "local",
-    address: Address = None,
-    check_s_max: CheckSMax = 60.0,
-    html: Html = None,
+    sweep_max: comparison_options.SweepMax = None,
+    machine: options.Machine = None,
+    settings: options.Settings = None,
+    seed: options.Seed = None,
+    seeds: options.Seeds = None,
+    jobs: comparison_options.Jobs = None,
+    backend: options.Backend = "local",
+    address: options.Address = None,
+    check_s_max: comparison_options.CheckSMax = 60.0,
+    html: comparison_options.Html = None,
     table: Annotated[
         bool,
         typer.Option(
@@ -143,7 +110,7 @@ def compare(
             rich_help_panel=OUTPUT,
         ),
     ] = False,
-    json: Json = False,
+    json: options.Json = False,
 ) -> int:
     """Simulate protocols side by side, check every history, and rank the results.
 
@@ -186,7 +153,7 @@ def compare(
         sweep=sweep,
         sweep_max=sweep_max,
         lose=",".join(lose) if lose else None,
-        seeds=seeds_of(seed, seeds),
+        seeds=options.seeds_of(seed, seeds),
         check_s_max=check_s_max,
     )
     try:
@@ -224,7 +191,7 @@ def _candidates(names: list[str] | None, settings: list[str] | None) -> "list[Ca
             label = one.label or one.protocol.label
             raise BadInput(f"protocol {label!r}: named twice, expected each once")
     fixed = [{name: one.protocol.get_params()[name] for name in one.fixed} for one in found]
-    with_settings([one.protocol for one in found], settings)
+    options.with_settings([one.protocol for one in found], settings)
     for one, values in zip(found, fixed, strict=True):
         one.protocol.set_params(**values)
     return found

@@ -10,37 +10,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from concur._internal.text import shell_command
-from concur.cli.comparison_options import (
-    PLACEMENT,
-    CheckSMax,
-    ClientRegions,
-    Clients,
-    CpuBudget,
-    DiskSyncMs,
-    Gateway,
-    Html,
-    Jobs,
-    Leader,
-    SweepMax,
-    Warmup,
-)
-from concur.cli.options import (
-    OUTPUT,
-    RUN,
-    WORLD,
-    Address,
-    Backend,
-    CostsFile,
-    Faults,
-    Json,
-    Machine,
-    Network,
-    OneWay,
-    Settings,
-    Spares,
-    Workload,
-    seeds_of,
-)
+from concur.cli import comparison_options, options
+from concur.cli.options import OUTPUT, RUN, WORLD
 from concur.errors import BadInput, InputWarning, between
 
 if TYPE_CHECKING:
@@ -120,34 +91,38 @@ def search(
             "METRIC",
         ),
     ] = None,
-    network: Network = "lan",
-    one_way: OneWay = False,
-    workload: Workload = None,
-    faults: Faults = "none",
+    network: options.Network = "lan",
+    one_way: options.OneWay = False,
+    workload: options.Workload = None,
+    faults: options.Faults = "none",
     replicas: Annotated[
         str | None,
         _option("Replica counts to try. Default: 3,5, or more to --survive.", WORLD, "N,N,..."),
     ] = None,
-    clients: Clients = None,
-    spares: Spares = None,
-    costs: CostsFile = None,
-    disk_sync_ms: DiskSyncMs = None,
-    cpu_budget: CpuBudget = None,
-    gateway: Gateway = False,
-    machine: Machine = None,
-    settings: Settings = None,
-    leader: Leader = None,
+    clients: comparison_options.Clients = None,
+    spares: options.Spares = None,
+    costs: options.CostsFile = None,
+    disk_sync_ms: comparison_options.DiskSyncMs = None,
+    cpu_budget: comparison_options.CpuBudget = None,
+    gateway: comparison_options.Gateway = False,
+    machine: options.Machine = None,
+    settings: options.Settings = None,
+    leader: comparison_options.Leader = None,
     replica_regions: Annotated[
         str | None,
-        _option("The regions that may hold replicas. Default: all.", PLACEMENT, "A,B,..."),
+        _option(
+            "The regions that may hold replicas. Default: all.",
+            comparison_options.PLACEMENT,
+            "A,B,...",
+        ),
     ] = None,
-    client_regions: ClientRegions = None,
+    client_regions: comparison_options.ClientRegions = None,
     placements: Annotated[
         int | None,
         _option(
             "Placements to simulate for each setting. Default: 3, or one for each minute of "
             "--budget-s.",
-            PLACEMENT,
+            comparison_options.PLACEMENT,
         ),
     ] = None,
     vary: Annotated[
@@ -185,7 +160,7 @@ def search(
             RUN,
         ),
     ] = None,
-    warmup: Warmup = None,
+    warmup: comparison_options.Warmup = None,
     seed: Annotated[
         int | None, _option("The first of four seeds for screening. Default: 0.", RUN)
     ] = None,
@@ -199,11 +174,11 @@ def search(
             "--sweep", help="Also find the load at which the winner saturates.", rich_help_panel=RUN
         ),
     ] = False,
-    sweep_max: SweepMax = None,
-    jobs: Jobs = None,
-    backend: Backend = "local",
-    address: Address = None,
-    check_s_max: CheckSMax = 60.0,
+    sweep_max: comparison_options.SweepMax = None,
+    jobs: comparison_options.Jobs = None,
+    backend: options.Backend = "local",
+    address: options.Address = None,
+    check_s_max: comparison_options.CheckSMax = 60.0,
     emit_config: Annotated[
         Path | None,
         _option("Write the winner's node files for concur serve to a new folder.", OUTPUT, "DIR"),
@@ -217,8 +192,8 @@ def search(
             rich_help_panel=RUN,
         ),
     ] = False,
-    html: Html = None,
-    json: Json = False,
+    html: comparison_options.Html = None,
+    json: options.Json = False,
 ) -> int:
     """Find the best protocol, settings and placement for your network, load and faults.
 
@@ -233,7 +208,7 @@ def search(
     _check_outputs(protocols, emit_config, html, rehearse)
     if sweep_max is not None:
         between("--sweep-max", sweep_max, 1.0, 1e9)
-    first = seeds_of(seed, seeds)
+    first = options.seeds_of(seed, seeds)
     searcher = ProtocolSearch(
         protocols or None, _grid(settings, vary), minimize=minimize, maximize=maximize,
         require=require or (), survive=_number(survive), consistency=consistency,

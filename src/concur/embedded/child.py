@@ -19,17 +19,6 @@ from typing import Any, NoReturn
 from concur._internal.event_loop import run_loop
 from concur._internal.loggers import get_logger
 from concur.embedded import control
-from concur.embedded.control import (
-    Answer,
-    Call,
-    Failure,
-    Launch,
-    Notice,
-    Ready,
-    Stalled,
-    Stopped,
-    Waiting,
-)
 from concur.embedded.machine import Embedded
 from concur.embedded.objects.execution import CodeMismatch, MissingCode
 from concur.embedded.objects.shipping import load_classes
@@ -93,7 +82,7 @@ async def main(channel: int, parent: int) -> int:
     """Run the server until it stops, tell the parent why, and return the exit status."""
     reader, writer = await asyncio.open_unix_connection(sock=socket.socket(fileno=channel))
     launch = await control.receive(reader)
-    if not isinstance(launch, Launch):
+    if not isinstance(launch, control.Launch):
         return EXIT_FAILED
     logging.basicConfig(
         level=logging.INFO, format=f"%(asctime)s {launch.config.node} %(levelname)s %(message)s"
@@ -122,7 +111,7 @@ async def main(channel: int, parent: int) -> int:
     if isinstance(error, MissingCode):
         error = CodeMismatch(str(error))
     restart = not isinstance(error, CodeMismatch | WrongCluster)
-    control.send(writer, Stopped(Failure.of(error), restart))
+    control.send(writer, control.Stopped(control.Failure.of(error), restart))
     await writer.drain()
     return EXIT_FAILED
 
@@ -138,16 +127,16 @@ async def report_progress(server: Server, writer: asyncio.StreamWriter) -> None:
         if not why:
             break
         if why != reported:
-            control.send(writer, Waiting(reported := why))
+            control.send(writer, control.Waiting(reported := why))
         await asyncio.sleep(POLL_S)
     save_config(server.config)
-    control.send(writer, Ready(server.describe()))
+    control.send(writer, control.Ready(server.describe()))
     told: list[str] = []
     while True:  # an embedded node has no admin endpoint at which `concur status` would see these
         before, told = told, [*server.lineage.warnings(), *server.alarms()]
         for line in told:
             if line not in before:
-                control.send(writer, Notice(line))
+                control.send(writer, control.Notice(line))
         await asyncio.sleep(NOTICE_S)
 
 
@@ -156,16 +145,16 @@ async def answer_calls(
 ) -> NoReturn:
     """Run the parent's calls. Exit as in a crash when it is gone, to free the directory at once."""
 
-    async def answer(call: Call) -> None:
+    async def answer(call: control.Call) -> None:
         try:
             value: Any = await getattr(operations, call.method)(*call.arguments)
         except Exception as error:
-            control.send(writer, Answer(call.number, failure=Failure.of(error)))
+            control.send(writer, control.Answer(call.number, failure=control.Failure.of(error)))
         else:
-            control.send(writer, Answer(call.number, value))
+            control.send(writer, control.Answer(call.number, value))
 
     async with asyncio.TaskGroup() as group:
-        while isinstance(call := await control.receive(reader), Call):
+        while isinstance(call := await control.receive(reader), control.Call):
             group.create_task(answer(call))
         os._exit(0)
 
@@ -182,7 +171,7 @@ def watch_over(loop: asyncio.AbstractEventLoop, parent: int, channel: int) -> No
     while os.getppid() == parent:
         if answered.is_set():
             if unanswered_s >= STALL_S:
-                control.send_now(channel, Stalled(""))
+                control.send_now(channel, control.Stalled(""))
             unanswered_s = 0.0
             answered.clear()
             with suppress(RuntimeError):  # the loop has closed
@@ -194,7 +183,9 @@ def watch_over(loop: asyncio.AbstractEventLoop, parent: int, channel: int) -> No
             log.error("no progress for %g s, in:", STALL_S)
             for line in "".join(stack.format()).splitlines():
                 log.error("%s", line)
-            control.send_now(channel, Stalled(f"it has been busy for {STALL_S:g} s, in {where}"))
+            control.send_now(
+                channel, control.Stalled(f"it has been busy for {STALL_S:g} s, in {where}")
+            )
         time.sleep(PARENT_CHECK_S)
     os._exit(0)
 

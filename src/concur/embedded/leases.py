@@ -11,17 +11,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Self
 
+from concur import errors
 from concur.embedded.background import Background
 from concur.embedded.connection import Connection
 from concur.embedded.errors import LeaseLost
-from concur.errors import (
-    BadInput,
-    ClusterReplaced,
-    CommandRefused,
-    DefiniteError,
-    IndefiniteError,
-    between,
-)
 from concur.machines.coordination import Grant, LeaseClock, Renew, Revoke, Tick
 from concur.machines.coordination.commands import TICK_MS_MAX, TTL_MS_MAX
 
@@ -43,7 +36,7 @@ IDLE_S = 0.25
 
 def check_ttl(ttl_s: float) -> None:
     """Raise BadInput unless `ttl_s` is a valid time to live."""
-    between("ttl_s", ttl_s, TTL_S_MIN, TTL_MS_MAX / 1000)
+    errors.between("ttl_s", ttl_s, TTL_S_MIN, TTL_MS_MAX / 1000)
 
 
 class AsyncLease:
@@ -94,7 +87,7 @@ class AsyncLease:
     async def grant(self) -> None:
         """Create the lease. After an error there is at most an empty lease, which expires."""
         if self.id:
-            raise BadInput("the lease was already granted; create a new one")
+            raise errors.BadInput("the lease was already granted; create a new one")
         sent_s = self._clock()
         granting = asyncio.create_task(
             self._connection.propose(Grant(math.ceil(self.ttl_s * 1000)))
@@ -114,7 +107,7 @@ class AsyncLease:
 
     async def _discard(self, granting: "asyncio.Task[Any]") -> None:
         """Revoke the lease that a cancelled `grant` creates."""
-        with suppress(DefiniteError, IndefiniteError):
+        with suppress(errors.DefiniteError, errors.IndefiniteError):
             await self._connection.propose(Revoke((await granting)[1]))
 
     async def renew(self, *, timeout_s: float | None = None) -> bool:
@@ -134,7 +127,7 @@ class AsyncLease:
                 while (due_s := self._renewed_s + period_s - self._clock()) > SLEEP_S_MAX:
                     await asyncio.sleep(SLEEP_S_MAX)
                 await asyncio.sleep(max(RETRY_S / 5, due_s))
-                with suppress(DefiniteError, IndefiniteError):
+                with suppress(errors.DefiniteError, errors.IndefiniteError):
                     await self.renew(timeout_s=max(period_s, RENEW_TIMEOUT_S_MIN))
         finally:
             self._ended.set()
@@ -169,9 +162,9 @@ class AsyncLease:
         while True:
             try:
                 await self._connection.propose(Revoke(self.id))
-            except (CommandRefused, ClusterReplaced):
+            except (errors.CommandRefused, errors.ClusterReplaced):
                 return  # it has expired, or an earlier attempt took effect
-            except (DefiniteError, IndefiniteError):
+            except (errors.DefiniteError, errors.IndefiniteError):
                 await asyncio.sleep(RETRY_S)
             else:
                 return
@@ -247,5 +240,5 @@ async def expire_leases(connection: Connection, leads: Callable[[], bool]) -> No
             elapsed_ms = min(TICK_MS_MAX, int((clock() - seen_s) * 1000))
             applied = leads() and await connection.propose(Tick(clock_ms, elapsed_ms))
             expected_ms = clock_ms + elapsed_ms if applied else 0
-        except (DefiniteError, IndefiniteError):
+        except (errors.DefiniteError, errors.IndefiniteError):
             await asyncio.sleep(RETRY_S)

@@ -36,7 +36,7 @@ from concur.machines.redis import DbSize
 from concur.messages import Codec, Message, decode, encode
 from concur.node import Config
 from concur.parts import batching
-from concur.serve import releases
+from concur.serve import direct, releases
 from concur.serve.batch_pacer import Lane
 from concur.serve.cluster_id import seed_of
 from concur.serve.description import (
@@ -49,14 +49,6 @@ from concur.serve.description import (
     discover,
 )
 from concur.serve.description import describe as describe
-from concur.serve.direct import (
-    DIRECT_SUFFIX,
-    DISPUTED,
-    LINK_S,
-    LOCAL_CODEC,
-    ReadClient,
-    ReadReply,
-)
 from concur.serve.gate import ClientGate
 from concur.serve.host import Host
 from concur.serve.members.book import ROUTE, Book, Gossip
@@ -170,7 +162,7 @@ class AsyncClient:
         self._cluster_id = ""  # the first that a majority of the replicas has reported
         self._reported_ids: dict[str, str] = {}
         self._foreign: set[str] = set()  # the nodes that report another ID
-        self.local = ReadClient(self._send_direct, getattr(self.protocol, "retry_s", 1.0))
+        self.local = direct.ReadClient(self._send_direct, getattr(self.protocol, "retry_s", 1.0))
         self._clock_lock = asyncio.Lock()
         self._gate = ClientGate(self._batch, description.nodes)
         role = next(role for role in self.protocol.roles() if role.place == "client")
@@ -469,7 +461,7 @@ class AsyncClient:
         if (timed or self._expires) and self._needs_clock():
             timeout_s -= await self._sync_clock(timeout_s)
         if timed and self.local.disputed:
-            raise DefiniteError(DISPUTED)
+            raise DefiniteError(direct.DISPUTED)
         lane = self._reads if read else self._writes
         if len(lane.waiting) >= WAITING_MAX:
             raise DefiniteError(f"the client's queue is full: {WAITING_MAX:,} commands")
@@ -507,7 +499,7 @@ class AsyncClient:
                     await self.local.read(self._encode(DbSize()), nodes, timeout_s)
                     if self._needs_clock():  # that node has just started, so ask the next
                         nodes.append(nodes.pop(0))
-                        await asyncio.sleep(LINK_S)
+                        await asyncio.sleep(direct.LINK_S)
         except TimeoutError:
             raise DefiniteError(
                 f"could not get the time from any node within {timeout_s:g} s"
@@ -596,7 +588,7 @@ class AsyncClient:
 
     def _send_direct(self, to: str, message: Message) -> bool:
         self._require_same_cluster()
-        group = self.description.group + DIRECT_SUFFIX
+        group = self.description.group + direct.DIRECT_SUFFIX
         sent = self._transport.send(group, self._id, to, "", encode(message))
         self._transport.flush()
         return sent
@@ -618,9 +610,9 @@ class AsyncClient:
                 self._gate.hear(source, bytes(message), self._transport.reaches)
                 self._reconfigure()
             return
-        if group.endswith(DIRECT_SUFFIX):
-            answer = LOCAL_CODEC.decode(message)  # type: ignore[arg-type]
-            if isinstance(answer, ReadReply):
+        if group.endswith(direct.DIRECT_SUFFIX):
+            answer = direct.LOCAL_CODEC.decode(message)  # type: ignore[arg-type]
+            if isinstance(answer, direct.ReadReply):
                 self.local.receive(answer)
             return
         self._host.receive(source, target, path, self._codec.decode(message))  # type: ignore[arg-type]

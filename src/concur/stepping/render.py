@@ -8,27 +8,7 @@ from typing import Any
 
 import msgspec
 
-from concur.effects import (
-    Complete,
-    Decide,
-    Definite,
-    Deliver,
-    Effect,
-    Event,
-    Indefinite,
-    Invoke,
-    LinkDown,
-    LinkUp,
-    Multicast,
-    Observe,
-    Ok,
-    Persist,
-    SaveSnapshot,
-    Send,
-    SnapshotSaved,
-    Start,
-    Timer,
-)
+from concur import effects
 from concur.errors import BadInput
 from concur.logs import Log, LogDelta
 from concur.machines import Machine, MachineError
@@ -103,20 +83,20 @@ class Renderer:
 
     # --- events -----------------------------------------------------------------------------------
 
-    def event(self, node: str, event: Event) -> str:
-        if isinstance(event, Deliver):
+    def event(self, node: str, event: effects.Event) -> str:
+        if isinstance(event, effects.Deliver):
             at = f"{node}/{event.path}" if event.path else node
             return f"{at} receives {self.value(event.message)} from {event.source}"
-        if isinstance(event, Start):
+        if isinstance(event, effects.Start):
             return f"{node} starts ({event.kind})"
-        if isinstance(event, Timer):
+        if isinstance(event, effects.Timer):
             return f"{node}: timer {self.timer(event.path, event.name)}"
-        if isinstance(event, Invoke):
+        if isinstance(event, effects.Invoke):
             return f"{node} is asked to {self.body(event.body)}"
-        if isinstance(event, SnapshotSaved):
+        if isinstance(event, effects.SnapshotSaved):
             return f"{node}: snapshot {event.index} is saved"
-        if isinstance(event, LinkDown | LinkUp):
-            how = "down" if isinstance(event, LinkDown) else "up"
+        if isinstance(event, effects.LinkDown | effects.LinkUp):
+            how = "down" if isinstance(event, effects.LinkDown) else "up"
             return f"{node}: link to {event.peer} is {how}"
         return f"{node}: end of turn"
 
@@ -126,32 +106,32 @@ class Renderer:
 
     # --- effects ----------------------------------------------------------------------------------
 
-    def effect(self, effect: Effect) -> list[str]:
+    def effect(self, effect: effects.Effect) -> list[str]:
         """Return the lines for one effect. Timer effects have none; `timers` lists them."""
-        if isinstance(effect, Send):
+        if isinstance(effect, effects.Send):
             return [f"-> {effect.to} {self.value(effect.message)}"]
-        if isinstance(effect, Multicast):
+        if isinstance(effect, effects.Multicast):
             group = effect.group
             to = group if isinstance(group, str) else " ".join(group)
             return [f"-> {to} {self.value(effect.message)}"] if to else []
-        if isinstance(effect, Persist):
+        if isinstance(effect, effects.Persist):
             return [f"persists {self.change(change)}" for change in effect.changes]
-        if isinstance(effect, Decide):
+        if isinstance(effect, effects.Decide):
             return [f"decides slot {effect.slot}: {self.command(effect.command)}"]
-        if isinstance(effect, Observe):
+        if isinstance(effect, effects.Observe):
             words = ["observes", str(effect.name), *map(self.value, effect.values)]
             return [" ".join(words)]
-        if isinstance(effect, SaveSnapshot):
+        if isinstance(effect, effects.SaveSnapshot):
             return [f"saves snapshot {effect.snapshot.index}"]
-        if isinstance(effect, Complete):
+        if isinstance(effect, effects.Complete):
             return [f"completes {effect.op}: {self.outcome(effect.outcome)}"]
         return []
 
     def outcome(self, outcome: Any) -> str:
-        if isinstance(outcome, Ok):
+        if isinstance(outcome, effects.Ok):
             return f"ok {self.body(outcome.result)}"
-        assert isinstance(outcome, Definite | Indefinite)
-        certain = "did not happen" if isinstance(outcome, Definite) else "may have happened"
+        assert isinstance(outcome, effects.Definite | effects.Indefinite)
+        certain = "did not happen" if isinstance(outcome, effects.Definite) else "may have happened"
         return f"{outcome.error} ({certain})"
 
     def change(self, change: Any) -> str:

@@ -10,16 +10,8 @@ import msgspec
 import typer
 
 from concur._internal.text import plain, shell_command
+from concur.cli.cluster import endpoints
 from concur.cli.cluster.admin import BAD_INPUT
-from concur.cli.cluster.endpoints import (
-    Addresses,
-    Authority,
-    Directory,
-    Endpoint,
-    TokenFile,
-    Unreachable,
-    find_endpoints,
-)
 from concur.cli.options import Json
 from concur.cli.terminal import err, out, print_json, ticking
 from concur.errors import BadInput
@@ -57,13 +49,13 @@ def backup(
         Path,
         typer.Argument(metavar="FILE", help="The backup file, or a directory for a numbered one."),
     ],
-    addresses: Addresses = None,
+    addresses: endpoints.Addresses = None,
     overwrite: Annotated[
         bool, typer.Option("--overwrite", help="Replace FILE, once the new backup is complete.")
     ] = False,
-    directory: Directory = None,
-    token_file: TokenFile = None,
-    authority: Authority = None,
+    directory: endpoints.Directory = None,
+    token_file: endpoints.TokenFile = None,
+    authority: endpoints.Authority = None,
     json: Json = False,
     keep: Annotated[
         int | None,
@@ -91,14 +83,14 @@ def backup(
         raise BadInput(f"--keep {keep}: {why}")
     if not numbered:
         files.check_target(path, overwrite, "choose another name, or pass --overwrite")
-    for endpoint in find_endpoints(addresses, directory, token_file, authority):
+    for endpoint in endpoints.find_endpoints(addresses, directory, token_file, authority):
         with rotation.locked(path) if numbered else nullcontext():
             try:
                 with closing(_download(endpoint)) as data:
                     saved = (
                         rotation.add(data, path) if numbered else files.save(data, path, overwrite)
                     )
-            except (Unreachable, files.Corrupt) as error:
+            except (endpoints.Unreachable, files.Corrupt) as error:
                 errors.append(str(error))
                 continue
             deleted, notes = rotation.prune(saved, keep) if keep else ([], [])
@@ -118,7 +110,7 @@ def backup(
     return 1
 
 
-def _download(endpoint: Endpoint) -> Generator[bytes, None, None]:
+def _download(endpoint: endpoints.Endpoint) -> Generator[bytes, None, None]:
     """Yield the bytes of a new backup. Raises Unreachable or BadInput."""
     from concur.serve.backup.file import pieces_of
 
@@ -130,14 +122,16 @@ def _download(endpoint: Endpoint) -> Generator[bytes, None, None]:
     ):
         if response.status != http.client.OK:
             why = f"{endpoint.address}: {endpoint.read_json(response).get('error')}"
-            raise BadInput(why) if response.status in BAD_INPUT else Unreachable(why)
+            raise BadInput(why) if response.status in BAD_INPUT else endpoints.Unreachable(why)
         total, done = response.length or 0, 0
         for piece in pieces_of(response):
             done += len(piece)
             report(f"{done / 1e6:,.0f} of {total / 1e6:,.0f} MB")
             yield piece
         if done < total or not done:
-            raise Unreachable(f"{endpoint.address}: the connection ended after {done:,} bytes")
+            raise endpoints.Unreachable(
+                f"{endpoint.address}: the connection ended after {done:,} bytes"
+            )
 
 
 def restore(

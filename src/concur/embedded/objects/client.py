@@ -6,18 +6,9 @@ from dataclasses import replace
 from typing import Any
 
 from concur.embedded.connection import Connection
-from concur.embedded.objects import stored
+from concur.embedded.objects import execution, stored
 from concur.embedded.objects.caller import Route
 from concur.embedded.objects.classes import NAME_LENGTH_MAX, Code, versions_of
-from concur.embedded.objects.execution import (
-    MISMATCH,
-    OK,
-    PENDING,
-    CodeMismatch,
-    Executor,
-    ObjectAnnounce,
-    ObjectCheck,
-)
 from concur.embedded.objects.refusals import refusal
 from concur.embedded.objects.requests import UPGRADE, VALUE_BYTES_MAX, Mode
 from concur.embedded.objects.schema import Schema
@@ -35,7 +26,7 @@ class Objects:
 
     def __init__(self, connection: Connection, objects: Mapping[str, type] | None = None) -> None:
         self._connection = connection
-        self._executor = Executor(objects)
+        self._executor = execution.Executor(objects)
         self._routes: dict[str, Route] = {}
 
     def __getitem__(self, name: str) -> "AsyncObject":
@@ -52,12 +43,15 @@ class Objects:
         DefiniteError if a new object awaits the announcements of other `members`; call it again.
         """
         if replica is not None:
-            command = ObjectAnnounce(replica, self._executor.releases, tuple(members))
+            command = execution.ObjectAnnounce(replica, self._executor.releases, tuple(members))
             _unpack(await self._connection.propose(command), None)
 
     async def check(self, replica: str) -> None:
         """Raise CodeMismatch if `replica`, which has yet to join, could not run an object."""
-        _unpack(await self._connection.read(ObjectCheck(replica, self._executor.releases)), None)
+        _unpack(
+            await self._connection.read(execution.ObjectCheck(replica, self._executor.releases)),
+            None,
+        )
 
     async def upgrade(self, name: str, version: int, members: Sequence[str] = ()) -> None:
         """Switch the object `name` to the next `version`. Do nothing if it is at that version.
@@ -162,11 +156,11 @@ def _unpack(result: Result, code: Code | None) -> Any:
     status, data = result
     schema = _LENIENT if code is None else replace(code.schema, lenient=True)
     value = schema.thaw(stored.decode(data))
-    if status == OK:
+    if status == execution.OK:
         return value
-    if status == MISMATCH:
-        raise CodeMismatch(value)
-    if status == PENDING:
+    if status == execution.MISMATCH:
+        raise execution.CodeMismatch(value)
+    if status == execution.PENDING:
         raise DefiniteError(value)
     names, message, attributes = value
     known = vars(builtins) | ({} if code is None else code.errors)

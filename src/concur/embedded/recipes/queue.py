@@ -14,20 +14,13 @@ import asyncio
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from concur import errors
 from concur.embedded import codec
 from concur.embedded.errors import LeaseLost, NotAcquired, cause_of
 from concur.embedded.leases import AsyncLease, LossGuard, check_ttl
 from concur.embedded.recipes.base import Recipe
 from concur.embedded.recipes.support import absent, any_change, below, number_of, unchanged
 from concur.embedded.store import Item, Page
-from concur.errors import (
-    BadInput,
-    ClusterReplaced,
-    CommandRefused,
-    DefiniteError,
-    IndefiniteError,
-    between,
-)
 from concur.machines.coordination import Append, Compare, Delete, Put, Range, Txn
 from concur.machines.coordination.commands import LEASE_NOT_FOUND, Operation, numbered
 
@@ -72,7 +65,7 @@ class AsyncJob:
         Raises `LeaseLost`, and changes nothing, if this worker no longer has the job.
         """
         if self._acknowledged:
-            raise BadInput(f"{self} was already acknowledged")
+            raise errors.BadInput(f"{self} was already acknowledged")
         queue = self._queue
         keys = [numbered(key, self.id) for key in (queue._jobs, queue._taken, queue._claims)]
         result = await queue._store.txn([self.guard], [*map(Delete, keys), *operations])
@@ -90,7 +83,7 @@ class AsyncDelivery:
 
     async def __aenter__(self) -> AsyncJob:
         if self._used:
-            raise BadInput(f"{self._queue}: call take again for each job")
+            raise errors.BadInput(f"{self._queue}: call take again for each job")
         self._used, queue = True, self._queue
         try:
             async with asyncio.timeout(self._timeout_s or None):
@@ -99,9 +92,9 @@ class AsyncDelivery:
         except TimeoutError:
             what = "no job was delivered" if self._lease.id else "the cluster did not answer"
             raise NotAcquired(f"{queue}: {what} within {self._timeout_s:g} s") from None
-        except (NotAcquired, ClusterReplaced):
+        except (NotAcquired, errors.ClusterReplaced):
             raise
-        except (DefiniteError, IndefiniteError) as error:
+        except (errors.DefiniteError, errors.IndefiniteError) as error:
             raise NotAcquired(f"{queue}: no job was taken: {cause_of(error)}") from error
         self._job = job
         self._guard = LossGuard(self._lease, repr(job), cancel=queue._node.cancels_tasks)
@@ -116,7 +109,7 @@ class AsyncDelivery:
             job = await self._queue._next_job(lease, wait=self._timeout_s != 0)
             held = job is not None and (lease.valid or (await lease.renew() and lease.valid))
             return job if held else None
-        except CommandRefused as error:
+        except errors.CommandRefused as error:
             if error.error.message != LEASE_NOT_FOUND:
                 raise
             return None
@@ -181,7 +174,7 @@ class AsyncQueue(Recipe):
         """
         check_ttl(ttl_s)
         if timeout_s is not None:
-            between("timeout_s", timeout_s, 0, 1e9)
+            errors.between("timeout_s", timeout_s, 0, 1e9)
         return AsyncDelivery(self, ttl_s, timeout_s)
 
     async def _next_job(self, lease: AsyncLease, wait: bool) -> AsyncJob | None:

@@ -7,14 +7,8 @@ with zeros on its diagonal, has the regions `1`, `2` and so on.
 
 import re
 
+from concur.simulate.network_files import layout
 from concur.simulate.network_files.checks import SITES_MAX, region_names, reject, reject_whole
-from concur.simulate.network_files.layout import (
-    is_bare,
-    is_unlabelled,
-    label_column,
-    renamed,
-    without_unit,
-)
 from concur.simulate.network_files.round_trips import RoundTrips, find_region, tidy
 from concur.simulate.network_files.sheet import Row, Sheet
 from concur.tables.cells import (
@@ -39,7 +33,7 @@ def read_matrix(sheet: Sheet) -> RoundTrips:
     label = _align(sheet, cells)
     labels = [row[label] if label < len(row) else "" for _, row in sheet.rows]
     if not set(map(fold, labels)) & set(map(fold, sheet.header[1:])):
-        if paired := renamed(sheet.header[1:], labels):
+        if paired := layout.renamed(sheet.header[1:], labels):
             sheet.text.note(f"read the rows {listed([*paired])} as {listed([*paired.values()])}")
         labels = [paired.get(name, name) for name in labels]
     columns = _region_columns(sheet, label, labels)
@@ -68,15 +62,15 @@ def read_matrix(sheet: Sheet) -> RoundTrips:
 
 def _align(sheet: Sheet, cells: list[list[str]]) -> int:
     """Supply a missing corner cell or column of names, and return the column of names."""
-    if len(cells) + 1 == len(sheet.header) and is_bare(sheet.header, cells):
+    if len(cells) + 1 == len(sheet.header) and layout.is_bare(sheet.header, cells):
         sheet.text.note(f"the table has no names; called its regions 1 to {len(sheet.header)}")
         sheet.rows.insert(0, (sheet.header_at, sheet.header))
         sheet.header = ["", *map(str, range(1, len(sheet.rows) + 1))]
         for name, (_, row) in zip(sheet.header[1:], sheet.rows, strict=True):
             row.insert(0, name)
         return 0
-    label, matches = label_column(sheet.header, cells)
-    if not matches and is_unlabelled(sheet.header, cells):
+    label, matches = layout.label_column(sheet.header, cells)
+    if not matches and layout.is_unlabelled(sheet.header, cells):
         if sheet.selection.reordered:
             expected = "the regions as its index, as after frame.index = [...]"
             reject(sheet.text.where, "rows that were reordered and have no names", expected)
@@ -96,7 +90,7 @@ def _region_columns(sheet: Sheet, label: int, labels: list[str]) -> dict[str, in
     for at, title in enumerate(sheet.header):
         if at == label:
             continue
-        name, unit_ns = (title, None) if fold(title) in named else without_unit(title)
+        name, unit_ns = (title, None) if fold(title) in named else layout.without_unit(title)
         rows = () if fold(name) in named else sheet.rows
         cells = [row[at] for _, row in rows if at < len(row) and row[at]]
         textual = cells and not any(is_number(cell) or is_missing(cell) for cell in cells)

@@ -4,15 +4,7 @@ import unicodedata
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from concur.simulate.network_files.checks import (
-    DELAY_MS_MAX,
-    REGIONS_MAX,
-    number,
-    region_names,
-    reject,
-    reject_whole,
-    to_ns,
-)
+from concur.simulate.network_files import checks
 from concur.tables.cells import fold, listed
 
 INTRA_REGION_RTT_MS = 0.5
@@ -34,13 +26,13 @@ def tidy(name: str) -> str:
 
 def one_way_ns(where: str, rtt_ms: object) -> int:
     """Return half of a round trip, in nanoseconds. Raises BadInput."""
-    return to_ns(number(where, rtt_ms, 1e-6, DELAY_MS_MAX) / 2)
+    return checks.to_ns(checks.number(where, rtt_ms, 1e-6, checks.DELAY_MS_MAX) / 2)
 
 
 class RoundTrips:
     """Round trips between regions, in the order in which the regions first appear."""
 
-    def __init__(self, regions: Sequence[str] = (), regions_max: int = REGIONS_MAX) -> None:
+    def __init__(self, regions: Sequence[str] = (), regions_max: int = checks.REGIONS_MAX) -> None:
         self.regions = list(regions)
         self._regions_max = regions_max
         self._delays_ns: dict[tuple[str, str], int] = {}
@@ -50,7 +42,7 @@ class RoundTrips:
         known = find_region(tidy(name), self.regions)
         if known is None:
             self.regions.append(known := tidy(name))
-            region_names(where, self.regions, self._regions_max)
+            checks.region_names(where, self.regions, self._regions_max)
         return known
 
     def add(self, where: str, source: str, target: str, rtt_ms: object) -> None:
@@ -59,7 +51,9 @@ class RoundTrips:
             return
         delay_ns = one_way_ns(where, rtt_ms)
         if self._delays_ns.setdefault((source, target), delay_ns) != delay_ns:
-            reject(where, f"a second round trip from {source!r} to {target!r}", "each pair once")
+            checks.reject(
+                where, f"a second round trip from {source!r} to {target!r}", "each pair once"
+            )
 
     def fields(
         self, where: str, note: Callable[[str], None], intra_ns: int | None = None
@@ -73,14 +67,14 @@ class RoundTrips:
         mirrored = [(a, b) for a, b in pairs if (a, b) not in known]
         for a, b in mirrored:
             if (b, a) not in known:
-                reject_whole(
+                checks.reject_whole(
                     where, f"nothing between {a!r} and {b!r}", "a round trip for every pair"
                 )
         if 0 < len(mirrored) < len(pairs) // 2:  # a missing triangle needs no note
             names = listed([f"{a} to {b}" for a, b in mirrored])
             note(f"no round trip for {names}; using the opposite direction")
         if intra_ns is None:
-            intra_ns = to_ns(INTRA_REGION_RTT_MS / 2)
+            intra_ns = checks.to_ns(INTRA_REGION_RTT_MS / 2)
             if defaulted := [region for region in regions if (region, region) not in known]:
                 names = listed(sorted(defaulted))
                 note(f"no round trip within {names}; using {INTRA_REGION_RTT_MS} ms")

@@ -10,16 +10,7 @@ import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from concur.effects import (
-    Effect,
-    Event,
-    Persist,
-    SaveSnapshot,
-    Snapshot,
-    SnapshotSaved,
-    Start,
-    TurnEnd,
-)
+from concur import effects
 from concur.errors import BadInput
 from concur.messages import encode
 from concur.stepping.cluster import Cluster, InFlight, NodeSlot, Violated, Watcher
@@ -38,7 +29,7 @@ if TYPE_CHECKING:
 
 CHOSE = "chose "
 UNWRITTEN = "crash: sent, but not written"
-Disks = dict[str, tuple[dict[tuple[str, str], Any], dict[str, Snapshot]]]
+Disks = dict[str, tuple[dict[tuple[str, str], Any], dict[str, effects.Snapshot]]]
 """The durable fields and snapshots of each node on a host."""
 RAISED = "no_step_raises"
 
@@ -103,7 +94,7 @@ class ReplayCluster(Cluster):
         self.renderer = Renderer(scenario.replicated)
         self.choices: list[int] = []
         self.readings: list[int] = []
-        self.saving: dict[str, list[tuple[str, Snapshot]]] = {}
+        self.saving: dict[str, list[tuple[str, effects.Snapshot]]] = {}
         self.records: list[tuple[Disks, int]] = []
         self.command = ""
         self.failed = ""
@@ -115,7 +106,7 @@ class ReplayCluster(Cluster):
 
     # --- overrides of Cluster ---------------------------------------------------------------------
 
-    def step(self, slot: NodeSlot, event: Event, *, end_turn: bool = True) -> None:
+    def step(self, slot: NodeSlot, event: effects.Event, *, end_turn: bool = True) -> None:
         try:
             self._step(slot, event)
         except Violated as error:
@@ -128,13 +119,13 @@ class ReplayCluster(Cluster):
         if self.turns:
             slot.turn_open = True
         else:
-            self._step(slot, TurnEnd())
+            self._step(slot, effects.TurnEnd())
 
-    def _carry_out(self, slot: NodeSlot, effect: Effect) -> None:
-        if type(effect) is SaveSnapshot:
+    def _carry_out(self, slot: NodeSlot, effect: effects.Effect) -> None:
+        if type(effect) is effects.SaveSnapshot:
             self.saving.setdefault(slot.id, []).append((effect.path, effect.snapshot))
             return
-        if type(effect) is Persist:
+        if type(effect) is effects.Persist:
             self.records.append((self._disks(slot.host), len(self.in_flight)))
         super()._carry_out(slot, effect)
 
@@ -246,7 +237,7 @@ class ReplayCluster(Cluster):
                 path, snapshot = self.saving[id].pop(0)
                 slot.saved[path] = snapshot
                 self.command = f"save snapshot of {id}"
-                self.step(slot, SnapshotSaved(snapshot.index, path))
+                self.step(slot, effects.SnapshotSaved(snapshot.index, path))
                 return
         raise BadInput(f"{host.name}: {name}: this event cannot be replayed in a cluster")
 
@@ -272,7 +263,7 @@ class ReplayCluster(Cluster):
             self.slots[id].create(after.incarnation)
         for (id, _), state in zip(host.slots, after.slots, strict=True):
             slot = self.slots[id]
-            self.step(slot, Start(state.began, after.incarnation, slot.saved.get("")))
+            self.step(slot, effects.Start(state.began, after.incarnation, slot.saved.get("")))
 
     # --- comparing --------------------------------------------------------------------------------
 
