@@ -33,28 +33,20 @@ def calibrate(
     ] = None,
     replicas: Replicas = 3,
     seconds: Annotated[
-        float,
-        typer.Option(
-            help="Total seconds of measurement. Warm-ups and the fit come on top.",
-            rich_help_panel=RUN,
-        ),
+        float, RUN.option("Total seconds of measurement. Warm-ups and the fit come on top.")
     ] = 20.0,
-    rounds: Annotated[
-        int, typer.Option(help="How often each load is measured.", rich_help_panel=RUN)
-    ] = 3,
+    rounds: Annotated[int, RUN.option("How often each load is measured.")] = 3,
     directory: Annotated[
         Path | None,
-        typer.Option(
-            "--dir",
-            help="A folder on the disk to measure. Default: the system's temporary folder.",
-            rich_help_panel=RUN,
-            metavar="DIR",
+        RUN.option(
+            "A folder on the disk to measure. Default: the system's temporary folder.",
+            "DIR",
+            flag="--dir",
         ),
     ] = None,
-    output: Annotated[
-        Path,
-        typer.Option("--output", "-o", help="The file to write.", rich_help_panel=OUTPUT),
-    ] = Path("costs.toml"),
+    output: Annotated[Path, OUTPUT.option("The file to write.", flag="--output -o")] = Path(
+        "costs.toml"
+    ),
     json: Json = False,
 ) -> int:
     """Measure a real cluster on this machine, and fit the simulator's costs to it.

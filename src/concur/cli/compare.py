@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from concur._internal.text import shell_command
-from concur.cli import comparison_options, options
-from concur.cli.options import OUTPUT, RUN, WORLD
+from concur.cli import options
+from concur.cli.options import OUTPUT, PLACEMENT, RUN, WORLD
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -41,74 +41,63 @@ def compare(
     faults: options.Faults = "none",
     lose: Annotated[
         list[str] | None,
-        typer.Option(
-            help="Also keep this region down, or with each-region every region in turn, and show "
+        WORLD.option(
+            "Also keep this region down, or with each-region every region in turn, and show "
             "the outage and the settled latency. Several regions are lost one at a time.",
-            rich_help_panel=WORLD,
-            metavar="REGION",
+            "REGION",
         ),
     ] = None,
     replicas: options.Replicas = 5,
-    clients: comparison_options.Clients = None,
+    clients: options.Clients = None,
     spares: options.Spares = None,
     costs: options.CostsFile = None,
-    disk_sync_ms: comparison_options.DiskSyncMs = None,
-    cpu_budget: comparison_options.CpuBudget = None,
-    gateway: comparison_options.Gateway = False,
-    leader: comparison_options.Leader = None,
+    disk_sync_ms: options.DiskSyncMs = None,
+    cpu_budget: options.CpuBudget = None,
+    gateway: options.Gateway = False,
+    leader: options.Leader = None,
     replica_regions: Annotated[
         str | None,
-        typer.Option(
-            help="Where replicas go, round robin. Default: the leader's region and the others, "
+        PLACEMENT.option(
+            "Where replicas go, round robin. Default: the leader's region and the others, "
             "nearest first; spread out if that serves the protocol better.",
-            rich_help_panel=comparison_options.PLACEMENT,
-            metavar="A,B,...",
+            "A,B,...",
         ),
     ] = None,
-    client_regions: comparison_options.ClientRegions = None,
+    client_regions: options.ClientRegions = None,
     seconds: Annotated[
         float | None,
-        typer.Option(
-            help="Simulated seconds of load. Default: all of a trace; otherwise 30, or 5 if "
-            "messages take under a millisecond.",
-            rich_help_panel=RUN,
+        RUN.option(
+            "Simulated seconds of load. Default: all of a trace; otherwise 30, or 5 if "
+            "messages take under a millisecond."
         ),
     ] = None,
-    warmup: comparison_options.Warmup = None,
+    warmup: options.Warmup = None,
     consistency: Annotated[
         str,
-        typer.Option(
-            help="The weakest acceptable consistency model, such as eventual. Weaker protocols "
+        RUN.option(
+            "The weakest acceptable consistency model, such as eventual. Weaker protocols "
             "run only if named, and are ranked apart.",
-            rich_help_panel=RUN,
-            metavar="MODEL",
+            "MODEL",
         ),
     ] = "linearizable",
     sweep: Annotated[
         bool,
-        typer.Option(
-            "--sweep",
-            help="Also raise the load until each protocol saturates, and find its knee.",
-            rich_help_panel=RUN,
+        RUN.option(
+            "Also raise the load until each protocol saturates, and find its knee.", flag="--sweep"
         ),
     ] = False,
-    sweep_max: comparison_options.SweepMax = None,
+    sweep_max: options.SweepMax = None,
     machine: options.Machine = None,
     settings: options.Settings = None,
     seed: options.Seed = None,
     seeds: options.Seeds = None,
-    jobs: comparison_options.Jobs = None,
+    jobs: options.Jobs = None,
     backend: options.Backend = "local",
     address: options.Address = None,
-    check_s_max: comparison_options.CheckSMax = 60.0,
-    html: comparison_options.Html = None,
+    check_s_max: options.CheckSMax = 60.0,
+    html: options.Html = None,
     table: Annotated[
-        bool,
-        typer.Option(
-            "--table",
-            help="Print only the table of metrics, and that of --lose.",
-            rich_help_panel=OUTPUT,
-        ),
+        bool, OUTPUT.option("Print only the table of metrics, and that of --lose.", flag="--table")
     ] = False,
     json: options.Json = False,
 ) -> int:

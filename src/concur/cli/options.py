@@ -1,5 +1,6 @@
 """Options that several commands share, and the parsing of their values."""
 
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -9,118 +10,162 @@ from concur.errors import BadInput
 if TYPE_CHECKING:
     from concur.base import Protocol
 
-WORLD = "Cluster and load"
-RUN = "Run"
-OUTPUT = "Output"
+
+class Panel(str):
+    """The title of a group of options in `--help`."""
+
+    def option(self, help: str, metavar: str | None = None, *, flag: str = "", **more: Any) -> Any:
+        """Declare an option of this panel. `flag` lists its names, if typer cannot derive them."""
+        return typer.Option(*flag.split(), help=help, metavar=metavar, rich_help_panel=self, **more)
+
+
+WORLD = Panel("Cluster and load")
+PLACEMENT = Panel("Placement")
+RUN = Panel("Run")
+OUTPUT = Panel("Output")
 
 Network = Annotated[
     str,
-    typer.Option(
-        help="rack, lan, datacenter, wan-3, wan-5, aws-15, or your own round-trip times: a "
+    WORLD.option(
+        "rack, lan, datacenter, wan-3, wan-5, aws-15, or your own round-trip times: a "
         "table, JSON, a .toml file or a folder of ping output. To use only some regions: "
         "rtt.csv:regions=lima+quito+bogota.",
-        rich_help_panel=WORLD,
-        metavar="NAME|FILE",
+        "NAME|FILE",
     ),
 ]
 OneWay = Annotated[
     bool,
-    typer.Option(
-        "--one-way",
-        help="The network's table holds one-way delays, not round trips. Short for "
-        "FILE:one_way=true.",
-        rich_help_panel=WORLD,
+    WORLD.option(
+        "The network's table holds one-way delays, not round trips. Short for FILE:one_way=true.",
+        flag="--one-way",
     ),
 ]
 Workload = Annotated[
     str | None,
-    typer.Option(
-        help="ycsb-a to ycsb-f, twitter-read-heavy, -mixed, -write-heavy, -counters or -hot, zipf, "
+    WORLD.option(
+        "ycsb-a to ycsb-f, twitter-read-heavy, -mixed, -write-heavy, -counters or -hot, zipf, "
         "uniform, hot-key, mixed, counter, lock, queue, register, or a .toml file; parameters as "
         "in ycsb-b:rate_total=200. Or a YCSB property file, or a trace: a table with columns such "
         "as time_s,client,region,f,key,value_bytes, or JSON lines, as in ops.csv:speed=2. "
         "Default: ycsb-a to compare, mixed to simulate, or what fits "
         "--machine.",
-        rich_help_panel=WORLD,
-        metavar="NAME|FILE",
+        "NAME|FILE",
     ),
 ]
 Faults = Annotated[
     str,
-    typer.Option(
-        help="none, all (a random schedule from the seed), steered, reactive, kind=count,... "
+    WORLD.option(
+        "none, all (a random schedule from the seed), steered, reactive, kind=count,... "
         "such as leader-crash,partition=2 or region-down:tokyo, or a .json schedule. "
         "A kind that a protocol does not support is rejected; a comparison omits "
         "it with a note.",
-        rich_help_panel=WORLD,
-        metavar="FAULTS",
+        "FAULTS",
     ),
 ]
-Replicas = Annotated[int, typer.Option(help="Number of replicas.", rich_help_panel=WORLD)]
+Replicas = Annotated[int, WORLD.option("Number of replicas.")]
 Spares = Annotated[
     int | None,
-    typer.Option(
-        help="Extra replicas that a membership change can add. Default: 2 if the faults include "
-        "such a change.",
-        rich_help_panel=WORLD,
+    WORLD.option(
+        "Extra replicas that a membership change can add. Default: 2 if the faults include "
+        "such a change."
     ),
 ]
 Machine = Annotated[
     str | None,
-    typer.Option(
-        help="The state machine: kv, register, counter, lock, queue or package.module:Class. "
+    WORLD.option(
+        "The state machine: kv, register, counter, lock, queue or package.module:Class. "
         "Default: the one that the workload is for.",
-        rich_help_panel=WORLD,
-        metavar="NAME",
+        "NAME",
     ),
 ]
 CostsFile = Annotated[
     str | None,
-    typer.Option(
-        "--costs",
-        help="CPU and disk costs that concur calibrate measured. Default: "
+    WORLD.option(
+        "CPU and disk costs that concur calibrate measured. Default: "
         "those of a fast native server.",
-        rich_help_panel=WORLD,
-        metavar="FILE",
+        "FILE",
+        flag="--costs",
     ),
 ]
-Seed = Annotated[int | None, typer.Option(help="The random seed. Default: 0.", rich_help_panel=RUN)]
-Seeds = Annotated[
-    str | None,
-    typer.Option(help="A range of seeds, from A to B-1.", rich_help_panel=RUN, metavar="A:B"),
-]
+Seed = Annotated[int | None, RUN.option("The random seed. Default: 0.")]
+Seeds = Annotated[str | None, RUN.option("A range of seeds, from A to B-1.", "A:B")]
 Settings = Annotated[
     list[str] | None,
-    typer.Option(
-        "--param", "--set", "-p",
-        help="A parameter of the protocol, as in batch_max=16; repeatable. In concur compare it "
+    WORLD.option(
+        "A parameter of the protocol, as in batch_max=16; repeatable. In concur compare it "
         "applies to every protocol that has it; PROTOCOL.NAME=VALUE, as in raft.batch_max=16, "
         "applies to one.",
-        rich_help_panel=WORLD,
-        metavar="NAME=VALUE",
+        "NAME=VALUE",
+        flag="--param --set -p",
     ),
-]  # fmt: skip
+]
 Backend = Annotated[
     str,
-    typer.Option(
-        help="What runs the simulations: local processes, or a Dask or Ray cluster.",
-        rich_help_panel=RUN,
-        metavar="local|dask|ray",
+    RUN.option(
+        "What runs the simulations: local processes, or a Dask or Ray cluster.", "local|dask|ray"
     ),
 ]
 Address = Annotated[
     str | None,
-    typer.Option(
-        help="The Dask scheduler or Ray head to use; it must be one that you trust. Default: "
+    RUN.option(
+        "The Dask scheduler or Ray head to use; it must be one that you trust. Default: "
         "start a cluster of --jobs workers on this machine.",
-        rich_help_panel=RUN,
-        metavar="HOST:PORT",
+        "HOST:PORT",
     ),
 ]
-Json = Annotated[
-    bool,
-    typer.Option("--json", help="Print one JSON object, and nothing else.", rich_help_panel=OUTPUT),
+Json = Annotated[bool, OUTPUT.option("Print one JSON object, and nothing else.", flag="--json")]
+Clients = Annotated[
+    int | None,
+    WORLD.option(
+        "Number of clients. Default: 50, more if rate_total needs them, or as many as a "
+        "trace names."
+    ),
 ]
+DiskSyncMs = Annotated[
+    float | None,
+    WORLD.option("How long a disk sync takes. Default: as --costs says, or 0.1.", "MS"),
+]
+CpuBudget = Annotated[
+    int | None,
+    WORLD.option(
+        "Cores that all servers of a protocol share, so that every protocol has the same "
+        "resources. Default: as --costs says, or one core for each server.",
+        "CORES",
+    ),
+]
+Gateway = Annotated[
+    bool,
+    WORLD.option(
+        "Simulate Redis clients, which connect to the nearest replica's gateway. Default: "
+        "clients that run the protocol, unless --costs has a gateway.",
+        flag="--gateway",
+    ),
+]
+Leader = Annotated[
+    str | None,
+    PLACEMENT.option("The leader's region. Default: the best one for the clients.", "REGION"),
+]
+ClientRegions = Annotated[
+    str | None,
+    PLACEMENT.option(
+        "Where clients go, round robin. Default: a trace's region column, or all regions.",
+        "A,B,...",
+    ),
+]
+Warmup = Annotated[
+    float | None,
+    RUN.option(
+        "Seconds at the start of the load that metrics leave out. Default: 0 for a trace, "
+        "otherwise a tenth and at most 2."
+    ),
+]
+SweepMax = Annotated[float | None, RUN.option("Sweep up to this many commands per second.", "RATE")]
+Jobs = Annotated[
+    int | None,
+    RUN.option("Parallel runs. Default: one for each core, or for each worker at --address."),
+]
+CheckSMax = Annotated[float, RUN.option("Seconds of real time for checking one history.")]
+Html = Annotated[Path | None, OUTPUT.option("Write a report with charts.", "FILE")]
 
 
 def seeds_of(seed: int | None, seeds: str | None) -> range:

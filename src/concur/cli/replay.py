@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 import typer
 
 from concur._internal.text import shell_command
-from concur.cli.options import OUTPUT, RUN, Json
+from concur.cli.options import OUTPUT, RUN, Json, Panel
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ concur replay run.trace --diagram start.svg --to 150
 
 concur replay counterexample.json --stop-at 7 --show r1"""
 
-DIAGRAM = "Diagram"
+DIAGRAM = Panel("Diagram")
 
 STATE_MAX = 400
 """The maximum number of characters printed per field. `--json` does not truncate."""
@@ -56,92 +56,74 @@ def replay(
     ],
     stop_at: Annotated[
         int | None,
-        typer.Option(
-            help="Stop after this many steps. Default: run to the end.",
-            rich_help_panel=RUN,
-            show_default=False,
-        ),
+        RUN.option("Stop after this many steps. Default: run to the end.", show_default=False),
     ] = None,
     protocol: Annotated[
         str | None,
-        typer.Option(
-            help="The traced protocol, as package.module:Class or file.py:Class. Required unless "
+        RUN.option(
+            "The traced protocol, as package.module:Class or file.py:Class. Required unless "
             "it is built in, because a trace file is never allowed to import code.",
-            rich_help_panel=RUN,
-            metavar="PROTOCOL",
+            "PROTOCOL",
         ),
     ] = None,
     show: Annotated[
         list[str] | None,
-        typer.Option(
-            help="Print this node's state where the replay stops. May be repeated.",
-            rich_help_panel=OUTPUT,
-            metavar="NODE",
-        ),
+        OUTPUT.option("Print this node's state where the replay stops. May be repeated.", "NODE"),
     ] = None,
     against: Annotated[
         Path | None,
-        typer.Option(
-            help="Run nothing, and print the first step that differs from this other trace.",
-            rich_help_panel=RUN,
-            metavar="TRACE",
+        RUN.option(
+            "Run nothing, and print the first step that differs from this other trace.", "TRACE"
         ),
     ] = None,
     steps: Annotated[
         int,
-        typer.Option(
-            help="Print the last N steps. 0 prints none of a trace, and all of a counterexample.",
-            rich_help_panel=OUTPUT,
-            min=0,
+        OUTPUT.option(
+            "Print the last N steps. 0 prints none of a trace, and all of a counterexample.", min=0
         ),
     ] = 0,
     diagram: Annotated[
         Path | None,
-        typer.Option(
-            help="Draw the space-time diagram of the run, or of the range between --from and "
+        DIAGRAM.option(
+            "Draw the space-time diagram of the run, or of the range between --from and "
             "--to: nodes, messages, leaders, decisions and faults.",
-            rich_help_panel=DIAGRAM,
-            metavar="FILE.svg",
+            "FILE.svg",
         ),
     ] = None,
     begin: Annotated[
         str | None,
-        typer.Option(
-            "--from",
-            help="Where the diagram begins: a step, as --stop-at counts them, or a time in the run "
+        DIAGRAM.option(
+            "Where the diagram begins: a step, as --stop-at counts them, or a time in the run "
             "such as 2.5s or 340ms. Default: the beginning.",
-            rich_help_panel=DIAGRAM,
-            metavar="STEP|TIME",
+            "STEP|TIME",
+            flag="--from",
             show_default=False,
         ),
     ] = None,
     end: Annotated[
         str | None,
-        typer.Option(
-            "--to",
-            help="Where the diagram ends. Default: the end, or --stop-at.",
-            rich_help_panel=DIAGRAM,
-            metavar="STEP|TIME",
+        DIAGRAM.option(
+            "Where the diagram ends. Default: the end, or --stop-at.",
+            "STEP|TIME",
+            flag="--to",
             show_default=False,
         ),
     ] = None,
     nodes: Annotated[
         list[str] | None,
-        typer.Option(
-            help="Nodes to draw, as in r1,r2,c3; 'clients' selects all clients. Default: all "
+        DIAGRAM.option(
+            "Nodes to draw, as in r1,r2,c3; 'clients' selects all clients. Default: all "
             "active nodes; more than two clients share one line.",
-            rich_help_panel=DIAGRAM,
-            metavar="NODE,...",
+            "NODE,...",
             show_default=False,
         ),
     ] = None,
     hide: Annotated[
         list[str] | None,
-        typer.Option(
-            help="Messages, timers and observations to leave out, by name, as in "
+        DIAGRAM.option(
+            "Messages, timers and observations to leave out, by name, as in "
             "Heartbeat,HeartbeatAck; 'decided' leaves out decisions.",
-            rich_help_panel=DIAGRAM,
-            metavar="NAME,...",
+            "NAME,...",
             show_default=False,
         ),
     ] = None,

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from concur._internal.text import shell_command
-from concur.cli import comparison_options, options
-from concur.cli.options import OUTPUT, RUN, WORLD
+from concur.cli import options
+from concur.cli.options import OUTPUT, PLACEMENT, RUN, WORLD, Panel
 from concur.errors import BadInput, InputWarning, between
 
 if TYPE_CHECKING:
     from concur.search import ProtocolSearch, SearchResult, Trial
 
-GOAL = "Goal"
-SPACE = "Search"
+GOAL = Panel("Goal")
+SPACE = Panel("Search")
 
 EXAMPLES = """Examples:
 
@@ -29,10 +29,6 @@ concur search --network rtt.csv --workload ops.csv --survive region --require 'u
 concur search raft epaxos --maximize throughput --vary batch_max=1,16,256 --html report.html
 
 Exit status: 0 with a recommendation, 1 if nothing meets the requirements, a candidate violated its guarantee or the rehearsed cluster did not recover, 2 for bad input, 3 if a budget ran out before there was a recommendation."""  # noqa: E501
-
-
-def _option(text: str, panel: str, metavar: str | None = None) -> Any:
-    return typer.Option(help=text, rich_help_panel=panel, metavar=metavar)
 
 
 def search(
@@ -47,47 +43,41 @@ def search(
     ] = None,
     minimize: Annotated[
         str | None,
-        _option(
-            "A metric of concur compare --json, or machines. Default: latency_ms_p99.",
-            GOAL,
-            "METRIC",
+        GOAL.option(
+            "A metric of concur compare --json, or machines. Default: latency_ms_p99.", "METRIC"
         ),
     ] = None,
     maximize: Annotated[
-        str | None, _option("throughput or commands_per_cpu_s.", GOAL, "METRIC")
+        str | None, GOAL.option("throughput or commands_per_cpu_s.", "METRIC")
     ] = None,
     require: Annotated[
         list[str] | None,
-        _option(
+        GOAL.option(
             "A bound on a metric, such as 'unavailable_s<2' or 'latency_ms_p99@tokyo<200'; "
             "repeatable. Downtime and latency must also hold after each loss of --survive.",
-            GOAL,
             "BOUND",
         ),
     ] = None,
     survive: Annotated[
         str,
-        _option(
+        GOAL.option(
             "Stay available after the loss of any region, or N machines. These losses are "
             "simulated for the finalists.",
-            GOAL,
             "region|N",
         ),
     ] = "1",
     consistency: Annotated[
         str | None,
-        _option(
+        GOAL.option(
             "The weakest acceptable model. Default: linearizable, or any for named protocols.",
-            GOAL,
             "MODEL",
         ),
     ] = None,
     tradeoff: Annotated[
         str | None,
-        _option(
+        GOAL.option(
             "The second metric of the Pareto front. Default: cpu_us_per_command, or latency_ms_p99 "
             "if the objective is a cost or unavailable_s.",
-            GOAL,
             "METRIC",
         ),
     ] = None,
@@ -97,102 +87,87 @@ def search(
     faults: options.Faults = "none",
     replicas: Annotated[
         str | None,
-        _option("Replica counts to try. Default: 3,5, or more to --survive.", WORLD, "N,N,..."),
+        WORLD.option("Replica counts to try. Default: 3,5, or more to --survive.", "N,N,..."),
     ] = None,
-    clients: comparison_options.Clients = None,
+    clients: options.Clients = None,
     spares: options.Spares = None,
     costs: options.CostsFile = None,
-    disk_sync_ms: comparison_options.DiskSyncMs = None,
-    cpu_budget: comparison_options.CpuBudget = None,
-    gateway: comparison_options.Gateway = False,
+    disk_sync_ms: options.DiskSyncMs = None,
+    cpu_budget: options.CpuBudget = None,
+    gateway: options.Gateway = False,
     machine: options.Machine = None,
     settings: options.Settings = None,
-    leader: comparison_options.Leader = None,
+    leader: options.Leader = None,
     replica_regions: Annotated[
-        str | None,
-        _option(
-            "The regions that may hold replicas. Default: all.",
-            comparison_options.PLACEMENT,
-            "A,B,...",
-        ),
+        str | None, PLACEMENT.option("The regions that may hold replicas. Default: all.", "A,B,...")
     ] = None,
-    client_regions: comparison_options.ClientRegions = None,
+    client_regions: options.ClientRegions = None,
     placements: Annotated[
         int | None,
-        _option(
+        PLACEMENT.option(
             "Placements to simulate for each setting. Default: 3, or one for each minute of "
-            "--budget-s.",
-            comparison_options.PLACEMENT,
+            "--budget-s."
         ),
     ] = None,
     vary: Annotated[
         list[str] | None,
-        _option(
+        SPACE.option(
             "Values to try for a parameter, as in batch_max=1,16 or raft.reads=lease,quorum; "
             "repeatable.",
-            SPACE,
             "NAME=A,B,...",
         ),
     ] = None,
-    strategy: Annotated[
-        str, _option("halving, grid, random or optuna.", SPACE, "NAME")
-    ] = "halving",
+    strategy: Annotated[str, SPACE.option("halving, grid, random or optuna.", "NAME")] = "halving",
     trials: Annotated[
-        int | None, _option("Candidates that random and optuna try. Default: 30.", SPACE)
+        int | None, SPACE.option("Candidates that random and optuna try. Default: 30.")
     ] = None,
     budget_s: Annotated[
-        float | None, _option("Stop after this many seconds, with the best so far.", SPACE)
+        float | None, SPACE.option("Stop after this many seconds, with the best so far.")
     ] = None,
     store: Annotated[
         str | None,
-        _option(
+        SPACE.option(
             "Where finished runs are kept, so that the same command resumes; none keeps nothing. "
             "Default: ~/.cache/concur/search.db.",
-            SPACE,
             "FILE|none",
         ),
     ] = None,
     seconds: Annotated[
         float | None,
-        _option(
+        RUN.option(
             "Simulated seconds of a full run. Default: enough for 10,000 commands; with faults or "
-            "a trace, as in concur compare.",
-            RUN,
+            "a trace, as in concur compare."
         ),
     ] = None,
-    warmup: comparison_options.Warmup = None,
+    warmup: options.Warmup = None,
     seed: Annotated[
-        int | None, _option("The first of four seeds for screening. Default: 0.", RUN)
+        int | None, RUN.option("The first of four seeds for screening. Default: 0.")
     ] = None,
     seeds: Annotated[
         str | None,
-        _option("Seeds for screening; the finalists get the next ones. Default: 0:4.", RUN, "A:B"),
+        RUN.option("Seeds for screening; the finalists get the next ones. Default: 0:4.", "A:B"),
     ] = None,
     sweep: Annotated[
-        bool,
-        typer.Option(
-            "--sweep", help="Also find the load at which the winner saturates.", rich_help_panel=RUN
-        ),
+        bool, RUN.option("Also find the load at which the winner saturates.", flag="--sweep")
     ] = False,
-    sweep_max: comparison_options.SweepMax = None,
-    jobs: comparison_options.Jobs = None,
+    sweep_max: options.SweepMax = None,
+    jobs: options.Jobs = None,
     backend: options.Backend = "local",
     address: options.Address = None,
-    check_s_max: comparison_options.CheckSMax = 60.0,
+    check_s_max: options.CheckSMax = 60.0,
     emit_config: Annotated[
         Path | None,
-        _option("Write the winner's node files for concur serve to a new folder.", OUTPUT, "DIR"),
+        OUTPUT.option("Write the winner's node files for concur serve to a new folder.", "DIR"),
     ] = None,
     rehearse: Annotated[
         bool,
-        typer.Option(
-            "--rehearse",
-            help="Also run the winner's node files on this machine with the network's delays, kill "
+        RUN.option(
+            "Also run the winner's node files on this machine with the network's delays, kill "
             "the worst region, and print the measured figures beside the predicted ones.",
-            rich_help_panel=RUN,
+            flag="--rehearse",
         ),
     ] = False,
-    html: comparison_options.Html = None,
+    html: options.Html = None,
     json: options.Json = False,
 ) -> int:
     """Find the best protocol, settings and placement for your network, load and faults.

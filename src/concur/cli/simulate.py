@@ -12,6 +12,7 @@ from concur.cli.options import (
     WORLD,
     Address,
     Backend,
+    CheckSMax,
     CostsFile,
     Faults,
     Json,
@@ -52,77 +53,54 @@ def simulate(
     ],
     network: Annotated[
         str | None,
-        typer.Option(
-            help="rack, lan, datacenter, wan-3, wan-5, aws-15, or a .toml or .csv file of your "
+        WORLD.option(
+            "rack, lan, datacenter, wan-3, wan-5, aws-15, or a .toml or .csv file of your "
             "own. Default: lan.",
-            rich_help_panel=WORLD,
-            metavar="NAME|FILE",
+            "NAME|FILE",
         ),
     ] = None,
     one_way: OneWay = False,
     workload: Workload = None,
     faults: Faults = "none",
-    replicas: Annotated[
-        int | None, typer.Option(help="Number of replicas. Default: 3.", rich_help_panel=WORLD)
-    ] = None,
+    replicas: Annotated[int | None, WORLD.option("Number of replicas. Default: 3.")] = None,
     clients: Annotated[
-        int | None,
-        typer.Option(help="Number of clients in all regions. Default: 10.", rich_help_panel=WORLD),
+        int | None, WORLD.option("Number of clients in all regions. Default: 10.")
     ] = None,
     spares: Spares = None,
     costs: CostsFile = None,
-    seconds: Annotated[
-        float | None,
-        typer.Option(help="Simulated seconds of load. Default: 10.", rich_help_panel=RUN),
-    ] = None,
+    seconds: Annotated[float | None, RUN.option("Simulated seconds of load. Default: 10.")] = None,
     machine: Machine = None,
     settings: Settings = None,
     seed: Seed = None,
     seeds: Seeds = None,
     jobs: Annotated[
         int | None,
-        typer.Option(
-            help="Parallel runs; -1 uses every core. Default: 1, or all that Dask or Ray can run.",
-            rich_help_panel=RUN,
+        RUN.option(
+            "Parallel runs; -1 uses every core. Default: 1, or all that Dask or Ray can run."
         ),
     ] = None,
     backend: Backend = "local",
     address: Address = None,
-    check_s_max: Annotated[
-        float,
-        typer.Option(help="Seconds of real time for checking one history.", rich_help_panel=RUN),
-    ] = 60.0,
+    check_s_max: CheckSMax = 60.0,
     commands_min: Annotated[
         int,
-        typer.Option(
-            help="Commands that each run must complete. A seed with fewer is run again, for twice "
-            "and then four times as long.",
-            rich_help_panel=RUN,
+        RUN.option(
+            "Commands that each run must complete. A seed with fewer is run again, for twice "
+            "and then four times as long."
         ),
     ] = 0,
     trace: Annotated[
-        Path | None,
-        typer.Option(
-            help="Write every step of the run, for concur replay.",
-            rich_help_panel=OUTPUT,
-            metavar="FILE",
-        ),
+        Path | None, OUTPUT.option("Write every step of the run, for concur replay.", "FILE")
     ] = None,
     history: Annotated[
         Path | None,
-        typer.Option(
-            help="Write the clients' history as .jsonl or .edn, for concur check.",
-            rich_help_panel=OUTPUT,
-            metavar="FILE",
-        ),
+        OUTPUT.option("Write the clients' history as .jsonl or .edn, for concur check.", "FILE"),
     ] = None,
     shrink: Annotated[
         bool,
-        typer.Option(
-            "--shrink",
-            help="Minimise the first failing run, and write its fault schedule "
-            "to PROTOCOL-SEED.json.",
-            rich_help_panel=OUTPUT,
+        OUTPUT.option(
+            "Minimise the first failing run, and write its fault schedule to PROTOCOL-SEED.json.",
+            flag="--shrink",
         ),
     ] = False,
     json: Json = False,

@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from concur._internal.gc_pause import gc_paused
-from concur.cli.options import OUTPUT, Json
+from concur.cli.options import OUTPUT, Json, Panel
 from concur.errors import BadInput, between
 
 EXAMPLES = """Examples:
@@ -37,7 +37,7 @@ concur check history.txt --model register --no-keyed
 
 zcat huge.jsonl.gz | concur check - --model kv --budget-s 60"""
 
-INPUT = "The history"
+INPUT = Panel("The history")
 BUDGET_S_MAX = 1e6
 
 
@@ -51,119 +51,99 @@ def check(
     ],
     model: Annotated[
         str,
-        typer.Option(
-            help="The data type to check against: register, cas-register, kv, counter, "
+        INPUT.option(
+            "The data type to check against: register, cas-register, kv, counter, "
             "fetch-add, lock, mutex, set, queue, stack, priority-queue, multi-register or "
             "package.module:Class. For transactions: list-append or rw-register.",
-            metavar="NAME",
+            "NAME",
             show_default=False,
-            rich_help_panel=INPUT,
         ),
     ] = "",
     checker: Annotated[
         str,
-        typer.Option(
-            help="Instead of a model, run one of Jepsen's checkers, which count anomalies: "
+        INPUT.option(
+            "Instead of a model, run one of Jepsen's checkers, which count anomalies: "
             "set, set-full, set-full-linearizable, broadcast, queue, total-queue, "
             "total-queue-exactly-once, counter, unique-ids, bank, bank-negative-balances or "
             "long-fork.",
-            metavar="NAME",
+            "NAME",
             show_default=False,
-            rich_help_panel=INPUT,
         ),
     ] = "",
     consistency: Annotated[
         str | None,
-        typer.Option(
-            help="The consistency model: linearizable (default), sequential, causal, pram, "
+        INPUT.option(
+            "The consistency model: linearizable (default), sequential, causal, pram, "
             "k-atomic=2, bounded-staleness=100ms ..., or spectrum to check "
             "them all. For transactions: read-committed, read-atomic, causal, snapshot-isolation, "
             "serializable, strict-serializable ..., by default all.",
-            metavar="NAME",
+            "NAME",
             show_default=False,
-            rich_help_panel=INPUT,
         ),
     ] = None,
     format: Annotated[
         str,
-        typer.Option(
-            help="jsonl (Concur), edn (Jepsen, Knossos), json (Jepsen's JSON array), txt "
+        INPUT.option(
+            "jsonl (Concur), edn (Jepsen, Knossos), json (Jepsen's JSON array), txt "
             "(Jepsen's history.txt) or porcupine; for transactions also cobra, dbcop, plume (and "
             "PolySI) or awdit. Default: detected from the content.",
-            metavar="NAME",
+            "NAME",
             show_default=False,
-            rich_help_panel=INPUT,
         ),
     ] = "",
     keyed: Annotated[
         bool | None,
-        typer.Option(
-            "--keyed/--no-keyed",
-            help="Whether each value is a pair of a key and a value, as jepsen.independent writes "
+        INPUT.option(
+            "Whether each value is a pair of a key and a value, as jepsen.independent writes "
             "them. Default: guessed, with a note.",
+            flag="--keyed/--no-keyed",
             show_default=False,
-            rich_help_panel=INPUT,
         ),
     ] = None,
     initial: Annotated[
         str | None,
-        typer.Option(
-            help="The initial value, as JSON: 0, null, '\"x\"', [1, 2]. An empty argument is "
+        INPUT.option(
+            "The initial value, as JSON: 0, null, '\"x\"', [1, 2]. An empty argument is "
             "the empty string. Default: the model's own. For --checker bank, the total.",
-            metavar="VALUE",
+            "VALUE",
             show_default=False,
-            rich_help_panel=INPUT,
         ),
     ] = None,
     failed_cas: Annotated[
         str,
-        typer.Option(
-            help="How to treat a failed compare-and-set: dropped ignores it, as Jepsen does; "
+        INPUT.option(
+            "How to treat a failed compare-and-set: dropped ignores it, as Jepsen does; "
             "evidence takes it to show that the value differed.",
-            metavar="dropped|evidence",
-            rich_help_panel=INPUT,
+            "dropped|evidence",
         ),
     ] = "dropped",
     budget_s: Annotated[
         float,
-        typer.Option(
-            help="Seconds for the search, after which the history is undecided. The step limit "
+        INPUT.option(
+            "Seconds for the search, after which the history is undecided. The step limit "
             "scales with it. Explaining a violation and suggesting an --initial each get as "
-            "long again.",
-            rich_help_panel=INPUT,
+            "long again."
         ),
     ] = 10.0,
     verify_certificate: Annotated[
         Path | None,
-        typer.Option(
-            help="Verify the order in this file instead of searching for one.",
-            metavar="FILE",
-            rich_help_panel=INPUT,
-        ),
+        INPUT.option("Verify the order in this file instead of searching for one.", "FILE"),
     ] = None,
     html: Annotated[
         Path | None,
-        typer.Option(
-            help="Write the explanation of a violation, with a picture, as one HTML file.",
-            metavar="FILE",
-            rich_help_panel=OUTPUT,
+        OUTPUT.option(
+            "Write the explanation of a violation, with a picture, as one HTML file.", "FILE"
         ),
     ] = None,
     certificate: Annotated[
         Path | None,
-        typer.Option(
-            help="If the history is valid, write a linearization or a commit order as proof.",
-            metavar="FILE",
-            rich_help_panel=OUTPUT,
+        OUTPUT.option(
+            "If the history is valid, write a linearization or a commit order as proof.", "FILE"
         ),
     ] = None,
     write: Annotated[
         Path | None,
-        typer.Option(
-            help="Convert the history to this file, which ends in .jsonl or .edn.",
-            metavar="FILE",
-            rich_help_panel=OUTPUT,
-        ),
+        OUTPUT.option("Convert the history to this file, which ends in .jsonl or .edn.", "FILE"),
     ] = None,
     json: Json = False,
 ) -> int:

@@ -81,12 +81,7 @@ concur admin remove db2 --dir db1.toml
 BAD_INPUT = (400, 401, 404, 421, 501)
 UNDECIDED = 504
 
-Node = Annotated[
-    str,
-    typer.Option(
-        "--node", help="Select one node of --dir.", rich_help_panel=NODES, show_default=False
-    ),
-]
+Node = Annotated[str, NODES.option("Select one node of --dir.", flag="--node", show_default=False)]
 Name = Annotated[str, typer.Argument(metavar="NODE", help="The node's name.")]
 PeerAddress = Annotated[
     str, typer.Argument(metavar="HOST:PORT", help="The address at which its peers reach it.")

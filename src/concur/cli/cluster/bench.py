@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from concur.cli.options import OUTPUT, RUN, Json
+from concur.cli.options import OUTPUT, RUN, Json, Panel
 from concur.errors import between
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ concur bench redis://127.0.0.1:6379 redis://127.0.0.1:6380 --connections 256 --r
 
 concur bench redis://127.0.0.1:6379 --seconds 60 --history history.jsonl --json"""
 
-LOAD = "Workload"
+LOAD = Panel("Workload")
 UNDECIDED = 3
 INTERRUPTED = 130
 BUSY = 0.9
@@ -40,68 +40,36 @@ def bench(
             show_default=False,
         ),
     ],
-    connections: Annotated[
-        int,
-        typer.Option(help="Connections, each with one request in flight.", rich_help_panel=LOAD),
-    ] = 64,
-    reads: Annotated[
-        float, typer.Option(help="Fraction of requests that are reads.", rich_help_panel=LOAD)
-    ] = 0.5,
+    connections: Annotated[int, LOAD.option("Connections, each with one request in flight.")] = 64,
+    reads: Annotated[float, LOAD.option("Fraction of requests that are reads.")] = 0.5,
     keys: Annotated[
-        int,
-        typer.Option(
-            help="Number of keys, chosen uniformly. They are new, and deleted afterwards.",
-            rich_help_panel=LOAD,
-        ),
+        int, LOAD.option("Number of keys, chosen uniformly. They are new, and deleted afterwards.")
     ] = 10_000,
-    value_bytes: Annotated[
-        int, typer.Option(help="Size of each value.", rich_help_panel=LOAD)
-    ] = 128,
-    seconds: Annotated[
-        float, typer.Option(help="Length of the measurement.", rich_help_panel=RUN)
-    ] = 10.0,
-    warmup: Annotated[
-        float,
-        typer.Option(help="Seconds of load before measuring.", rich_help_panel=RUN),
-    ] = 1.0,
+    value_bytes: Annotated[int, LOAD.option("Size of each value.")] = 128,
+    seconds: Annotated[float, RUN.option("Length of the measurement.")] = 10.0,
+    warmup: Annotated[float, RUN.option("Seconds of load before measuring.")] = 1.0,
     timeout_s: Annotated[
-        float,
-        typer.Option(
-            help="Reconnect after this many seconds without a reply.",
-            rich_help_panel=RUN,
-        ),
+        float, RUN.option("Reconnect after this many seconds without a reply.")
     ] = 5.0,
-    seed: Annotated[
-        int, typer.Option(help="Seed of the random requests.", rich_help_panel=RUN, min=0)
-    ] = 0,
+    seed: Annotated[int, RUN.option("Seed of the random requests.", min=0)] = 0,
     ca: Annotated[
         Path | None,
-        typer.Option(
-            "--ca",
-            "--authority",
-            metavar="FILE",
-            help="For rediss://, the authority that signed the servers' certificates; host names "
+        LOAD.option(
+            "For rediss://, the authority that signed the servers' certificates; host names "
             "are then not checked. Default: the system's authorities.",
-            rich_help_panel=LOAD,
+            "FILE",
+            flag="--ca --authority",
             show_default=False,
         ),
     ] = None,
     check: Annotated[
         bool,
-        typer.Option(
-            "--check/--no-check",
-            help="Record a history and check that it is linearizable.",
-            rich_help_panel=RUN,
+        RUN.option(
+            "Record a history and check that it is linearizable.", flag="--check/--no-check"
         ),
     ] = True,
-    check_s_max: Annotated[
-        float,
-        typer.Option(help="Time limit of the check, in seconds.", rich_help_panel=RUN),
-    ] = 60.0,
-    history: Annotated[
-        Path | None,
-        typer.Option(help="Save the history as .jsonl.", rich_help_panel=OUTPUT, metavar="FILE"),
-    ] = None,
+    check_s_max: Annotated[float, RUN.option("Time limit of the check, in seconds.")] = 60.0,
+    history: Annotated[Path | None, OUTPUT.option("Save the history as .jsonl.", "FILE")] = None,
     json: Json = False,
 ) -> int:
     """Benchmark a running Redis-compatible cluster and check its replies.

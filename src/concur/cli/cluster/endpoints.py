@@ -11,6 +11,7 @@ import msgspec
 import typer
 
 from concur._internal.inputs import ANSWER_BYTES_MAX, parse_json
+from concur.cli.options import Panel
 from concur.errors import BadInput, ConcurError
 
 ANSWER_S_MAX = 5.0
@@ -20,7 +21,7 @@ snapshot may wait for a slow disk.
 """
 TOKEN_BYTES_MAX = 4096
 
-NODES = "Nodes"
+NODES = Panel("Nodes")
 
 Addresses = Annotated[
     list[str] | None,
@@ -32,31 +33,28 @@ Addresses = Annotated[
 ]
 Directory = Annotated[
     Path | None,
-    typer.Option(
-        "--dir",
-        metavar="DIR",
-        help="Read addresses and tokens from the directory of concur up or of one node, "
+    NODES.option(
+        "Read addresses and tokens from the directory of concur up or of one node, "
         "or from a node's configuration file.",
-        rich_help_panel=NODES,
+        "DIR",
+        flag="--dir",
         show_default=False,
     ),
 ]
 TokenFile = Annotated[
     Path | None,
-    typer.Option(
-        metavar="FILE",
-        help="The nodes' admin token: their token_file, or admin-token in their directory.",
-        rich_help_panel=NODES,
+    NODES.option(
+        "The nodes' admin token: their token_file, or admin-token in their directory.",
+        "FILE",
         show_default=False,
     ),
 ]
 Authority = Annotated[
     Path | None,
-    typer.Option(
-        metavar="FILE",
-        help="For https, the authority that signed the nodes' certificates; host names are then "
+    NODES.option(
+        "For https, the authority that signed the nodes' certificates; host names are then "
         "not checked. Default: the system's authorities.",
-        rich_help_panel=NODES,
+        "FILE",
         show_default=False,
     ),
 ]

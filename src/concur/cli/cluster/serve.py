@@ -80,9 +80,7 @@ def serve(
     listen_peers: Annotated[
         str | None, typer.Option(hidden=True, help="Overrides listen.peers, for concur up.")
     ] = None,
-    verbose: Annotated[
-        bool, typer.Option("--verbose", "-v", help="Log in more detail.", rich_help_panel=OUTPUT)
-    ] = False,
+    verbose: Annotated[bool, OUTPUT.option("Log in more detail.", flag="--verbose -v")] = False,
 ) -> None:
     """Run one node of a real cluster, until Ctrl-C or SIGTERM."""
     try:

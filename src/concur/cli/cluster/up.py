@@ -12,7 +12,7 @@ import typer
 
 from concur._internal.extras import install_extra
 from concur.base import REPLICAS_MAX
-from concur.cli.options import Settings, with_settings
+from concur.cli.options import Panel, Settings, with_settings
 from concur.cli.terminal import err
 from concur.errors import BadInput, whole
 
@@ -39,7 +39,7 @@ concur up raft --dir ./data --new-ports      # the same data, on other ports
 
 concur up raft --machine kv --dir ./data      # for concur.serve.client.Client("./data")"""
 
-CLUSTER, DELAYS = "Nodes", "Delays"
+CLUSTER, DELAYS = Panel("Nodes"), Panel("Delays")
 PORT_MAX = 65_000
 
 
@@ -52,84 +52,71 @@ def up(
             "parameters may follow, as in raft:reads=lease.",
         ),
     ],
-    replicas: Annotated[int, typer.Option(help="Voting nodes.", rich_help_panel=CLUSTER)] = 3,
+    replicas: Annotated[int, CLUSTER.option("Voting nodes.")] = 3,
     spares: Annotated[
-        int,
-        typer.Option(
-            help="Extra nodes, which do not vote until concur admin members adds them.",
-            rich_help_panel=CLUSTER,
-        ),
+        int, CLUSTER.option("Extra nodes, which do not vote until concur admin members adds them.")
     ] = 0,
     port: Annotated[
         int,
-        typer.Option(
-            help="Redis port of the first node; the others count up from it. 0: free ports, "
-            "or those that the cluster in --dir has.",
-            rich_help_panel=CLUSTER,
+        CLUSTER.option(
+            "Redis port of the first node; the others count up from it. 0: free ports, "
+            "or those that the cluster in --dir has."
         ),
     ] = 0,
     new_ports: Annotated[
         bool,
-        typer.Option(
-            "--new-ports",
-            help="Move the cluster in --dir to free ports, as when another program has taken one.",
-            rich_help_panel=CLUSTER,
+        CLUSTER.option(
+            "Move the cluster in --dir to free ports, as when another program has taken one.",
+            flag="--new-ports",
         ),
     ] = False,
     directory: Annotated[
         Path | None,
-        typer.Option(
-            "--dir",
-            metavar="DIR",
-            help="Directory for data and logs; an existing cluster there is restarted, given the "
+        CLUSTER.option(
+            "Directory for data and logs; an existing cluster there is restarted, given the "
             "same --replicas, --spares and --machine. Default: a temporary directory, removed on "
             "exit.",
-            rich_help_panel=CLUSTER,
+            "DIR",
+            flag="--dir",
             show_default=False,
         ),
     ] = None,
     machine: Annotated[
         str,
-        typer.Option(
-            metavar="NAME",
-            help="The state machine: redis, kv, register, counter, lock, queue or "
+        CLUSTER.option(
+            "The state machine: redis, kv, register, counter, lock, queue or "
             "package.module:Class. Only redis has a Redis port; the Python client serves all.",
-            rich_help_panel=CLUSTER,
+            "NAME",
         ),
     ] = "redis",
     network: Annotated[
         str | None,
-        typer.Option(
-            metavar="NAME|FILE",
-            help="Delay all messages as this network does: a name such as wan-3, or a table of "
+        DELAYS.option(
+            "Delay all messages as this network does: a name such as wan-3, or a table of "
             "round trips. The protocol keeps its own timeouts.",
-            rich_help_panel=DELAYS,
+            "NAME|FILE",
             show_default=False,
         ),
     ] = None,
     one_way: Annotated[
         bool,
-        typer.Option(
-            "--one-way",
-            help="The network's table holds one-way delays, not round trips.",
-            rich_help_panel=DELAYS,
+        DELAYS.option(
+            "The network's table holds one-way delays, not round trips.", flag="--one-way"
         ),
     ] = False,
     replica_regions: Annotated[
         str | None,
-        typer.Option(
-            metavar="A,B,...",
-            help="The regions of r1, r2 and so on, round robin. Default: the network's, in order.",
-            rich_help_panel=DELAYS,
+        DELAYS.option(
+            "The regions of r1, r2 and so on, round robin. Default: the network's, in order.",
+            "A,B,...",
             show_default=False,
         ),
     ] = None,
     client_regions: Annotated[
         str | None,
-        typer.Option(
-            metavar="A,B,...",
-            help="Regions that get an address for delayed clients. Default: those of the replicas.",
-            rich_help_panel=DELAYS,
+        DELAYS.option(
+            "Regions that get an address for delayed clients. Default: those of the replicas.",
+            "A,B,...",
             show_default=False,
         ),
     ] = None,

@@ -3,12 +3,12 @@
 import sys
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from concur._internal.text import shell_command
-from concur.cli.options import RUN, WORLD, Json, Seed, Settings, seeds_of, with_settings
+from concur.cli.options import RUN, WORLD, Json, Panel, Seed, Settings, seeds_of, with_settings
 from concur.cli.verify.progress import Search, search_many
 from concur.cli.verify.report import Report, print_report, readable
 from concur.errors import BadInput
@@ -35,7 +35,7 @@ concur verify unreplicated --commands "put x a, get x; get x" --timeouts retry=1
 concur verify raft --strategy breadth-first --save why.json --diagram why.svg"""
 
 INTERRUPTED = 130
-ON_VIOLATION = "On a violation"
+ON_VIOLATION = Panel("On a violation")
 WALKS_FIRST = "walks-first"
 WALKS = ("walks", "priorities")
 EXHAUSTIVE = ("breadth-first", "depth-first", "deepening")
@@ -51,14 +51,6 @@ SINGLE_SEARCH = ("liveness", "strategy", "reductions", "processes", "fingerprint
 STATUS = {"holds": 0, "violated": 1, "unknown": 3}
 
 
-def _option(panel: str, help: str, metavar: str | None = None, *, flag: str = "") -> Any:
-    names = [flag] if flag else []
-    return typer.Option(*names, help=help, metavar=metavar, rich_help_panel=panel)
-
-
-_bound, _search, _output = (partial(_option, panel) for panel in (WORLD, RUN, ON_VIOLATION))
-
-
 def verify(
     context: typer.Context,
     protocol: Annotated[
@@ -69,13 +61,14 @@ def verify(
             "follow, as in raft:pre_vote=false.",
         ),
     ],
-    replicas: Annotated[int, _bound("Number of replicas.")] = 3,
+    replicas: Annotated[int, WORLD.option("Number of replicas.")] = 3,
     clients: Annotated[
-        int | None, _bound("Number of clients. Default: 2, or one for each script in --commands.")
+        int | None,
+        WORLD.option("Number of clients. Default: 2, or one for each script in --commands."),
     ] = None,
     commands: Annotated[
         str,
-        _bound(
+        WORLD.option(
             "Total number of commands (puts and gets on one key, assigned round-robin), or one "
             "script for each client, as in 'put x a, get x; get x'.",
             "COUNT|SCRIPT",
@@ -83,17 +76,17 @@ def verify(
     ] = "2",
     machine: Annotated[
         str,
-        _bound(
+        WORLD.option(
             "The state machine: kv, register, counter, lock, queue, transactions or "
             "package.module:Class. Default: kv, or the one that the protocol serves.",
             "NAME",
         ),
     ] = "",
     settings: Settings = None,
-    spares: Annotated[int, _bound("Extra replicas that a membership change may add.")] = 0,
+    spares: Annotated[int, WORLD.option("Extra replicas that a membership change may add.")] = 0,
     order: Annotated[
         list[str] | None,
-        _bound(
+        WORLD.option(
             "An admin command that an operator issues at any time: members=r1,r2,r4 or leader=r2. "
             "Repeat it for a sequence.",
             "ORDER",
@@ -101,7 +94,7 @@ def verify(
     ] = None,
     prologue: Annotated[
         list[str] | None,
-        _bound(
+        WORLD.option(
             "An event that precedes the search and does not count against the bounds: a label from "
             "a trace, such as 'r1 timer election', or quiet to deliver all messages. Repeat it "
             "for a sequence.",
@@ -110,7 +103,7 @@ def verify(
     ] = None,
     faults: Annotated[
         str,
-        _bound(
+        WORLD.option(
             "How often each fault may occur in a run: crash=1 (a replica stops, and may restart at "
             "any time), wipe=1 (it also loses its disk), duplicate=1 (one message), duplicate=any "
             "(unlimited), duplicate=servers (unlimited between servers), jump=1 (a wall clock is "
@@ -122,27 +115,31 @@ def verify(
     ] = "none",
     timeouts: Annotated[
         str,
-        _bound(
+        WORLD.option(
             "How many timers may fire in a run. Limits by name (election=2,retry=1) or by name and "
             "node (election@r1=1) disable all other timers.",
             "COUNT|TIMERS",
         ),
     ] = "2",
-    ticks: Annotated[int, _bound("How often time may pass without a timer firing.")] = 0,
-    clock: Annotated[int, _bound("Largest wall-clock reading, in one-second ticks.")] = 0,
+    ticks: Annotated[int, WORLD.option("How often time may pass without a timer firing.")] = 0,
+    clock: Annotated[int, WORLD.option("Largest wall-clock reading, in one-second ticks.")] = 0,
     skew: Annotated[
-        int | None, _bound("Largest wall-clock error, in ticks. Default: clocks are independent.")
+        int | None,
+        WORLD.option("Largest wall-clock error, in ticks. Default: clocks are independent."),
     ] = None,
     turns: Annotated[
         bool,
-        _bound("Make the end of a turn a separate event, so that batches form.", flag="--turns"),
+        WORLD.option(
+            "Make the end of a turn a separate event, so that batches form.", flag="--turns"
+        ),
     ] = False,
     copies: Annotated[
-        int, _bound("Copies of a message that may be in flight (1, 3, 7, ...). Others are lost.")
+        int,
+        WORLD.option("Copies of a message that may be in flight (1, 3, 7, ...). Others are lost."),
     ] = 3,
     grow: Annotated[
         bool | None,
-        _search(
+        RUN.option(
             "Increase replicas, commands, timeouts and crashes step by step, except those given, "
             "and report the largest bounds exhausted. --no-grow makes one search, even if no "
             "bound is given.",
@@ -151,7 +148,7 @@ def verify(
     ] = None,
     liveness: Annotated[
         bool,
-        _search(
+        RUN.option(
             "Also check that, from every state, all commands are answered once faults stop and "
             "messages are fast. The result lists its assumptions.",
             flag="--liveness",
@@ -159,7 +156,7 @@ def verify(
     ] = False,
     strategy: Annotated[
         str | None,
-        _search(
+        RUN.option(
             "walks-first (random walks for a tenth of the time, then breadth-first), walks, "
             "priorities (PCTCP: walks with a known probability of finding a bug of a given depth), "
             "breadth-first (shortest trace), depth-first or deepening. Default: walks-first, or "
@@ -169,7 +166,7 @@ def verify(
     ] = None,
     reductions: Annotated[
         str | None,
-        _search(
+        RUN.option(
             "State-space reductions for a breadth-first search: all (the default), none, or some "
             "of dead-messages, dominated-states, sleep-sets, symmetry and saturation.",
             "all|none|NAME,...",
@@ -177,22 +174,24 @@ def verify(
     ] = None,
     processes: Annotated[
         int,
-        _search(
+        RUN.option(
             "Number of search processes, or -1 for one per core. Several processes use no "
             "reductions, so they suit state spaces that reductions do not shrink."
         ),
     ] = 1,
     fingerprints: Annotated[
         bool,
-        _search(
+        RUN.option(
             "At the memory limit, continue with 16 bytes for each state.", flag="--fingerprints"
         ),
     ] = False,
-    budget_s: Annotated[float, _search("Time limit of the search, in seconds.")] = 60.0,
-    max_states: Annotated[int | None, _search("Limit on distinct states. Default: none.")] = None,
+    budget_s: Annotated[float, RUN.option("Time limit of the search, in seconds.")] = 60.0,
+    max_states: Annotated[
+        int | None, RUN.option("Limit on distinct states. Default: none.")
+    ] = None,
     max_memory: Annotated[
         str | None,
-        _search(
+        RUN.option(
             "Memory limit for all processes together, as in 500MB or 2GB. Default: three quarters "
             "of this machine's memory.",
             "SIZE",
@@ -200,19 +199,24 @@ def verify(
     ] = None,
     seed: Seed = None,
     minimise: Annotated[
-        bool, _output("Remove unnecessary events, then try fewer replicas, clients and commands.")
+        bool,
+        ON_VIOLATION.option(
+            "Remove unnecessary events, then try fewer replicas, clients and commands."
+        ),
     ] = True,
     transcript: Annotated[
-        bool, _output("Print each node's effects at each event.", flag="--transcript")
+        bool, ON_VIOLATION.option("Print each node's effects at each event.", flag="--transcript")
     ] = False,
     diagram: Annotated[
-        Path | None, _output("Draw the trace as a space-time diagram, .svg or .html.", "FILE")
+        Path | None,
+        ON_VIOLATION.option("Draw the trace as a space-time diagram, .svg or .html.", "FILE"),
     ] = None,
     save: Annotated[
-        Path | None, _output("Save the counterexample for concur replay.", "FILE")
+        Path | None, ON_VIOLATION.option("Save the counterexample for concur replay.", "FILE")
     ] = None,
     regression_test: Annotated[
-        Path | None, _output("Write a pytest file that replays the counterexample.", "FILE")
+        Path | None,
+        ON_VIOLATION.option("Write a pytest file that replays the counterexample.", "FILE"),
     ] = None,
     json: Json = False,
 ) -> int:
