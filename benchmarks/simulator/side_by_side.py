@@ -5,7 +5,8 @@ gives the duration of the outage. Each value is the median over the seeds.
 """
 
 from benchmarks.common import Parser, Table, print_calibration
-from concur.comparison.compare import Comparison, compare
+from concur.comparison.compare import compare
+from concur.comparison.comparison import Comparison
 
 PROTOCOLS = (
     "unreplicated", "multi-paxos", "raft", "viewstamped-replication",

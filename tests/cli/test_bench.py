@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from concur.comparison.compare import ROW_METRICS
+from concur.comparison.results import ROW_METRICS
 from tests.cli.helpers import concur, concur_json, refused
 from tests.scale import scaled
 from tests.serve.fake_redis import FakeRedis, serving

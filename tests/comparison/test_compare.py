@@ -5,7 +5,8 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from concur.comparison.compare import Comparison, Stopped, compare, execute, prepare
+from concur.comparison.compare import Stopped, compare, execute, prepare
+from concur.comparison.comparison import Comparison
 from concur.comparison.faults import (
     fault_spans,
     hosts,

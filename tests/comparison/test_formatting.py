@@ -3,9 +3,9 @@
 import pytest
 
 from concur.cli.comparison_table import print_comparison
-from concur.comparison.compare import Row
 from concur.comparison.findings import findings
 from concur.comparison.formatting import numbered, spread
+from concur.comparison.results import Row
 from tests.comparison.made import comparison, configurations, many, row, run
 
 

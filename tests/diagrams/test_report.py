@@ -15,7 +15,7 @@ from concur._internal.drawing import palette
 from concur._internal.drawing.layout import letters
 from concur._internal.drawing.palette import HUES, VARIABLES, looks
 from concur._internal.output import check_target
-from concur.comparison.compare import Comparison
+from concur.comparison.comparison import Comparison
 from concur.comparison.report import charts
 from concur.comparison.report.page import html, require_matplotlib, write_report
 from concur.errors import BadInput

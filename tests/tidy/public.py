@@ -21,7 +21,8 @@ def public() -> dict[str, list[str]]:
         pattern = re.escape(listed).replace("NAME", r"\w+")
         matching = [module for module in modules() if re.fullmatch(pattern, module)]
         assert matching, f"{listed} does not exist"
-        found += [m for m in matching if m == listed or "__all__" in text(modules()[m])]
+        exports = re.compile("__all__|export_lazily").search
+        found += [m for m in matching if m == listed or exports(text(modules()[m]))]
     return {module: list(importlib.import_module(module).__all__) for module in found}
 
 

@@ -27,7 +27,7 @@ from concur.comparison.comparison import Comparison
 from concur.comparison.faults import fault_spans, restrict_schedule, shared_schedule, withheld
 from concur.comparison.losses import loss_task, lost_regions
 from concur.comparison.placement import Placement, place, vote_s
-from concur.comparison.results import ROW_METRICS, SEEDS_TO_RANK, Row, row_of
+from concur.comparison.results import Row, row_of
 from concur.comparison.run import Run, Task, run
 from concur.comparison.setting import REPLICAS, Setting, seeds_of, setting
 from concur.comparison.sweep import Sweep, at_rate, rate_range
@@ -40,18 +40,6 @@ from concur.machines import Machine
 from concur.simulate.costs import Costs
 from concur.simulate.networks import Network
 from concur.workloads import Workload
-
-__all__ = [
-    "ROW_METRICS",
-    "SEEDS_TO_RANK",
-    "Comparison",
-    "Plan",
-    "Row",
-    "Stopped",
-    "compare",
-    "execute",
-    "prepare",
-]
 
 Progress = Callable[[int, int, str], None]
 """Called with the number of finished runs, the number known so far, and the last one's name."""

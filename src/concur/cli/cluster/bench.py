@@ -153,7 +153,7 @@ def _consistency(verdict: "Verdict | None") -> str:
 def _as_json(plan: "Plan", result: "Bench", verdict: "Verdict | None") -> dict[str, Any]:
     """Return one row in the format of `concur compare`, with null for server-side metrics."""
     import concur
-    from concur.comparison.compare import ROW_METRICS
+    from concur.comparison.results import ROW_METRICS
 
     row: dict[str, Any] = {"protocol": result.protocol}
     row |= {name: result.metrics.get(name) for name in ROW_METRICS}

@@ -12,17 +12,20 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from concur.errors import BadInput
-from concur.histories.formats.base import Format, Source, opened, plain
-from concur.histories.formats.edn import EdnWriter, edn_events, looks_like_edn, read_edn, write_edn
+from concur.histories.formats.base import Format as Format
+from concur.histories.formats.base import Source as Source
+from concur.histories.formats.base import opened
+from concur.histories.formats.base import plain as plain
+from concur.histories.formats.edn import EdnWriter as EdnWriter
+from concur.histories.formats.edn import edn_events, looks_like_edn
+from concur.histories.formats.edn import read_edn as read_edn
+from concur.histories.formats.edn import write_edn as write_edn
 from concur.histories.formats.elle import as_transactions
 from concur.histories.formats.json_array import json_array_events, looks_like_json_array
-from concur.histories.formats.jsonl import (
-    JsonlWriter,
-    jsonl_events,
-    looks_like_jsonl,
-    read_jsonl,
-    write_jsonl,
-)
+from concur.histories.formats.jsonl import JsonlWriter as JsonlWriter
+from concur.histories.formats.jsonl import jsonl_events, looks_like_jsonl
+from concur.histories.formats.jsonl import read_jsonl as read_jsonl
+from concur.histories.formats.jsonl import write_jsonl as write_jsonl
 from concur.histories.formats.porcupine import (
     looks_like_history_txt,
     looks_like_porcupine_log,
@@ -44,25 +47,6 @@ from concur.histories.formats.transactions import (
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.history import Event, History
 from concur.histories.transactions.levels import TRANSACTION_MODELS
-
-__all__ = [
-    "FORMATS",
-    "EdnWriter",
-    "Format",
-    "JsonlWriter",
-    "Source",
-    "events_of",
-    "format_of",
-    "open_history",
-    "plain",
-    "read_edn",
-    "read_history",
-    "read_jsonl",
-    "write_edn",
-    "write_history",
-    "write_jsonl",
-    "writer",
-]
 
 FORMATS: dict[str, Format] = {
     one.name: one

@@ -11,46 +11,29 @@ from typing import Any
 
 from concur.errors import BadInput
 from concur.histories.linearizability.specification import Specification
-from concur.histories.models.base import DROPPED, EVIDENCE, FAILED_CAS, UNSET, Model
-from concur.histories.models.counter import CounterModel, FetchAddModel
-from concur.histories.models.kv import KvModel
-from concur.histories.models.lock import LockModel
-from concur.histories.models.multi_register import MultiRegisterModel
-from concur.histories.models.mutex import MutexModel
-from concur.histories.models.nondeterministic import UNKNOWN, Asked, Nondeterministic, StepFailed
-from concur.histories.models.priority_queue import PriorityQueueModel
-from concur.histories.models.queue import QueueModel
-from concur.histories.models.register import CasRegisterModel, RegisterModel
-from concur.histories.models.set import SetModel
-from concur.histories.models.stack import StackModel
+from concur.histories.models.base import DROPPED as DROPPED
+from concur.histories.models.base import EVIDENCE as EVIDENCE
+from concur.histories.models.base import FAILED_CAS as FAILED_CAS
+from concur.histories.models.base import UNSET as UNSET
+from concur.histories.models.base import Model as Model
+from concur.histories.models.counter import CounterModel as CounterModel
+from concur.histories.models.counter import FetchAddModel as FetchAddModel
+from concur.histories.models.kv import KvModel as KvModel
+from concur.histories.models.lock import LockModel as LockModel
+from concur.histories.models.multi_register import MultiRegisterModel as MultiRegisterModel
+from concur.histories.models.mutex import MutexModel as MutexModel
+from concur.histories.models.nondeterministic import UNKNOWN as UNKNOWN
+from concur.histories.models.nondeterministic import Asked as Asked
+from concur.histories.models.nondeterministic import Nondeterministic as Nondeterministic
+from concur.histories.models.nondeterministic import StepFailed as StepFailed
+from concur.histories.models.priority_queue import PriorityQueueModel as PriorityQueueModel
+from concur.histories.models.queue import QueueModel as QueueModel
+from concur.histories.models.register import CasRegisterModel as CasRegisterModel
+from concur.histories.models.register import RegisterModel as RegisterModel
+from concur.histories.models.set import SetModel as SetModel
+from concur.histories.models.stack import StackModel as StackModel
 from concur.histories.transactions.levels import TRANSACTION_MODELS
 from concur.machines.load import load
-
-__all__ = [
-    "DROPPED",
-    "EVIDENCE",
-    "FAILED_CAS",
-    "MODELS",
-    "UNKNOWN",
-    "UNSET",
-    "Asked",
-    "CasRegisterModel",
-    "CounterModel",
-    "FetchAddModel",
-    "KvModel",
-    "LockModel",
-    "Model",
-    "MultiRegisterModel",
-    "MutexModel",
-    "Nondeterministic",
-    "PriorityQueueModel",
-    "QueueModel",
-    "RegisterModel",
-    "SetModel",
-    "StackModel",
-    "StepFailed",
-    "model",
-]
 
 MODELS: dict[str, type[Model]] = {
     kind.name: kind

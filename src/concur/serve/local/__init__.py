@@ -1,45 +1,12 @@
 """Create and supervise a cluster of `concur serve` processes on this machine, for `concur up`."""
 
-from concur.serve.local.directory import (
-    LOCK,
-    PLAN,
-    Plan,
-    check_directory,
-    load,
-    locked,
-    make,
-    move_ports,
-    node_names,
-    restore_config,
-)
-from concur.serve.local.parameters import (
-    LOCAL_DEFAULTS,
-    THRIFTY_S,
-    explicit_parameters,
-    with_local_defaults,
-)
-from concur.serve.local.ports import PORTS, check_ports_free, free_ports
-from concur.serve.local.supervisor import Cluster, wait_for_read, wait_for_ready
-
-__all__ = [
-    "LOCAL_DEFAULTS",
-    "LOCK",
-    "PLAN",
-    "PORTS",
-    "THRIFTY_S",
-    "Cluster",
-    "Plan",
-    "check_directory",
-    "check_ports_free",
-    "explicit_parameters",
-    "free_ports",
-    "load",
-    "locked",
-    "make",
-    "move_ports",
-    "node_names",
-    "restore_config",
-    "wait_for_read",
-    "wait_for_ready",
-    "with_local_defaults",
-]  # fmt: skip
+from concur.serve.local.directory import PLAN as PLAN
+from concur.serve.local.directory import locked as locked
+from concur.serve.local.directory import make as make
+from concur.serve.local.directory import node_names as node_names
+from concur.serve.local.parameters import LOCAL_DEFAULTS as LOCAL_DEFAULTS
+from concur.serve.local.parameters import THRIFTY_S as THRIFTY_S
+from concur.serve.local.parameters import explicit_parameters as explicit_parameters
+from concur.serve.local.parameters import with_local_defaults as with_local_defaults
+from concur.serve.local.ports import free_ports as free_ports
+from concur.serve.local.supervisor import Cluster as Cluster

@@ -317,6 +317,3 @@ def _with_fewer_replicas(original: C, end: float) -> C:
             if found is not None:
                 return found
     return original
-
-
-__all__ = ["Only", "from_the_beginning", "minimised", "needed"]
