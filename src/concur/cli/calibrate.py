@@ -5,8 +5,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from concur._internal.output import check_target
 from concur._internal.text import shell_command
 from concur.cli.options import OUTPUT, RUN, Json, Replicas
+from concur.cli.terminal import err, out, print_json, progress
 
 if TYPE_CHECKING:
     from concur.calibration import Calibration
@@ -54,9 +56,7 @@ def calibrate(
     This takes about a minute, during which the machine should be idle. Pass the file that it writes
     to --costs.
     """
-    from concur._internal.output import check_target
     from concur.calibration import run
-    from concur.cli.terminal import err, print_json, progress
 
     check_target("costs file", output)
     with progress("calibrating") as advance:
@@ -88,7 +88,6 @@ def _print(found: "Calibration") -> None:
     from rich import box
     from rich.table import Table
 
-    from concur.cli.terminal import out
     from concur.comparison.formatting import counted, figure
 
     table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, collapse_padding=True)

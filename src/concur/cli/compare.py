@@ -5,9 +5,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from concur._internal.output import check_target
 from concur._internal.text import shell_command
 from concur.cli import options
 from concur.cli.options import OUTPUT, PLACEMENT, RUN, WORLD
+from concur.cli.terminal import err, print_json, progress
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -108,14 +110,12 @@ def compare(
     significant differences are ranked.
     """
     from concur.cli.comparison_table import print_comparison, print_table
-    from concur.cli.terminal import err, print_json, progress
     from concur.comparison.compare import Stopped, execute, prepare
     from concur.simulate.networks import with_one_way
 
     if table and json:
         raise BadInput("--table and --json: both given, expected only one")
     if html is not None:
-        from concur._internal.output import check_target
         from concur.comparison.report.page import require_matplotlib
 
         require_matplotlib()

@@ -3,10 +3,12 @@
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any
 
+import msgspec
 import typer
 
 from concur._internal.text import shell_command
 from concur.cli.options import Json, plain_parameters
+from concur.cli.terminal import out, print_json, say
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -39,7 +41,6 @@ def list_protocols(
     json: Json = False,
 ) -> int:
     """List the protocols with their guarantees and costs, or explain the parameters of one."""
-    from concur.cli.terminal import print_json, say
     from concur.protocols import all_protocols, as_protocol, exhibits
 
     found = [as_protocol(name) for name in names or (*all_protocols(), *exhibits())]
@@ -91,8 +92,6 @@ def runs_in(protocol: "Protocol") -> list[str]:
 
 
 def _as_json(protocol: "Protocol") -> dict[str, Any]:
-    import msgspec
-
     return {
         "name": protocol.label,
         "summary": protocol.summary,
@@ -110,11 +109,9 @@ def _as_json(protocol: "Protocol") -> dict[str, Any]:
 
 
 def _print(protocol: "Protocol") -> None:
-    import msgspec
     from rich.padding import Padding
 
     from concur._internal.card import traits
-    from concur.cli.terminal import out
 
     console, parameters = out(), type(protocol).parameters
 

@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
+from concur._internal.output import check_target
 from concur._internal.text import shell_command
 from concur.cli.options import OUTPUT, RUN, Json, Panel
+from concur.cli.terminal import err, out, print_json
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -138,7 +140,6 @@ def replay(
 
     Exit status 1 if the run differs from its trace, unless a diagram was drawn from the file.
     """
-    from concur.cli.terminal import err, print_json
     from concur.diagrams.recorded import TraceFileRecorder
     from concur.diagrams.recorder import DiagramRecorder
     from concur.simulate.trace import Recorder, Replay, read_header
@@ -273,8 +274,6 @@ def _reject_if_given(options: dict[str, Any], reason: str) -> None:
 
 
 def _check_diagram(diagram: Path, trace: Path) -> None:
-    from concur._internal.output import check_target
-
     if diagram.exists() and diagram.samefile(trace):
         raise BadInput(f"--diagram {diagram}: that is the trace itself, expected another file")
     check_target("diagram", diagram)
@@ -388,7 +387,6 @@ def _clients(header: "Header") -> str:
 
 def _compare(trace: Path, against: Path, *, json: bool) -> int:
     """Print the first difference between two traces. Return the exit status."""
-    from concur.cli.terminal import out, print_json
     from concur.simulate.trace import compare_traces
 
     difference = compare_traces(trace, against)
@@ -439,8 +437,6 @@ def _print(
     stop_at: int | None,
     from_file: FromFile | None,
 ) -> None:
-    from concur.cli.terminal import out
-
     console = out()
     header = done.header
     console.print(

@@ -9,9 +9,11 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from concur._internal.output import check_target, write_whole
 from concur._internal.text import shell_command
 from concur.cli import options
 from concur.cli.options import OUTPUT, PLACEMENT, RUN, WORLD, Panel
+from concur.cli.terminal import err, out, print_json, printable, progress, ticking
 from concur.errors import BadInput, InputWarning, between
 
 if TYPE_CHECKING:
@@ -175,7 +177,6 @@ def search(
     Candidates run in the simulator on the same seeds and faults, and every history is checked. The
     finalists are measured again on fresh seeds. After an interruption, the same command resumes.
     """
-    from concur.cli.terminal import err, print_json, ticking
     from concur.search import ProtocolSearch, SearchStopped
     from concur.simulate.networks import with_one_way
 
@@ -290,7 +291,6 @@ def _progress(
 
 def _sweep(best: "Trial", conditions: dict[str, Any], most: float | None) -> Any:
     """Return the load sweep of the recommendation, as JSON. Its steps run one after another."""
-    from concur.cli.terminal import progress
     from concur.comparison.compare import compare
 
     regions = best.deployment.regions
@@ -306,7 +306,6 @@ def _sweep(best: "Trial", conditions: dict[str, Any], most: float | None) -> Any
 
 def _rehearse(searcher: "ProtocolSearch", quiet: bool) -> dict[str, Any]:
     """Rehearse the recommendation, print its table unless `quiet`, and return it as JSON."""
-    from concur.cli.terminal import err, out, printable
     from concur.rehearsal.recommendation import rehearse_search
 
     found = rehearse_search(
@@ -319,7 +318,6 @@ def _rehearse(searcher: "ProtocolSearch", quiet: bool) -> dict[str, Any]:
 
 
 def _print(found: "SearchResult", sweep: Any) -> None:
-    from concur.cli.terminal import out, printable
     from concur.comparison.formatting import figure
     from concur.search.recommendation import recommendation
 
@@ -342,7 +340,6 @@ def _check_outputs(
 ) -> None:
     """Raise BadInput now if a result could not be written or run after the search."""
     if html is not None:
-        from concur._internal.output import check_target
         from concur.diagrams.canvas import require_matplotlib
 
         require_matplotlib()
@@ -369,9 +366,6 @@ def _check_client_path(conditions: dict[str, Any]) -> None:
 
 
 def _write_outputs(searcher: "ProtocolSearch", folder: Path | None, html: Path | None) -> None:
-    from concur._internal.output import write_whole
-    from concur.cli.terminal import err
-
     if html is not None:
         from concur.search import report
 

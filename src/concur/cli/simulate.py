@@ -4,8 +4,10 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
+import msgspec
 import typer
 
+from concur._internal.output import check_target
 from concur.cli.options import (
     OUTPUT,
     RUN,
@@ -26,7 +28,8 @@ from concur.cli.options import (
     seeds_of,
     with_settings,
 )
-from concur.errors import BadInput
+from concur.cli.terminal import err, out, print_json, progress
+from concur.errors import BadInput, between, whole
 
 if TYPE_CHECKING:
     from concur.base import Protocol
@@ -114,8 +117,6 @@ def simulate(
     clients, network, load, length and protocol parameters of its run, and most runs steer their
     faults toward rare conditions, as --faults steered does. Options that you give stay fixed.
     """
-    from concur._internal.output import check_target
-    from concur.cli.terminal import print_json
     from concur.protocols import as_protocol
     from concur.simulate.campaign import case_of, swarm_fixed
     from concur.simulate.case import Case
@@ -197,7 +198,6 @@ def _check(case: "Case") -> None:
     """
     from concur.base import REPLICAS_MAX
     from concur.comparison.faults import impossible
-    from concur.errors import between, whole
     from concur.simulate.cost_file import read_costs
     from concur.simulate.networks import network
 
@@ -250,7 +250,6 @@ def _campaign(
     **options: Any,
 ) -> "Campaign":
     """Run the campaign with a progress bar; it is a swarm unless `fixed` is None."""
-    from concur.cli.terminal import progress
     from concur.simulate.campaign import campaign
 
     if fixed is not None:
@@ -284,7 +283,6 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
     from rich import box
     from rich.table import Table
 
-    from concur.cli.terminal import err, out
     from concur.comparison.formatting import counted, satisfies, undecided_advice
 
     console, model = out(), case.protocol.tags.consistency
@@ -333,9 +331,6 @@ def _listed(seeds: tuple[int, ...]) -> str:
 
 
 def _shrink(case: "Case", found: "Campaign", name: str, *, json: bool) -> None:
-    import msgspec
-
-    from concur.cli.terminal import err, out, progress
     from concur.simulate.shrink import RUNS_MAX, shrink
 
     first = found.violations[0]

@@ -7,6 +7,7 @@ from urllib.parse import quote, urlencode
 
 import typer
 
+from concur._internal.text import plain
 from concur.cli.cluster.endpoints import (
     ACTION_S_MAX,
     NODES,
@@ -19,6 +20,7 @@ from concur.cli.cluster.endpoints import (
     find_endpoints,
 )
 from concur.cli.options import Json
+from concur.cli.terminal import err, out, print_json
 from concur.errors import BadInput
 
 EXAMPLES = """Examples:
@@ -205,8 +207,6 @@ def post(endpoint: Endpoint, target: str) -> dict[str, Any]:
 
     "definite" means that the action did not happen.
     """
-    from concur.histories.formats import plain
-
     row: dict[str, Any] = {"node": endpoint.node, "address": endpoint.address}
     if not endpoint.token:
         raise BadInput(f"{endpoint.address}: no token, expected --token-file FILE or --dir DIR")
@@ -222,9 +222,6 @@ def post(endpoint: Endpoint, target: str) -> dict[str, Any]:
 
 
 def _report(rows: list[dict[str, Any]], json: bool, done: Any) -> int:
-    from concur.cli.terminal import err, out, print_json
-    from concur.histories.formats import plain
-
     if json:
         print_json({"done": all(row["outcome"] == "ok" for row in rows), "nodes": rows})
     else:

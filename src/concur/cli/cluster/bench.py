@@ -7,7 +7,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from concur._internal.output import check_target
+from concur._internal.text import plain
 from concur.cli.options import OUTPUT, RUN, Json, Panel
+from concur.cli.terminal import err, out, print_json, progress
 from concur.errors import between
 
 if TYPE_CHECKING:
@@ -78,8 +81,6 @@ def bench(
     sends the next. Exit status: 0 if the history is linearizable, 1 if it is not, 3 if the check is
     undecided after --check-s-max, 130 after Ctrl-C (with partial results).
     """
-    from concur._internal.output import check_target
-    from concur.cli.terminal import err, print_json, progress
     from concur.serve.load.bench import Plan
     from concur.serve.load.target import tls_for
 
@@ -185,9 +186,7 @@ def _print(plan: "Plan", result: "Bench", verdict: "Verdict | None") -> None:
     from rich import box
     from rich.table import Table
 
-    from concur.cli.terminal import out
     from concur.comparison.formatting import figure
-    from concur.histories.formats import plain
     from concur.simulate.named_metrics import METRICS
 
     console = out()

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from itertools import combinations
 from typing import Any
 
+from concur._internal.text import plain
 from concur.cli.cluster.endpoints import (
     Addresses,
     Authority,
@@ -15,6 +16,7 @@ from concur.cli.cluster.endpoints import (
 )
 from concur.cli.cluster.switch import print_chain
 from concur.cli.options import Json
+from concur.cli.terminal import err, out, print_json
 from concur.errors import BadInput
 
 EXAMPLES = """Examples:
@@ -39,9 +41,6 @@ def status(
 ) -> int:
     """Show the status of a running cluster, one row per node."""
     from concurrent.futures import ThreadPoolExecutor
-
-    from concur.cli.terminal import err, out, print_json
-    from concur.histories.formats import plain
 
     endpoints = find_endpoints(addresses, directory, token_file, authority)
     with ThreadPoolExecutor(THREADS_MAX) as pool:
@@ -178,9 +177,6 @@ def _comparison(nodes: list[dict[str, Any]]) -> str:
 
 def _print_table(nodes: list[dict[str, Any]]) -> None:
     from rich.table import Table
-
-    from concur.cli.terminal import out
-    from concur.histories.formats import plain
 
     table = Table(box=None, pad_edge=False, header_style="bold")
     for at, name in enumerate(COLUMNS):

@@ -5,9 +5,11 @@ from urllib.parse import urlencode
 
 import typer
 
+from concur._internal.text import plain
 from concur.cli.cluster.admin import EXIT_STATUS, _report, post_to_any
 from concur.cli.cluster.endpoints import Addresses, Authority, Directory, TokenFile, find_endpoints
 from concur.cli.options import Json
+from concur.cli.terminal import out
 from concur.errors import BadInput
 
 EXAMPLES = f"""Examples:
@@ -75,9 +77,6 @@ def switch(
 
 def print_chain(nodes: list[dict[str, Any]]) -> None:
     """Print the segments that the nodes of a virtual log still hold; for other clusters nothing."""
-    from concur.cli.terminal import out
-    from concur.histories.formats import plain
-
     holders = [node for node in nodes if node.get("chain") and node["node"] in node["members"]]
     known = {each["number"]: each for node in holders for each in node["chain"]}
     for number, segment in sorted(known.items()):

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from concur._internal.extras import install_extra
+from concur._internal.text import plain
 from concur.base import REPLICAS_MAX
 from concur.cli.options import Panel, Settings, with_settings
 from concur.cli.terminal import err
@@ -235,7 +236,6 @@ def _election_warnings(config: "NodeConfig", network: "Network") -> list[str]:
 
 
 async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | None" = None) -> int:
-    from concur.histories.formats import plain
     from concur.protocols.adaptive_log import AdaptiveLog
     from concur.serve.local import Cluster
     from concur.serve.local.delays import client_name

@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from concur._internal.output import check_target, write_whole
 from concur._internal.text import shell_command
 from concur.cli.options import RUN, WORLD, Json, Panel, Seed, Settings, seeds_of, with_settings
+from concur.cli.terminal import err, ticking
 from concur.cli.verify.progress import Search, search_many
 from concur.cli.verify.report import Report, print_report, readable
 from concur.errors import BadInput
@@ -322,8 +324,6 @@ def _targets(
     diagram: Path | None, save: Path | None, regression_test: Path | None
 ) -> dict[str, Path]:
     """Return the output files by kind, checking before the search that they can be written."""
-    from concur._internal.output import check_target
-
     named = {"diagram": diagram, "counterexample": save, "regression test": regression_test}
     files = {what: path for what, path in named.items() if path is not None}
     for at, (what, path) in enumerate(files.items()):
@@ -352,7 +352,6 @@ def _check_liveness(method: str, wanted: list[str]) -> None:
 
 def _explain(report: Report, *, minimise: bool, transcript: bool) -> None:
     """Add the counterexample to `report`. Ctrl-C leaves the unminimised trace."""
-    from concur.cli.terminal import ticking
     from concur.verify.counterexamples.counterexample import Counterexample
 
     try:
@@ -371,9 +370,6 @@ def _explain(report: Report, *, minimise: bool, transcript: bool) -> None:
 
 
 def _write(report: Report, files: dict[str, Path]) -> None:
-    from concur._internal.output import write_whole
-    from concur.cli.terminal import err
-
     example: Counterexample | None = report.example
     for what, path in files.items():
         if example is None:

@@ -2,7 +2,7 @@
 
 import os
 import re
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, get_args
 
 from concur.errors import BadInput, between, whole
 
@@ -83,8 +83,6 @@ def budget_of(
 
 def strategy_of(text: str) -> Any:
     """Return the strategy named by `text`, in which hyphens may replace spaces."""
-    from typing import get_args
-
     from concur.verify.verify import SearchStrategy
 
     strategies = {name.replace(" ", "-"): name for name in get_args(SearchStrategy)}

@@ -7,6 +7,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from concur._internal.plural import counted
+from concur.cli.terminal import ticking
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -29,8 +30,6 @@ Found = TypeVar("Found")
 
 def search_many(searches: Callable[..., Found], seed: int) -> Found:
     """Call `searches`, which is `grow` or `run_exercises`, with one progress line for them all."""
-    from concur.cli.terminal import ticking
-
     numbers = count(1)
     with ticking("verifying") as show:
 
@@ -54,8 +53,6 @@ class Search:
 
     def run(self, query: "Callable[[Callable[[Progress], None]], Verification]") -> "Verification":
         """Run `query` with a progress line. `query` is called with a progress callback."""
-        from concur.cli.terminal import ticking
-
         with ticking("verifying") as show:
             return self.attempt(query, show)
 

@@ -3,6 +3,7 @@
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from concur.cli.terminal import err, print_json
 from concur.cli.verify.report import echo
 from concur.errors import BadInput
 
@@ -26,7 +27,6 @@ def replay_counterexample(
 
     Return exit status 1 if the counterexample no longer replays, and 0 otherwise.
     """
-    from concur.cli.terminal import err, print_json
     from concur.verify.counterexamples.counterexample import Counterexample
     from concur.verify.counterexamples.replay import ReplayMismatch
     from concur.verify.counterexamples.transcript import replay_blocks

@@ -4,7 +4,11 @@ import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
 from concur._internal.plural import counted
+from concur._internal.text import plain
+from concur.cli.terminal import out, print_json
 
 if TYPE_CHECKING:
     from concur.verify import Scenario, Verification
@@ -88,8 +92,6 @@ class Report:
 def print_report(report: Report, *, json: bool) -> None:
     """Print the report as text or as one JSON object. Note an interruption on stderr too."""
     if json:
-        from concur.cli.terminal import print_json
-
         print_json(_as_json(report))
     else:
         _print(report)
@@ -175,9 +177,6 @@ def _liveness_json(response: "Response | None") -> dict[str, Any]:
 
 def echo(text: str, style: str | None = None) -> None:
     """Print lines that may quote user input, with control characters escaped."""
-    from concur.cli.terminal import out
-    from concur.histories.formats import plain
-
     out().print("\n".join(map(plain, text.split("\n"))), style=style, soft_wrap=True)
 
 
@@ -395,8 +394,6 @@ def script(scenario: "Scenario") -> str:
 
 
 def _typed(command: Any) -> str:
-    import msgspec
-
     kind = type(command)
     words = [str(kind.__struct_config__.tag)]
     for value in msgspec.structs.astuple(command):
@@ -406,6 +403,4 @@ def _typed(command: Any) -> str:
 
 
 def _quoted(value: Any) -> str:
-    import msgspec
-
     return msgspec.json.encode(value).decode() if not isinstance(value, bytes) else repr(value)
