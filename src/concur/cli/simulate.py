@@ -8,26 +8,8 @@ import msgspec
 import typer
 
 from concur._internal.output import check_target
-from concur.cli.options import (
-    OUTPUT,
-    RUN,
-    WORLD,
-    Address,
-    Backend,
-    CheckSMax,
-    CostsFile,
-    Faults,
-    Json,
-    Machine,
-    OneWay,
-    Seed,
-    Seeds,
-    Settings,
-    Spares,
-    Workload,
-    seeds_of,
-    with_settings,
-)
+from concur.cli import options
+from concur.cli.options import OUTPUT, RUN, WORLD
 from concur.cli.terminal import err, out, print_json, progress
 from concur.errors import BadInput, between, whole
 
@@ -62,29 +44,29 @@ def simulate(
             "NAME|FILE",
         ),
     ] = None,
-    one_way: OneWay = False,
-    workload: Workload = None,
-    faults: Faults = "none",
+    one_way: options.OneWay = False,
+    workload: options.Workload = None,
+    faults: options.Faults = "none",
     replicas: Annotated[int | None, WORLD.option("Number of replicas. Default: 3.")] = None,
     clients: Annotated[
         int | None, WORLD.option("Number of clients in all regions. Default: 10.")
     ] = None,
-    spares: Spares = None,
-    costs: CostsFile = None,
+    spares: options.Spares = None,
+    costs: options.CostsFile = None,
     seconds: Annotated[float | None, RUN.option("Simulated seconds of load. Default: 10.")] = None,
-    machine: Machine = None,
-    settings: Settings = None,
-    seed: Seed = None,
-    seeds: Seeds = None,
+    machine: options.Machine = None,
+    settings: options.Settings = None,
+    seed: options.Seed = None,
+    seeds: options.Seeds = None,
     jobs: Annotated[
         int | None,
         RUN.option(
             "Parallel runs; -1 uses every core. Default: 1, or all that Dask or Ray can run."
         ),
     ] = None,
-    backend: Backend = "local",
-    address: Address = None,
-    check_s_max: CheckSMax = 60.0,
+    backend: options.Backend = "local",
+    address: options.Address = None,
+    check_s_max: options.CheckSMax = 60.0,
     commands_min: Annotated[
         int,
         RUN.option(
@@ -106,7 +88,7 @@ def simulate(
             flag="--shrink",
         ),
     ] = False,
-    json: Json = False,
+    json: options.Json = False,
 ) -> int:
     """Simulate a protocol, and check its properties and its clients' history.
 
@@ -122,7 +104,7 @@ def simulate(
     from concur.simulate.case import Case
     from concur.simulate.networks import with_one_way
 
-    numbers = seeds_of(seed, seeds)
+    numbers = options.seeds_of(seed, seeds)
     for what, target in (("trace", trace), ("history", history)):
         if target is None:
             continue
@@ -132,8 +114,8 @@ def simulate(
                 f"--{what} {target}: a {what} records one run, expected --seed, not --seeds"
             )
     one = as_protocol(protocol)
-    with_settings([one], settings)
-    options: dict[str, Any] = {
+    options.with_settings([one], settings)
+    arguments: dict[str, Any] = {
         "replicas": replicas,
         "clients": clients,
         "spares": spares,
@@ -145,7 +127,7 @@ def simulate(
         "seconds": seconds,
         "check_s_max": check_s_max,
     }
-    given = {name: value for name, value in options.items() if value is not None}
+    given = {name: value for name, value in arguments.items() if value is not None}
     case = Case(protocol=one, seed=numbers[0], **given)
     one.validate(case.replicas)
     _check(case)
@@ -247,13 +229,13 @@ def _campaign(
     seeds: range,
     given: dict[str, Any],
     fixed: frozenset[str] | None,
-    **options: Any,
+    **arguments: Any,
 ) -> "Campaign":
     """Run the campaign with a progress bar; it is a swarm unless `fixed` is None."""
     from concur.simulate.campaign import campaign
 
     if fixed is not None:
-        options |= {"swarm": True, "fixed": fixed}
+        arguments |= {"swarm": True, "fixed": fixed}
     done = violated = 0
     with progress("simulating") as advance:
         advance(0, len(seeds), "")
@@ -265,7 +247,7 @@ def _campaign(
             seen = f"{violated:,} violation{'s'[: violated != 1]}"
             advance(done, len(seeds), f"seed {run.seed}, {seen}")
 
-        return campaign(protocol, seeds, progress=note, **options, **given)
+        return campaign(protocol, seeds, progress=note, **arguments, **given)
 
 
 # --- output ---------------------------------------------------------------------------------------

@@ -16,32 +16,9 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Any
 
+from concur import effects
 from concur._internal.rng import Stream
 from concur.base import Protocol, Role, checked_properties
-from concur.effects import (
-    CancelTimer,
-    Complete,
-    Decide,
-    Deliver,
-    Effect,
-    Event,
-    Invoke,
-    LinkDown,
-    LinkUp,
-    Multicast,
-    Observe,
-    Outcome,
-    Persist,
-    SaveSnapshot,
-    Send,
-    SetTimer,
-    Snapshot,
-    SnapshotSaved,
-    Start,
-    Timer,
-    TimerName,
-    TurnEnd,
-)
 from concur.errors import Picklable
 from concur.machines import Machine
 from concur.messages import Message
@@ -55,7 +32,7 @@ from concur.runtime.tolerance import tier_hosts, tiers_of
 from concur.status import RECOVERED
 from concur.stepping.reach import Reach
 
-Key = tuple[str, TimerName]
+Key = tuple[str, effects.TimerName]
 """A timer's identity: the path from the root to the node that set it, and its name."""
 
 LOCAL_MAX = 10_000
@@ -113,7 +90,7 @@ class NodeSlot:
         self.incarnation = 0
         self.began = "new"
         self.image: dict[tuple[str, str], Any] = {}
-        self.saved: dict[str, Snapshot] = {}
+        self.saved: dict[str, effects.Snapshot] = {}
         self.timers: dict[Key, int] = {}
         self.turn_open = False
         self.started_at = 0
@@ -167,7 +144,7 @@ class NodeSlot:
 
 Seat, Letter = NodeSlot, InFlight  # released names
 
-Watcher = Callable[["Cluster", NodeSlot, Event, list[Effect], Any], None]
+Watcher = Callable[["Cluster", NodeSlot, effects.Event, list[effects.Effect], Any], None]
 """A callback `watch(cluster, slot, event, effects, before)` that runs after each step.
 
 `before` is the node's `snapshot()` from before the step.
@@ -251,17 +228,17 @@ class Cluster:
         self.in_flight: list[InFlight] = []
         self.sent = 0
         self.count: Counter[str] = Counter()
-        self.outcomes: dict[tuple[str, int], Outcome] = {}
+        self.outcomes: dict[tuple[str, int], effects.Outcome] = {}
         self.asked: dict[tuple[str, int], bytes] = {}
-        self.decided: list[tuple[str, Decide]] = []
+        self.decided: list[tuple[str, effects.Decide]] = []
         self.lost: set[str] = set()
         self.blocked: set[tuple[str, str]] = set()
         self.watchers = watchers
-        self.on_effect: Callable[[NodeSlot, Effect], None] | None = None
-        self.on_complete: Callable[[str, int, Outcome], None] | None = None
+        self.on_effect: Callable[[NodeSlot, effects.Effect], None] | None = None
+        self.on_complete: Callable[[str, int, effects.Outcome], None] | None = None
         self._properties = checked_properties(protocol, properties)
         self._folds = [p.initial() for p in self._properties]
-        self._local: list[tuple[NodeSlot, Event]] = []
+        self._local: list[tuple[NodeSlot, effects.Event]] = []
         self._busy = False
         roles = self.protocol.roles()
         self.config = Config.of(roles, replicas, clients, spares)
@@ -348,7 +325,7 @@ class Cluster:
                 has_snapshot=bool(slot.saved),
             )
             start = implied if kind == "restart" else kind
-            self.step(slot, Start(start, slot.incarnation, slot.saved.get("")))
+            self.step(slot, effects.Start(start, slot.incarnation, slot.saved.get("")))
         if kind != "new":
             self.count["restarts"] += 1
             self._break_streams(host, up=True)
@@ -373,7 +350,9 @@ class Cluster:
             for slot in self.on(here):
                 if slot.node is not None and slot.role.links == "stream":
                     for peer in self.on(there):
-                        self.step(slot, LinkUp(peer.id) if up else LinkDown(peer.id))
+                        self.step(
+                            slot, effects.LinkUp(peer.id) if up else effects.LinkDown(peer.id)
+                        )
 
     # --- messages and timers ----------------------------------------------------------------------
 
@@ -403,7 +382,7 @@ class Cluster:
         if slot is None or slot.node is None:
             self.count["dropped: host down"] += 1
             return
-        self.step(slot, Deliver(packet.source, packet.message, path), end_turn=end_turn)
+        self.step(slot, effects.Deliver(packet.source, packet.message, path), end_turn=end_turn)
 
     def drop(self, packet: InFlight) -> None:
         """Drop a message that is in flight."""
@@ -413,24 +392,24 @@ class Cluster:
     def invoke(self, client: str, op: int, body: bytes) -> None:
         """Submit the encoded command `body` at `client`, as its operation number `op`."""
         self.asked[client, op] = body
-        self.step(self.slots[client], Invoke(op, body))
+        self.step(self.slots[client], effects.Invoke(op, body))
 
     def fire(self, slot: NodeSlot, key: Key) -> None:
         """Fire the timer `key` of a node, first advancing the clock to its deadline if needed."""
         self.now = max(self.now, slot.timers.pop(key))
-        self.step(slot, Timer(key[1], key[0]))
+        self.step(slot, effects.Timer(key[1], key[0]))
 
     def end_turn(self, slot: NodeSlot) -> None:
         """End the node's open turn, delivering `TurnEnd` if the node needs it."""
         if slot.turn_open and slot.node is not None:
             slot.turn_open = False
             if slot.node.needs_turn_end():
-                self._step(slot, TurnEnd())
+                self._step(slot, effects.TurnEnd())
             self._deliver_local()
 
     # --- steps ---------------------------------------------------------------------------------
 
-    def step(self, seat: NodeSlot, event: Event, *, end_turn: bool = True) -> None:
+    def step(self, seat: NodeSlot, event: effects.Event, *, end_turn: bool = True) -> None:
         """Give `event` to the node in the slot `seat`, then deliver the host's local messages.
 
         With `end_turn=False` the node's turn stays open, so that the next event joins its batch.
@@ -459,7 +438,7 @@ class Cluster:
         finally:
             self._busy = False
 
-    def _step(self, slot: NodeSlot, event: Event) -> None:
+    def _step(self, slot: NodeSlot, event: effects.Event) -> None:
         node = slot.node
         if node is None:
             return
@@ -467,38 +446,38 @@ class Cluster:
         slot.tape = []
         before = node.snapshot() if self.watchers else None
         try:
-            effects = node.step(event, slot)
+            produced = node.step(event, slot)
         except Exception as error:
             reason = f"{type(error).__name__}: {error} in {event}"
             raise Violated("no_step_raises", reason, slot.id) from error
-        for effect in effects:
+        for effect in produced:
             self._carry_out(slot, effect)
         for watch in self.watchers:
-            watch(self, slot, event, effects, before)
+            watch(self, slot, event, produced, before)
         for name in node.broken_invariants():
             raise Violated(name, f"broken by {event}", slot.id)
 
-    def _carry_out(self, slot: NodeSlot, effect: Effect) -> None:
+    def _carry_out(self, slot: NodeSlot, effect: effects.Effect) -> None:
         if self.on_effect is not None:
             self.on_effect(slot, effect)
-        if isinstance(effect, Send):
+        if isinstance(effect, effects.Send):
             self._send(slot, effect.path, effect.to, effect.message)
-        elif isinstance(effect, Multicast):
+        elif isinstance(effect, effects.Multicast):
             for to in recipients(self.config, slot.id, effect):
                 self._send(slot, effect.path, to, effect.message)
-        elif isinstance(effect, Persist):
+        elif isinstance(effect, effects.Persist):
             apply_record(slot.image, slot.saved, effect)
             slot.records += 1
-        elif isinstance(effect, SetTimer):
+        elif isinstance(effect, effects.SetTimer):
             due = self.now + max(effect.after_ns, 0)
             slot.timers[effect.path, effect.name] = due
-        elif isinstance(effect, CancelTimer):
+        elif isinstance(effect, effects.CancelTimer):
             slot.timers.pop((effect.path, effect.name), None)
-        elif isinstance(effect, SaveSnapshot):
+        elif isinstance(effect, effects.SaveSnapshot):
             path, snapshot = effect.path, effect.snapshot
             slot.saved[path] = snapshot
             self.count["snapshots"] += 1
-            self._local.append((slot, SnapshotSaved(snapshot.index, path)))
+            self._local.append((slot, effects.SnapshotSaved(snapshot.index, path)))
         else:
             self._observe(slot, effect)
 
@@ -507,7 +486,7 @@ class Cluster:
         source = address(slot.id, path)
         target = self.slots.get(name)
         if target is not None and target.host == slot.host:
-            self._local.append((target, Deliver(source, message, below)))
+            self._local.append((target, effects.Deliver(source, message, below)))
             return
         self.sent += 1
         stream = slot.role.links == "stream"
@@ -517,8 +496,10 @@ class Cluster:
             return
         self.in_flight.append(InFlight(self.sent, source, to, message, stream))
 
-    def _observe(self, slot: NodeSlot, effect: Decide | Observe | Complete) -> None:
-        if type(effect) is Complete:
+    def _observe(
+        self, slot: NodeSlot, effect: effects.Decide | effects.Observe | effects.Complete
+    ) -> None:
+        if type(effect) is effects.Complete:
             key = (slot.id, effect.op)
             if key not in self.asked or key in self.outcomes:
                 why = "ended again" if key in self.asked else "was never asked"
@@ -527,9 +508,9 @@ class Cluster:
             if self.on_complete is not None:
                 self.on_complete(slot.id, effect.op, effect.outcome)
             return
-        if type(effect) is Decide:
+        if type(effect) is effects.Decide:
             self.decided.append((slot.id, effect))
-        elif type(effect) is Observe:
+        elif type(effect) is effects.Observe:
             self.count[effect.name] += 1
             if effect.name == RECOVERED:
                 self.lost.discard(slot.host)

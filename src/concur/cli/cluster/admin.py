@@ -8,17 +8,8 @@ from urllib.parse import quote, urlencode
 import typer
 
 from concur._internal.text import plain
-from concur.cli.cluster.endpoints import (
-    ACTION_S_MAX,
-    NODES,
-    Addresses,
-    Authority,
-    Directory,
-    Endpoint,
-    TokenFile,
-    Unreachable,
-    find_endpoints,
-)
+from concur.cli.cluster import endpoints
+from concur.cli.cluster.endpoints import NODES
 from concur.cli.options import Json
 from concur.cli.terminal import err, out, print_json
 from concur.errors import BadInput
@@ -91,18 +82,18 @@ PeerAddress = Annotated[
 
 
 def snapshot(
-    addresses: Addresses = None,
-    directory: Directory = None,
+    addresses: endpoints.Addresses = None,
+    directory: endpoints.Directory = None,
     node: Node = "",
-    token_file: TokenFile = None,
-    authority: Authority = None,
+    token_file: endpoints.TokenFile = None,
+    authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
     """Make nodes save a snapshot now and compact their logs."""
-    endpoints = find_endpoints(addresses, directory, token_file, authority)
-    chosen = [endpoint for endpoint in endpoints if not node or endpoint.node == node]
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
+    chosen = [endpoint for endpoint in nodes if not node or endpoint.node == node]
     if not chosen:
-        names = ", ".join(each.node for each in endpoints if each.node) or "--dir, not an ADDRESS"
+        names = ", ".join(each.node for each in nodes if each.node) or "--dir, not an ADDRESS"
         raise BadInput(f"--node {node}: expected {names}")
     rows = [post(endpoint, "/snapshot") for endpoint in chosen]
     return _report(rows, json, lambda row: f"snapshot of {row['snapshot']:,} commands saved")
@@ -110,15 +101,15 @@ def snapshot(
 
 def leader(
     to: Annotated[str, typer.Argument(metavar="NODE", help="The new leader, such as r2.")],
-    addresses: Addresses = None,
-    directory: Directory = None,
-    token_file: TokenFile = None,
-    authority: Authority = None,
+    addresses: endpoints.Addresses = None,
+    directory: endpoints.Directory = None,
+    token_file: endpoints.TokenFile = None,
+    authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
     """Transfer leadership. The request may go to any node, which finds the leader."""
-    endpoints = find_endpoints(addresses, directory, token_file, authority)
-    row = post_to_any(endpoints, f"/leader?to={quote(to, safe='')}")
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
+    row = post_to_any(nodes, f"/leader?to={quote(to, safe='')}")
     return _report([row], json, lambda row: f"the leader is {row['leader']}")
 
 
@@ -126,37 +117,37 @@ def members(
     to: Annotated[
         str, typer.Argument(metavar="NODE,...", help="The new voters, such as r1,r2,r4.")
     ],
-    addresses: Addresses = None,
+    addresses: endpoints.Addresses = None,
     learners: Annotated[
         str,
         typer.Option(
             metavar="NODE,...", help="Members that replicate without voting.", show_default=False
         ),
     ] = "",
-    directory: Directory = None,
-    token_file: TokenFile = None,
-    authority: Authority = None,
+    directory: endpoints.Directory = None,
+    token_file: endpoints.TokenFile = None,
+    authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
     """Change the voting members. The request may go to any node; new members catch up first."""
-    endpoints = find_endpoints(addresses, directory, token_file, authority)
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
     target = f"/members?to={quote(to, safe=',')}&learners={quote(learners, safe=',')}"
-    row = post_to_any(endpoints, target)
+    row = post_to_any(nodes, target)
     return _report([row], json, lambda row: f"the voters are {', '.join(row['members'])}")
 
 
 def add(
     name: Name,
     peer: PeerAddress,
-    addresses: Addresses = None,
-    directory: Directory = None,
-    token_file: TokenFile = None,
-    authority: Authority = None,
+    addresses: endpoints.Addresses = None,
+    directory: endpoints.Directory = None,
+    token_file: endpoints.TokenFile = None,
+    authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
     """Add a node. It votes once it runs with --join and has caught up."""
-    endpoints = find_endpoints(addresses, directory, token_file, authority)
-    row = post_to_any(endpoints, "/add?" + urlencode({"node": name, "address": peer}))
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
+    row = post_to_any(nodes, "/add?" + urlencode({"node": name, "address": peer}))
     later = f"{name} is added, and will vote once it has joined"
     return _report([row], json, lambda row: later if name in row["joining"] else f"{name} votes")
 
@@ -164,45 +155,45 @@ def add(
 def move(
     name: Name,
     peer: PeerAddress,
-    addresses: Addresses = None,
-    directory: Directory = None,
-    token_file: TokenFile = None,
-    authority: Authority = None,
+    addresses: endpoints.Addresses = None,
+    directory: endpoints.Directory = None,
+    token_file: endpoints.TokenFile = None,
+    authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
     """Tell all nodes and clients to reach a node at another address."""
-    endpoints = find_endpoints(addresses, directory, token_file, authority)
-    row = post_to_any(endpoints, "/move?" + urlencode({"node": name, "address": peer}))
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
+    row = post_to_any(nodes, "/move?" + urlencode({"node": name, "address": peer}))
     return _report([row], json, lambda row: f"{name} is at {peer}")
 
 
 def remove(
     name: Name,
-    addresses: Addresses = None,
-    directory: Directory = None,
-    token_file: TokenFile = None,
-    authority: Authority = None,
+    addresses: endpoints.Addresses = None,
+    directory: endpoints.Directory = None,
+    token_file: endpoints.TokenFile = None,
+    authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
     """Remove a node for good. It stops, and its name cannot be used again."""
-    endpoints = find_endpoints(addresses, directory, token_file, authority)
-    row = post_to_any(endpoints, "/remove?" + urlencode({"node": name}))
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
+    row = post_to_any(nodes, "/remove?" + urlencode({"node": name}))
     return _report([row], json, lambda row: f"{name} is removed")
 
 
-def post_to_any(endpoints: list[Endpoint], target: str) -> dict[str, Any]:
+def post_to_any(nodes: list[endpoints.Endpoint], target: str) -> dict[str, Any]:
     """Send the request to each endpoint in turn, and return the result of the first that
     replies.
     """
     row: dict[str, Any] = {}
-    for endpoint in endpoints:
+    for endpoint in nodes:
         row = post(endpoint, target)
         if row["outcome"] != "down":
             break
     return row
 
 
-def post(endpoint: Endpoint, target: str) -> dict[str, Any]:
+def post(endpoint: endpoints.Endpoint, target: str) -> dict[str, Any]:
     """POST `target` and return a row whose `outcome` is ok, definite, indefinite or down.
 
     "definite" means that the action did not happen.
@@ -211,8 +202,8 @@ def post(endpoint: Endpoint, target: str) -> dict[str, Any]:
     if not endpoint.token:
         raise BadInput(f"{endpoint.address}: no token, expected --token-file FILE or --dir DIR")
     try:
-        code, body = endpoint.request("POST", target, ACTION_S_MAX)
-    except Unreachable as error:
+        code, body = endpoint.request("POST", target, endpoints.ACTION_S_MAX)
+    except endpoints.Unreachable as error:
         return row | {"outcome": "down", "error": str(error)}
     if code in BAD_INPUT:
         raise BadInput(plain(f"{endpoint.address}: {body.get('error', code)}"))

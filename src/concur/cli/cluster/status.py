@@ -5,15 +5,7 @@ from itertools import combinations
 from typing import Any
 
 from concur._internal.text import plain
-from concur.cli.cluster.endpoints import (
-    Addresses,
-    Authority,
-    Directory,
-    Endpoint,
-    TokenFile,
-    Unreachable,
-    find_endpoints,
-)
+from concur.cli.cluster import endpoints
 from concur.cli.cluster.switch import print_chain
 from concur.cli.options import Json
 from concur.cli.terminal import err, out, print_json
@@ -33,18 +25,18 @@ COLUMNS = ("node", "state", "leader", "start", "executed", "journal MB", "up", "
 
 
 def status(
-    addresses: Addresses = None,
-    directory: Directory = None,
-    token_file: TokenFile = None,
-    authority: Authority = None,
+    addresses: endpoints.Addresses = None,
+    directory: endpoints.Directory = None,
+    token_file: endpoints.TokenFile = None,
+    authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
     """Show the status of a running cluster, one row per node."""
     from concurrent.futures import ThreadPoolExecutor
 
-    endpoints = find_endpoints(addresses, directory, token_file, authority)
+    found = endpoints.find_endpoints(addresses, directory, token_file, authority)
     with ThreadPoolExecutor(THREADS_MAX) as pool:
-        nodes = list(pool.map(fetch_status, endpoints))
+        nodes = list(pool.map(fetch_status, found))
     alarms, warnings = [*splits(nodes), *_lines(nodes, "alarms")], _lines(nodes, "warnings")
     ready = not alarms and all(node["state"] == "ready" for node in nodes)
     if json:
@@ -110,7 +102,7 @@ def _lines(nodes: list[dict[str, Any]], key: str) -> list[str]:
     return list(dict.fromkeys(str(line) for node in nodes for line in node.get(key, ())))
 
 
-def fetch_status(endpoint: Endpoint) -> dict[str, Any]:
+def fetch_status(endpoint: endpoints.Endpoint) -> dict[str, Any]:
     """Return a node's status, plus `state` (ready, not ready, waiting or down) and `why`.
 
     Raises BadInput.
@@ -123,7 +115,7 @@ def fetch_status(endpoint: Endpoint) -> dict[str, Any]:
     }
     try:
         code, body = endpoint.request("GET", "/status")
-    except Unreachable as error:
+    except endpoints.Unreachable as error:
         return row | {"why": str(error)}
     if code == 401:
         raise BadInput(f"{endpoint.address}: wrong or missing token, expected --token-file")

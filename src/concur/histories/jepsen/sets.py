@@ -6,20 +6,12 @@ from typing import Any
 
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
-from concur.histories.jepsen.tally import (
-    Moment,
-    Report,
-    Tally,
-    elements_of,
-    in_order,
-    moments,
-    some,
-)
+from concur.histories.jepsen import tally
 from concur.histories.places import citing
 
 
 @citing
-def set_(history: History) -> Tally:
+def set_(history: History) -> tally.Tally:
     """Check that the last read contains every element added before it, and no others.
 
     Parameters
@@ -40,7 +32,7 @@ def set_(history: History) -> Tally:
     BadInput
         For any other operation, or a read whose result is not a list.
     """
-    report = Report(history, "set", ("add", "read"))
+    report = tally.Report(history, "set", ("add", "read"))
     figures = Counter[str]()
     never_read, coverage = False, _Coverage()
     for operations in report.by_key():
@@ -52,7 +44,7 @@ def set_(history: History) -> Tally:
             never_read = True
             continue
         last = max(reads, key=lambda op: (op.return_ns, op.return_index))
-        found = set(map(identity, elements_of(last)))
+        found = set(map(identity, tally.elements_of(last)))
         coverage.add(operations, last, found)
         possible = {identity(op.value) for op in adds if op.type != "fail"}
         certain = {identity(op.value) for op in adds if op.type == "ok"}
@@ -65,19 +57,19 @@ def set_(history: History) -> Tally:
         )
         figures["lost"] += len(lost)
         report.add("added elements are missing from the last read", lost)
-        unexpected = [v for v in _distinct(elements_of(last)) if identity(v) not in possible]
+        unexpected = [v for v in _distinct(tally.elements_of(last)) if identity(v) not in possible]
         figures["unexpected"] += len(unexpected)
         if unexpected:
-            report.add(f"the last read has {some(unexpected)}, never added", [last])
+            report.add(f"the last read has {tally.some(unexpected)}, never added", [last])
     return report.tally(
         "the last read contains every element added before it, and no others",
         "the set was never read" if never_read else coverage.unknown,
-        in_order(figures, "attempts acknowledged ok lost unexpected recovered"),
+        tally.in_order(figures, "attempts acknowledged ok lost unexpected recovered"),
     ).with_caveat(*coverage.caveat)
 
 
 @citing
-def set_full(history: History, linearizable: bool = False) -> Tally:
+def set_full(history: History, linearizable: bool = False) -> tally.Tally:
     """Check every element of a set against all reads.
 
     An element is *known* once its add, or a read that contains it, has returned. It is *lost* if it
@@ -106,7 +98,7 @@ def set_full(history: History, linearizable: bool = False) -> Tally:
     BadInput
         For any other operation, or a read whose result is not a list.
     """
-    report = Report(history, "set-full", ("add", "read"))
+    report = tally.Report(history, "set-full", ("add", "read"))
     figures = Counter[str]()
     delays: list[int] = []
     coverage = _Coverage()
@@ -135,7 +127,7 @@ def set_full(history: History, linearizable: bool = False) -> Tally:
         report.add("reads contain elements that were never added", elements.unexpected)
         figures["duplicated"] += len(elements.duplicated)
         report.add("a read contains an element twice", elements.duplicated)
-    counts = in_order(figures, "attempts stable lost never_read stale unexpected duplicated")
+    counts = tally.in_order(figures, "attempts stable lost never_read stale unexpected duplicated")
     delays.sort()
     counts["stale_ns_p50"] = delays[len(delays) // 2] if delays else 0
     counts["stale_ns_max"] = delays[-1] if delays else 0
@@ -190,20 +182,20 @@ class _Elements:
 
     def __init__(self, operations: Iterable[Operation]) -> None:
         self.added: dict[Any, Operation] = {}
-        self.known: dict[Any, Moment] = {}
-        self.last_seen: dict[Any, Moment] = {}  # the latest return of a read that contains it
-        self.reads: list[tuple[Moment, set[Any]]] = []  # (call, elements), latest first
+        self.known: dict[Any, tally.Moment] = {}
+        self.last_seen: dict[Any, tally.Moment] = {}  # the latest return of a read that contains it
+        self.reads: list[tuple[tally.Moment, set[Any]]] = []  # (call, elements), latest first
         self.unexpected: list[Operation] = []
         self.duplicated: list[Operation] = []
-        reads: list[tuple[Operation, Moment, set[Any]]] = []
-        for op, called, returned in moments(operations):
+        reads: list[tuple[Operation, tally.Moment, set[Any]]] = []
+        for op, called, returned in tally.moments(operations):
             if op.f == "add":
                 name = identity(op.value)
                 self.added.setdefault(name, op)
                 if op.type == "ok":
                     self.known[name] = min(returned, self.known.get(name, returned))
             elif op.type == "ok":
-                names = list(map(identity, elements_of(op)))
+                names = list(map(identity, tally.elements_of(op)))
                 held = set(names)
                 self.reads.append((called, held))
                 reads.append((op, returned, held))
