@@ -17,7 +17,6 @@ from concur.comparison.placement import Placement
 from concur.comparison.run import Run, Task
 from concur.comparison.setting import Setting
 from concur.errors import BadInput
-from concur.faults.base import Fault
 from concur.faults.catalogue import RegionDown
 from concur.faults.episodes import failover_s
 from concur.faults.schedule import Schedule
@@ -120,9 +119,8 @@ def loss_task(
     seed: int = 0,
     *,
     index: int = 0,
-    faults: Sequence[Fault] = (),
 ) -> Task:
-    """Return a run in which `region` fails after the warm-up, beside any other `faults`.
+    """Return a run in which `region` fails after the warm-up.
 
     A generated load is extended if the protocol needs longer to settle. Raises BadInput for a
     trace that is too short.
@@ -137,7 +135,7 @@ def loss_task(
             f"{given.workload.name}:repeat=N or a preset"
         )
     # The region returns only after the last requests have had time to complete without it.
-    schedule = Schedule((RegionDown(at_s=at_s, region=region), *faults), seconds + settle_s / 2)
+    schedule = Schedule((RegionDown(at_s=at_s, region=region),), seconds + settle_s / 2)
     whole_trace = given.whole_trace and given.workload.open_loop
     given = msgspec.structs.replace(given, seconds=seconds, whole_trace=whole_trace)
     return Task(index, protocol, seed, schedule, given, placement.replicas, lost=region)

@@ -311,11 +311,10 @@ class Host(Behaviour):
             yield from self._ticks(state)
 
     def _labelled(
-        self, label: str, state: HostState, act: Callable[[StepContext], None], cost: str = ""
+        self, label: str, state: HostState, act: Callable[[StepContext], None]
     ) -> Iterator[tuple[str, Step]]:
-        costs = (cost,) if cost else ()
         for step in self._outcomes(state, act):
-            yield label, step._replace(costs=costs + step.costs)
+            yield label, step
 
     # --- steps ------------------------------------------------------------------------------------
 

@@ -30,7 +30,6 @@ WALKS_EACH = 200_000
 """The number of walks per search: enough to reach bugs that need several phases."""
 SEEDS_MAX = 10_000_000
 
-Walker = Callable[[Model[Any], Budget, int, int], Exploration]
 """(model, budget, first seed, number of walks) -> result"""
 
 
@@ -42,7 +41,6 @@ def walk_from(model: Model[Any], budget: Budget, seed: int, walks: int) -> Explo
 
 class _Range(msgspec.Struct, frozen=True):
     make: Make
-    walker: Walker
     seed: int
     walks: int
     budget: Budget
@@ -63,7 +61,6 @@ def walk_many(
     walks_max: int | None = None,
     walks_each: int = WALKS_EACH,
     processes: int = -1,
-    walker: Walker = walk_from,
     progress: Callable[[Progress], None] | None = None,
     model: Model[Any] | None = None,
 ) -> Exploration:
@@ -75,7 +72,7 @@ def walk_many(
     state repeatedly. `budget.bytes` applies to each worker.
 
     The trace consists of states of `model`, which must be equivalent to the result of `make` and is
-    built if omitted. `walker` runs in the workers, so it must be a module-level function.
+    built if omitted.
     """
     whole("processes", processes if processes != -1 else 1, 1, PROCESSES_MAX)
     whole("walks_each", walks_each, 1, SEEDS_MAX)
@@ -91,7 +88,7 @@ def walk_many(
 
     def search_from(first: int) -> _Range:
         walks = walks_each if last is None else min(walks_each, last - first)
-        return _Range(make, walker, first, walks, budget, until)
+        return _Range(make, first, walks, budget, until)
 
     searches = states = steps = depth = 0
     stopped_by: StoppedBy = ""
@@ -146,7 +143,7 @@ def _walk_range(item: _Range) -> _Walked:
     if item.until is not None:
         budget = msgspec.structs.replace(budget, seconds=max(item.until - monotonic(), 0.0))
     model = item.make()
-    found = item.walker(model, budget, item.seed, item.walks)
+    found = walk_from(model, budget, item.seed, item.walks)
     of = fingerprints(model).of
     path = [of(moment.state) for moment in found.trace]
     return _Walked(msgspec.structs.replace(found, trace=()), path)
