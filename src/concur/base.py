@@ -23,6 +23,7 @@ import msgspec
 from msgspec.structs import force_setattr
 
 from concur._internal.notebook import plain
+from concur._internal.plural import listed
 from concur.errors import BadInput
 from concur.exercises import Exercise, standard_exercises
 from concur.ordering import ConflictOrder
@@ -491,11 +492,11 @@ class Protocol(_Described):
             return ""
         served = self.serves.get(machine)
         if not served:
-            return f"cannot serve the {machine} machine, only {_listed(self.serves)}"
+            return f"cannot serve the {machine} machine, only {listed(self.serves)}"
         others = sorted({kind.__name__ for kind in commands}.difference(served))
         if not others:
             return ""
-        return f"cannot serve {_listed(others)} on the {machine} machine, only {_listed(served)}"
+        return f"cannot serve {listed(others)} on the {machine} machine, only {listed(served)}"
 
     def require_served(self, machine: str, commands: Iterable[type] = ()) -> None:
         """Raise BadInput if `unserved` gives a reason for the same `machine` and `commands`."""
@@ -582,9 +583,13 @@ def _evaluated(annotation: Any, cls: type) -> Any:
         raise TypeError(f"{cls.__name__}: cannot evaluate the annotation {annotation!r}") from None
 
 
-def _listed(names: Iterable[str]) -> str:
-    *first, last = names
-    return f"{', '.join(first)} and {last}" if first else last
+def accepts_replicas(protocol: Protocol, replicas: int) -> bool:
+    """Return whether `protocol` is valid with this many replicas."""
+    try:
+        protocol.validate(replicas)
+    except BadInput:
+        return False
+    return True
 
 
 def _unknown(protocol: Protocol, name: str) -> str:

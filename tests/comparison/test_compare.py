@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
+from concur._internal.plural import listed
 from concur.comparison.compare import Stopped, compare, execute, prepare
 from concur.comparison.comparison import Comparison
 from concur.comparison.faults import (
@@ -15,7 +16,7 @@ from concur.comparison.faults import (
     withheld,
 )
 from concur.comparison.findings import findings
-from concur.comparison.formatting import figure, listed
+from concur.comparison.formatting import figure
 from concur.comparison.setting import default_seconds, load_and_machine, seeds_of, setting
 from concur.errors import BadInput
 from concur.faults.catalogue import Crash, Partition

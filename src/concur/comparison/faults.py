@@ -14,6 +14,7 @@ from itertools import cycle, zip_longest
 
 import msgspec
 
+from concur._internal.plural import listed
 from concur.base import Protocol, Tags
 from concur.faults.base import Fault
 from concur.faults.catalogue import Partition, RegionDown, hosts_of, without_hosts
@@ -147,13 +148,9 @@ def withheld(
         if not any(known == kind for known, _ in reasons):
             lines.append(f"{kind} on any protocol: {why}")
     for (kind, why), names in reasons.items():
-        subject = f"any protocol, because of {_and(names)}" if kind in shared else _and(names)
+        subject = f"any protocol, because of {listed(names)}" if kind in shared else listed(names)
         lines.append(f"{kind} on {subject}: {why}")
     return tuple(lines)
-
-
-def _and(names: list[str]) -> str:
-    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
 
 
 # --- adapting the schedule to each protocol -------------------------------------------------------

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from concur._internal.plural import listed
 from concur.comparison.results import Results, Row
 from concur.histories.declared import needs_registers
 
@@ -69,11 +70,6 @@ def names(rows: Sequence[Row]) -> str:
     if len(named) > NAMES_MAX + 1:
         named = [*named[:NAMES_MAX], f"{len(named) - NAMES_MAX} more"]
     return listed(named)
-
-
-def listed(items: Sequence[str]) -> str:
-    """Return "a, b and c"."""
-    return " and ".join(filter(None, (", ".join(items[:-1]), *items[-1:])))
 
 
 def counted(number: float, noun: str) -> str:

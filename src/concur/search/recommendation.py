@@ -4,11 +4,12 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from concur._internal.plural import listed
 from concur._internal.text import shell_command
 from concur.base import Protocol
 from concur.comparison.conditions import round_trips
 from concur.comparison.failure_tables import Table, loss_table
-from concur.comparison.formatting import counted, figure, listed
+from concur.comparison.formatting import counted, figure
 from concur.comparison.results import separated
 from concur.comparison.run import shortest_outage_s
 from concur.comparison.setting import Setting

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from concur.base import Protocol
+from concur.base import accepts_replicas
 from concur.errors import BadInput, ConcurError
 from concur.faults.base import Fault
 from concur.faults.catalogue import without_hosts
@@ -277,7 +277,7 @@ class _Shrinker:
         for count in range(1, self.best.replicas):
             gone = [f"r{i}" for i in range(count + 1, self.best.replicas + 1)]
             case = _replace(self.best, replicas=count, faults=self._without(gone))
-            if _possible(case.protocol, count) and self._fails(case):
+            if accepts_replicas(case.protocol, count) and self._fails(case):
                 return
 
     def _without(self, gone: Iterable[str]) -> Schedule:
@@ -310,14 +310,6 @@ def _failure_of(simulation: Simulation, wanted: str = "") -> Failure | None:
 def _smaller(count: int) -> list[int]:
     """Return the client counts to try: 1, 2 and 3, which are easy to follow, then half."""
     return [n for n in (1, 2, 3, count // 2) if n < count and n > 0]
-
-
-def _possible(protocol: Protocol, replicas: int) -> bool:
-    try:
-        protocol.validate(replicas)
-    except BadInput:
-        return False
-    return True
 
 
 def _size_text(what: str, before: int, now: int) -> str:

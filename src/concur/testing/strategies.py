@@ -22,7 +22,7 @@ import msgspec
 
 from concur._internal.extras import install_extra
 from concur._internal.rng import Stream
-from concur.base import Parameter, Protocol
+from concur.base import Parameter, Protocol, accepts_replicas
 from concur.errors import BadInput
 from concur.faults.kinds import KINDS, Topology, Window
 from concur.faults.schedule import Schedule, topology_of
@@ -257,7 +257,7 @@ def descriptions(
         lambda names: st.fixed_dictionaries({n: st.sampled_from(options[n]) for n in names})
     )
     return changes.map(lambda params: kind(**fixed, **params)).filter(
-        lambda made: _is_valid(made, replicas)
+        lambda made: accepts_replicas(made, replicas)
     )
 
 
@@ -284,14 +284,6 @@ def _scaled(value: Any, factor: float) -> Any:
     if isinstance(value, bool) or not isinstance(value, int | float):
         return value
     return round(value * factor) if isinstance(value, int) else round(value * factor, 6)
-
-
-def _is_valid(protocol: Protocol, replicas: int) -> bool:
-    try:
-        protocol.validate(replicas)
-    except BadInput:
-        return False
-    return True
 
 
 __all__ = ["descriptions", "quorum_systems", "schedules", "votes"]

@@ -13,13 +13,13 @@ from concur._internal.drawing.layout import letters
 from concur._internal.drawing.page import html_page
 from concur._internal.drawing.palette import DASHES, Look
 from concur._internal.output import write_whole
+from concur._internal.plural import listed
 from concur.comparison import conditions
 from concur.comparison.failure_tables import Table, failure_tables
 from concur.comparison.findings import favours_near_clients, findings, has_rank, ranks
 from concur.comparison.formatting import (
     capitalised,
     figure,
-    listed,
     names,
     numbered,
     spread,

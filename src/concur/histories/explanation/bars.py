@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from rich.cells import cell_len
 
+from concur._internal.plural import listed
 from concur.histories.explanation import phrases
 from concur.histories.formats.base import plain
 
@@ -160,5 +161,5 @@ def foot(found: "Explanation") -> tuple[str, str]:
     """Return the two lines of the dotted line's caption."""
     culprit = next(one.number for one in found.shown if one.culprit)
     alone = "these alone are " if found.others and not found.whole else ""
-    state = f": {found.subject} is {phrases.listed(found.states, 'or')}" if found.states else ""
+    state = f": {found.subject} is {listed(found.states, 'or')}" if found.states else ""
     return f"{alone}linearizable up to here;", f"#{culprit} cannot follow{state}"

@@ -6,7 +6,7 @@ from time import perf_counter
 
 import msgspec
 
-from concur._internal.plural import counted
+from concur._internal.plural import counted, listed
 from concur.histories.check import STEPS_MAX, check
 from concur.histories.explain import PHRASE_CHARS_MAX, describe
 from concur.histories.explanation import phrases
@@ -381,23 +381,21 @@ def _precedence(shown: Sequence[Shown]) -> list[str]:
     ends: dict[int, list[str]] = {}
     for a, b in direct:
         ends.setdefault(a.number, []).append(f"#{b.number}")
-    pairs_text = [f"#{number} before {phrases.listed(later)}" for number, later in ends.items()]
+    pairs_text = [f"#{number} before {listed(later)}" for number, later in ends.items()]
     return [f"Real-time order: {'; '.join(pairs_text)}."] if ends else []
 
 
 def _culprit_lines(culprit: Shown, subject: str, among: str, found: Stuck) -> list[str]:
     """Describe the states that the culprit could see, and its possible outcomes in them."""
     number = f"#{culprit.number}"
-    states = phrases.listed(found.states, "or") + (
-        " or something else" if found.more_states else ""
-    )
+    states = listed(found.states, "or") + (" or something else" if found.more_states else "")
     lines = [
         f"Until {number} returns, {among} are linearizable, and in every linearization "
         f"{subject} is {states} when {number} takes effect."
     ]
     was = phrases.label(culprit.op, key=False, most=PHRASE_CHARS_MAX)
     if found.outcomes:
-        could = phrases.listed([f"`{one}`" for one in found.outcomes], "or")
+        could = listed([f"`{one}`" for one in found.outcomes], "or")
         more = " or something else" if found.more_outcomes else ""
         so = "Among these operations," if among == ALONE else "So"
         lines.append(f"{so} {number} should have been {could}{more}, but it was `{was}`.")

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import pairwise
 from typing import Any
 
+from concur._internal.plural import listed
 from concur.histories.explain import PHRASE_CHARS_MAX, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
@@ -358,13 +359,6 @@ def _key(name: Any) -> str:
 
 
 # --- lists ----------------------------------------------------------------------------------------
-
-
-def listed(items: Sequence[str], last: str = "and") -> str:
-    """Join items as in `1, 2 and 3`."""
-    if len(items) < 2:
-        return "".join(items)
-    return f"{', '.join(items[:-1])} {last} {items[-1]}"
 
 
 def distinct(keys: Iterable[Any]) -> list[Any]:

@@ -16,6 +16,7 @@ from typing import Any, Union
 import msgspec
 
 from concur._internal.rng import Stream
+from concur.base import accepts_replicas
 from concur.effects import (
     CancelTimer,
     Deliver,
@@ -380,11 +381,8 @@ def _nothing_was_added(value: Any) -> bool:
 def _fewest(subject: Subject) -> int:
     """Return the fewest replicas accepted. A single replica decides any request immediately."""
     for count in sorted(REPLICAS_TRIED):
-        try:
-            subject.protocol.validate(count)
-        except BadInput:
-            continue
-        return count
+        if accepts_replicas(subject.protocol, count):
+            return count
     return subject.replicas
 
 
