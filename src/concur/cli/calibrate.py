@@ -30,7 +30,6 @@ def calibrate(
             metavar="PROTOCOL",
             help="The protocols to measure; one model is fitted to all. Default: raft and "
             "multi-paxos.",
-            show_default=False,
         ),
     ] = None,
     replicas: Replicas = 3,

@@ -34,7 +34,6 @@ def compare(
             help="A name from concur list, file.py:Class or package.module:Class. Parameters, "
             "replicas and leader may follow, as in raft:reads=lease,replicas=3. Default: all that "
             "can run on the network.",
-            show_default=False,
         ),
     ] = None,
     network: options.Network = "lan",

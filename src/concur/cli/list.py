@@ -35,7 +35,6 @@ def list_protocols(
         typer.Argument(
             metavar="PROTOCOL",
             help="Show these protocols with the default and the meaning of each parameter.",
-            show_default=False,
         ),
     ] = None,
     json: Json = False,

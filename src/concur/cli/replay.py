@@ -57,8 +57,7 @@ def replay(
         ),
     ],
     stop_at: Annotated[
-        int | None,
-        RUN.option("Stop after this many steps. Default: run to the end.", show_default=False),
+        int | None, RUN.option("Stop after this many steps. Default: run to the end.")
     ] = None,
     protocol: Annotated[
         str | None,
@@ -99,16 +98,12 @@ def replay(
             "such as 2.5s or 340ms. Default: the beginning.",
             "STEP|TIME",
             flag="--from",
-            show_default=False,
         ),
     ] = None,
     end: Annotated[
         str | None,
         DIAGRAM.option(
-            "Where the diagram ends. Default: the end, or --stop-at.",
-            "STEP|TIME",
-            flag="--to",
-            show_default=False,
+            "Where the diagram ends. Default: the end, or --stop-at.", "STEP|TIME", flag="--to"
         ),
     ] = None,
     nodes: Annotated[
@@ -117,7 +112,6 @@ def replay(
             "Nodes to draw, as in r1,r2,c3; 'clients' selects all clients. Default: all "
             "active nodes; more than two clients share one line.",
             "NODE,...",
-            show_default=False,
         ),
     ] = None,
     hide: Annotated[
@@ -126,7 +120,6 @@ def replay(
             "Messages, timers and observations to leave out, by name, as in "
             "Heartbeat,HeartbeatAck; 'decided' leaves out decisions.",
             "NAME,...",
-            show_default=False,
         ),
     ] = None,
     json: Json = False,

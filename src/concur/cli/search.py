@@ -40,7 +40,6 @@ def search(
             metavar="PROTOCOL",
             help="As for concur compare; parameters given with a name are fixed. Default: every "
             "durable protocol that concur serve can run.",
-            show_default=False,
         ),
     ] = None,
     minimize: Annotated[

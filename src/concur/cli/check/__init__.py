@@ -78,7 +78,6 @@ def check(
             "them all. For transactions: read-committed, read-atomic, causal, snapshot-isolation, "
             "serializable, strict-serializable ..., by default all.",
             "NAME",
-            show_default=False,
         ),
     ] = None,
     format: Annotated[
@@ -97,7 +96,6 @@ def check(
             "Whether each value is a pair of a key and a value, as jepsen.independent writes "
             "them. Default: guessed, with a note.",
             flag="--keyed/--no-keyed",
-            show_default=False,
         ),
     ] = None,
     initial: Annotated[
@@ -106,7 +104,6 @@ def check(
             "The initial value, as JSON: 0, null, '\"x\"', [1, 2]. An empty argument is "
             "the empty string. Default: the model's own. For --checker bank, the total.",
             "VALUE",
-            show_default=False,
         ),
     ] = None,
     failed_cas: Annotated[

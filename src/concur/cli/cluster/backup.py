@@ -62,7 +62,6 @@ def backup(
         typer.Option(
             metavar="N",
             help="In a directory, then delete all but this cluster's last N numbered backups.",
-            show_default="all",
         ),
     ] = None,
 ) -> int:
@@ -142,7 +141,6 @@ def restore(
             "--dir",
             metavar="DIR",
             help="A new directory for concur up, or for one node of concur.embed.",
-            show_default=False,
         ),
     ] = None,
     config: Annotated[
@@ -151,7 +149,6 @@ def restore(
             "--config",
             metavar="FILE",
             help="The configuration of one node of the new cluster. Its storage must be empty.",
-            show_default=False,
         ),
     ] = None,
     alone: Annotated[

@@ -62,7 +62,6 @@ def bench(
             "are then not checked. Default: the system's authorities.",
             "FILE",
             flag="--ca --authority",
-            show_default=False,
         ),
     ] = None,
     check: Annotated[

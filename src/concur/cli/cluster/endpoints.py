@@ -26,9 +26,7 @@ NODES = Panel("Nodes")
 Addresses = Annotated[
     list[str] | None,
     typer.Argument(
-        metavar="ADDRESS",
-        help="Admin endpoints, such as 127.0.0.1:8001 or https://db1:8001.",
-        show_default=False,
+        metavar="ADDRESS", help="Admin endpoints, such as 127.0.0.1:8001 or https://db1:8001."
     ),
 ]
 Directory = Annotated[
@@ -38,15 +36,12 @@ Directory = Annotated[
         "or from a node's configuration file.",
         "DIR",
         flag="--dir",
-        show_default=False,
     ),
 ]
 TokenFile = Annotated[
     Path | None,
     NODES.option(
-        "The nodes' admin token: their token_file, or admin-token in their directory.",
-        "FILE",
-        show_default=False,
+        "The nodes' admin token: their token_file, or admin-token in their directory.", "FILE"
     ),
 ]
 Authority = Annotated[
@@ -55,7 +50,6 @@ Authority = Annotated[
         "For https, the authority that signed the nodes' certificates; host names are then "
         "not checked. Default: the system's authorities.",
         "FILE",
-        show_default=False,
     ),
 ]
 

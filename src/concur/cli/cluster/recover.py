@@ -49,7 +49,6 @@ def recover(
             metavar="FILE",
             help="Where to save the recovered state, as a backup for the other nodes. Default: "
             "recovered-TIME.backup.",
-            show_default=False,
         ),
     ] = None,
     objects: Annotated[
@@ -58,7 +57,6 @@ def recover(
             "--object",
             metavar="NAME=MODULE:CLASS",
             help="The class of a replicated object, as given to concur.embed. May be repeated.",
-            show_default=False,
         ),
     ] = None,
     salvage: Annotated[

@@ -44,7 +44,6 @@ def serve(
             metavar="ADDRESS",
             help="With empty storage, join the cluster that has a node at this peer address, and "
             "never found one. May be repeated. Safe on every start.",
-            show_default=False,
         ),
     ] = None,
     init: Annotated[
@@ -57,10 +56,7 @@ def serve(
     ] = False,
     group: Annotated[
         str | None,
-        typer.Option(
-            help="With --init: create only this group's storage, in an existing cluster.",
-            show_default=False,
-        ),
+        typer.Option(help="With --init: create only this group's storage, in an existing cluster."),
     ] = None,
     insecure: Annotated[
         bool,

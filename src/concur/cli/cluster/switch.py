@@ -41,17 +41,10 @@ def switch(
             metavar="NAME=VALUE",
             help="Set a parameter of the protocol; repeatable. Those of the previous protocol are "
             "not kept.",
-            show_default=False,
         ),
     ] = None,
-    leader: Annotated[
-        str | None,
-        typer.Option(metavar="NODE", help="The first leader.", show_default="the present one"),
-    ] = None,
-    members: Annotated[
-        str | None,
-        typer.Option(metavar="NODE,...", help="The voters.", show_default="the present ones"),
-    ] = None,
+    leader: Annotated[str | None, typer.Option(metavar="NODE", help="The first leader.")] = None,
+    members: Annotated[str | None, typer.Option(metavar="NODE,...", help="The voters.")] = None,
     directory: Directory = None,
     token_file: TokenFile = None,
     authority: Authority = None,

@@ -79,7 +79,6 @@ def up(
             "exit.",
             "DIR",
             flag="--dir",
-            show_default=False,
         ),
     ] = None,
     machine: Annotated[
@@ -96,7 +95,6 @@ def up(
             "Delay all messages as this network does: a name such as wan-3, or a table of "
             "round trips. The protocol keeps its own timeouts.",
             "NAME|FILE",
-            show_default=False,
         ),
     ] = None,
     one_way: Annotated[
@@ -110,7 +108,6 @@ def up(
         DELAYS.option(
             "The regions of r1, r2 and so on, round robin. Default: the network's, in order.",
             "A,B,...",
-            show_default=False,
         ),
     ] = None,
     client_regions: Annotated[
@@ -118,7 +115,6 @@ def up(
         DELAYS.option(
             "Regions that get an address for delayed clients. Default: those of the replicas.",
             "A,B,...",
-            show_default=False,
         ),
     ] = None,
     settings: Settings = None,
@@ -128,7 +124,6 @@ def up(
             metavar="FILE",
             help="For adaptive-log: take its arms, priors and objective from the output of concur "
             "search --json.",
-            show_default=False,
         ),
     ] = None,
 ) -> None:
