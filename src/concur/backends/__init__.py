@@ -16,6 +16,8 @@ from concur.backends.pool import Workers
 from concur.backends.probe import require_cluster
 from concur.errors import BadInput
 
+__all__ = ["BACKENDS", "Workers", "workers"]
+
 BACKENDS = ("local", "dask", "ray")
 JOBS_MAX = 1024
 

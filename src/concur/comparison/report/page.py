@@ -33,6 +33,8 @@ from concur.simulate.liveness import PROPERTY
 from concur.simulate.named_metrics import FRESHNESS, METRICS, TRANSACTIONAL
 from concur.simulate.simulation import LIVENESS_S
 
+__all__ = ["html", "require_matplotlib", "write_report"]
+
 COLUMNS = (
     ("throughput", "commands/s"),
     ("latency_ms_p50", "latency p50, ms"),

@@ -9,9 +9,16 @@ from concur.errors import BadInput
 from concur.messages import decode, encode
 from concur.serve.cluster_id import seed_of
 from concur.serve.description import Question, Report, ask
-from concur.serve.lifecycle import table
 from concur.serve.lifecycle.peers import REMEMBER_S
 from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.lifecycle.table import (
+    Action,
+    Situation,
+    Storage,
+    admits_restored,
+    decide,
+    disagreement,
+)
 from concur.serve.members import book as books
 from concur.serve.members.book import State
 from concur.serve.net.frames import Hello
@@ -33,7 +40,7 @@ second, and those that it does not list can only be found this way.
 class Newcomer:
     """A node that does not know its cluster yet. It answers queries, and polls the other nodes."""
 
-    def __init__(self, server: "Server", situation: table.Situation) -> None:
+    def __init__(self, server: "Server", situation: Situation) -> None:
         config = server.config
         self.server, self.config, self.situation = server, config, situation
         self.report = situation.own
@@ -44,7 +51,7 @@ class Newcomer:
         self._called_s: dict[str, float] = {}  # when each unlisted member last dialled
         self._callers: dict[str, str] = {}  # and its address, if it has sent its book
 
-    async def run(self) -> table.Action:
+    async def run(self) -> Action:
         """Poll until the table says more than to wait. Raises BadInput."""
         config, situation, pause_s = self.config, self.situation, POLL_S
         try:
@@ -54,8 +61,8 @@ class Newcomer:
                 before, listened = situation.tokens, env.monotonic() >= until_s
                 await self._round()
                 situation.settled = listened and situation.tokens == before
-                action, why = table.decide(situation)
-                if action is not table.Action.WAIT:
+                action, why = decide(situation)
+                if action is not Action.WAIT:
                     return action
                 if why != self.server.waiting:
                     self.server.waiting, pause_s = why, POLL_S
@@ -101,7 +108,7 @@ class Newcomer:
                 missing.append(f"{report.node} at {address} (it is empty, and not restored)")
             elif self._is_replaced(report):
                 reports.append(report)
-            elif why := table.disagreement(own, report):
+            elif why := disagreement(own, report):
                 situation.disagreement = why
             elif report.token and name not in ("", report.node):
                 why = f"{address} is {report.node}, expected {name}; {Remedy.SAME_SETTINGS}"
@@ -138,8 +145,8 @@ class Newcomer:
 
     def _is_replaced(self, theirs: Report) -> bool:
         """Return whether `theirs` is a node of a cluster that this node's restore replaces."""
-        restored = self.situation.storage is table.Storage.RESTORED
-        return restored and not theirs.token and not table.admits_restored(theirs, self.report)
+        restored = self.situation.storage is Storage.RESTORED
+        return restored and not theirs.token and not admits_restored(theirs, self.report)
 
     def _receive(
         self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
@@ -166,7 +173,7 @@ class Newcomer:
             return b""
         theirs = question.report
         if theirs and theirs.node in self.config.nodes and (names is None or theirs.node in names):
-            why = "" if self._is_unrestored(theirs) else table.disagreement(self.report, theirs)
+            why = "" if self._is_unrestored(theirs) else disagreement(self.report, theirs)
             self.situation.disagreement = self.situation.disagreement or why
         return encode(self.report)
 

@@ -12,9 +12,17 @@ from concur.messages import decode, encode
 from concur.serve import cluster_id
 from concur.serve.backup import seed
 from concur.serve.description import Question, Report, ask
-from concur.serve.lifecycle import lineage, table
+from concur.serve.lifecycle import lineage
 from concur.serve.lifecycle.newcomer import Newcomer
 from concur.serve.lifecycle.remedies import Outdated
+from concur.serve.lifecycle.table import (
+    Action,
+    Situation,
+    Storage,
+    admits_restored,
+    decide,
+    disagreement,
+)
 from concur.serve.members import book as books
 from concur.serve.members.book import Book, Stored
 from concur.serve.net.query import NoAnswer
@@ -57,9 +65,7 @@ def answer(server: "Server", body: bytes, names: frozenset[str] | None) -> bytes
     if asker is None:
         return encode(report)
     entry = asker.book.entries.get(asker.node)
-    fits = not table.disagreement(report, asker) and (
-        not asker.seed or table.admits_restored(report, asker)
-    )
+    fits = not disagreement(report, asker) and (not asker.seed or admits_restored(report, asker))
     # A wiped node knows too little to refuse anyone; the newcomer asks again.
     adds = question.join and names is None and server.started
     adds = adds and not server.replica_status().recovering
@@ -82,7 +88,7 @@ async def prepare(server: "Server") -> Arrival | None:
     asks = config.bootstrap or bool(config.join) or not config.numbered
     if config.init:  # a sole founder would serve before any peer could object
         asks = len(config.founders) == 1
-    situation = table.Situation(config, server.protocol, server.report(), table.Storage.EMPTY)
+    situation = Situation(config, server.protocol, server.report(), Storage.EMPTY)
     stored: Stored | None = None
     try:
         with suppress(Missing):
@@ -91,28 +97,28 @@ async def prepare(server: "Server") -> Arrival | None:
         if stored:
             situation.namesake = await _find_namesake(server, stored)
             stored = await _with_later_move(server, stored)
-        action, _ = table.decide(situation)
-        if action is table.Action.WAIT:
+        action, _ = decide(situation)
+        if action is Action.WAIT:
             action = await Newcomer(server, situation).run()
         if member := situation.member:
             stored = Stored(member.book, disks=member.disks)
-        elif action is table.Action.FOUND:
+        elif action is Action.FOUND:
             log.info("%s: every node is empty; founding %s", config.node, config.cluster)
             book = replace(Book.of(config), id=seed.new_id(situation.own.seed))
             stored = Stored(book, disks=situation.tokens)
-        if stored and (member or action is table.Action.FOUND):
+        if stored and (member or action is Action.FOUND):
             books.write(disk, stored)
-        if stored and action in (table.Action.FOUND, table.Action.FOLLOW):
+        if stored and action in (Action.FOUND, Action.FOLLOW):
             cluster_id.write(disk, cluster_id.Record("new", stored.book.id, founded=True))
     finally:
         disk.release()
-    if action is table.Action.INITIALISE:
+    if action is Action.INITIALISE:
         server.make_store()
         stored = None
     server.load_book(stored or Stored(Book.of(config)))
-    if action in (table.Action.FOUND, table.Action.FOLLOW):
+    if action in (Action.FOUND, Action.FOLLOW):
         _create_storage(server)
-    arrival = Arrival(member.incarnation) if member and action is table.Action.RECOVER else None
+    arrival = Arrival(member.incarnation) if member and action is Action.RECOVER else None
     server.seed = await seed.obtain(server, disk, arrival is not None)
     if arrival or not (disk.directory / layout.IDENTITY).exists():
         # Its incarnation will be the time in seconds, which the lost disk may have used.
@@ -120,7 +126,7 @@ async def prepare(server: "Server") -> Arrival | None:
     return arrival
 
 
-def _survey(server: "Server", disk: Disk, situation: table.Situation, asks: bool) -> Stored | None:
+def _survey(server: "Server", disk: Disk, situation: Situation, asks: bool) -> Stored | None:
     """Describe the locked `disk` in `situation`, and return its address book if it has one."""
     config, stored = server.config, None
     try:
@@ -130,7 +136,7 @@ def _survey(server: "Server", disk: Disk, situation: table.Situation, asks: bool
     if not is_empty(disk):
         lost = stored is None and (config.join or layout.NODES in disk.names())  # or it is older
         situation.asks = bool(lost) and (asks or layout.SEED in disk.names())
-        situation.storage = table.Storage.UNLISTED if situation.asks else table.Storage.INTACT
+        situation.storage = Storage.UNLISTED if situation.asks else Storage.INTACT
         situation.own = replace(situation.own, token=env.token())
         _read_verdict(disk, situation)
         return stored
@@ -144,21 +150,21 @@ def _survey(server: "Server", disk: Disk, situation: table.Situation, asks: bool
         situation.own = replace(situation.own, seed=backup.digest)
         # A restore removes the address book. With one, the node fetched the backup as it recovered.
         if stored is None or stored.disks.get(config.node) == token:
-            situation.storage = table.Storage.RESTORED
+            situation.storage = Storage.RESTORED
             situation.left_out = seed.left_out(backup, config, config.nodes) if founds else {}
     return None
 
 
-def _read_verdict(disk: Disk, situation: table.Situation) -> None:
+def _read_verdict(disk: Disk, situation: Situation) -> None:
     try:
         record = lineage.read(disk)
     except Damaged as error:
         # Only peers ask for the history, and only they can replace the storage.
         if situation.protocol.tags.recovers_wiped and len(situation.own.book.nodes) > 1:
-            situation.storage, situation.problem = table.Storage.DAMAGED, error
+            situation.storage, situation.problem = Storage.DAMAGED, error
         return
     if record and record.verdict:
-        situation.storage = table.Storage(record.verdict)
+        situation.storage = Storage(record.verdict)
         situation.problem = (Outdated if record.verdict == "outdated" else Damaged)(record.why)
 
 
@@ -213,18 +219,18 @@ def open_store(server: "Server", arrival: Arrival | None) -> Store:
         log.info("%s has no storage, and fetches the state from the others", config.node)
         now_s = max(int(env.wall_s()), arrival.incarnation + 1)
         return Store.open(*storage, wiped=True, wall_s=lambda: now_s)
-    situation = table.Situation(
-        replace(config, init=False), server.protocol, server.report(), table.Storage.INTACT
+    situation = Situation(
+        replace(config, init=False), server.protocol, server.report(), Storage.INTACT
     )
     with suppress(FileNotFoundError, NotADirectoryError):
         _read_verdict(Disk(storage[0]), situation)
-    if table.decide(situation)[0] is table.Action.RESTART:
+    if decide(situation)[0] is Action.RESTART:
         try:
             return Store.open(*storage, durable=server.protocol.tags.durable)
         except Damaged as error:
-            situation.storage, situation.problem = table.Storage.DAMAGED, error
+            situation.storage, situation.problem = Storage.DAMAGED, error
             missing = isinstance(error, Missing)
-        table.decide(situation)
+        decide(situation)
         if missing:
             log.warning("if the whole cluster is new: stop, move %s away, and start with --init",
                         storage[0])  # fmt: skip

@@ -12,8 +12,17 @@ from typing import TYPE_CHECKING, Any
 
 from concur._internal.drawing.page import titled_page
 from concur._internal.output import check_target, write_whole
-from concur.diagrams import recorder
 from concur.diagrams.diagram import BROKEN, draw
+from concur.diagrams.recorder import (
+    DECIDED,
+    ITEMS_MAX,
+    NEVER,
+    TITLE_MAX,
+    Arrow,
+    DiagramData,
+    Mark,
+    Span,
+)
 from concur.effects import Complete, Decide, Effect, Event, Invoke, Observe, Ok, Start, Timer
 from concur.errors import BadInput
 from concur.stepping.cluster import Cluster, NodeSlot
@@ -36,13 +45,13 @@ class DiagramBuilder:
     def __init__(self, renderer: Renderer) -> None:
         self.renderer = renderer
         self.events = -1
-        self.arrows: list[recorder.Arrow] = []
-        self.marks: list[recorder.Mark] = []
-        self.leading: list[recorder.Span] = []
-        self.down: dict[str, recorder.Span] = {}
-        self.downs: list[recorder.Span] = []
-        self._flying: dict[int, recorder.Arrow] = {}
-        self._leads: dict[str, recorder.Span] = {}
+        self.arrows: list[Arrow] = []
+        self.marks: list[Mark] = []
+        self.leading: list[Span] = []
+        self.down: dict[str, Span] = {}
+        self.downs: list[Span] = []
+        self._flying: dict[int, Arrow] = {}
+        self._leads: dict[str, Span] = {}
 
     @property
     def at(self) -> int:
@@ -61,7 +70,7 @@ class DiagramBuilder:
         for sent in cluster.in_flight:
             if sent.number not in self._flying:
                 source, target = sent.source.partition("/")[0], sent.to.partition("/")[0]
-                arrow = recorder.Arrow(
+                arrow = Arrow(
                     type(sent.message).__name__, source, target, self.at, self.events,
                     copy=duplicated, late=True, message=sent.message,
                 )  # fmt: skip
@@ -101,7 +110,7 @@ class DiagramBuilder:
         write = self.renderer
         if isinstance(effect, Decide):
             text = f"slot {effect.slot}: {write.command(effect.command)}"
-            self._mark(recorder.DECIDED, node, str(effect.slot), f"decides {text}")
+            self._mark(DECIDED, node, str(effect.slot), f"decides {text}")
         elif isinstance(effect, Complete):
             text = write.outcome(effect.outcome)
             how = "answered" if type(effect.outcome) is Ok else "unanswered"
@@ -111,7 +120,7 @@ class DiagramBuilder:
             if effect.name in ("leader", "stepped_down", "recovering"):
                 self._stops_leading(node)
             if effect.name == "leader":
-                self._leads[node] = recorder.Span(node, self.at, recorder.NEVER, text)
+                self._leads[node] = Span(node, self.at, NEVER, text)
                 self.leading.append(self._leads[node])
                 return
             label = f"{effect.name.replace('_', ' ')} {text}".strip()
@@ -120,7 +129,7 @@ class DiagramBuilder:
     def _stops(self, node: str, fault: str) -> None:
         self._stops_leading(node)
         why = "loses its disk" if fault == "wipe" else "crashes"
-        self.down[node] = recorder.Span(node, self.at, recorder.NEVER, why)
+        self.down[node] = Span(node, self.at, NEVER, why)
         self.downs.append(self.down[node])
         self._mark("crashed", node, why, why)
 
@@ -130,22 +139,20 @@ class DiagramBuilder:
             lead.to_ns = self.at
 
     def _mark(self, kind: str, node: str, label: str, title: str) -> None:
-        self.marks.append(recorder.Mark(kind, node, self.at, self.events, label, title))
+        self.marks.append(Mark(kind, node, self.at, self.events, label, title))
 
     # --- result -----------------------------------------------------------------------------------
 
-    def build(
-        self, cluster: ReplayCluster, example: "Counterexample", node: str
-    ) -> recorder.DiagramData:
+    def build(self, cluster: ReplayCluster, example: "Counterexample", node: str) -> DiagramData:
         """Return the diagram, with the violation marked at `node`. Raises BadInput if too large."""
         items = len(self.arrows) + len(self.marks)
-        if items > recorder.ITEMS_MAX:
+        if items > ITEMS_MAX:
             raise BadInput(
-                f"diagram: {items} arrows and marks, but the limit is {recorder.ITEMS_MAX}; "
+                f"diagram: {items} arrows and marks, but the limit is {ITEMS_MAX}; "
                 "minimise the counterexample first"
             )
         self.marks.append(
-            recorder.Mark(BROKEN, node, self.at + EVENT_NS // 2, self.events, "violation",
+            Mark(BROKEN, node, self.at + EVENT_NS // 2, self.events, "violation",
                  f"{example.property}: {example.reason}")
         )  # fmt: skip
         for arrow in self.arrows:
@@ -156,12 +163,12 @@ class DiagramBuilder:
             copy = ", a copy" if arrow.copy else ""
             arrow.title = (
                 f"{arrow.name} from {arrow.source} to {arrow.target}{copy}\n"
-                f"sent in event {arrow.sent_step}, {fate}\n{content[: recorder.TITLE_MAX]}"
+                f"sent in event {arrow.sent_step}, {fate}\n{content[:TITLE_MAX]}"
             )
         known = {mark.node for mark in self.marks}
         known |= {end for arrow in self.arrows for end in (arrow.source, arrow.target)}
         clients = [*cluster.clients, *cluster.operators]
-        return recorder.DiagramData(
+        return DiagramData(
             nodes=(
                 *((id, id) for id in clients if id in known),
                 *((id, id) for id in cluster.slots if id not in clients),
