@@ -69,7 +69,8 @@ def test_the_first_command_of_a_client_needs_no_second_attempt(tmp_path: Path) -
     """The client connects to every node first, so no command waits for `retry_s`."""
 
     async def main() -> None:
-        async with nodes(tmp_path, Raft(retry_s=GENEROUS_S / 2)):
+        async with nodes(tmp_path, Raft(retry_s=GENEROUS_S / 2)) as cluster:
+            await cluster.leader()  # without one, a client pauses for a part of `retry_s`
             for number in range(10):
                 async with await AsyncClient.connect(tmp_path / "cluster") as client:
                     await client.propose(Put("x", number), deadline_s=GENEROUS_S / 4)
