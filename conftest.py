@@ -28,7 +28,15 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, N
 
 
 def pytest_configure() -> None:
+    """Collect garbage less often. In the short suite, also keep Hypothesis from parsing every
+    imported module for constants to try."""
+    from hypothesis.internal.conjecture import providers
+
+    from tests.scale import LONG
+
     gc.set_threshold(20_000)
+    if not LONG:
+        providers.is_local_module_file = lambda path: False
 
 
 @pytest.hookimpl(tryfirst=True)  # before the fixtures
