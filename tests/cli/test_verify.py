@@ -28,7 +28,6 @@ from tests.cli.test_process import CONCUR
 from tests.processes import hear_ctrl_c
 from tests.scale import scaled
 from tests.verify.cases import cases
-from tests.verify.conftest import frozen_heap  # noqa: F401
 
 SMALL = ("verify", "unreplicated", "--timeouts", "0", "--strategy", "breadth-first")
 R3TERM = ("verify", "tests.mutants.raft:R3Term", "--faults", "crash=1", "--timeouts", "election=1")
