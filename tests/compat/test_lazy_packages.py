@@ -2,6 +2,9 @@
 
 import subprocess
 import sys
+import zipfile
+from pathlib import Path
+from unittest import mock
 
 import cloudpickle
 import pytest
@@ -69,3 +72,20 @@ def test_the_incorrect_protocol_imports_but_is_not_listed():
 def test_an_unknown_name_is_an_attribute_error():
     with pytest.raises(AttributeError, match="module 'concur' has no attribute 'Rafts'"):
         _ = concur.Rafts
+
+
+def test_a_patch_in_the_defining_module_shows_in_the_package_until_it_ends():
+    original = concur.Raft
+    with mock.patch("concur.protocols.raft.Raft") as patched:
+        assert concur.Raft is patched
+    assert concur.Raft is original
+
+
+def test_the_package_imports_from_a_zip_file(tmp_path):
+    source = Path(concur.__file__).parent
+    with zipfile.ZipFile(tmp_path / "code.zip", "w") as archive:
+        for path in (*source.rglob("*.py"), *source.rglob("*.pyi")):
+            archive.write(path, path.relative_to(source.parent))
+    code = "import sys; sys.path.insert(0, 'code.zip'); import concur; print(concur.BadInput)"
+    check = f"{code}; assert 'code.zip' in concur.__file__"
+    assert b"BadInput" in subprocess.check_output([sys.executable, "-c", check], cwd=tmp_path)

@@ -14,9 +14,14 @@ def contents(folder: Path) -> dict[str, bytes]:
 
 def test_a_failed_block_keeps_the_old_file(tmp_path: Path) -> None:
     (tmp_path / "a").write_bytes(b"old")
-    with pytest.raises(KeyboardInterrupt), AtomicFile(tmp_path / "a") as out:
-        out.file.write(b"new")
-        raise KeyboardInterrupt
+
+    def write() -> None:
+        with AtomicFile(tmp_path / "a") as out:
+            out.file.write(b"new")
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        write()
     assert contents(tmp_path) == {"a": b"old"}
 
 

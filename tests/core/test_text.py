@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from concur._internal.loggers import get_logger
+from concur._internal.loggers import _Formatter, get_logger
 from concur._internal.text import shell_command, toml_comment, toml_text
 from concur.errors import BadInput
 
@@ -37,9 +37,10 @@ def test_toml_that_could_not_be_read_is_refused_in_one_line(value):
         toml_text({"name": value}, "a\nb")
 
 
-def test_a_users_own_handler_gets_escaped_messages_and_indented_tracebacks():
+def test_all_handlers_get_escaped_messages_and_ours_indent_tracebacks():
     log, stream = get_logger("concur.test_text"), io.StringIO()
     log.addHandler(handler := logging.StreamHandler(stream))
+    handler.setFormatter(_Formatter())
     try:
         raise ValueError("x\nERROR forged\x1b[2J")
     except ValueError:
@@ -49,3 +50,16 @@ def test_a_users_own_handler_gets_escaped_messages_and_indented_tracebacks():
     first, *rest = stream.getvalue().splitlines()
     assert first == r"peer é\r\nERROR 100%\x9b left"
     assert rest[-2:] == ["  ValueError: x", r"  ERROR forged\x1b[2J"]
+
+
+def test_a_users_formatter_still_formats_exceptions():
+    class Redacting(logging.Formatter):
+        def formatException(self, ei):  # noqa: N802
+            return "redacted"
+
+    log, stream = get_logger("concur.test_text"), io.StringIO()
+    log.addHandler(handler := logging.StreamHandler(stream))
+    handler.setFormatter(Redacting())
+    log.error("%s failed", "a\nb", exc_info=ValueError("secret"))
+    log.removeHandler(handler)
+    assert stream.getvalue() == "a\\nb failed\nredacted\n"

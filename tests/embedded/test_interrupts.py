@@ -247,8 +247,9 @@ def test_leaving_a_schedule_keeps_the_leadership_until_the_job_has_ended(node):
 
 
 HOST = """
-import asyncio, os, sys, threading, concur
+import asyncio, os, sys, threading, concur, concur.embedded.cluster
 
+concur.embedded.cluster.WARN_AFTER_S = 600  # a slow start is no error
 node = concur.embed("a", {"a": sys.argv[1]}, directory="data", timeout_s=60)
 with node.lock("parent") as held:
     if os.fork() == 0:

@@ -343,5 +343,11 @@ def test_the_memory_limit_counts_what_a_script_holds_and_not_its_garbage() -> No
         assert await client.eval(code % (60, 4), 0) == 1
         with pytest.raises(Exception, match="8 MiB of memory"):
             await client.eval(code % (12, 12), 0)
+        # A collection at the limit of the C stack cannot call the finalizer that checks the limit.
+        churn = "done = true for i = 1, 5e4 do local t = {i, i} end"
+        deep = f"local done local function f() if not pcall(f) and not done then {churn} end end"
+        assert await client.eval(f"{deep} pcall(f) return 1", 0) == 1
+        with pytest.raises(Exception, match="8 MiB of memory"):
+            await client.eval("local t = {} for i = 1, 13e4 do t[i] = {i, i, i, i} end", 0)
 
     with_client(use, script_bytes_max=8 << 20)

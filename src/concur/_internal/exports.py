@@ -12,7 +12,6 @@ import ast
 import sys
 from importlib import import_module
 from importlib.util import find_spec
-from pathlib import Path
 from types import ModuleType
 from typing import Any
 
@@ -29,8 +28,9 @@ class LazyPackage(ModuleType):
                 return import_module(submodule)
             raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
         home = import_module(self._homes[name])
-        value = vars(self)[name] = import_module(submodule) if home is self else getattr(home, name)
-        if home.__name__ == submodule:
+        # The value is not cached, so that patching it in its own module works, and ends.
+        value = import_module(submodule) if home is self else getattr(home, name)
+        if home.__name__ == submodule and vars(value) is not vars(home):
             # The function hides its module. Sharing the namespace keeps `campaign.Run` working.
             vars(home).update(vars(value))
             value.__dict__ = vars(home)  # type: ignore[misc]
@@ -51,8 +51,8 @@ class LazyPackage(ModuleType):
 
 def export_lazily(name: str) -> None:
     """Give the package `name` the names that its stub imports, and its `__all__`."""
-    package = sys.modules[name]
-    stub = ast.parse(Path(package.__path__[0], "__init__.pyi").read_bytes())
+    package: Any = sys.modules[name]
+    stub = ast.parse(package.__spec__.loader.get_data(f"{package.__path__[0]}/__init__.pyi"))
     imports = [line for line in stub.body if isinstance(line, ast.ImportFrom)]
     vars(package).update(
         _homes={alias.name: line.module for line in imports for alias in line.names},

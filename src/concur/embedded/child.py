@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from concur._internal.event_loop import run_loop
-from concur._internal.loggers import get_logger
+from concur._internal.loggers import get_logger, log_to_stderr
 from concur.embedded import control
 from concur.embedded.machine import Embedded
 from concur.embedded.objects.execution import CodeMismatch, MissingCode
@@ -84,9 +84,7 @@ async def main(channel: int, parent: int) -> int:
     launch = await control.receive(reader)
     if not isinstance(launch, control.Launch):
         return EXIT_FAILED
-    logging.basicConfig(
-        level=logging.INFO, format=f"%(asctime)s {launch.config.node} %(levelname)s %(message)s"
-    )
+    log_to_stderr(launch.config.node, logging.INFO)
     raise_files_max()
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, a worker leaves no exit status
     watch = (asyncio.get_running_loop(), parent, channel)

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
+from concur._internal.loggers import log_to_stderr
 from concur.cli.options import OUTPUT
 from concur.errors import BadInput
 
@@ -100,7 +101,7 @@ def serve(
 
     if listen is None and not peer:
         raise BadInput("expected --listen, --peer or both")
-    logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
+    log_to_stderr()
     logging.getLogger("concur.honu").setLevel(logging.INFO if verbose else logging.WARNING)
     try:
         db = honu.open(

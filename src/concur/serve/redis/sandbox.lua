@@ -18,21 +18,28 @@ getmetatable("").__metatable = false
 
 -- Limits ------------------------------------------------------------------------------------------
 
-local function count()
-  left = left - STEP
-  if left < 0 then out_of_instructions() end
-end
-
 -- The finalizer of a dropped proxy runs at the end of each collection, when only live data remains.
 -- It schedules the next collection for when that has doubled, or sooner near the limit.
+local watcher = setmetatable({}, { __mode = "v" })
 local function watch_memory()
   local held = collectgarbage("count") * 1024
   if held > bytes_max then out_of_memory() end
   collectgarbage("setpause", math.max(110, math.min(200, 100 * bytes_max / held)))
-  getmetatable(newproxy(true)).__gc = watch_memory
+  local proxy = newproxy(true)
+  getmetatable(proxy).__gc = watch_memory
+  watcher[1] = proxy
 end
 collectgarbage("setstepmul", 0) -- whole collections: incremental ones fall behind large strings
 watch_memory()
+
+local function count()
+  left = left - STEP
+  if left < 0 then out_of_instructions() end
+  if not watcher[1] then -- the finalizer could not be called at the limit of the C stack
+    collectgarbage()
+    if not watcher[1] then watch_memory() end
+  end
+end
 
 -- Every function that catches errors passes them through this one. Lua reports a failed allocation
 -- as an ordinary error; in a Python function, it becomes an exception object.

@@ -11,7 +11,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from concur._internal.event_loop import run_loop
-from concur._internal.loggers import get_logger
+from concur._internal.loggers import get_logger, log_to_stderr
 from concur.errors import BadInput, ConcurError
 from concur.serve.config import NodeConfig
 from concur.serve.lifecycle.remedies import WrongCluster
@@ -41,11 +41,7 @@ def run(
     With `while_stdin`, the end of standard input also stops it. `initialise` first creates the
     storage of all groups, or only of `group`. Raises BadInput if the node cannot start.
     """
-    logging.basicConfig(
-        level=logging.DEBUG if verbose else logging.INFO,
-        format=f"%(asctime)s {config.node} %(levelname)s %(message)s",
-        stream=sys.stderr,
-    )
+    log_to_stderr(config.node, logging.DEBUG if verbose else logging.INFO)
     raise_files_max()
     server = Server(replace(config, init=initialise and group is None))
     if initialise and group is not None:
