@@ -21,6 +21,7 @@ import msgspec
 
 from benchmarks import common
 from benchmarks.common import print_calibration, used_cpu_s
+from concur._internal.event_loop import run_loop
 from concur.effects import Ok
 from concur.machines import Batch, redis
 from concur.serve.load.resp import command as request
@@ -28,7 +29,6 @@ from concur.serve.redis import MACHINE, Gateway, RedisServer
 from concur.serve.redis.connection import RespConnection
 from concur.serve.redis.replies import BULK, DONE
 from concur.serve.redis.resp import Parser, RequestLimits
-from concur.serve.system.process import run_loop
 
 KEYS = 10_000
 VALUE = b"x" * 128

@@ -26,13 +26,13 @@ from concur._internal.notebook import plain
 from concur._internal.plural import listed
 from concur.errors import BadInput
 from concur.exercises import Exercise, standard_exercises
+from concur.node import Config, Node
 from concur.ordering import ConflictOrder
 from concur.properties import STANDARD, LeaderUniqueness, Property
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
 
 if TYPE_CHECKING:
     from concur.messages import Message
-    from concur.node import Config, Node
     from concur.promises import Statement
 
 _UNSET: Any = object()

@@ -1,5 +1,6 @@
 """Packages load their public names on first use, and released attribute paths still resolve."""
 
+import pydoc
 import subprocess
 import sys
 import zipfile
@@ -89,3 +90,21 @@ def test_the_package_imports_from_a_zip_file(tmp_path):
     code = "import sys; sys.path.insert(0, 'code.zip'); import concur; print(concur.BadInput)"
     check = f"{code}; assert 'code.zip' in concur.__file__"
     assert b"BadInput" in subprocess.check_output([sys.executable, "-c", check], cwd=tmp_path)
+
+
+def test_help_renders_the_top_level_and_the_parts():
+    for name in ("concur", "concur.parts", "concur.testing"):
+        assert "CLASSES" in pydoc.render_doc(name, renderer=pydoc.plaintext)
+
+
+def test_a_missing_extra_does_not_break_introspection():
+    code = """
+import pydoc, sys
+sys.modules["hypothesis"] = None
+import concur.testing
+assert not hasattr(concur.testing, "strategies") and pydoc.render_doc("concur.testing")
+from concur.testing import strategies
+"""
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
+    assert "line 6" in done.stderr
+    assert "install" in done.stderr.splitlines()[-1]

@@ -67,6 +67,14 @@ def test_an_old_path_warns_the_importer_and_names_the_new_one(monkeypatch, old, 
     assert caught[-1].filename == __file__
 
 
+def test_an_old_attribute_of_a_package_warns_its_user(monkeypatch):
+    monkeypatch.delitem(sys.modules, "concur.plot", raising=False)
+    monkeypatch.delitem(vars(sys.modules["concur"]), "plot", raising=False)
+    with pytest.warns(DeprecationWarning, match="concur.plot has moved") as caught:
+        from concur import plot  # noqa: F401
+    assert caught[-1].filename == __file__
+
+
 def test_an_unknown_module_of_a_moved_package_is_not_found():
     with pytest.raises(ModuleNotFoundError, match=r"concur\.score\.nothing"):
         importlib.import_module("concur.score.nothing")

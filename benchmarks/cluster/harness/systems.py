@@ -15,11 +15,11 @@ from benchmarks.cluster.harness.processes import ClusterError, NotInstalled
 from benchmarks.cluster.harness.pysyncobj_system import PySyncObj, PySyncObjDefault
 from benchmarks.cluster.harness.system import System
 from benchmarks.common import Parser
+from concur._internal.event_loop import run_loop
 from concur._internal.parallel import unwinding
 from concur.parts.transactions.protocol import ShardedProtocol
 from concur.protocols import all_protocols
 from concur.serve.load.drive import Unreachable
-from concur.serve.system.process import run_loop
 
 PEERS: dict[str, Callable[[Path], System]] = {
     kind.name: kind for kind in (Etcd, ZooKeeper, PySyncObj, Redis)

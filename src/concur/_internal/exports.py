@@ -24,9 +24,12 @@ class LazyPackage(ModuleType):
     def __getattr__(self, name: str) -> Any:
         submodule = f"{self.__name__}.{name}"
         if name not in self._homes:
-            if name.isidentifier() and not name.startswith("_") and find_spec(submodule):
+            if not name.isidentifier() or name.startswith("_") or not find_spec(submodule):
+                raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
+            try:
                 return import_module(submodule)
-            raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
+            except ImportError as error:  # a missing extra must not break `hasattr`
+                raise AttributeError(f"{submodule}: {error}") from error
         home = import_module(self._homes[name])
         # The value is not cached, so that patching it in its own module works, and ends.
         value = import_module(submodule) if home is self else getattr(home, name)

@@ -207,6 +207,9 @@ def _alias(member: Any, name: str) -> Any:
     return property(attrgetter(name), lambda node, value: setattr(node, name, value))
 
 
+_MACHINERY = ("importlib", "_frozen_importlib", "concur._internal")
+
+
 def new_path(name: str) -> str | None:
     """Return where the module `name` is now, or None if it has not moved."""
     package, _, old = name.partition(".")
@@ -230,5 +233,9 @@ class Importer:
 
     def exec_module(self, module: ModuleType) -> None:
         old, new = module.__name__, str(new_path(module.__name__))
-        warnings.warn(f"{old} has moved to {new}", DeprecationWarning, stacklevel=2)
+        level, frame = 1, sys._getframe()
+        while frame.f_back and frame.f_globals.get("__name__", "").startswith(_MACHINERY):
+            level += "importlib._bootstrap" not in frame.f_code.co_filename  # `warn` skips those
+            frame = frame.f_back
+        warnings.warn(f"{old} has moved to {new}", DeprecationWarning, stacklevel=level)
         sys.modules[old] = importlib.import_module(new)  # `import` returns what is there

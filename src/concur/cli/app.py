@@ -309,4 +309,4 @@ def _usage(error: Any) -> str:
     path = error.ctx.command_path if error.ctx is not None else "concur"
     if instead := INSTEAD.get((path, getattr(error, "option_name", ""))):
         return f"{path} has no {error.option_name}; {instead}"
-    return f"{text.rstrip('.')}; see {path} --help"
+    return f"{text.rstrip('.')}; see {path} --help".replace("?; see", "? See")

@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 
 from concur.errors import BadInput
-from concur.histories.history import History, held
+from concur.histories.history import History, deeper, held
 from concur.histories.places import Located
 
 
@@ -26,15 +26,15 @@ class Opaque(msgspec.Struct, frozen=True, order=True):
         return object.__sizeof__(self) + self.text.__sizeof__()
 
 
-def _held(value: Any) -> Any:
+def _held(value: Any, depth: int = 0) -> Any:
     if type(value) is Opaque:
         return value
     try:
-        return held(value)
+        return held(value, depth)
     except BadInput:
         if not isinstance(value, tuple | list):
             raise
-        return tuple(map(_held, value))
+        return tuple([_held(item, deeper(depth)) for item in value])
 
 
 class FileHistory(History, Located):

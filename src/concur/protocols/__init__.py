@@ -10,6 +10,7 @@ too, but only `exhibits` lists them.
 import importlib
 import pkgutil
 import re
+from difflib import get_close_matches
 from importlib.metadata import entry_points
 from typing import Any, TypeGuard
 
@@ -94,9 +95,10 @@ def protocol(name: str) -> type[Protocol]:
     known = {each.name: each for each in _installed()}
     if name not in known:
         names = ", ".join(known)
+        meant = "".join(f"; did you mean {n}?" for n in get_close_matches(name.lower(), known, 1))
         raise BadInput(
             f"protocol {name!r}: unknown, expected one of {names}, or package.module:Class, "
-            "or file.py:Class"
+            f"or file.py:Class{meant}"
         )
     return known[name]
 

@@ -31,7 +31,7 @@ STEPS = (
     "locally.",
     "2. Beyond loopback, fill in [security].",
 )
-CLIENTS = "The Python client is concur.serve.client.Client, given any of the addresses in [nodes]."
+CLIENTS = "The Python client is concur.serve.Client, given any of the addresses in [nodes]."
 CHAIN = "It follows the order of these names, and returns to it after a failure."
 OWN_CODE = "It imports {names}, which must be found from the directory in which it runs."
 

@@ -3,7 +3,7 @@
 from concur.stepping.cluster import Cluster as Cluster, Violated as Violated
 from concur.stepping.reach import Handler as Handler, Reach as Reach
 from concur.stepping.transcripts import run_transcript as run_transcript
-from concur.testing import strategies as strategies, unsafe as unsafe
+from concur.testing import unsafe as unsafe
 from concur.testing.check import (
     CHECKS as CHECKS, CheckSkipped as CheckSkipped, Report as Report,
     check_protocol as check_protocol, killed_by as killed_by,

@@ -80,8 +80,9 @@ def random_transactions(seed, lists, repeats=False, size_max=6):
         outcome = random.choice(["ok"] * 8 + ["info", "fail"])
         if outcome == "ok" or random.random() < (0.6 if outcome == "info" else 0.2):
             log.append(own)
-        call = 2 * at - random.choice([0, 1, 3, 6])
-        rows.append((call, 2 * at + random.choice([0, 1, 3, 6]), outcome, tuple(steps)))
+        now = 10 + 2 * at  # the times -1 and 0 would mark a history as untimed
+        call = now - random.choice([0, 1, 3, 6])
+        rows.append((call, now + random.choice([0, 1, 3, 6]), outcome, tuple(steps)))
     txns, free_at = [], {}
     for number, (call, end, outcome, steps) in enumerate(sorted(rows, key=lambda row: row[0])):
         idle = [process for process, time in free_at.items() if time <= call]

@@ -38,7 +38,7 @@ concur up craq --network rtt.csv --replica-regions paris,ohio,tokyo --client-reg
 
 concur up raft --dir ./data --new-ports      # the same data, on other ports
 
-concur up raft --machine kv --dir ./data      # for concur.serve.client.Client("./data")"""
+concur up raft --machine kv --dir ./data      # for concur.serve.Client("./data")"""
 
 CLUSTER, DELAYS = Panel("Nodes"), Panel("Delays")
 PORT_MAX = 65_000

@@ -31,7 +31,7 @@ BLIND = frozenset({"write", "put", "append", "delete", "add", "enqueue"})
 """Operations without a result. Tools record null or the argument as their `ok` value."""
 
 
-def identical(value: Any) -> Any:
+def identical(value: Any, depth: int = 0) -> Any:
     return value
 
 

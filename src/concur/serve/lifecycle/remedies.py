@@ -11,7 +11,7 @@ from concur.serve.storage.disk import Mismatch
 class Remedy(StrEnum):
     """What an operator should do. A message contains the text unchanged."""
 
-    START_MISSING = "start the missing nodes, with --bootstrap if they are empty"
+    START_MISSING = "start the missing nodes (concur serve needs --bootstrap if they are empty)"
     BOOTSTRAP = "to found a cluster, start with --bootstrap"
     SAME_SETTINGS = "give every node the same cluster, protocol, machine, members and [nodes]"
     JOIN = "give `join` the peer address of a current member"
