@@ -22,6 +22,7 @@ plugins:
         python:
           paths: [src]
           options:
+            extensions: [dataclasses, docs/docstrings.py]  # in this order
             docstring_style: numpy
             docstring_section_style: list
             docstring_options: {warn_unknown_params: false, warn_missing_types: false}  # struct fields

@@ -1,4 +1,7 @@
-"""An MkDocs hook that replaces each `<!-- generated:NAME -->` with text derived from the code."""
+"""An MkDocs hook that replaces each `<!-- generated:NAME -->` with text derived from the code.
+
+It also publishes the files of examples/ that tutorials need.
+"""
 
 import re
 from collections.abc import Iterator
@@ -6,6 +9,7 @@ from html import escape
 from pathlib import Path
 from typing import Any
 
+from mkdocs.structure.files import File, Files
 from typer.main import get_command
 
 from concur.cli import app
@@ -13,6 +17,8 @@ from concur.cli.list import guarantee, runs_in
 from concur.protocols import all_protocols, exhibits
 
 DOCS = Path(__file__).parent
+PUBLISHED = ("examples/requests.csv",)
+"""Files outside docs/ that the site includes. A page links to their place in the repository."""
 EXPLAINED = {
     "explanation/paxos-raft-vr.md": "multi-paxos paxos raft viewstamped-replication "
     "viewstamped-replication-on-disk",
@@ -107,7 +113,15 @@ def _row(*cells: str) -> str:
     return f"| {' | '.join(' '.join(cell.split()) for cell in cells)} |"
 
 
+def on_files(files: Files, config: Any) -> None:
+    """Add the published files to the site. MkDocs calls this."""
+    for path in PUBLISHED:
+        files.append(File.generated(config, path, abs_src_path=str(DOCS.parent / path)))
+
+
 def on_page_markdown(markdown: str, **_: Any) -> str:
-    """Fill in the markers of a page. MkDocs calls this."""
+    """Fill in the markers of a page, and redirect links to published files. MkDocs calls this."""
+    for path in PUBLISHED:
+        markdown = markdown.replace(f"../{path})", f"{path})")
     makers = {"protocols": protocols, "cli": commands}
     return re.sub(r"<!-- generated:(\w+) -->", lambda name: "\n".join(makers[name[1]]()), markdown)

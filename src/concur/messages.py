@@ -53,7 +53,7 @@ class Message(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
     """
 
     feature_level: ClassVar[int] = FIRST
-    """The level (`concur.features`) below which a real cluster does not send this message."""
+    """The feature level below which a real cluster does not send this message."""
 
 
 COUNT_MAX = 1 << 48

@@ -187,8 +187,8 @@ class Map(Generic[K, V]):
         """Return `update(pairs)` and the keys' previous values, with None for absent keys.
 
         This is faster than `update` on a large map if each call is made on the result of the
-        previous one (see `concur._internal.transient`). The result retains every value that later
-        exchanges overwrite, so call `settle` on a version that is kept for long.
+        previous one. The result retains every value that later exchanges overwrite, so
+        call `settle` on a version that is kept for long.
         """
         items: Any
         items, old = Transient.exchange(self._items, pairs)

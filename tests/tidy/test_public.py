@@ -2,8 +2,11 @@
 
 import re
 
+import griffe
 import pytest
 
+from concur import Raft
+from docs.docstrings import complete
 from tests.tidy.public import private_imports, public
 from tests.tidy.repository import ROOT, assert_none, files, name, text
 
@@ -47,3 +50,70 @@ def test_the_manual_and_the_examples_import_only_public_names():
 )
 def test_a_private_import_is_found(source, private):
     assert list(private_imports(source)) == private
+
+
+SOURCE = '''
+from concur.simulate.simulation import REPLICAS
+
+def run(name: str, replicas: int = REPLICAS, seconds: float = 0.5, mode: str = "b", **more: bool):
+    """Run it (docs/reference/networks.md).
+
+    Parameters
+    ----------
+    seconds, name, replicas, **more
+        Shared.
+    mode : {"a", "b"}
+        Its own.
+
+    Examples
+    --------
+    >>> open("docs/index.md")
+    """
+
+class Limits:
+    """A struct.
+
+    Parameters
+    ----------
+    reads, writes : int, default 1 and 2
+        Shared.
+    """
+
+    reads: int = 1
+    writes: float = 2.0
+'''
+
+
+def completed(module, source):
+    obj = griffe.visit(module, None, source, docstring_parser="numpy")
+    complete(obj)
+    return obj
+
+
+def rows(obj):
+    found = obj.docstring.parsed[1].value
+    return {row.name: (str(row.annotation), row.default and str(row.default)) for row in found}
+
+
+def test_each_documented_parameter_has_the_type_and_default_of_its_signature():
+    module = completed("sample", SOURCE)
+    assert rows(module["run"]) == {
+        "seconds": ("float", "0.5"),
+        "name": ("str", None),
+        "replicas": ("int", "3"),
+        "**more": ("bool", None),
+        "mode": ("('a', 'b')", "'b'"),
+    }
+    assert rows(module["Limits"]) == {"reads": ("int", "1"), "writes": ("float", "2.0")}
+
+
+def test_a_cited_page_becomes_a_link_except_in_an_example():
+    docstring = completed("sample", SOURCE)["run"].docstring.value
+    assert re.findall(r"\]\((.*?)\)", docstring) == ["../../reference/networks.md"]
+    assert '>>> open("docs/index.md")' in docstring
+
+
+def test_a_protocol_shows_its_declared_parameters():
+    raft = completed("concur.protocols.raft", 'class Raft:\n    """Raft."""')["Raft"]
+    assert list(rows(raft)) == [each.name for each in raft.parameters][1:] == list(Raft.parameters)
+    assert rows(raft)["reads"] == ("one of 'quorum', 'lease', 'log'", "'quorum'")

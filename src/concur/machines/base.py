@@ -100,7 +100,7 @@ class MachineCommand(msgspec.Struct, frozen=True, array_like=True, tag=kebab):
     """
 
     feature_level: ClassVar[int] = FIRST
-    """The level (`concur.features`) from which replicas understand this command."""
+    """The feature level (docs/guides/upgrades.md) from which replicas understand this command."""
 
 
 class Machine(Generic[S, C]):

@@ -72,8 +72,8 @@ ARMS_MAX = 16
 class AdaptiveLog(VirtualLog):
     """A virtual log that chooses its protocol, parameters and leader from what it measures.
 
-    Each parameter is documented at its declaration, and `concur list adaptive-log` prints them all.
-    `concur.search.warm_start` derives them from the results of a search.
+    `concur list adaptive-log` describes the parameters. `concur.search.warm_start` derives them
+    from the results of a search.
 
     Examples
     --------

@@ -100,8 +100,7 @@ __all__ = ["ChainReplication"]
 class ChainReplication(shared.BatchedProtocol):
     """Chain replication with a replicated master, leases, spares and recovery.
 
-    Each parameter is documented at its declaration, and `concur list chain-replication` prints them
-    all.
+    `concur list chain-replication` describes the parameters.
 
     Examples
     --------

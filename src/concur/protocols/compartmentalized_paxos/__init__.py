@@ -93,8 +93,8 @@ SERVERS_MAX = 100
 class CompartmentalizedPaxos(shared.PreVoteProtocol):
     """Multi-Paxos with batchers, proxy leaders, an acceptor grid, replicas and unbatchers.
 
-    Each parameter is documented at its declaration, and `concur list compartmentalized-paxos`
-    prints them all. The number of replicas is given to the driver, as for any protocol.
+    `concur list compartmentalized-paxos` describes the parameters. The number of replicas is given
+    to the driver, as for any protocol.
 
     Examples
     --------

@@ -92,7 +92,7 @@ __all__ = ["EPaxos"]
 class EPaxos(shared.HeartbeatProtocol):
     """Egalitarian Paxos with the recovery of EPaxos*, batching, checkpoints and rejoining.
 
-    Each parameter is documented at its declaration, and `concur list epaxos` prints them all.
+    `concur list epaxos` describes the parameters.
 
     Examples
     --------

@@ -81,13 +81,15 @@ __all__ = ["FastPaxos"]
 class FastPaxos(MultiPaxos):
     """Fast Paxos as a replicated log, with coordinated recovery and classic rounds as a fall-back.
 
+    The fast quorum follows from the phase-1 quorum.
+
     Parameters
     ----------
     losses_max : int, default 2
         How often the coordinator proposes a command again in a fast round after it has lost its
         slots. One more loss makes the coordinator fall back to classic rounds.
     **params
-        The parameters of `MultiPaxos`. The fast quorum follows from the phase-1 quorum.
+        The parameters of `MultiPaxos`.
 
     Examples
     --------

@@ -91,7 +91,7 @@ class MultiPaxosClient(Client["MultiPaxos"]):
 class MultiPaxos(shared.PreVoteProtocol):
     """Multi-Paxos with batching, pipelining, flexible quorums, quorum reads and recovery.
 
-    Each parameter is documented at its declaration, and `concur list multi-paxos` prints them all.
+    `concur list multi-paxos` describes the parameters.
 
     Examples
     --------

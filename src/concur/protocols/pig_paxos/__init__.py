@@ -71,7 +71,7 @@ __all__ = ["PigPaxos"]
 class PigPaxos(MultiPaxos):
     """Multi-Paxos with rotating relays that forward the leader's requests and aggregate replies.
 
-    Each parameter is documented at its declaration, and `concur list pig-paxos` prints them all.
+    `concur list pig-paxos` describes the parameters.
 
     Examples
     --------

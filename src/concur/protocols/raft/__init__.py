@@ -135,7 +135,7 @@ class RaftClient(Client["Raft"]):
 class Raft(shared.HeartbeatProtocol):
     """Raft with Pre-Vote, CheckQuorum, ReadIndex or leases, joint consensus, learners, transfer.
 
-    Each parameter is documented at its declaration, and `concur list raft` prints them all.
+    `concur list raft` describes the parameters.
 
     Examples
     --------

@@ -97,6 +97,8 @@ FLOORS_S = {"election_timeout_s": 0.005, "heartbeat_s": 0.001, "resend_s": 0.001
 class VirtualLog(shared.HeartbeatProtocol):
     """A virtual log, whose protocol, parameters, members and leader can change while it runs.
 
+    Its parameters for timeouts, batching and snapshots are the defaults of every loglet.
+
     Parameters
     ----------
     loglet : str, default "raft"
@@ -104,7 +106,7 @@ class VirtualLog(shared.HeartbeatProtocol):
         "zab", "epaxos" or "native-loglet", with optional parameters as in "raft:reads=lease".
     **params
         The shared parameters for timeouts, batching and snapshots, which `concur list virtual-log`
-        describes. They are the defaults of every loglet.
+        describes.
 
     Examples
     --------

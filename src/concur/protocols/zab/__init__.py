@@ -95,9 +95,8 @@ __all__ = ["Zab"]
 class Zab(shared.HeartbeatProtocol):
     """Zab with batching, pipelining, FIFO client order, linearizable reads and recovery.
 
-    Each parameter is documented at its declaration, and `concur list zab` prints them all. A
-    follower gives up on its leader after the lower bound of `election_timeout_s`; the range
-    applies to repeated elections.
+    `concur list zab` describes the parameters. A follower gives up on its leader after the lower
+    bound of `election_timeout_s`; the range applies to repeated elections.
 
     Examples
     --------
