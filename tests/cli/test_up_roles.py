@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from concur._internal.text import toml_text
 from concur.errors import BadInput
 from concur.machines.kv import Get, Put
 from concur.serve import config, local
@@ -62,7 +63,7 @@ def written(folder: Path, node: str, nodes: list[str], redis: str = "") -> Path:
         "directory": "storage", "listen": {"redis": redis},
         "nodes": {name: f"127.0.0.1:{7101 + i}" for i, name in enumerate(nodes)},
     }  # fmt: skip
-    (folder / "node.toml").write_text(config.toml(values))
+    (folder / "node.toml").write_text(toml_text(values))
     return folder / "node.toml"
 
 

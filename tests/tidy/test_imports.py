@@ -38,6 +38,7 @@ BUILDING_BLOCKS = (
 )  # fmt: skip
 MACHINES_INTERFACE = {"concur.machines", "concur.machines.base", "concur.machines.batch"}
 CATALOGUE = {
+    "difflib",
     "importlib",
     "inspect",
     "pkgutil",
