@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Generator, Iterator
 from io import BytesIO
-from typing import Any, get_args
+from typing import Any, Protocol, get_args, runtime_checkable
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -31,6 +31,14 @@ _REVISION_BYTES_MAX = 9
 _encode = msgspec.msgpack.Encoder().encode
 
 
+@runtime_checkable
+class KeepsStore(Protocol):
+    """A machine that executes the coordination commands, and perhaps others."""
+
+    def store_of(self, state: Any) -> State:
+        """Return the part of `state` that those commands act on."""
+
+
 class Coordination(Machine[State, c.Command]):
     """Ordered byte keys with revisions, history, transactions and leases, as in etcd.
 
@@ -50,6 +58,10 @@ class Coordination(Machine[State, c.Command]):
 
     def initial(self) -> State:
         return State()
+
+    def store_of(self, state: State) -> State:
+        """Return `state`, all of which is the store."""
+        return state
 
     def apply(self, state: State, command: c.Command) -> tuple[State, Any]:
         if type(command) is c.Put and (after := put_all(state, (command,))) is not None:

@@ -3,8 +3,9 @@
 import heapq
 import operator
 import re
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from itertools import chain, islice
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -41,6 +42,8 @@ from concur.machines.coordination.state import State
 from concur.machines.coordination.tombstones import Tombstone, collect, evict, is_live
 from concur.values import MapDelta
 
+T = TypeVar("T")
+
 RANGE_BYTES_MAX = 4 << 20
 """The size at which a range stops and reports `more`."""
 
@@ -53,6 +56,9 @@ RESERVE_GROWTH_BYTES_MAX = 4 << 10
 
 Taking a lock or a job is such a transaction, and must work for a full store to be cleaned up.
 """
+
+STEP_ITEMS = 512
+"""Items or events that one step of `scan` visits."""
 
 _OPERATORS = {"==": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operator.gt}
 _INTEGER = re.compile(rb"-?[0-9]{1,19}")
@@ -329,7 +335,7 @@ class Transaction:
         reverse = request.descending and request.sort == "key"
         items: Iterable[Item]
         if request.revision > 0:
-            items, count = _past(self.before, request.revision, low, high, reverse)
+            items, count = finish(_past(self.before, request.revision, low, high, reverse))
         elif not request.end:
             item = self._get(low)
             items, count = ((item,), 1) if item else ((), 0)
@@ -356,8 +362,44 @@ class Transaction:
             raise Refused(f"response exceeds {RESPONSE_BYTES_MAX >> 20} MiB; request fewer values")
 
 
+def scan(state: State, request: Range) -> Generator[None, None, tuple[Iterator[list[Item]], int]]:
+    """Return the items of a range in pages, and its count. Steps and pages take little time each.
+
+    The caller applies `limit` and `keys_only`. A page may be empty. Raises Refused.
+    """
+    low, high = request.key, upper_bound(request.key, request.end)
+    reverse = request.descending and request.sort == "key"
+    items: Iterator[Item]
+    if request.revision > 0:
+        items, count = yield from _past(state, request.revision, low, high, reverse)
+    else:
+        items = map(state.items.__getitem__, state.walk(low, high, reverse))
+        count = state.count(low, high)
+    if request.count_only:
+        return iter(()), count
+    pages = (list(_filtered_and_sorted(page, request)) for page in _pages(items))
+    if request.sort == "key":
+        return pages, count
+    runs = []
+    for page in pages:
+        runs.append(page)
+        yield
+    key = operator.itemgetter(FIELDS[request.sort])
+    return _pages(heapq.merge(*runs, key=key, reverse=request.descending)), count
+
+
+def _pages(values: Iterator[T]) -> Iterator[list[T]]:
+    while page := list(islice(values, STEP_ITEMS)):
+        yield page
+
+
+def has_filter(request: Range) -> bool:
+    """Return whether `request` selects items by their revisions."""
+    return bool(request.min_mod or request.max_mod or request.min_create or request.max_create)
+
+
 def _filtered_and_sorted(items: Iterable[Item], request: Range) -> Iterable[Item]:
-    if request.min_mod or request.max_mod or request.min_create or request.max_create:
+    if has_filter(request):
         items = (
             item
             for item in items
@@ -371,24 +413,32 @@ def _filtered_and_sorted(items: Iterable[Item], request: Range) -> Iterable[Item
 
 def _past(
     state: State, revision: int, low: bytes, high: bytes | None, reverse: bool
-) -> tuple[Iterator[Item], int]:
-    """Return the items of a key range at `revision`, in key order, and their number."""
+) -> Generator[None, None, tuple[Iterator[Item], int]]:
+    """Return the items of a key range at `revision`, in key order, and their number, in steps."""
     if revision > state.revision:
         raise Refused(FUTURE_REVISION)
     if revision < min(state.history.compacted, state.revision):
         raise Refused(COMPACTED)
-    undone: dict[bytes, Item | None] = {}
-    for events in history.since(state.history, revision + 1):
-        for item, previous in (
-            state.events(events, [(low, high)]) if isinstance(events, Large) else events
-        ):
-            if within(item[0], low, high):
-                undone.setdefault(item[0], previous)
-    restored = sorted(filter(None, undone.values()), reverse=reverse)
+    undone: set[bytes] = set()
+    count, restored = state.count(low, high), []
+    later = chain.from_iterable(
+        state.events(events, [(low, high)]) if isinstance(events, Large) else events
+        for events in history.since(state.history, revision + 1)
+    )
+    for page in _pages(later):
+        run = []
+        for item, previous in page:
+            if within(key := item[0], low, high) and key not in undone:
+                undone.add(key)
+                count += (previous is not None) - (state.get(key) is not None)
+                if previous is not None:
+                    run.append(previous)
+        if run:
+            restored.append(sorted(run, reverse=reverse))
+        yield
     keys = state.walk(low, high, reverse)
     unchanged = (state.items[key] for key in keys if key not in undone)
-    count = state.count(low, high) - sum([state.get(key) is not None for key in undone])
-    return heapq.merge(unchanged, restored, reverse=reverse), count + len(restored)
+    return heapq.merge(unchanged, *restored, reverse=reverse), count
 
 
 def _holds(state: State, compare: Compare) -> bool:
