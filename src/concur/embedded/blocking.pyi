@@ -550,6 +550,7 @@ def embed(
     cluster: str = "concur",
     listen: str | None = None,
     admin: str = "",
+    etcd: str = "",
     tls: TlsFiles | None = None,
     insecure: bool = False,
     timeout_s: float = 10.0,

@@ -21,6 +21,7 @@ def embed(
     cluster: str = "concur",
     listen: str | None = None,
     admin: str = "",
+    etcd: str = "",
     tls: TlsFiles | None = None,
     insecure: bool = False,
     timeout_s: float = 10.0,
@@ -55,6 +56,9 @@ def embed(
     admin : str, optional
         The address of an HTTP endpoint for health checks, metrics and `concur admin`. It needs the
         `serve` extra. Default: none.
+    etcd : str, optional
+        The address at which etcd's clients reach the keys of `node.store`. It needs the `etcd`
+        extra. Default: none.
     tls : tuple of three paths, optional
         This node's certificate, its key and the cluster's authority, for mutual TLS.
     insecure : bool, default False
@@ -89,7 +93,7 @@ def embed(
     """
     config = node_config(
         name, nodes, directory=directory, protocol=protocol, join=join, cluster=cluster,
-        listen=listen, admin=admin, tls=tls, insecure=insecure,
+        listen=listen, admin=admin, etcd=etcd, tls=tls, insecure=insecure,
     )  # fmt: skip
     return AsyncEmbeddedNode(
         config, objects, linger_s, timeout_s=timeout_s, start_timeout_s=start_timeout_s, wait=wait

@@ -80,6 +80,10 @@ class Embedded(Machine[EmbeddedState, Any]):
     def initial(self) -> EmbeddedState:
         return EmbeddedState(self._store.initial(), ObjectsState())
 
+    def store_of(self, state: EmbeddedState) -> State:
+        """Return the coordination store in `state`."""
+        return state.store
+
     def apply(self, state: EmbeddedState, command: Any) -> tuple[EmbeddedState, Any]:
         if type(command) in _OBJECT_COMMANDS:
             objects, outcome = self.executor.apply(state.objects, command)

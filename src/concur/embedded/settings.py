@@ -18,6 +18,7 @@ from concur.protocols import as_protocol
 from concur.serve.config import DERIVED_FIELDS, NodeConfig, check
 from concur.serve.description import TlsFiles
 from concur.serve.local import explicit_parameters, free_ports
+from concur.serve.preflight import check_etcd
 from concur.serve.storage.disk import Disk, replace
 
 log = get_logger("concur.serve")
@@ -46,6 +47,7 @@ def node_config(
     admin: str,
     tls: TlsFiles | None,
     insecure: bool,
+    etcd: str = "",
 ) -> NodeConfig:
     """Return the configuration for the arguments of `concur.embed`. Raises BadInput."""
     if not isinstance(directory, str | os.PathLike) or not os.fspath(directory):
@@ -71,7 +73,7 @@ def node_config(
         "parameters": explicit_parameters(chosen, ()), "machine": Embedded.name,
         "directory": "storage", "base": os.path.abspath(os.path.expanduser(directory)),
         "bootstrap": join is None, "join": [join] if isinstance(join, str) else join or [],
-        "listen": {"peers": listen, "admin": admin}, "ephemeral": ephemeral,
+        "listen": {"peers": listen, "admin": admin, "etcd": etcd}, "ephemeral": ephemeral,
         "security": dict(zip(("certificate", "key", "authority"), files, strict=True))
         | {"insecure": insecure},
     }  # fmt: skip
@@ -82,6 +84,8 @@ def node_config(
         raise BadInput(f"embed: {where.rpartition('$.')[2].strip('`')}: {problem}") from None
     check(config, "embed")
     check_protocol(config.make_protocol())
+    if etcd:
+        check_etcd(chosen, Embedded(), "etcd=")
     return config
 
 

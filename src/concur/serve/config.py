@@ -23,11 +23,12 @@ r3 = "127.0.0.1:7103"           # nodes of other roles, such as a1, may have pro
 peers = "127.0.0.1:7101"        # default: the address in [nodes]
 redis = "127.0.0.1:6379"        # "" for none
 admin = "127.0.0.1:8001"        # "" for none
+etcd = ""                       # etcd's v3 API, with machine = "coordination"
 
 [security]                      # required beyond loopback, unless insecure = true
 certificate = "r1.pem"          # of this node, for peers and clients
 key = "r1.key"
-authority = "ca.pem"            # signs the certificates of peers
+authority = "ca.pem"            # signs the certificates of peers and of etcd clients
 password_file = "password"      # for the Redis AUTH command
 token_file = "token"            # for the admin endpoint
 insecure = false
@@ -87,6 +88,7 @@ class Listen(msgspec.Struct, frozen=True):
     peers: str | None = None
     redis: str = ""
     admin: str = ""
+    etcd: str = ""
 
 
 class Security(msgspec.Struct, frozen=True):
@@ -110,6 +112,7 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
     members: int | None = None
     redis: str = ""
     admin: str = ""
+    etcd: str = ""
 
 
 class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -145,7 +148,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
             msgspec.structs.replace(
                 self, group=name, groups={}, protocol=own.protocol, machine=own.machine,
                 directory=own.directory, parameters=own.parameters, members=own.members,
-                listen=Listen(redis=own.redis, admin=own.admin), preferred_leader="",
+                listen=Listen(redis=own.redis, admin=own.admin, etcd=own.etcd), preferred_leader="",
             )
             for name, own in self.groups.items()
         )  # fmt: skip
@@ -370,9 +373,11 @@ def _check_names(config: NodeConfig, where: str) -> None:
             f"{where}: nodes {', '.join(config.nodes)}, expected {', '.join(replicas)}, and any "
             f"of {', '.join(others)}"
         )
-    if config.node in others and (config.listen.redis or config.groups):
+    if config.node in others and (config.listen.redis or config.listen.etcd or config.groups):
+        listener = "etcd" if config.listen.etcd else "redis"
         raise BadInput(
-            f"{where}: node {config.node} is not a replica, expected no listen.redis or [groups]"
+            f"{where}: node {config.node} is not a replica, expected no listen.{listener} or "
+            "[groups]"
         )
 
 
@@ -410,7 +415,7 @@ def check_groups(config: NodeConfig, where: str) -> None:
 
 
 def _check_listening(config: NodeConfig, where: str, prefix: str) -> None:
-    for name in ("peers", "redis", "admin"):
+    for name in ("peers", "redis", "admin", "etcd"):
         address = getattr(config.listen, name)
         if address:
             split_address(address, f"{where}: {prefix}{name}")

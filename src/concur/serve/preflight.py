@@ -1,16 +1,21 @@
 """Check what a node's configuration asks for, before anything is opened or written."""
 
 from collections.abc import Iterator
+from importlib.util import find_spec
+from typing import TYPE_CHECKING, Any
 
+from concur._internal.extras import install_extra
 from concur.base import Protocol, Role
 from concur.errors import BadInput
+from concur.machines import Machine
 from concur.node import Config
 from concur.serve.config import NodeConfig, check_sharing
 from concur.serve.net.tls import check_exposure
 from concur.serve.storage.store import Identity
-from concur.serve.topology import (
-    processes,
-)
+from concur.serve.topology import processes
+
+if TYPE_CHECKING:
+    from concur.machines.coordination.machine import KeepsStore
 
 
 def identity_of(config: NodeConfig, founders: int = 0) -> Identity:
@@ -35,6 +40,32 @@ def protocol_warnings(protocol: Protocol, machine: str = "") -> Iterator[str]:
     if protocol.serves is not None and machine in protocol.serves:
         names = ", ".join(protocol.serves[machine])
         yield f"{label} serves only these commands of the {machine} machine: {names}"
+
+
+def check_etcd(protocol: Protocol, machine: Machine[Any, Any], where: str) -> "KeepsStore":
+    """Return `machine` if etcd's API can be served from it. Raises BadInput if not."""
+    from concur.machines.coordination.machine import KeepsStore  # other nodes need not load it
+
+    if not isinstance(machine, KeepsStore):
+        raise BadInput(
+            f"{where}: the machine is {machine.name}, expected coordination for etcd clients"
+        )
+    tags = protocol.tags
+    if not tags.runs_machine or tags.ordering == "none" or tags.consistency != "linearizable":
+        raise BadInput(
+            f"{where}: {protocol.label} is not a linearizable replicated log, expected a protocol "
+            "such as raft, multi-paxos or epaxos"
+        )
+    if missing := [name for name in ("ngh2", "google.protobuf", "h11") if not _installed(name)]:
+        raise BadInput(f"{where}: {missing[0]} is not installed; run: {install_extra('etcd')}")
+    return machine
+
+
+def _installed(module: str) -> bool:
+    try:
+        return find_spec(module) is not None
+    except ImportError:  # of its parent package
+        return False
 
 
 def roles_of(config: NodeConfig, topology: Config) -> list[tuple[str, Role]]:
@@ -69,6 +100,7 @@ def check_security(first: NodeConfig) -> None:
         for server, address, secret, needs in (
             ("peers", first.peers_address, True, "mutual TLS"),
             ("listen.redis", config.listen.redis, password, "TLS and a password_file"),
+            ("listen.etcd", config.listen.etcd, True, "mutual TLS"),
             ("admin", config.listen.admin, token, "TLS and a token_file"),
         ):
             if address:

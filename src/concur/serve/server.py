@@ -1,4 +1,4 @@
-"""Assemble one cluster node from its storage, transport, host, Redis gateway and admin endpoint."""
+"""Assemble one cluster node from its storage, transport, host, gateway and admin endpoint."""
 
 import asyncio
 import ssl
@@ -43,7 +43,13 @@ from concur.serve.net.tls import client_context, endpoint_context, server_contex
 from concur.serve.net.transport import Limits, Transport
 from concur.serve.ops.status import status_of
 from concur.serve.preferred_leader import keep_leadership
-from concur.serve.preflight import check_security, identity_of, protocol_warnings, roles_of
+from concur.serve.preflight import (
+    check_etcd,
+    check_security,
+    identity_of,
+    protocol_warnings,
+    roles_of,
+)
 from concur.serve.releases import own_release
 from concur.serve.routing import Router, reply_direct
 from concur.serve.service import Service
@@ -64,6 +70,8 @@ from concur.serve.upgrades import Upgrades
 from concur.status import ReplicaStatus
 
 if TYPE_CHECKING:
+    from concur.serve.batch_pacer import Pacer
+    from concur.serve.etcd.listener import EtcdServer
     from concur.serve.redis.server import RedisServer
 
 log = get_logger("concur.serve")
@@ -111,6 +119,13 @@ class Server:
         self.services: tuple[Service, ...] = (
             self.peers, self.lineage, self.upgrades, self.divergence, self.clock,
         )  # fmt: skip
+        self.etcd: EtcdServer | None = None
+        if config.listen.etcd:
+            keeps_store = check_etcd(self.protocol, self._batch.inner, "listen.etcd")
+            from concur.serve.etcd import listener
+
+            self.etcd = listener.EtcdServer(self, keeps_store)
+            self.services += (self.etcd,)
         batched, reply = self.machine is self._batch, partial(reply_direct, self)
         self.reads = ReadServer(
             lambda: self.replica, self._batch, batched, reply, self.clock.now_ms,
@@ -244,7 +259,7 @@ class Server:
             self._opened.push_async_callback(server._cancel_tasks)
         self.listen_address = config.listen.peers or self.nodes[config.node]
         peers = await transport.listen(self.listen_address)
-        gateways = sum(bool(server.config.listen.redis) for server in servers)
+        gateways = sum(bool(server.config.listen.redis or server.etcd) for server in servers)
         for server in servers:
             server.addresses["peers"] = peers
             tls = endpoint_context(*files) if files else None
@@ -324,6 +339,8 @@ class Server:
             from concur.serve.redis.startup import serve_redis
 
             await serve_redis(self, tls, clients_max, opened)
+        if self.etcd is not None:
+            await self.etcd.listen(clients_max, opened)
         if config.listen.admin:
             from concur.serve.ops.admin import Admin
 
@@ -366,6 +383,8 @@ class Server:
 
     def _observe(self, id: str, effect: Decide | Observe) -> None:
         self.reads.on_progress()
+        if self.etcd is not None:
+            self.etcd.on_progress()
         self.divergence.observe(id, effect)
         if type(effect) is Observe and effect.name == USES_LEVEL:
             self.upgrades.use(*effect.values)
@@ -384,6 +403,13 @@ class Server:
     def client(self) -> str:
         """The id of the client node through which the gateway and the readiness probe submit."""
         return next(id for id, role in self.roles if role.name == "client")
+
+    @property
+    def write_pacer(self) -> "Pacer | None":
+        """The pacer of the gateway's writes, if the node has a gateway that is serving."""
+        if self.redis is not None:
+            return self.redis.gateway.writes.pacer
+        return self.etcd.gateway.batcher.writes.pacer if self.etcd and self.etcd.serves else None
 
     @property
     def replica(self) -> Node[Any]:

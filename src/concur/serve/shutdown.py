@@ -2,7 +2,6 @@
 
 import asyncio
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING
 
 from concur.parts.membership import Order, TransferLeadership
@@ -17,11 +16,15 @@ DRAIN_S_MAX = 1.0
 
 async def drain(server: "Server") -> None:
     """Send one group's pending replies to its clients, then transfer its leadership."""
-    clients = () if server.redis is None else (server.redis.finish,)
-    for phase in (*clients, partial(_transfer_leadership, server)):
+    for phase in (_finish_clients, _transfer_leadership):
         with suppress(TimeoutError):
             async with asyncio.timeout(DRAIN_S_MAX):
-                await phase()
+                await phase(server)
+
+
+async def _finish_clients(server: "Server") -> None:
+    if gateway := server.redis or server.etcd:
+        await gateway.finish()
 
 
 async def _transfer_leadership(server: "Server") -> None:

@@ -30,6 +30,8 @@ concur up multi-paxos --replicas 5 --port 6400 --dir ./data
 
 redis-cli -p 6400 set greeting hello
 
+concur up raft --machine coordination --port 2379
+
 concur up adaptive-log --from-search found.json      # from concur search --json
 
 concur up raft --network wan-3      # with the delays between three regions
@@ -60,8 +62,9 @@ def up(
     port: Annotated[
         int,
         CLUSTER.option(
-            "Redis port of the first node; the others count up from it. 0: free ports, "
-            "or those that the cluster in --dir has."
+            "Client port of the first node; the others count up from it. It speaks Redis, or "
+            "etcd's API with --machine coordination. 0: free Redis ports and no etcd port, or "
+            "those that the cluster in --dir has."
         ),
     ] = 0,
     new_ports: Annotated[
@@ -84,8 +87,8 @@ def up(
     machine: Annotated[
         str,
         CLUSTER.option(
-            "The state machine: redis, kv, register, counter, lock, queue or "
-            "package.module:Class. Only redis has a Redis port; the Python client serves all.",
+            "The state machine: redis, coordination, kv, register, counter, lock, queue or "
+            "package.module:Class. The Python client serves all of them.",
             "NAME",
         ),
     ] = "redis",
@@ -149,7 +152,7 @@ def up(
     instance.validate(replicas)
     whole("--port", port, 0, PORT_MAX)
     instance.require_served(machine_named(machine).name)
-    if port and machine != "redis":
+    if port and machine not in ("redis", "coordination"):
         raise BadInput(f"--port {port}: the {machine} machine has no Redis port; omit --port")
     whole("--spares", spares, 0, REPLICAS_MAX - replicas)
     where = _placed(network, one_way, replica_regions, client_regions, replicas + spares)
@@ -270,7 +273,8 @@ async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | Non
             for config in configs:
                 redis = f"redis://{config.listen.redis}, " if config.listen.redis else ""
                 node = config.node + (f" in {delays.regions[config.node]}" if delays else "")
-                report(f"{node} at {redis}admin http://{config.listen.admin}")
+                etcd = f", etcd http://{config.listen.etcd}" if config.listen.etcd else ""
+                report(f"{node} at {redis}admin http://{config.listen.admin}{etcd}")
             for region in network.client_regions if network else ():
                 how = f"Client({str(folder)!r}, name={client_name(region)!r})"
                 if delays and configs[0].listen.redis:

@@ -24,6 +24,7 @@ from concur._internal.inputs import read_toml
 from concur._internal.text import shell_command, toml_text
 from concur.base import Protocol, import_name
 from concur.errors import BadInput
+from concur.machines import machine as machine_named
 from concur.runtime.addresses import server_hosts
 from concur.serve.backup import seed
 from concur.serve.config import NODES_MAX, NodeConfig, read
@@ -35,6 +36,7 @@ from concur.serve.local.parameters import (
 from concur.serve.local.ports import free_ports
 from concur.serve.members import book
 from concur.serve.net.addresses import join_address, split_address
+from concur.serve.preflight import check_etcd
 from concur.serve.server import Server
 from concur.serve.storage import layout
 from concur.serve.storage.disk import Damaged, Disk, make_directories, replace
@@ -70,12 +72,15 @@ def make(
     Node i listens for clients at `port` + i - 1, or at a free port if `port` is 0. The last
     `spares` nodes have no vote until an operator adds them. The parameters in `named` were set
     explicitly, so `LOCAL_DEFAULTS` does not override them even if they equal the protocol's
-    default. An existing cluster moves to `port` if that is not 0; with `new_ports`, all its other
+    default. Only with a `port` does the coordination machine serve etcd's API.
+    An existing cluster moves to `port` if that is not 0; with `new_ports`, all its other
     ports are chosen afresh. Unless the nodes are `nearby`, they get no local defaults.
     """
     members = len(universe(protocol, replicas).members)  # some protocols always have one
     if spares and not protocol.tags.membership:
         raise BadInput(f"--spares {spares}: but {protocol.label} never changes its members")
+    if port and machine != "redis":
+        check_etcd(protocol, machine_named(machine), f"--port {port}")
     plan = directory / PLAN
     explicit = explicit_parameters(protocol, named)
     if plan.exists():
@@ -100,6 +105,7 @@ def make(
         shutil.rmtree(directory / name, ignore_errors=True)
     ports = free_ports(2 * len(names) + (0 if port else replicas))
     clients = list(range(port, port + replicas)) if port else ports[2 * len(names) :]
+    serves_etcd = bool(port) and machine != "redis"
     cluster = f"local-{secrets.token_hex(4)}"
     # A spare may become a learner.
     thrifty = nearby and protocol.allows_thrifty(members) and not spares
@@ -120,7 +126,8 @@ def make(
             "listen": {
                 "redis": f"127.0.0.1:{clients[i]}" if machine == "redis" and i < replicas else "",
                 "admin": f"127.0.0.1:{ports[len(names) + i]}",
-            },
+            }
+            | ({"etcd": f"127.0.0.1:{clients[i]}"} if serves_etcd and i < replicas else {}),
         }
         _write_toml(folder / "node.toml", listing | ({"bootstrap": True} if backup else {}))
         config = read(folder / "node.toml")
@@ -227,9 +234,9 @@ def load(
 
     def config_of(name: str) -> NodeConfig:
         if not (directory / name / "node.toml").exists():
-            redis = f"127.0.0.1:{ports[name]}" if plan.machine == "redis" and name in ports else ""
             admin = f"127.0.0.1:{free_ports(1)[0]}"
-            restore_config(directory / name, {"redis": redis, "admin": admin})
+            clients = f"127.0.0.1:{ports[name]}" if name in ports else ""
+            restore_config(directory / name, {"redis": clients, "admin": admin, "etcd": clients})
         return read(directory / name / "node.toml")
 
     gone = book.removed_in(directory.glob("*/storage"))
@@ -270,9 +277,10 @@ def move_ports(
         path = directory / config.node / "node.toml"
         values = read_toml(path, str(path))
         listen = values.setdefault("listen", {})
-        if config.listen.redis:
-            host = split_address(config.listen.redis)[0]
-            listen["redis"] = join_address(host, clients[int(config.node[1:]) - 1])
+        name = "redis" if config.machine == "redis" else "etcd"
+        if is_numbered(config.node) and (listen.get(name) or (port and name == "etcd")):
+            host = split_address(listen[name])[0] if listen.get(name) else "127.0.0.1"
+            listen[name] = join_address(host, clients[int(config.node[1:]) - 1])
         if new_ports:
             values["nodes"] |= peers
             listen["admin"] = f"127.0.0.1:{free.pop()}"
@@ -304,10 +312,15 @@ def _move_book(disk: Disk, peers: dict[str, str]) -> None:
 
 
 def restore_config(folder: Path, listen: dict[str, str]) -> None:
-    """Restore a node's lost configuration from that of a peer. Raises BadInput if none is left."""
+    """Restore a node's lost configuration from that of a peer. Raises BadInput if none is left.
+
+    The node gets those addresses of `listen` that the peer has too.
+    """
     others = sorted(folder.parent.glob("r*/node.toml"))
     if not others:
         raise BadInput(f"--dir {folder.parent}: no node.toml is left, expected a new folder")
     shared = read_toml(others[0], str(others[0]))
+    theirs = shared.get("listen", {})
+    listen = {name: at if theirs.get(name) else "" for name, at in listen.items() if name in theirs}
     make_directories(folder)
     _write_toml(folder / "node.toml", shared | {"node": folder.name, "listen": listen})

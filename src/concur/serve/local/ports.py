@@ -34,7 +34,8 @@ def free_ports(count: int) -> list[int]:
 
 def check_ports_free(config: NodeConfig) -> None:
     """Raise BadInput if another process listens on one of the node's ports and could pose as it."""
-    for address in (config.listen.redis, config.listen.admin, config.nodes[config.node]):
+    listen = config.listen
+    for address in (listen.redis, listen.etcd, listen.admin, config.nodes[config.node]):
         host, _, port = address.rpartition(":")
         try:
             if address:

@@ -65,7 +65,10 @@ class Cluster:
     async def _spawn(self, config: NodeConfig) -> None:
         folder = Path(config.base)
         if not (folder / "node.toml").exists():
-            restore_config(folder, {"redis": config.listen.redis, "admin": config.listen.admin})
+            listen = config.listen
+            restore_config(
+                folder, {"redis": listen.redis, "admin": listen.admin, "etcd": listen.etcd}
+            )
         behind = ("--listen-peers", self.delays.behind[config.node]) if self.delays else ()
         with (folder / "log").open("ab") as output:
             self.processes[config.node] = await asyncio.create_subprocess_exec(

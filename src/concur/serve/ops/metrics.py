@@ -151,6 +151,14 @@ class NodeCollector(Collector):
             gateway = self.server.redis.gateway
             yield _gauge("client_connections", "Connected Redis clients.", len(gateway.connections))
             yield _counters("gateway_events", "Redis gateway events.", "event", gateway.counters)
+        if self.server.etcd is not None and self.server.etcd.serves:
+            etcd = self.server.etcd.gateway
+            events = {"batches": etcd.batcher.batches, "commands": etcd.batcher.commands}
+            yield _gauge("etcd_connections", "Connected etcd clients.", len(etcd.connections))
+            yield _gauge("etcd_watchers", "Watchers of etcd clients.", etcd.watches.count)
+            yield _counters(
+                "etcd_events", "etcd gateway events.", "event", {**etcd.counters, **events}
+            )
 
 
 def _gauge(name: str, text: str, value: float) -> Metric:

@@ -17,6 +17,7 @@ SAMPLE_S = 0.01
 
 LAYERS = {
     "concur.serve.redis": "gateway",
+    "concur.serve.etcd": "gateway",
     "concur.serve.redis.resp": "gateway",
     "concur.serve.batch_pacer": "gateway",
     "concur.machines": "machine",

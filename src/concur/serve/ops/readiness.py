@@ -177,8 +177,7 @@ class Readiness:
             done.set_result(outcome)
 
         on_outcome: Done = finish
-        if self.server.redis is not None:  # the probe shares the gateway's session and its window
-            pacer = self.server.redis.gateway.writes.pacer
+        if pacer := self.server.write_pacer:  # the probe shares the gateway's session and window
             on_outcome = pacer.track(on_outcome)
             pacer.request_batch()  # waiting writes are not sent with the probe
             done.add_done_callback(lambda _: pacer.request_batch())

@@ -1,0 +1,10 @@
+"""A gateway that serves etcd's v3 API, over gRPC and JSON, from the coordination machine.
+
+A request passes these modules, from the socket to the protocol:
+
+* `listener` accepts a connection, and hands it to `grpc` or `http`, which turn it into `Call`s.
+* `api` has one function for each method. `translation` turns its request into a command.
+* `batching` submits the commands that arrive together as one batch.
+* `replica` is the local copy of the store, from which `ranges` serves long lists and `watches`
+  serves events. Both work in short slices, so that the node keeps sending heartbeats.
+"""

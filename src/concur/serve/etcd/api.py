@@ -1,0 +1,256 @@
+"""The methods of etcd's API: one function or stream class for each, and their paths."""
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from concur.machines import Refused
+from concur.machines.coordination import commands as c
+from concur.serve.etcd import errors, translation
+from concur.serve.etcd.batching import MACHINE
+from concur.serve.etcd.calls import Call
+from concur.serve.etcd.errors import Code, Error, Rejected
+from concur.serve.etcd.members import numeric_id
+from concur.serve.etcd.ranges import serve_range
+from concur.serve.etcd.schema import pb
+from concur.serve.etcd.watches import WatchStream
+
+if TYPE_CHECKING:
+    from concur.serve.etcd.gateway import Gateway
+
+VERSION, CLUSTER_VERSION = "3.5.21", "3.5.0"
+"""The release of etcd whose API is served. Kubernetes uses progress requests from 3.5.13 on."""
+
+TTL_S_MIN = 2
+"""A shorter lease is extended to this, as in etcd with its default election timeout."""
+NO_SPACE, CORRUPT = 1, 2
+
+# --- KV -------------------------------------------------------------------------------------------
+
+
+def get_range(gateway: "Gateway", call: Call, request: Any) -> None:
+    """Read a short range through the protocol, and a long or serializable one locally."""
+    command, replica = translation.to_range(request), gateway.replica
+    MACHINE.validate(command)
+
+    def read_locally(error: Error | None = None) -> None:
+        if error is None:
+            gateway.run(call, serve_range(gateway, call, command, replica.state()))
+        else:
+            call.finish(error)
+
+    def on_result(result: Any) -> None:
+        if translation.is_truncated(command, result):
+            replica.synchronize(read_locally)
+        else:
+            _reply(gateway, call, pb.RangeResponse, command, result)
+
+    keys = translation.keys_visited(replica.state(), command)
+    if request.serializable and replica.current() is not None:
+        read_locally()
+    elif keys > gateway.limits.list_keys_max or (command.end and not replica.ready):
+        replica.synchronize(read_locally)
+    else:
+        gateway.submit(call, command, on_result, keys)
+
+
+def put(gateway: "Gateway", call: Call, request: Any) -> None:
+    command = translation.to_put(request)
+    gateway.submit(call, command, partial(_reply, gateway, call, pb.PutResponse, command))
+
+
+def delete_range(gateway: "Gateway", call: Call, request: Any) -> None:
+    _execute(gateway, call, pb.DeleteRangeResponse, translation.to_delete(request))
+
+
+def txn(gateway: "Gateway", call: Call, request: Any) -> None:
+    _execute(gateway, call, pb.TxnResponse, translation.to_txn(request))
+
+
+def _execute(gateway: "Gateway", call: Call, response: Any, command: c.Operation) -> None:
+    keys = translation.keys_visited(gateway.replica.state(), command)
+    if keys > (most := gateway.limits.txn_keys_max):
+        raise Refused(
+            f"the request would visit about {keys} keys in one step, expected at most {most}; "
+            "list them with a range outside a transaction, and delete them without prev_kv"
+        )
+    gateway.submit(call, command, partial(_reply, gateway, call, response, command), keys)
+
+
+def _reply(gateway: "Gateway", call: Call, kind: Any, command: c.Operation, result: Any) -> None:
+    translation.fill(response := kind(), command, result)
+    gateway.reply(call, response, response.header.revision)
+
+
+def compact(gateway: "Gateway", call: Call, request: Any) -> None:
+    def on_result(revision: int) -> None:
+        gateway.replica.compacted = max(gateway.replica.compacted, request.revision)
+        gateway.reply(call, pb.CompactionResponse(), revision)
+
+    gateway.submit(call, c.Compact(request.revision), on_result)
+
+
+# --- Lease ----------------------------------------------------------------------------------------
+
+
+def grant(gateway: "Gateway", call: Call, request: Any) -> None:
+    ttl_s = max(request.TTL, TTL_S_MIN)
+
+    def on_result(result: tuple[int, int]) -> None:
+        gateway.reply(call, pb.LeaseGrantResponse(ID=result[1], TTL=ttl_s), result[0])
+
+    gateway.submit(call, c.Grant(1000 * ttl_s, request.ID), on_result)
+
+
+def revoke(gateway: "Gateway", call: Call, request: Any) -> None:
+    gateway.submit(
+        call, c.Revoke(request.ID), partial(gateway.reply, call, pb.LeaseRevokeResponse())
+    )
+
+
+def time_to_live(gateway: "Gateway", call: Call, request: Any) -> None:
+    def on_result(result: Any) -> None:
+        revision, left_ms, ttl_ms, keys = result
+        response = pb.LeaseTimeToLiveResponse(
+            ID=request.ID, TTL=left_ms // 1000, grantedTTL=_seconds(ttl_ms), keys=keys
+        )
+        gateway.reply(call, response, revision)
+
+    gateway.submit(call, c.TimeToLive(request.ID, request.keys), on_result)
+
+
+def list_leases(gateway: "Gateway", call: Call, request: Any) -> None:
+    def on_result(result: Any) -> None:
+        response = pb.LeaseLeasesResponse(leases=[{"ID": id} for id in result[1]])
+        gateway.reply(call, response, result[0])
+
+    gateway.submit(call, c.ListLeases(), on_result)
+
+
+def _seconds(ttl_ms: int) -> int:
+    """Round up, since 0 means a dead lease, and the embedded store grants fractions of a second."""
+    return -(-ttl_ms // 1000)
+
+
+class KeepAliveStream:
+    """One call of `LeaseKeepAlive`. Renewals run concurrently, and are answered in order."""
+
+    def __init__(self, gateway: "Gateway", call: Call) -> None:
+        self._gateway, self._call = gateway, call
+        self._responses: deque[Any] = deque()
+        self._half_closed = False
+
+    def on_request(self, request: Any) -> None:
+        response = pb.LeaseKeepAliveResponse(ID=request.ID)
+
+        def on_result(result: tuple[int, int]) -> None:
+            response.TTL = _seconds(result[1])
+            self._gateway.stamp(response, result[0])
+            self._send()
+
+        self._gateway.submit(self._call, c.Renew(request.ID), on_result)
+        self._responses.append(response)
+
+    def on_half_close(self) -> None:
+        self._half_closed = True
+        self._send()
+
+    def on_close(self) -> None:
+        self._responses.clear()
+
+    def _send(self) -> None:
+        while self._responses and self._responses[0].HasField("header"):
+            self._call.send((self._call.codec.encode(self._responses.popleft()),))
+        if self._half_closed and not self._responses:
+            self._call.finish()
+
+
+# --- Cluster and Maintenance ----------------------------------------------------------------------
+
+
+def member_list(gateway: "Gateway", call: Call, request: Any) -> None:
+    server, response = gateway.server, pb.MemberListResponse()
+    voters, scheme = server.members, "https" if server.config.tls_files() else "http"
+    for name in dict.fromkeys((*voters, *server.learners)):
+        member = response.members.add(ID=numeric_id(name), name=name, isLearner=name not in voters)
+        if address := server.nodes.get(name):
+            member.peerURLs.append(f"{scheme}://{address}")
+        if url := gateway.urls.get(name):
+            member.clientURLs.append(url)
+    gateway.reply(call, response, gateway.revision)
+
+
+def status(gateway: "Gateway", call: Call, request: Any) -> None:
+    server, size = gateway.server, gateway.replica.state().size
+    leader, executed = gateway.leader(), server.replica.executed
+    response = pb.StatusResponse(
+        version=VERSION, dbSize=size, dbSizeInUse=size, raftIndex=executed,
+        raftAppliedIndex=executed, leader=numeric_id(leader) if leader else 0,
+        errors=gateway.problems() + [errors.NO_LEADER.message] * (not leader),
+        isLearner=server.config.node not in server.members,
+    )  # fmt: skip
+    gateway.reply(call, response, gateway.revision)
+
+
+def alarm(gateway: "Gateway", call: Call, request: Any) -> None:
+    if request.action:
+        text = "concur: an alarm lasts as long as its cause, which `concur status` shows"
+        raise Rejected(Error(Code.UNIMPLEMENTED, text))
+    response = pb.AlarmResponse()
+    for kind, raised in ((NO_SPACE, gateway.lacks_space()), (CORRUPT, gateway.has_diverged())):
+        if raised and request.alarm in (0, kind):
+            response.alarms.add(memberID=gateway.member_id, alarm=kind)
+    gateway.reply(call, response, gateway.revision)
+
+
+# --- paths ----------------------------------------------------------------------------------------
+
+
+class Method(NamedTuple):
+    """`handler(gateway, call, request)`, or if it `streams`, the class `handler(gateway, call)`."""
+
+    request: Any
+    handler: Callable[..., Any]
+    streams: bool = False
+
+
+_METHODS = (
+    ("KV/Range", "kv/range", Method(pb.RangeRequest, get_range)),
+    ("KV/Put", "kv/put", Method(pb.PutRequest, put)),
+    ("KV/DeleteRange", "kv/deleterange", Method(pb.DeleteRangeRequest, delete_range)),
+    ("KV/Txn", "kv/txn", Method(pb.TxnRequest, txn)),
+    ("KV/Compact", "kv/compaction", Method(pb.CompactionRequest, compact)),
+    ("Watch/Watch", "watch", Method(pb.WatchRequest, WatchStream, True)),
+    ("Lease/LeaseGrant", "lease/grant", Method(pb.LeaseGrantRequest, grant)),
+    ("Lease/LeaseRevoke", "lease/revoke kv/lease/revoke", Method(pb.LeaseRevokeRequest, revoke)),
+    ("Lease/LeaseKeepAlive", "lease/keepalive",
+     Method(pb.LeaseKeepAliveRequest, KeepAliveStream, True)),
+    ("Lease/LeaseTimeToLive", "lease/timetolive kv/lease/timetolive",
+     Method(pb.LeaseTimeToLiveRequest, time_to_live)),
+    ("Lease/LeaseLeases", "lease/leases kv/lease/leases",
+     Method(pb.LeaseLeasesRequest, list_leases)),
+    ("Cluster/MemberList", "cluster/member/list", Method(pb.MemberListRequest, member_list)),
+    ("Maintenance/Status", "maintenance/status", Method(pb.StatusRequest, status)),
+    ("Maintenance/Alarm", "maintenance/alarm", Method(pb.AlarmRequest, alarm)),
+)  # fmt: skip
+GRPC_METHODS = {f"/etcdserverpb.{name}".encode(): method for name, _, method in _METHODS}
+JSON_METHODS = {path: method for _, paths, method in _METHODS for path in paths.split()}
+
+_INSTEAD = {
+    "auth": "clients authenticate with TLS certificates, which [security] configures",
+    "member": "use `concur admin members`",
+    "snapshot": "use `concur admin backup`",
+    "moveleader": "use `concur admin leader`",
+    "transfer-leadership": "use `concur admin leader`",
+    "hash": "the replicas compare digests by themselves; `concur status` reports a difference",
+    "defragment": "compaction frees memory and disk by itself",
+    "metrics": "the node's admin address serves /metrics",
+    "/v2/": "only the v3 API is served",
+}
+
+
+def unimplemented(path: str) -> Error:
+    """Return the error for any other path. It says what to use instead, if there is something."""
+    advice = next((f"; {text}" for word, text in _INSTEAD.items() if word in path.lower()), "")
+    return Error(Code.UNIMPLEMENTED, f"concur: {path[:100]} is not implemented{advice}")

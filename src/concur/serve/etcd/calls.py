@@ -1,0 +1,127 @@
+"""What gRPC and the JSON gateway have in common: a connection, its calls, and a message codec."""
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol
+
+from concur.serve.etcd.errors import Error
+
+if TYPE_CHECKING:
+    from concur.serve.etcd.gateway import Gateway
+
+WRITE_BYTES = 1 << 20
+"""The most that a connection writes in one turn."""
+
+
+class Codec(Protocol):
+    """Encodes messages. A long repeated field is encoded in parts, which responses can share."""
+
+    def encode(self, message: Any) -> bytes:
+        """Return the encoding of a whole message."""
+
+    def part(self, message: Any, field: str) -> bytes:
+        """Return the encoding of the repeated `field`, which is all that `message` has."""
+
+    def join(self, message: Any, field: str, parts: Sequence[bytes]) -> Sequence[bytes]:
+        """Return the pieces of the encoding of `message`, with `parts` as its `field`."""
+
+
+class Stream(Protocol):
+    """The server's side of a streaming call."""
+
+    def on_request(self, request: Any) -> None:
+        """Handle a message of the client. Raises Rejected."""
+
+    def on_half_close(self) -> None:
+        """Note that the client sends no more messages."""
+
+    def on_close(self) -> None:
+        """Release what the call holds."""
+
+
+class Call(ABC):
+    """One invocation of a method. Nothing is sent once it is no longer `open`."""
+
+    __slots__ = ("connection", "open", "requires_leader", "stream")
+    codec: ClassVar[Codec]
+
+    def __init__(self, connection: "Connection", requires_leader: bool) -> None:
+        self.connection, self.requires_leader = connection, requires_leader
+        self.open = True
+        self.stream: Stream | None = None
+
+    @abstractmethod
+    def send(self, pieces: Sequence[bytes]) -> None:
+        """Send one message, whose encoding is the concatenation of `pieces`."""
+
+    @abstractmethod
+    def finish(self, error: Error | None = None) -> None:
+        """End the call."""
+
+    @property
+    @abstractmethod
+    def backlog_bytes(self) -> int:
+        """What was sent on this call, and waits for the client to read."""
+
+    def reply(self, message: Any) -> None:
+        """Send the only response, and end the call."""
+        self.send((self.codec.encode(message),))
+        self.finish()
+
+    def when_drained(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once, when the backlog is empty, unless the call is closed first."""
+        self.connection.draining[self] = callback
+        self.connection.flush_soon()
+
+    def close(self) -> None:
+        """Note that the call has ended, for whatever reason."""
+        self.open = False
+        if (stream := self.stream) is not None:
+            self.stream = None
+            self.connection.draining.pop(self, None)
+            self.connection.gateway.streams.pop(self, None)
+            stream.on_close()
+
+
+class Connection(asyncio.Protocol, ABC):
+    """One client's connection. It does not read while the client does not."""
+
+    def __init__(self, gateway: "Gateway", transport: asyncio.Transport) -> None:
+        self.gateway, self.transport = gateway, transport
+        self.held_bytes = 0
+        self.draining: dict[Call, Callable[[], None]] = {}
+        self.paused = False
+
+    @abstractmethod
+    def write(self) -> int:
+        """Write up to about `WRITE_BYTES`, and return how many bytes the connection buffers."""
+
+    @abstractmethod
+    def shut_down(self) -> None:
+        """Take no more calls, and close once the current ones have ended."""
+
+    def flush_soon(self) -> None:
+        """Have `flush` called at the end of this iteration of the event loop."""
+        self.gateway.flush_soon(self)
+
+    def flush(self) -> None:
+        if self.transport.is_closing():
+            return
+        self.gateway.account(self, self.write())
+        if self.draining and not self.paused:
+            for call in [call for call in self.draining if not call.backlog_bytes]:
+                self.draining.pop(call)()
+
+    def pause_writing(self) -> None:
+        self.paused = True
+        self.transport.pause_reading()
+
+    def resume_writing(self) -> None:
+        self.paused = False
+        if not self.transport.is_closing():
+            self.transport.resume_reading()
+            self.flush_soon()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self.gateway.forget(self)

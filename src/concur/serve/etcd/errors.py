@@ -1,0 +1,82 @@
+"""gRPC status codes, and etcd's errors. Clients match their texts exactly."""
+
+from enum import IntEnum
+from typing import NamedTuple
+
+from concur.machines.coordination import commands as c
+
+
+class Code(IntEnum):
+    """The gRPC status codes that the gateway uses."""
+
+    UNKNOWN = 2
+    INVALID_ARGUMENT = 3
+    NOT_FOUND = 5
+    PERMISSION_DENIED = 7
+    RESOURCE_EXHAUSTED = 8
+    FAILED_PRECONDITION = 9
+    OUT_OF_RANGE = 11
+    UNIMPLEMENTED = 12
+    INTERNAL = 13
+    UNAVAILABLE = 14
+
+    @property
+    def http_status(self) -> int:
+        """The status that stands for this code in the JSON gateway."""
+        return {3: 400, 5: 404, 7: 403, 8: 429, 9: 412, 11: 400, 12: 501, 14: 503}.get(self, 500)
+
+
+class Error(NamedTuple):
+    """The status with which a call fails."""
+
+    code: Code
+    message: str
+
+
+class Rejected(Exception):
+    """Ends the current call with `error`."""
+
+    def __init__(self, error: Error) -> None:
+        self.error = error
+
+
+def _etcd(code: Code, text: str) -> Error:
+    return Error(code, f"etcdserver: {text}")
+
+
+VALUE_PROVIDED = _etcd(Code.INVALID_ARGUMENT, "value is provided")
+LEASE_PROVIDED = _etcd(Code.INVALID_ARGUMENT, "lease is provided")
+INVALID_SORT = _etcd(Code.INVALID_ARGUMENT, "invalid sort option")
+TOO_MANY_REQUESTS = _etcd(Code.RESOURCE_EXHAUSTED, "too many requests")
+NO_LEADER = _etcd(Code.UNAVAILABLE, "no leader")
+"""The request was not executed."""
+TIMED_OUT = _etcd(Code.UNAVAILABLE, "request timed out")
+"""The request may have been executed, or may still be."""
+STOPPED = _etcd(Code.UNAVAILABLE, "server stopped")
+INTERNAL = Error(Code.INTERNAL, "concur: internal error, outcome unknown; see the node's log")
+
+_CODES = {
+    c.NO_KEY: Code.INVALID_ARGUMENT,
+    c.KEY_NOT_FOUND: Code.INVALID_ARGUMENT,
+    c.TOO_MANY_OPERATIONS: Code.INVALID_ARGUMENT,
+    c.DUPLICATE_KEY: Code.INVALID_ARGUMENT,
+    c.REQUEST_TOO_LARGE: Code.INVALID_ARGUMENT,
+    c.LEASE_NOT_FOUND: Code.NOT_FOUND,
+    c.NO_SPACE: Code.RESOURCE_EXHAUSTED,
+    c.LEASE_EXISTS: Code.FAILED_PRECONDITION,
+    c.COMPACTED: Code.OUT_OF_RANGE,
+    c.FUTURE_REVISION: Code.OUT_OF_RANGE,
+    c.TTL_TOO_LARGE: Code.OUT_OF_RANGE,
+}
+
+
+def of_machine(text: str) -> Error:
+    """Return the error for a command that the machine refused with the message `text`."""
+    if text in _CODES:
+        return _etcd(_CODES[text], text)
+    return Error(Code.FAILED_PRECONDITION, f"concur: {text}")
+
+
+def invalid(text: str) -> Rejected:
+    """Return the exception for a malformed request that etcd has no error for."""
+    return Rejected(Error(Code.INVALID_ARGUMENT, f"concur: {text}"))

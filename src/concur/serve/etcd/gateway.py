@@ -1,0 +1,261 @@
+"""The state that all connections of a node's etcd gateway share, and the admission of calls."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
+
+from concur._internal.loggers import get_logger
+from concur.errors import BadInput
+from concur.machines import Refused
+from concur.machines.coordination.machine import KeepsStore
+from concur.serve.etcd import errors
+from concur.serve.etcd.api import Method
+from concur.serve.etcd.batching import MACHINE, Batcher, Request
+from concur.serve.etcd.calls import Call, Connection
+from concur.serve.etcd.errors import Error, Rejected
+from concur.serve.etcd.limits import Limits
+from concur.serve.etcd.members import numeric_id
+from concur.serve.etcd.replica import LocalReplica
+from concur.serve.etcd.slices import Slicer
+from concur.serve.etcd.watches import WatchHub, WatchStream
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+log = get_logger("concur.serve")
+
+TICK_S = 0.05
+"""Interval of the checks for a lost leader, and for a state that came in a snapshot."""
+FULL = 0.99
+"""The share of the store's size limit at which the alarm NOSPACE is raised."""
+
+
+class Gateway:
+    """Runs the calls of etcd's clients on a server whose machine has a coordination store."""
+
+    def __init__(
+        self, server: "Server", machine: KeepsStore, urls: dict[str, str], limits: Limits
+    ) -> None:
+        self.server, self.urls, self.limits = server, urls, limits
+        self.loop = asyncio.get_running_loop()
+        self.batcher = Batcher(server.upgrades.submitter(), limits)
+        self.replica = LocalReplica(
+            lambda: machine.store_of(server.replica.machine_state), self.batcher, limits
+        )
+        self.slicer = Slicer(self._on_failed_job)
+        self.watches = WatchHub(self)
+        self.connections: dict[Connection, None] = {}
+        self.streams: dict[Call, None] = {}
+        self.counters: Counter[str] = Counter()
+        self.building_bytes = 0
+        """The size of the responses that are being built, and of queued watch requests."""
+        self.member_id = numeric_id(server.config.node)
+        self._cluster_id = 0
+        self._held_bytes = self._jobs = 0
+        self._unflushed: dict[Connection, None] = {}
+        self._led_s = self.loop.time()  # when the replica last had a leader
+        self._leaderless = False
+        self._timer = self.loop.call_later(0, self._tick)
+
+    def stop(self) -> None:
+        self._timer.cancel()
+        self.slicer.stop()
+
+    # --- calls ------------------------------------------------------------------------------------
+
+    def invoke(self, call: Call, method: Method, request: Any) -> None:
+        """Run a unary call."""
+        if self._admits(call):
+            self._guarded(call, method.handler, self, call, request)
+
+    def open_stream(self, call: Call, method: Method) -> bool:
+        """Start a streaming call, and return whether it was admitted."""
+        if self._admits(call):
+            call.stream = method.handler(self, call)
+            self.streams[call] = None
+        return call.open
+
+    def feed(self, call: Call, request: Any) -> None:
+        """Pass a message to a streaming call."""
+        if call.stream is not None:
+            self._guarded(call, call.stream.on_request, request)
+
+    def _admits(self, call: Call) -> bool:
+        self.counters["calls"] += 1
+        if call.requires_leader and self._leaderless:
+            call.finish(errors.NO_LEADER)
+        elif self._is_overloaded():
+            self.counters["refused_calls"] += 1
+            call.finish(errors.TOO_MANY_REQUESTS)
+        return call.open
+
+    def _is_overloaded(self) -> bool:
+        pending = self.batcher.pending + len(self.replica.waiting) + self._jobs
+        return pending >= self.limits.pending_max or self.is_full()
+
+    def _guarded(self, call: Call, function: Callable[..., Any], *arguments: Any) -> None:
+        """Call `function`, and end `call` if it raises. No request can stop the node."""
+        try:
+            function(*arguments)
+        except Rejected as rejected:
+            call.finish(rejected.error)
+        except (BadInput, Refused) as error:
+            call.finish(errors.of_machine(str(error)))
+        except Exception:
+            log.exception("an etcd call failed")
+            call.finish(errors.INTERNAL)
+
+    def submit(
+        self, call: Call, command: Any, on_result: Callable[[Any], None], keys: int = 1
+    ) -> None:
+        """Execute `command`, which visits about `keys`. If it fails, `call` ends with the error."""
+
+        def done(result: Any) -> None:
+            if type(result) is Error:
+                call.finish(result)
+            elif call.open:
+                self._guarded(call, on_result, result)
+
+        if call.stream is not None and self._is_overloaded():
+            raise Rejected(errors.TOO_MANY_REQUESTS)
+        request = Request(MACHINE.encode(command), keys, call, done)
+        self.batcher.add(request, MACHINE.read_only(command))
+
+    def run(self, call: Call, job: Iterator[None]) -> None:
+        """Run the steps of `job`, which answers `call`."""
+
+        def guarded() -> Iterator[None]:
+            try:
+                yield from job if call.open else ()
+            finally:
+                self._jobs -= 1
+                call.finish(errors.INTERNAL)  # unless the job has ended it
+
+        self._jobs += 1
+        self.slicer.run(guarded())
+
+    def _on_failed_job(self, error: Exception) -> None:
+        """End all streams, since a watcher may have missed an event. Their clients resume them."""
+        log.error("an etcd list or watch failed", exc_info=error)
+        self.end_streams(errors.STOPPED)
+
+    def end_streams(self, error: Error) -> None:
+        for call in list(self.streams):
+            call.finish(error)
+
+    def stamp(self, response: Any, revision: int) -> None:
+        """Set the header of `response`, and note that a client has seen `revision`."""
+        header = response.header
+        header.cluster_id, header.member_id = self._cluster_id or self._find_id(), self.member_id
+        header.revision = revision
+        if revision > self.replica.revision:
+            self.replica.revision = revision
+
+    def reply(self, call: Call, response: Any, revision: int) -> None:
+        """End a unary call with `response`."""
+        self.stamp(response, revision)
+        call.reply(response)
+
+    def _find_id(self) -> int:
+        if id := self.server.peers.record.id:
+            self._cluster_id = numeric_id(id)
+        return self._cluster_id
+
+    # --- the node ---------------------------------------------------------------------------------
+
+    @property
+    def revision(self) -> int:
+        """The latest revision that this node knows of."""
+        return max(self.replica.revision, self.replica.state().revision)
+
+    def leader(self) -> str:
+        """Return the leader that keeps this replica current, or "" if there is none.
+
+        In a protocol without a leader, that is this node itself while it reaches a majority.
+        """
+        server, name = self.server, self.server.config.node
+        status = server.replica_status()
+        if name not in status.members and name not in server.learners:
+            return ""
+        reached = [
+            each for each in status.members if each == name or server.transport.reaches(each)
+        ]
+        if 2 * len(reached) <= len(status.members) and status.leader in (None, name):
+            return ""
+        return name if status.leader is None else status.leader
+
+    def lacks_space(self) -> bool:
+        state = self.replica.state()
+        return state.size >= FULL * state.limits.store_bytes
+
+    def has_diverged(self) -> bool:
+        return bool(self.server.divergence.alarms())
+
+    def problems(self) -> list[str]:
+        """Return what makes the node unhealthy, even if it has a leader."""
+        full = ["ALARM NOSPACE"] if self.lacks_space() else []
+        return full + self.server.divergence.alarms()
+
+    def on_progress(self) -> None:
+        """Resume what waits for the replica, after the turn in which it may have executed."""
+        self.watches.wake()
+        if self.replica.waiting:
+            self.loop.call_soon(self.replica.check)
+
+    def _tick(self) -> None:
+        self._timer = self.loop.call_later(TICK_S, self._tick)
+        if self.server.host.failed.done():
+            return
+        now_s, replica = self.loop.time(), self.replica
+        if self.leader():
+            replica.become_ready()
+            self._led_s = now_s
+        self._leaderless = now_s - self._led_s >= self.limits.no_leader_s
+        if self._leaderless:
+            follows = self.server.config.node in (*self.server.members, *self.server.learners)
+            for call in list(self.streams):
+                unserved = type(call.stream) is WatchStream and not (replica.ready and follows)
+                if call.requires_leader or unserved:
+                    call.finish(errors.NO_LEADER)
+            replica.ready &= follows
+        self.on_progress()
+
+    # --- connections ------------------------------------------------------------------------------
+
+    def flush_soon(self, connection: Connection) -> None:
+        if not self._unflushed:
+            self.loop.call_soon(self._flush)
+        self._unflushed[connection] = None
+
+    def _flush(self) -> None:
+        connections, self._unflushed = self._unflushed, {}
+        for connection in connections:
+            try:
+                connection.flush()
+            except Exception:
+                log.exception("an etcd connection failed")
+                connection.transport.abort()
+
+    def is_full(self) -> bool:
+        """Return whether requests and responses fill the memory that the gateway may use."""
+        held = self._held_bytes + self.building_bytes + self.batcher.pending_bytes
+        return held >= self.limits.held_bytes_max
+
+    def account(self, connection: Connection, held_bytes: int) -> None:
+        """Note what `connection` buffers. Near the total limit, close the one that has the most."""
+        if connection not in self.connections:
+            return
+        self._held_bytes += held_bytes - connection.held_bytes
+        connection.held_bytes = held_bytes
+        if self._held_bytes > self.limits.held_bytes_max * 3 // 4:
+            largest = max(self.connections, key=lambda each: each.held_bytes)
+            self.counters["evicted"] += 1
+            log.warning("closed an etcd client that held %.0f MB", largest.held_bytes / 1e6)
+            self.forget(largest)
+            largest.transport.abort()
+
+    def forget(self, connection: Connection) -> None:
+        if connection in self.connections:
+            del self.connections[connection]
+            self._held_bytes -= connection.held_bytes

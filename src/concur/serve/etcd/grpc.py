@@ -1,0 +1,276 @@
+"""Serve gRPC on an HTTP/2 connection.
+
+ngh2 does HTTP/2. gRPC adds a prefix of five bytes to each message, which says whether it is
+compressed and how long it is, and ends a call with the trailer `grpc-status`.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+import ngh2
+from google.protobuf.message import DecodeError
+
+from concur.serve.etcd import errors
+from concur.serve.etcd.api import GRPC_METHODS, Method, unimplemented
+from concur.serve.etcd.authority import AuthorityRepair
+from concur.serve.etcd.calls import WRITE_BYTES, Call, Connection
+from concur.serve.etcd.errors import Code, Error, Rejected
+
+if TYPE_CHECKING:
+    from concur.serve.etcd.gateway import Gateway
+
+PREFIX_BYTES = 5
+COPIED_BYTES_MAX = 64 << 10
+"""The pieces of a message up to this size are joined, and go out in one frame."""
+RESETS_PER_S = 100_000
+"""Every call that a client cancels is a reset, so libnghttp2's default of 33 is too low."""
+
+_HEADERS = ((b":status", b"200"), (b"content-type", b"application/grpc"))
+_OK = ((b"grpc-status", b"0"),)
+_UNESCAPED = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
+_CONFIGURATION = ngh2.Configuration(
+    stream_reset_rate_limit=(RESETS_PER_S, RESETS_PER_S), max_inbound_header_list_size=16 << 10
+)
+
+
+class ProtobufCodec:
+    """Concatenating protobuf encodings merges the messages, and so appends to repeated fields."""
+
+    def encode(self, message: Any) -> bytes:
+        data: bytes = message.SerializeToString()
+        return data
+
+    def part(self, message: Any, field: str) -> bytes:
+        return self.encode(message)
+
+    def join(self, message: Any, field: str, parts: Sequence[bytes]) -> Sequence[bytes]:
+        return (self.encode(message), *parts)
+
+
+class GrpcCall(Call):
+    """A call on one HTTP/2 stream."""
+
+    __slots__ = ("_responded", "buffer", "id", "method", "request")
+    codec = ProtobufCodec()
+    connection: "GrpcConnection"
+
+    def __init__(
+        self, connection: "GrpcConnection", id: int, method: Method | None, requires_leader: bool
+    ) -> None:
+        super().__init__(connection, requires_leader)
+        self.id, self.method = id, method
+        self.buffer = bytearray()
+        self.request: bytes | None = None
+        """The message of a unary call, until the client has half-closed the stream."""
+        self._responded = False
+
+    def respond(self) -> None:
+        """Send the response's headers. Some clients wait for them before they send on a stream."""
+        self._responded = True
+        self.connection.http.send_response(self.id, _HEADERS)
+
+    def send(self, pieces: Sequence[bytes]) -> None:
+        if not self.open:
+            return
+        size = sum(map(len, pieces))
+        pieces = (size.to_bytes(PREFIX_BYTES), *pieces)
+        try:
+            if not self._responded:
+                self.respond()
+            for piece in pieces if size > COPIED_BYTES_MAX else (b"".join(pieces),):
+                self.connection.http.send_data(self.id, piece)
+        except ngh2.NGH2Error:  # the stream was reset, and the event that says so is still to come
+            self.close()
+        self.connection.flush_soon()
+
+    def finish(self, error: Error | None = None) -> None:
+        if not self.open:
+            return
+        self.close()
+        status: Any = _OK
+        if error is not None:
+            message = quote(error.message, _UNESCAPED, errors="replace").encode()
+            status = (b"grpc-status", b"%d" % error.code), (b"grpc-message", message)
+        connection = self.connection
+        try:
+            if self._responded:
+                connection.http.send_trailers(self.id, status)
+            else:
+                connection.http.send_response(self.id, _HEADERS + status, end_stream=True)
+        except ngh2.NGH2Error:
+            return
+        connection.flush_soon()
+
+    def close(self) -> None:
+        if self.open:
+            super().close()
+            del self.connection.calls[self.id]
+            self.connection.unparsed_bytes -= len(self.buffer) + len(self.request or b"")
+
+    @property
+    def backlog_bytes(self) -> int:
+        return self.connection.http.queued_body_size(self.id) if self.open else 0
+
+
+class GrpcConnection(Connection):
+    """An HTTP/2 connection, with any number of concurrent calls."""
+
+    def __init__(self, gateway: "Gateway", transport: asyncio.Transport) -> None:
+        super().__init__(gateway, transport)
+        self.calls: dict[int, GrpcCall] = {}
+        self.unparsed_bytes = 0
+        self._closing = False
+        self._repair = AuthorityRepair()
+        self.http = ngh2.Connection(ngh2.Role.SERVER, _CONFIGURATION)
+        # Beyond HTTP/2's own limit a client waits in silence. It reaches the gateway's first.
+        streams, window = 2 * gateway.limits.streams_max, gateway.limits.message_bytes_max
+        self.http.initiate_connection(
+            {ngh2.Setting.MAX_CONCURRENT_STREAMS: streams, ngh2.Setting.INITIAL_WINDOW_SIZE: window}
+        )
+        self.http.set_local_window_size(4 * window)
+
+    def data_received(self, data: bytes) -> None:
+        try:
+            self.http.receive_data(self._repair(data) if self._repair.needed else data)
+        except ngh2.NGH2Error:
+            self.transport.abort()
+            return
+        for event in self.http.events():
+            if type(event) is ngh2.RequestReceived:
+                self._on_headers(event)
+            elif type(event) is ngh2.DataReceived:
+                self._on_data(event.stream_id, event.data, event.end_stream)
+            elif type(event) is ngh2.StreamClosed:
+                if (call := self.calls.get(event.stream_id)) is not None:
+                    call.close()
+            elif type(event) is ngh2.TrailersReceived:
+                self._on_data(event.stream_id, b"", True)
+            elif type(event) is ngh2.ConnectionClosed:
+                self._close_calls()
+                self._closing = True
+        self.flush_soon()
+
+    def _on_headers(self, event: ngh2.RequestReceived) -> None:
+        headers = dict(event.headers)
+        path = headers.get(b":path", b"")
+        method = GRPC_METHODS.get(path)
+        call = GrpcCall(self, event.stream_id, method, headers.get(b"hasleader") == b"true")
+        self.calls[call.id] = call
+        if not headers.get(b"content-type", b"").startswith(b"application/grpc"):
+            call.close()
+            self._refuse_plain_request(call.id)
+        elif method is None:
+            call.finish(unimplemented(path.decode("ascii", "replace")))
+        elif self._closing:
+            call.finish(errors.STOPPED)
+        elif len(self.calls) > self.gateway.limits.streams_max:
+            call.finish(errors.TOO_MANY_REQUESTS)
+        elif method.streams and self.gateway.open_stream(call, method):
+            try:
+                call.respond()
+            except ngh2.NGH2Error:
+                call.close()
+        if event.end_stream:
+            self._on_data(call.id, b"", True)
+
+    def _refuse_plain_request(self, id: int) -> None:
+        try:
+            self.http.send_response(id, ((b":status", b"415"), (b"content-type", b"text/plain")))
+            self.http.send_data(id, b"HTTP/2 is for gRPC; send JSON in HTTP/1.1\n", end_stream=True)
+        except ngh2.NGH2Error:
+            return
+
+    def _on_data(self, id: int, data: bytes, half_closed: bool) -> None:
+        if (call := self.calls.get(id)) is None:
+            return
+        call.buffer += data
+        self.unparsed_bytes += len(data)
+        try:
+            while call.open and (message := self._next_message(call)) is not None:
+                if call.stream is not None:
+                    self.gateway.feed(call, self._parse(call, message))
+                elif call.request is None:
+                    call.request = message
+                    self.unparsed_bytes += len(message)
+                else:
+                    raise errors.invalid("a second message, but the method is not streaming")
+            if half_closed and call.open:
+                self._on_half_close(call)
+        except Rejected as rejected:
+            call.finish(rejected.error)
+
+    def _next_message(self, call: GrpcCall) -> bytes | None:
+        buffer = call.buffer
+        if len(buffer) < PREFIX_BYTES:
+            return None
+        if buffer[0]:
+            raise Rejected(Error(Code.UNIMPLEMENTED, "concur: compression is not supported"))
+        size, most = int.from_bytes(buffer[1:PREFIX_BYTES]), self.gateway.limits.message_bytes_max
+        if size > most:
+            text = f"grpc: received message larger than max ({size} vs. {most})"
+            raise Rejected(Error(Code.RESOURCE_EXHAUSTED, text))
+        end = PREFIX_BYTES + size
+        if len(buffer) < end:
+            return None
+        message = bytes(buffer[PREFIX_BYTES:end])
+        del buffer[:end]
+        self.unparsed_bytes -= end
+        return message
+
+    def _on_half_close(self, call: GrpcCall) -> None:
+        if call.stream is not None and not call.buffer:
+            call.stream.on_half_close()
+            return
+        if call.buffer or call.request is None:
+            raise errors.invalid("the request ends before its message does")
+        message, call.request = call.request, None
+        self.unparsed_bytes -= len(message)
+        assert call.method is not None
+        self.gateway.invoke(call, call.method, self._parse(call, message))
+
+    def _parse(self, call: GrpcCall, message: bytes) -> Any:
+        assert call.method is not None
+        try:
+            return call.method.request.FromString(message)
+        except DecodeError:
+            raise errors.invalid(f"malformed {call.method.request.DESCRIPTOR.name}") from None
+
+    def write(self) -> int:
+        http = self.http
+        if not self.paused:
+            try:
+                data = http.data_to_send(WRITE_BYTES)
+            except ngh2.NGH2Error:
+                self.transport.abort()
+                return 0
+            if data:
+                self.transport.write(data)
+            for event in http.events():  # sending, too, closes streams and the connection
+                if type(event) is ngh2.StreamClosed and event.stream_id in self.calls:
+                    self.calls[event.stream_id].close()
+            if http.want_write and data:
+                self.flush_soon()
+            elif not http.want_read or (self._closing and not (self.calls or self._queued())):
+                self.transport.close()
+        return self._queued() + self.unparsed_bytes
+
+    def _queued(self) -> int:
+        return self.http.queued_body_size()
+
+    def shut_down(self) -> None:
+        self._closing = True
+        try:
+            self.http.send_goaway()
+        except ngh2.NGH2Error:
+            self.transport.close()
+        self.flush_soon()
+
+    def _close_calls(self) -> None:
+        for call in list(self.calls.values()):
+            call.close()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._close_calls()
+        super().connection_lost(error)

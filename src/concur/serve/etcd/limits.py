@@ -1,0 +1,35 @@
+"""Limits on the connections, memory and turns of the etcd gateway."""
+
+import msgspec
+
+
+class Limits(msgspec.Struct, frozen=True):
+    """Resource limits of one node's gateway."""
+
+    connections_max: int = 20_000
+    request_s: float = 10.0
+    """Time for a TLS handshake, for a connection's first bytes, and for one HTTP/1.1 request."""
+    message_bytes_max: int = 2 << 20
+    """Size of a gRPC request. A JSON request may have half as much again, for base64."""
+    streams_max: int = 4096
+    """Open calls of one connection."""
+    pending_max: int = 20_000
+    """Requests of all clients that wait for the cluster."""
+    held_bytes_max: int = 1 << 30
+    """Requests and responses that are buffered for all clients."""
+    watchers_max: int = 100_000
+    backlog_bytes: int = 1 << 20
+    """Unsent bytes at which a stream gets no more events. It later resumes from the history."""
+    batch_keys_max: int = 512
+    """Keys that one batch visits, plus those of one more request."""
+    batch_bytes_max: int = 4 << 20
+    list_keys_max: int = 1024
+    """A range that visits more keys is read from the local replica, in slices."""
+    txn_keys_max: int = 10_000
+    """Keys that any other request may visit. Replicas execute it in one turn."""
+    no_leader_s: float = 3.0
+    """Time without a leader after which calls that require one fail."""
+    catch_up_s: float = 5.0
+    """How long a list waits for the local replica."""
+    progress_s: float = 5.0
+    """Interval of the progress notifications of an idle watcher that asks for them."""

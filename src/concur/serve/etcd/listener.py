@@ -1,0 +1,125 @@
+"""Listen for etcd's clients, and tell gRPC from HTTP/1.1 by a connection's first bytes."""
+
+import asyncio
+from contextlib import AsyncExitStack
+from typing import TYPE_CHECKING, cast
+
+from concur.machines.coordination.machine import KeepsStore
+from concur.serve.etcd import errors
+from concur.serve.etcd.gateway import Gateway
+from concur.serve.etcd.grpc import GrpcConnection
+from concur.serve.etcd.http import HttpConnection
+from concur.serve.etcd.limits import Limits
+from concur.serve.etcd.members import ClientUrls
+from concur.serve.net.addresses import cannot_listen, join_address, split_address
+from concur.serve.net.tls import server_context
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+HTTP2_PREFACE = b"PRI "
+TLS_HANDSHAKE = 0x16
+BACKLOG = 4096
+POLL_S = 0.01
+
+
+class EtcdServer(ClientUrls):
+    """The etcd endpoint of one replica group."""
+
+    gateway: Gateway
+
+    def __init__(self, server: "Server", machine: KeepsStore) -> None:
+        super().__init__(server)
+        self._machine = machine
+        self.limits = Limits()
+        self.undecided: dict[asyncio.Transport, None] = {}
+        self._listener: asyncio.Server | None = None
+
+    async def listen(self, clients_max: int, opened: AsyncExitStack) -> None:
+        """Serve until `opened` closes. Raises BadInput."""
+        config, loop = self.server.config, asyncio.get_running_loop()
+        self.clients_max = min(clients_max, self.limits.connections_max)
+        tls = server_context(*files) if (files := config.tls_files()) else None
+        if tls:  # gRPC offers only h2, and a client that offers both wants JSON
+            tls.set_alpn_protocols(["http/1.1", "h2"])
+        self.gateway = Gateway(self.server, self._machine, self.urls, self.limits)
+        opened.push_async_callback(self._close)
+        host, port = split_address(config.listen.etcd, "listen.etcd")
+        try:
+            self._listener = await loop.create_server(
+                lambda: _Undecided(self), host, port, ssl=tls, backlog=BACKLOG,
+                ssl_handshake_timeout=self.limits.request_s if tls else None,
+            )  # fmt: skip
+        except OSError as error:
+            raise cannot_listen("etcd", config.listen.etcd, error) from None
+        port = self._listener.sockets[0].getsockname()[1]
+        self.server.addresses["etcd"] = join_address(host, port)
+        self.announce(host, port, tls is not None)
+
+    @property
+    def serves(self) -> bool:
+        """Whether `listen` has succeeded."""
+        return self._listener is not None
+
+    def on_progress(self) -> None:
+        if self._listener is not None:
+            self.gateway.on_progress()
+
+    async def finish(self) -> None:
+        """Answer the pending calls, and close. A client that does not read holds this up."""
+        self._stop_listening()
+        self.gateway.end_streams(errors.STOPPED)
+        for connection in list(self.gateway.connections):
+            connection.shut_down()
+        while self.gateway.connections:
+            await asyncio.sleep(POLL_S)
+
+    def _stop_listening(self) -> None:
+        if self._listener is not None:
+            self._listener.close()
+        for transport in list(self.undecided):
+            transport.abort()
+
+    async def _close(self) -> None:
+        self._stop_listening()
+        for connection in list(self.gateway.connections):
+            connection.transport.abort()
+        await asyncio.sleep(0)  # the connections end their calls
+        self.gateway.stop()
+
+
+class _Undecided(asyncio.Protocol):
+    """A connection that has not sent enough to tell its protocol."""
+
+    def __init__(self, owner: EtcdServer) -> None:
+        self._owner, self._data = owner, b""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        owner, gateway = self._owner, self._owner.gateway
+        self._transport = cast(asyncio.Transport, transport)
+        self._timer = gateway.loop.call_later(gateway.limits.request_s, self._transport.abort)
+        owner.undecided[self._transport] = None
+        if len(gateway.connections) + len(owner.undecided) > owner.clients_max:
+            gateway.counters["refused_connections"] += 1
+            next(iter(owner.undecided)).abort()  # the one that has been silent for longest
+
+    def data_received(self, data: bytes) -> None:
+        self._data += data
+        if len(self._data) < len(HTTP2_PREFACE):
+            return
+        gateway, transport = self._owner.gateway, self._transport
+        self.connection_lost(None)
+        if self._data[0] == TLS_HANDSHAKE:  # h11 would wait for the end of a line
+            transport.write(b"HTTP/1.1 400 This port does not use TLS\r\n\r\n")
+            transport.close()
+            return
+        kind = GrpcConnection if self._data.startswith(HTTP2_PREFACE) else HttpConnection
+        connection = kind(gateway, transport)
+        gateway.connections[connection] = None
+        gateway.counters["connections"] += 1
+        transport.set_protocol(connection)
+        connection.data_received(self._data)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._timer.cancel()
+        self._owner.undecided.pop(self._transport, None)

@@ -1,0 +1,57 @@
+"""Tell the other nodes where this one serves etcd's API, since `MemberList` gives every address."""
+
+from ipaddress import ip_address
+from typing import TYPE_CHECKING
+
+from xxhash import xxh64_intdigest
+
+from concur.errors import BadInput
+from concur.serve.config import check_address
+from concur.serve.net.addresses import join_address, split_address
+from concur.serve.service import Service
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+
+def numeric_id(name: str) -> int:
+    """Return the ID by which etcd's clients know a node or a cluster."""
+    return xxh64_intdigest(name.encode()) or 1
+
+
+class ClientUrls(Service):
+    """The etcd URL of each node that this one has had a link to since it started."""
+
+    route = "/etcd"
+
+    def __init__(self, server: "Server") -> None:
+        super().__init__(server)
+        self.urls: dict[str, str] = {}
+
+    def announce(self, host: str, port: int, tls: bool) -> None:
+        """Publish this node's URL. A wildcard `host` becomes the one that peers use."""
+        server = self.server
+        try:
+            if ip_address(host).is_unspecified:
+                host = split_address(server.nodes[server.config.node])[0]
+        except ValueError:
+            pass  # a host name
+        self.urls[server.config.node] = f"http{'s' * tls}://{join_address(host, port)}"
+        for peer in server.nodes:
+            self.link_up(peer)
+
+    def link_up(self, peer: str) -> None:
+        server, name = self.server, self.server.config.node
+        if name in self.urls and peer != name and server.transport.reaches(peer):
+            route = server.config.group + self.route
+            server.transport.send(route, name, peer, "", self.urls[name].encode())
+            server.transport.flush()
+
+    def receive(self, source: str, data: bytes) -> None:
+        scheme, _, address = (url := data.decode(errors="replace")).partition("://")
+        if scheme not in ("http", "https"):
+            raise BadInput(f"etcd URL of {source}: expected http or https")
+        check_address(address, f"etcd URL of {source}")
+        if source in self.server.nodes and self.urls.get(source) != url:
+            self.urls[source] = url
+            self.link_up(source)  # a node that has just joined may have dropped the first frame

@@ -1,0 +1,78 @@
+"""The node's own copy of the store, and how far it is behind what the node has told clients.
+
+etcd replies to a write after the serving member has applied it, and clients rely on that: a watch
+or a serializable read on the same member then starts after the write. Here the result comes from
+the leader, and may arrive before the local replica has executed the command. The gateway therefore
+notes each revision that it returns, and does not read from a copy that is older.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+from concur.machines.coordination import State, Status
+from concur.serve.etcd import errors
+from concur.serve.etcd.batching import MACHINE, Batcher, Request
+from concur.serve.etcd.errors import Error
+from concur.serve.etcd.limits import Limits
+
+Done = Callable[[Error | None], None]
+
+
+class LocalReplica:
+    """Reads the local state, and waits for it to catch up."""
+
+    def __init__(self, state: Callable[[], State], batcher: Batcher, limits: Limits) -> None:
+        self.state = state
+        """Returns the state. Between the host's turns, all of it is durable."""
+        self.revision = self.compacted = 0
+        """The highest that a result has shown."""
+        self.ready = False
+        """Whether the state has caught up since the node started. A wiped one is empty at first."""
+        self._batcher, self._limits = batcher, limits
+        self._loop = asyncio.get_running_loop()
+        self._synchronizing = 0
+        self.waiting: deque[tuple[int, int, float, Done]] = deque()
+
+    def current(self) -> State | None:
+        """Return the state, unless it is older than a result that a client has received."""
+        state = self.state()
+        return state if self.ready and _has(state, self.revision, self.compacted) else None
+
+    def synchronize(self, done: Done) -> None:
+        """Call `done` when the state has every write that was acknowledged before this call."""
+
+        def on_status(result: Any) -> None:
+            self._synchronizing -= 1
+            if type(result) is Error:
+                done(result)
+                return
+            self.revision = max(self.revision, result[0])
+            self.compacted = max(self.compacted, result[1])
+            deadline_s = self._loop.time() + self._limits.catch_up_s
+            self.waiting.append((self.revision, self.compacted, deadline_s, done))
+            self._loop.call_soon(self.check)
+
+        self._synchronizing += 1
+        self._batcher.add(Request(MACHINE.encode(Status()), 1, None, on_status), read_only=True)
+
+    def check(self) -> None:
+        """Resume the calls that the state has caught up with, and fail those that are overdue."""
+        while self.waiting:
+            revision, compacted, deadline_s, done = self.waiting[0]
+            caught_up = _has(self.state(), revision, compacted)
+            if not caught_up and self._loop.time() < deadline_s:
+                return
+            self.waiting.popleft()
+            self.ready |= caught_up
+            done(None if caught_up else errors.TIMED_OUT)
+
+    def become_ready(self) -> None:
+        """Try to become `ready`, unless an attempt is under way."""
+        if not (self.ready or self._synchronizing or self.waiting):
+            self.synchronize(lambda error: None)
+
+
+def _has(state: State, revision: int, compacted: int) -> bool:
+    return state.revision >= revision and state.history.compacted >= compacted

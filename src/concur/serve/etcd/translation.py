@@ -1,0 +1,176 @@
+"""Translate etcd's requests into commands of the coordination machine, and results back."""
+
+from collections.abc import Iterable, Iterator
+from typing import Any, Literal
+
+from concur.machines.coordination import commands as c
+from concur.machines.coordination.history import LARGE, Event
+from concur.machines.coordination.operations import has_filter
+from concur.machines.coordination.state import State
+from concur.serve.etcd import errors
+from concur.serve.etcd.errors import Code, Error, Rejected
+from concur.serve.etcd.schema import pb
+
+OPERATIONS_TOTAL_MAX = 2048
+"""Comparisons and operations in a transaction, with all that are nested in it."""
+
+REVISIONS_PER_KEY = 4
+"""Revisions that a read of the past undoes in the time that it takes to return one key."""
+
+_SORT_TARGETS: tuple[Literal["key", "version", "create", "mod", "value"], ...]
+_SORT_TARGETS = "key", "version", "create", "mod", "value"
+_DESCEND = 2
+_OPERATORS: tuple[Literal["==", ">", "<", "!="], ...] = "==", ">", "<", "!="
+_TARGETS: tuple[tuple[Literal["version", "create", "mod", "value", "lease"], str], ...] = (
+    ("version", "version"), ("create", "create_revision"), ("mod", "mod_revision"),
+    ("value", "value"), ("lease", "lease"),
+)  # fmt: skip
+
+TRUNCATED = Error(
+    Code.UNKNOWN,
+    "concur: the transaction was executed, but a range in it returns more than 4 MiB; read that "
+    "range outside a transaction, or give it a limit",
+)
+
+
+def to_range(request: Any) -> c.Range:
+    """Return the command for a `RangeRequest`. Like the functions below, it raises Rejected."""
+    if not (0 <= request.sort_order <= _DESCEND and 0 <= request.sort_target < len(_SORT_TARGETS)):
+        raise Rejected(errors.INVALID_SORT)
+    return c.Range(
+        request.key, request.range_end, request.limit, request.revision,
+        _SORT_TARGETS[request.sort_target], request.sort_order == _DESCEND, request.keys_only,
+        request.count_only, request.min_mod_revision, request.max_mod_revision,
+        request.min_create_revision, request.max_create_revision,
+    )  # fmt: skip
+
+
+def to_put(request: Any) -> c.Put:
+    key, value, lease = request.key, request.value, request.lease
+    if request.ignore_value:
+        if value and key:  # a missing key is reported first
+            raise Rejected(errors.VALUE_PROVIDED)
+        value = None
+    if request.ignore_lease:
+        if lease and key:
+            raise Rejected(errors.LEASE_PROVIDED)
+        lease = None
+    return c.Put(key, value, lease, request.prev_kv)
+
+
+def to_delete(request: Any) -> c.Delete:
+    return c.Delete(request.key, request.range_end, request.prev_kv)
+
+
+def to_txn(request: Any, budget: Iterator[int] | None = None) -> c.Txn:
+    budget = iter(range(OPERATIONS_TOTAL_MAX)) if budget is None else budget
+
+    def counted(requests: Iterable[Any]) -> Iterator[Any]:
+        for each in requests:
+            if next(budget, None) is None:
+                raise Rejected(errors.of_machine(c.TOO_MANY_OPERATIONS))
+            yield each
+
+    return c.Txn(
+        tuple(map(_to_compare, counted(request.compare))),
+        tuple([_to_operation(each, budget) for each in counted(request.success)]),
+        tuple([_to_operation(each, budget) for each in counted(request.failure)]),
+    )
+
+
+def _to_compare(compare: Any) -> c.Compare:
+    if not (0 <= compare.result < len(_OPERATORS) and 0 <= compare.target < len(_TARGETS)):
+        raise errors.invalid("a comparison has an unknown target or result")
+    target, field = _TARGETS[compare.target]
+    operator = _OPERATORS[compare.result]
+    return c.Compare(compare.key, target, operator, getattr(compare, field), compare.range_end)
+
+
+def _to_operation(operation: Any, budget: Iterator[int]) -> c.Operation:
+    match operation.WhichOneof("kind"):
+        case "request_range":
+            return to_range(operation.request_range)
+        case "request_put":
+            return to_put(operation.request_put)
+        case "request_delete_range":
+            return to_delete(operation.request_delete_range)
+        case "request_txn":
+            return to_txn(operation.request_txn, budget)
+    raise Rejected(errors.of_machine(c.KEY_NOT_FOUND))  # as etcd answers an empty operation
+
+
+def keys_visited(state: State, operation: c.Operation | c.Compare) -> int:
+    """Estimate the keys and revisions that executing `operation` on `state` visits."""
+    if type(operation) is c.Txn:
+        parts = operation.compares, operation.then, operation.otherwise
+        compares, *branches = [sum([keys_visited(state, each) for each in part]) for part in parts]
+        return max(1, compares + max(branches))
+    if not isinstance(operation, c.Range | c.Delete | c.Compare):
+        return 1
+    low, high = operation.key, c.upper_bound(operation.key, operation.end)
+    count = max(1, state.count(low, high)) if operation.end else 1
+    if isinstance(operation, c.Delete):
+        return count if operation.previous else min(count, LARGE)
+    if isinstance(operation, c.Range):
+        if operation.count_only:
+            count = 1
+        elif operation.limit > 0 and operation.sort == "key" and not has_filter(operation):
+            count = min(count, operation.limit)
+        if operation.revision >= max(1, state.history.compacted):
+            count += max(0, state.revision - operation.revision) // REVISIONS_PER_KEY
+    return count
+
+
+def fill(response: Any, command: c.Operation, result: Any) -> None:
+    """Write `result` into the `response` for `command`. Raises Rejected if a range was cut."""
+    if type(command) is c.Put:
+        revision, previous = result if command.previous else (result, None)
+        if previous:
+            response.prev_kv.CopyFrom(pb.KeyValue(**_fields(previous)))
+    elif type(command) is c.Range:
+        revision, items, response.count, response.more = result
+        if is_truncated(command, result):
+            raise Rejected(TRUNCATED)
+        add_items(response.kvs, items)
+    elif type(command) is c.Delete:
+        revision, response.deleted, items = result
+        add_items(response.prev_kvs, items)
+    else:
+        assert type(command) is c.Txn
+        revision, response.succeeded, results = result
+        branch = command.then if response.succeeded else command.otherwise
+        for operation, each in zip(branch, results, strict=True):
+            fill(getattr(response.responses.add(), _RESPONSES[type(operation)]), operation, each)
+    response.header.revision = revision
+
+
+_RESPONSES = {
+    c.Range: "response_range", c.Put: "response_put", c.Delete: "response_delete_range",
+    c.Txn: "response_txn",
+}  # fmt: skip
+
+
+def is_truncated(command: c.Range, result: Any) -> bool:
+    """Return whether the size of `result`, and not the command's limit, ended the range."""
+    return bool(result[3]) and len(result[1]) != command.limit
+
+
+def add_items(field: Any, items: Iterable[c.Item]) -> None:
+    """Append `items` to a repeated field of `KeyValue`."""
+    for item in items:
+        field.add(**_fields(item))
+
+
+def add_events(field: Any, events: Iterable[Event], with_previous: bool) -> None:
+    """Append `events` to a repeated field of `Event`."""
+    for item, previous in events:
+        before = _fields(previous) if previous and with_previous else None
+        field.add(type=0 if item[4] else 1, kv=_fields(item), prev_kv=before)
+
+
+def _fields(item: c.Item) -> dict[str, Any]:
+    key, value, created, modified, version, lease = item
+    return {
+        "key": key, "value": value, "create_revision": created, "mod_revision": modified,
+        "version": version, "lease": lease,
+    }  # fmt: skip
