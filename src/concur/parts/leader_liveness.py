@@ -12,11 +12,22 @@ from abc import abstractmethod
 from typing import TypeVar
 
 from concur.effects import Timer
+from concur.messages import Message
 from concur.node import on, seconds
 from concur.parts.parameters import HeartbeatProtocol
 from concur.parts.reads import QuorumReads
 
 H = TypeVar("H", bound=HeartbeatProtocol)
+
+
+class AnnounceCommit(Message, frozen=True):
+    """Send the commit index to the followers `to` now, and not only with the next heartbeat.
+
+    Handling it is optional. A leader accepts it only from its own address, that is, from its own
+    process. It must not begin a round or touch a timer, because protocols count rounds as time.
+    """
+
+    to: tuple[str, ...]
 
 
 class LeaderLiveness(QuorumReads[H]):

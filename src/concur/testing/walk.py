@@ -19,6 +19,7 @@ from concur.histories.declared import check_declared, needs_registers
 from concur.machines import Machine, machine
 from concur.messages import Command, encode
 from concur.node import SECOND
+from concur.parts.leader_liveness import AnnounceCommit
 from concur.parts.membership import order_body
 from concur.parts.switching import SwitchOrder
 from concur.parts.transfer import TakeSnapshot
@@ -41,6 +42,8 @@ SPARES = 2
 RESTORE_ATTEMPTS = 3
 SNAPSHOT_CHANCE = 1 / 200
 """The probability, before each choice, of asking a replica for a snapshot."""
+ANNOUNCE_CHANCE = 1 / 100
+"""The probability, before each choice, of asking a replica to announce its commit index."""
 VOTERS_MIN = 3
 """Membership changes keep at least this many voters, unless the cluster began with fewer."""
 
@@ -117,6 +120,7 @@ class Walk:
         self.tags = protocol.tags
         self.rng = self.dice = Stream(seed, "walk")  # `dice` is the released name
         self._snapshots = Stream(seed, "snapshots")  # separate, so that other draws are unaffected
+        self._announcements = Stream(seed, "announcements")
         self.history = History(machine_name)
         self.down: dict[str, bool] = {}
         names = self.cluster.clients
@@ -146,7 +150,9 @@ class Walk:
         cluster.start()
         for _ in range(steps):
             if self._snapshots.chance(SNAPSHOT_CHANCE):
-                self._take_snapshot()
+                self._tell_replica(self._snapshots, TakeSnapshot())
+            if self._announcements.chance(ANNOUNCE_CHANCE):
+                self._tell_replica(self._announcements, AnnounceCommit(cluster.config.universe))
             draw = rng.below(1000)
             if len(cluster.in_flight) > OUTSTANDING_MAX:
                 draw %= 600
@@ -232,11 +238,11 @@ class Walk:
         self.down[host] = wiped
         cluster.crash(host, wiped=wiped)
 
-    def _take_snapshot(self) -> None:
-        """Ask a random replica for a snapshot, as a server does on an operator's request."""
-        slot = self.cluster.slots[self._snapshots.choice(self.cluster.config.universe)]
-        if slot.node is not None and slot.node.has_handler(TakeSnapshot):
-            self.cluster.step(slot, Deliver(slot.id, TakeSnapshot()))
+    def _tell_replica(self, rng: Stream, message: TakeSnapshot | AnnounceCommit) -> None:
+        """Give a random replica a message from its own process, as a server does."""
+        slot = self.cluster.slots[rng.choice(self.cluster.config.universe)]
+        if slot.node is not None and slot.node.has_handler(type(message)):
+            self.cluster.step(slot, Deliver(slot.id, message))
 
     def _restart(self) -> None:
         if self.down:

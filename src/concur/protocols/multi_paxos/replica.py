@@ -20,7 +20,7 @@ from concur.node import durable, invariant, on, seconds
 from concur.parts.client import NotLeader
 from concur.parts.execution import SlicedExecution
 from concur.parts.incarnations import Incarnations
-from concur.parts.leader_liveness import LeaderLiveness
+from concur.parts.leader_liveness import AnnounceCommit, LeaderLiveness
 from concur.parts.membership import ClaimLeadership
 from concur.parts.pre_vote import PreCandidate, PreVoter
 from concur.parts.recovery import Recoverable, StoredLog
@@ -639,6 +639,17 @@ class Replica(
 
     def send_round(self) -> None:
         self.broadcast(self.others, Heartbeat(self.ballot, self.committed, self.round))
+
+    @on(AnnounceCommit)
+    def handle_announce_commit(self, source: str, m: AnnounceCommit) -> None:
+        """Repeat the current round's heartbeat, with the commit index as it is now.
+
+        An acknowledgement of the copy confirms only reads that arrived before the round began, and
+        so before the copy was sent. Later reads wait for the next round, and there are no leases.
+        """
+        if source == self.id and self.phase == LEADING:
+            to = tuple([peer for peer in self.others if peer in m.to])
+            self.broadcast(to, Heartbeat(self.ballot, self.committed, self.round))
 
     @on(Heartbeat)
     def handle_heartbeat(self, source: str, m: Heartbeat) -> None:

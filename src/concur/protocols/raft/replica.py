@@ -24,7 +24,7 @@ from concur.messages import Command, Count, decode, encode, size
 from concur.node import durable, invariant, on, seconds
 from concur.parts.client import NotLeader
 from concur.parts.execution import SlicedExecution
-from concur.parts.leader_liveness import LeaderLiveness
+from concur.parts.leader_liveness import AnnounceCommit, LeaderLiveness
 from concur.parts.membership import (
     ChangeMembers,
     Done,
@@ -909,6 +909,23 @@ class Replica(
             last = AppendEntries(self.term, at, self.term_at(at), (), self.committed, self.round)
         self.send(server_of(p.name), last)
         return last
+
+    @on(AnnounceCommit)
+    def handle_announce_commit(self, source: str, m: AnnounceCommit) -> None:
+        """Send an empty AppendEntries that belongs to no round, for its commit index.
+
+        The response has round 0, like that to an entry. So it confirms no read, extends no lease,
+        and counts neither for CheckQuorum nor for loss detection. The follower restarts its quiet
+        period, which can only end later than a lease assumes.
+        """
+        if source != self.id or self.role != LEADER:
+            return
+        for p in self.progress:
+            if p.state == REPLICATE and (server := server_of(p.name)) in m.to:
+                at = max(p.floor, self.log.base.index)
+                self.send(
+                    server, AppendEntries(self.term, at, self.term_at(at), (), self.committed, 0)
+                )
 
     def on_quorum_lost(self) -> None:
         self.become_follower(self.term)

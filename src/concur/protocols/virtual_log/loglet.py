@@ -32,6 +32,7 @@ from concur.messages import COUNT_MAX, NOOP, Command, Count, Message
 from concur.node import Config, Node, durable, on, seconds
 from concur.parts.batching import Batching
 from concur.parts.client import NotLeader, Overloaded, Read, Reply, Request
+from concur.parts.leader_liveness import AnnounceCommit
 from concur.parts.membership import ChangeMembers, ClaimLeadership, TransferLeadership
 from concur.parts.parameters import HeartbeatProtocol
 from concur.parts.reads import QuorumReads
@@ -63,8 +64,9 @@ TAIL_FOUND = "tail_found"
 
 TO_CLIENTS = frozenset((Reply, NotLeader, Overloaded, Pong))
 NOT_FROM_PEERS = frozenset(
-    (Request, Read, Ping, TakeSnapshot, ChangeMembers, TransferLeadership, ClaimLeadership)
-)
+    (Request, Read, Ping, TakeSnapshot, AnnounceCommit, ChangeMembers, TransferLeadership,
+     ClaimLeadership)
+)  # fmt: skip
 
 
 class Envelope(Message, frozen=True):

@@ -20,6 +20,7 @@ from concur.node import durable, invariant, on, seconds
 from concur.ordering import EXECUTED
 from concur.parts.batching import Batching
 from concur.parts.client import NotLeader, Read, Request
+from concur.parts.leader_liveness import AnnounceCommit
 from concur.parts.membership import ChangeMembers, Done, Refused, TransferLeadership, from_operators
 from concur.parts.reads import QuorumReads
 from concur.parts.recovery import Recoverable, StoredLog
@@ -340,6 +341,12 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
         if loglet is not None and source in loglet.config.members and source not in loglet.forced:
             self.observe(USES_LEVEL, ANNOUNCED)
             loglet.force(source)
+
+    @on(AnnounceCommit)
+    def handle_announce_commit(self, source: str, m: AnnounceCommit) -> None:
+        loglet = self.serving
+        if loglet is not None and loglet.has_handler(AnnounceCommit):
+            loglet._handle(source, m)
 
     @on(Timer("abandon"))
     def on_abandon_timeout(self) -> None:

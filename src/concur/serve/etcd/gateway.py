@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING, Any
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.machines import Refused
+from concur.machines.coordination import State
 from concur.machines.coordination.machine import KeepsStore
 from concur.serve.etcd import errors
+from concur.serve.etcd.announcements import Announcements
 from concur.serve.etcd.api import Method
 from concur.serve.etcd.batching import MACHINE, Batcher, Request
 from concur.serve.etcd.calls import Call, Connection
@@ -40,9 +42,12 @@ class Gateway:
         self.server, self.urls, self.limits = server, urls, limits
         self.loop = asyncio.get_running_loop()
         self.batcher = Batcher(server.upgrades.submitter(), limits)
-        self.replica = LocalReplica(
-            lambda: machine.store_of(server.replica.machine_state), self.batcher, limits
-        )
+
+        def state() -> State:
+            return machine.store_of(server.replica.machine_state)
+
+        self.announcements = Announcements(server, state)
+        self.replica = LocalReplica(state, self.batcher, limits, self.announcements.subscribe)
         self.slicer = Slicer(self._on_failed_job)
         self.watches = WatchHub(self)
         self.connections: dict[Connection, None] = {}
@@ -61,6 +66,7 @@ class Gateway:
     def stop(self) -> None:
         self._timer.cancel()
         self.slicer.stop()
+        self.announcements.stop()
 
     # --- calls ------------------------------------------------------------------------------------
 
@@ -199,6 +205,7 @@ class Gateway:
 
     def on_progress(self) -> None:
         """Resume what waits for the replica, after the turn in which it may have executed."""
+        self.announcements.on_progress()
         self.watches.wake()
         if self.replica.waiting:
             self.loop.call_soon(self.replica.check)

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, cast
 
 from concur.machines.coordination.machine import KeepsStore
 from concur.serve.etcd import errors
+from concur.serve.etcd.announcements import SUBSCRIBE
 from concur.serve.etcd.gateway import Gateway
 from concur.serve.etcd.grpc import GrpcConnection
 from concur.serve.etcd.http import HttpConnection
@@ -60,6 +61,12 @@ class EtcdServer(ClientUrls):
     def serves(self) -> bool:
         """Whether `listen` has succeeded."""
         return self._listener is not None
+
+    def receive(self, source: str, data: bytes) -> None:
+        if data != SUBSCRIBE:
+            super().receive(source, data)
+        elif self.serves:
+            self.gateway.announcements.on_subscribe(source)
 
     def on_progress(self) -> None:
         if self._listener is not None:

@@ -23,13 +23,21 @@ Done = Callable[[Error | None], None]
 class LocalReplica:
     """Reads the local state, and waits for it to catch up."""
 
-    def __init__(self, state: Callable[[], State], batcher: Batcher, limits: Limits) -> None:
+    def __init__(
+        self,
+        state: Callable[[], State],
+        batcher: Batcher,
+        limits: Limits,
+        hurry: Callable[[], None],
+    ) -> None:
         self.state = state
         """Returns the state. Between the host's turns, all of it is durable."""
         self.revision = self.compacted = 0
         """The highest that a result has shown."""
         self.ready = False
         """Whether the state has caught up since the node started. A wiped one is empty at first."""
+        self.hurry = hurry
+        """Asks the leader to report its commits at once, for the next seconds."""
         self._batcher, self._limits = batcher, limits
         self._loop = asyncio.get_running_loop()
         self._synchronizing = 0
@@ -63,6 +71,7 @@ class LocalReplica:
             revision, compacted, deadline_s, done = self.waiting[0]
             caught_up = _has(self.state(), revision, compacted)
             if not caught_up and self._loop.time() < deadline_s:
+                self.hurry()
                 return
             self.waiting.popleft()
             self.ready |= caught_up

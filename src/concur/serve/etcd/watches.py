@@ -145,6 +145,8 @@ class WatchHub:
                     self._handle(*self._requests.popleft())
                 for _ in range(min(STEP, len(self._behind))):
                     yield from self._catch_up(self._behind.popleft())
+                if self.count:
+                    replica.hurry()
                 yield from self._report_progress()
                 lags = self._cursor <= replica.state().revision
                 if not (lags or self._requests or self._behind or self._closed):
