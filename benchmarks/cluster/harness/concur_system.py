@@ -6,6 +6,7 @@ measured and killed.
 
 import json
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -15,13 +16,15 @@ from concur.protocols import protocol
 from concur.serve import local
 from concur.serve.config import NodeConfig
 from concur.serve.load.resp import RespWire
+from concur.serve.load.wire import Wire
 from concur.serve.net.addresses import split_address
 
 
 class ConcurSystem(System):
     """A cluster of the named protocol, with the settings of `concur up` and the `redis` machine."""
 
-    wire = RespWire
+    wire: Callable[[], Wire] = RespWire
+    module = "concur.cli"
     configs: list[NodeConfig]
 
     def __init__(self, folder: Path, name: str, **parameters: str) -> None:
@@ -46,7 +49,7 @@ class ConcurSystem(System):
     def spawn(self, index: int) -> Process:
         folder = self.folder / self.configs[index].node
         command = [
-            sys.executable, "-m", "concur.cli", "serve", "--config", str(folder / "node.toml"),
+            sys.executable, "-m", self.module, "serve", "--config", str(folder / "node.toml"),
         ]  # fmt: skip
         return Process(f"{self.name} {self.configs[index].node}", command, folder / "log")
 
@@ -76,6 +79,9 @@ class ConcurSystem(System):
             leader = status["leader"] if self.replicas > 1 else status["node"]
             if leader in names:
                 found = names.index(leader)
-                if send_raw(self.endpoints[found], b"GET -\r\nQUIT\r\n").startswith(b"$"):
+                if self.serves_read(found):
                     return found
         return None
+
+    def serves_read(self, index: int) -> bool:
+        return send_raw(self.endpoints[index], b"GET -\r\nQUIT\r\n").startswith(b"$")
