@@ -1,5 +1,8 @@
 """Packages load their public names on first use, and released attribute paths still resolve."""
 
+import functools
+import importlib
+import inspect
 import pydoc
 import subprocess
 import sys
@@ -80,6 +83,29 @@ def test_a_patch_in_the_defining_module_shows_in_the_package_until_it_ends():
     with mock.patch("concur.protocols.raft.Raft") as patched:
         assert concur.Raft is patched
     assert concur.Raft is original
+
+
+def test_a_patch_of_a_function_named_like_its_module_leaves_no_trace():
+    module = importlib.import_module("concur.verify.verify")
+    original, names = concur.verify.verify, set(vars(module))
+    for patch in (mock.Mock(), functools.wraps(original)(lambda: None), print):
+        with mock.patch.object(module, "verify", patch):
+            assert concur.verify.verify is patch
+    assert set(vars(module)) == names
+    assert "protocol" in inspect.signature(concur.verify.verify).parameters
+
+
+def test_a_name_that_was_used_still_resolves_in_a_finalizer_at_exit():
+    code = """
+import concur, os
+
+class Resource:
+    def __del__(self, write=os.write):
+        write(1, concur.BadInput.__name__.encode())
+
+resource, _ = Resource(), concur.BadInput
+"""
+    assert subprocess.check_output([sys.executable, "-c", code]) == b"BadInput"
 
 
 def test_the_package_imports_from_a_zip_file(tmp_path):

@@ -20,6 +20,7 @@ class LazyPackage(ModuleType):
     """A package that imports an exported name, or a submodule, when it is first accessed."""
 
     _homes: dict[str, str]
+    _loaded: dict[str, ModuleType]
 
     def __getattr__(self, name: str) -> Any:
         submodule = f"{self.__name__}.{name}"
@@ -30,19 +31,23 @@ class LazyPackage(ModuleType):
                 return import_module(submodule)
             except ImportError as error:  # a missing extra must not break `hasattr`
                 raise AttributeError(f"{submodule}: {error}") from error
-        home = import_module(self._homes[name])
-        # The value is not cached, so that patching it in its own module works, and ends.
-        value = import_module(submodule) if home is self else getattr(home, name)
-        if home.__name__ == submodule and vars(value) is not vars(home):
-            # The function hides its module. Sharing the namespace keeps `campaign.Run` working.
-            vars(home).update(vars(value))
-            value.__dict__ = vars(home)  # type: ignore[misc]
-        return value
+        # Cache the module, because `import` fails in a finalizer at exit. Do not cache the value,
+        # so that patching it in its own module works, and ends.
+        if name not in self._loaded:
+            home = import_module(self._homes[name])
+            self._loaded[name] = import_module(submodule) if home is self else home
+        loaded = self._loaded[name]
+        return loaded if self._homes[name] == self.__name__ else getattr(loaded, name)
 
     def __setattr__(self, name: str, value: Any) -> None:
         """Keep `import` from replacing an exported function with the submodule of its name."""
         if not (name in self._homes and isinstance(value, ModuleType)):
             super().__setattr__(name, value)
+        elif value.__name__ == self._homes[name] == f"{self.__name__}.{name}":
+            # The function hides its module. Sharing the namespace keeps `campaign.Run` working.
+            function = getattr(value, name)
+            vars(value).update(vars(function))
+            function.__dict__ = vars(value)
 
     def __dir__(self) -> list[str]:
         return [*self.__all__, *(["__version__"] if self.__name__ == "concur" else [])]
@@ -59,6 +64,7 @@ def export_lazily(name: str) -> None:
     imports = [line for line in stub.body if isinstance(line, ast.ImportFrom)]
     vars(package).update(
         _homes={alias.name: line.module for line in imports for alias in line.names},
+        _loaded={},
         __all__=sorted(alias.name for line in imports for alias in line.names if alias.asname),
     )
     package.__class__ = LazyPackage
