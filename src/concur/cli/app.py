@@ -51,7 +51,7 @@ MODULES = {
     "inspect": "concur.cli.cluster.inspect",
     "bench": "concur.cli.cluster.bench",
     "admin": "concur.cli.cluster.admin",
-    **_each("admin", "add move remove leader members snapshot", "concur.cli.cluster.admin"),
+    **_each("admin", "add move remove leader members snapshot limits", "concur.cli.cluster.admin"),
     "admin switch": "concur.cli.cluster.switch",
     "admin backup": "concur.cli.cluster.backup",
     "honu": "concur.cli.honu.commands",

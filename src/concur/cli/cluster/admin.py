@@ -1,6 +1,4 @@
-"""`concur admin`: take snapshots, transfer leadership and change the members of a running
-cluster.
-"""
+"""`concur admin`: take snapshots, and change the leader, members and limits of a cluster."""
 
 from typing import Annotated, Any
 from urllib.parse import quote, urlencode
@@ -12,7 +10,7 @@ from concur.cli.cluster import endpoints
 from concur.cli.cluster.endpoints import NODES
 from concur.cli.options import Json
 from concur.cli.terminal import err, out, print_json
-from concur.errors import BadInput
+from concur.errors import BadInput, whole
 
 EXAMPLES = """Examples:
 
@@ -71,6 +69,16 @@ concur admin remove db2 --dir db1.toml
 
 {EXIT_STATUS} It is safe to repeat the command."""
 
+LIMITS_EXAMPLES = f"""Examples:
+
+concur admin limits --dir ./data      # print them
+
+concur admin limits --history-revisions 200000 --history-mib 256 --dir ./data
+
+{EXIT_STATUS} It is safe to repeat the command."""
+
+MIB = 1 << 20
+LIMIT_MAX = 10**12
 BAD_INPUT = (400, 401, 404, 421, 501)
 UNDECIDED = 504
 
@@ -179,6 +187,43 @@ def remove(
     nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
     row = post_to_any(nodes, "/remove?" + urlencode({"node": name}))
     return _report([row], json, lambda row: f"{name} is removed")
+
+
+def limits(
+    addresses: endpoints.Addresses = None,
+    history_revisions: Annotated[
+        int | None, typer.Option(help="Compact the history beyond this many revisions.")
+    ] = None,
+    history_mib: Annotated[
+        int | None, typer.Option(help="Compact the history beyond this size.")
+    ] = None,
+    store_mib: Annotated[
+        int | None, typer.Option(help="Refuse writes that grow keys and values beyond this size.")
+    ] = None,
+    directory: endpoints.Directory = None,
+    token_file: endpoints.TokenFile = None,
+    authority: endpoints.Authority = None,
+    json: Json = False,
+) -> int:
+    """Print or change the limits of the coordination machine's store, for the whole cluster."""
+    query = {}
+    for option, value, name, unit in (
+        ("--history-revisions", history_revisions, "history_revisions", 1),
+        ("--history-mib", history_mib, "history_bytes", MIB),
+        ("--store-mib", store_mib, "store_bytes", MIB),
+    ):
+        if value is not None:
+            whole(option, value, 1, LIMIT_MAX)
+            query[name] = value * unit
+
+    def describe(row: dict[str, Any]) -> str:
+        return (
+            f"the history keeps {row['history_revisions']:,} revisions or "
+            f"{row['history_bytes'] / MIB:,g} MiB, and the store {row['store_bytes'] / MIB:,g} MiB"
+        )
+
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
+    return _report([post_to_any(nodes, f"/limits?{urlencode(query)}")], json, describe)
 
 
 def post_to_any(nodes: list[endpoints.Endpoint], target: str) -> dict[str, Any]:

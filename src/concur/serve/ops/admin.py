@@ -14,6 +14,7 @@
 | `POST /add?node=d&address=db4:7101` | add a node; 200 once it votes, if it is running |
 | `POST /move?node=d&address=db5:7101` | change its address; 200 once a majority stores it |
 | `POST /remove?node=d` | remove a node for good; 200 once it is out |
+| `POST /limits?store_bytes=1048576` | change limits of the coordination store; 200 with all three |
 
 **Authorisation.** A `POST` needs the header `Authorization: Bearer TOKEN` even on loopback, which
 every local program and web page can reach. Beyond loopback, `/metrics` and `/status` need it too.
@@ -36,7 +37,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from concur._internal.loggers import get_logger
 from concur._internal.output import AtomicFile
 from concur.effects import Definite, Ok
-from concur.errors import BadInput, DefiniteError, IndefiniteError
+from concur.errors import BadInput, CommandRefused, DefiniteError, IndefiniteError
 from concur.parts.membership import ChangeMembers, Order, TransferLeadership
 from concur.parts.transfer import Snapshots, TakeSnapshot
 from concur.serve.backup.capture import open_backup
@@ -97,6 +98,7 @@ class Admin:
             "/add": ("POST", True, self.add),
             "/move": ("POST", True, self.move),
             "/remove": ("POST", True, self.remove),
+            "/limits": ("POST", True, self.limits),
         }
 
     # --- start and stop ---------------------------------------------------------------------------
@@ -288,6 +290,19 @@ class Admin:
 
     async def remove(self, request: Request) -> Response:
         return await self._change(request, self.server.changes.remove, "node")
+
+    async def limits(self, request: Request) -> Response:
+        from concur.serve.ops import store_limits  # other nodes need not load that machine
+
+        try:
+            limits = await store_limits.configure(self.server, request.query)
+        except BadInput as error:
+            return Response.error(501 if isinstance(error, Unsupported) else 400, str(error))
+        except CommandRefused as error:
+            return Response.json(409, {"outcome": "definite", "error": str(error)})
+        except IndefiniteError as error:
+            return _indefinite(str(error))
+        return Response.json(200, {"outcome": "ok", **limits})
 
     async def _change(
         self, request: Request, change: Callable[..., Awaitable[None]], *arguments: str

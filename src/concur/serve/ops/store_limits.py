@@ -1,0 +1,32 @@
+"""Read and change the limits of a cluster's coordination store."""
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from concur.errors import BadInput
+from concur.machines.coordination.commands import INT_MAX, Configure
+from concur.machines.coordination.machine import KeepsStore
+from concur.serve.maintenance import OwnNode
+from concur.serve.members.changes import Unsupported
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+NAMES = Configure.__struct_fields__
+
+
+async def configure(server: "Server", query: Mapping[str, str]) -> dict[str, int]:
+    """Set the limits that `query` names, and return all of them.
+
+    Raises BadInput, Unsupported, CommandRefused or IndefiniteError.
+    """
+    batch = server.upgrades.machine
+    if not isinstance(batch.inner, KeepsStore):
+        raise Unsupported(f"the machine is {batch.inner.name}, expected coordination")
+    for name, text in query.items():
+        if name not in NAMES:
+            raise BadInput(f"unknown limit {name[:60]!r}, expected {', '.join(NAMES)}")
+        if not (text.isdecimal() and len(text) < 20 and 0 < int(text) <= INT_MAX):
+            raise BadInput(f"{name}={text[:60]!r}, expected a positive whole number of 63 bits")
+    command = Configure(**{name: int(text) for name, text in query.items()})
+    return dict(zip(NAMES, await OwnNode(server, batch).propose(command), strict=True))
