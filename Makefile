@@ -53,7 +53,7 @@ define smoke
 $(SMOKE)/bin/python -m pip install -qq --disable-pip-version-check $(2)
 $(SMOKE)/bin/python tests/smoke.py run $(3)
 endef
-SMOKE_EXTRAS := [plots,serve,testing]
+SMOKE_EXTRAS := [plots,etcd,testing]
 SMOKE_PINS = $(call pins,$(SMOKE)/bin/python)
 COMPILED := $(if $(filter 1,$(CONCUR_PURE)),,--compiled)
 

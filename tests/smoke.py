@@ -30,10 +30,16 @@ honu put site greeting hello
 honu get site greeting
 """
 EMBED = """
-import concur
-with concur.embed(directory="node") as node:
+import http.client, json, concur
+from concur.serve.local import free_ports
+address = f"127.0.0.1:{free_ports(1)[0]}"
+with concur.embed(directory="node", etcd=address) as node:
     node.dict("config")["mode"] = "fast"
     assert node.dict("config")["mode"] == "fast"
+    etcd = http.client.HTTPConnection(address)
+    etcd.request("POST", "/v3/kv/put", json.dumps({"key": "YQ==", "value": "Yg=="}))
+    assert etcd.getresponse().status == 200
+    assert node.store.get(b"a").value == b"b"
 """
 
 
