@@ -42,7 +42,8 @@ class ClientUrls(Service):
 
     def link_up(self, peer: str) -> None:
         server, name = self.server, self.server.config.node
-        if name in self.urls and peer != name and server.transport.reaches(peer):
+        is_node = peer != name and peer in server.nodes  # a client would not understand the frame
+        if name in self.urls and is_node and server.transport.reaches(peer):
             route = server.config.group + self.route
             server.transport.send(route, name, peer, "", self.urls[name].encode())
             server.transport.flush()
