@@ -123,6 +123,8 @@ class Gateway:
             elif call.open:
                 self._guarded(call, on_result, result)
 
+        if not self.replica.follows:
+            raise Rejected(errors.NO_LEADER)
         if call.stream is not None and self._is_overloaded():
             raise Rejected(errors.TOO_MANY_REQUESTS)
         request = Request(MACHINE.encode(command), keys, call, done)
@@ -215,17 +217,16 @@ class Gateway:
         if self.server.host.failed.done():
             return
         now_s, replica = self.loop.time(), self.replica
+        replica.follows = self.server.config.node in (*self.server.members, *self.server.learners)
+        replica.ready &= replica.follows
         if self.leader():
             replica.become_ready()
             self._led_s = now_s
         self._leaderless = now_s - self._led_s >= self.limits.no_leader_s
-        if self._leaderless:
-            follows = self.server.config.node in (*self.server.members, *self.server.learners)
+        if self._leaderless or not replica.follows:
             for call in list(self.streams):
-                unserved = type(call.stream) is WatchStream and not (replica.ready and follows)
-                if call.requires_leader or unserved:
+                if call.requires_leader or (type(call.stream) is WatchStream and not replica.ready):
                     call.finish(errors.NO_LEADER)
-            replica.ready &= follows
         self.on_progress()
 
     # --- connections ------------------------------------------------------------------------------

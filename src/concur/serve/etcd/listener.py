@@ -108,7 +108,8 @@ class _Undecided(asyncio.Protocol):
         owner.undecided[self._transport] = None
         if len(gateway.connections) + len(owner.undecided) > owner.clients_max:
             gateway.counters["refused_connections"] += 1
-            next(iter(owner.undecided)).abort()  # the one that has been silent for longest
+            del owner.undecided[oldest := next(iter(owner.undecided))]  # silent for longest
+            oldest.abort()
 
     def data_received(self, data: bytes) -> None:
         self._data += data

@@ -34,6 +34,8 @@ class LocalReplica:
         """Returns the state. Between the host's turns, all of it is durable."""
         self.revision = self.compacted = 0
         """The highest that a result has shown."""
+        self.follows = True
+        """Whether the node gets the log. A spare or a removed node does not, and serves no keys."""
         self.ready = False
         """Whether the state has caught up since the node started. A wiped one is empty at first."""
         self.hurry = hurry
@@ -62,6 +64,9 @@ class LocalReplica:
             self.waiting.append((self.revision, self.compacted, deadline_s, done))
             self._loop.call_soon(self.check)
 
+        if not self.follows:
+            done(errors.NO_LEADER)
+            return
         self._synchronizing += 1
         self._batcher.add(Request(MACHINE.encode(Status()), 1, None, on_status), read_only=True)
 
@@ -74,7 +79,7 @@ class LocalReplica:
                 self.hurry()
                 return
             self.waiting.popleft()
-            self.ready |= caught_up
+            self.ready |= caught_up and self.follows
             done(None if caught_up else errors.TIMED_OUT)
 
     def become_ready(self) -> None:
