@@ -42,6 +42,9 @@ SCANNED_MAX = 4096
 LARGE = 4096
 """The most keys that a deletion visits, and the most events of a revision that is not `Large`."""
 
+VISITED_MAX = 16_384
+"""The number of events, selected or not, after which a `PagedChanges` with `progress` stops."""
+
 PAGE_EVENTS = 1024
 """The number of events at which `PagedChanges` stops within a large revision."""
 
@@ -173,7 +176,7 @@ def changes(
         return request.start, (), compacted, *next_key
     bounds = request.bounds
     found: list[Event] = []
-    scanned = size = 0
+    scanned = size = visited = 0
     for events in since(history, start):
         in_pages = paged and isinstance(events, Large)
         low = request.key if isinstance(request, PagedChanges) and not scanned else b""
@@ -187,7 +190,9 @@ def changes(
                 found.append(event)
                 size += weight(item) + weight(event[1])
         scanned += 1
-        if size >= CHANGES_BYTES_MAX or scanned == SCANNED_MAX:
+        if paged and request.progress:
+            visited += len(events.parts if isinstance(events, Large) else events)
+        if size >= CHANGES_BYTES_MAX or scanned == SCANNED_MAX or visited >= VISITED_MAX:
             break
     if size > REVISION_BYTES_MAX:
         return request.start, (), start + scanned, *next_key

@@ -61,6 +61,7 @@ STEP_ITEMS = 512
 """Items or events that one step of `scan` visits."""
 
 _OPERATORS = {"==": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operator.gt}
+_exists = operator.itemgetter(4)  # an item's version
 _INTEGER = re.compile(rb"-?[0-9]{1,19}")
 
 
@@ -336,6 +337,7 @@ class Transaction:
         items: Iterable[Item]
         if request.revision > 0:
             items, count = finish(_past(self.before, request.revision, low, high, reverse))
+            items = filter(_exists, items)
         elif not request.end:
             item = self._get(low)
             items, count = ((item,), 1) if item else ((), 0)
@@ -377,7 +379,7 @@ def scan(state: State, request: Range) -> Generator[None, None, tuple[Iterator[l
         count = state.count(low, high)
     if request.count_only:
         return iter(()), count
-    pages = (list(_filtered_and_sorted(page, request)) for page in _pages(items))
+    pages = (list(_filtered_and_sorted(filter(_exists, page), request)) for page in _pages(items))
     if request.sort == "key":
         return pages, count
     runs = []
@@ -414,7 +416,10 @@ def _filtered_and_sorted(items: Iterable[Item], request: Range) -> Iterable[Item
 def _past(
     state: State, revision: int, low: bytes, high: bytes | None, reverse: bool
 ) -> Generator[None, None, tuple[Iterator[Item], int]]:
-    """Return the items of a key range at `revision`, in key order, and their number, in steps."""
+    """Return the items of a key range at `revision`, in key order, and their number, in steps.
+
+    A key that has changed since also appears with version 0, so that no item is long in coming.
+    """
     if revision > state.revision:
         raise Refused(FUTURE_REVISION)
     if revision < min(state.history.compacted, state.revision):
@@ -437,8 +442,8 @@ def _past(
             restored.append(sorted(run, reverse=reverse))
         yield
     keys = state.walk(low, high, reverse)
-    unchanged = (state.items[key] for key in keys if key not in undone)
-    return heapq.merge(unchanged, *restored, reverse=reverse), count
+    current = ((key, b"", 0, 0, 0, 0) if key in undone else state.items[key] for key in keys)
+    return heapq.merge(current, *restored, reverse=reverse), count
 
 
 def _holds(state: State, compare: Compare) -> bool:

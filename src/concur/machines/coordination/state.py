@@ -59,6 +59,24 @@ class State(msgspec.Struct, frozen=True, array_like=True):
         """Iterate over the events of a revision of the history, as `tombstones.events` does."""
         return tombstones.events(self.tombstones, self.items, revision, spans, by_key)
 
+    def count_events(self, start: int, low: bytes, high: bytes | None) -> int:
+        """Estimate the events from revision `start` on that a read of `[low, high)` visits.
+
+        It looks at the last revision of each chunk, since one of many events closes its chunk.
+        """
+        count, stones = max(0, self.revision + 1 - start), self.tombstones
+        for chunk in reversed(self.history.chunks):
+            if chunk.first + len(chunk.revisions) <= start:
+                break
+            if not isinstance(last := chunk.revisions[-1], history.Large):
+                count += len(last)
+                continue
+            count += len(last.parts)
+            for number in [part for part in last.parts if isinstance(part, int)]:
+                trees = (stones.swept + stones.unswept)[number - stones.first].keys
+                count += sum([tree.count(each, low, high) for each in trees])
+        return count
+
     def contents(self) -> Iterator[Any]:
         """Yield the keys, the leases and the readable events, however they are held."""
         for key in self.walk():

@@ -1,18 +1,20 @@
 """The methods of etcd's API: one function or stream class for each, and their paths."""
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from concur.machines import Refused
+from concur.machines.coordination import State
 from concur.machines.coordination import commands as c
+from concur.machines.digest import entries
 from concur.serve.etcd import errors, translation
 from concur.serve.etcd.batching import MACHINE
 from concur.serve.etcd.calls import Call
 from concur.serve.etcd.errors import Code, Error, Rejected
 from concur.serve.etcd.members import numeric_id
-from concur.serve.etcd.ranges import serve_range
+from concur.serve.etcd.ranges import in_parts, serve_parts, serve_range
 from concur.serve.etcd.schema import pb
 from concur.serve.etcd.watches import WatchStream
 
@@ -34,25 +36,35 @@ def get_range(gateway: "Gateway", call: Call, request: Any) -> None:
     command, replica = translation.to_range(request), gateway.replica
     MACHINE.validate(command)
 
-    def read_locally(error: Error | None = None) -> None:
-        if error is None:
-            gateway.run(call, serve_range(gateway, call, command, replica.state()))
-        else:
-            call.finish(error)
+    job = partial(serve_range, gateway, call, command)
 
     def on_result(result: Any) -> None:
         if translation.is_truncated(command, result):
-            replica.synchronize(read_locally)
+            _run_when_current(gateway, call, job)
         else:
             _reply(gateway, call, pb.RangeResponse, command, result)
 
     keys = translation.keys_visited(replica.state(), command)
     if request.serializable and replica.current() is not None:
-        read_locally()
+        gateway.run(call, job(replica.state()))
     elif keys > gateway.limits.list_keys_max or (command.end and not replica.ready):
-        replica.synchronize(read_locally)
+        _run_when_current(gateway, call, job)
     else:
         gateway.submit(call, command, on_result, keys)
+
+
+def _run_when_current(
+    gateway: "Gateway", call: Call, job: Callable[[State], Iterator[None]]
+) -> None:
+    """Run `job` on the local state, once that has every write that was acknowledged by now."""
+
+    def start(error: Error | None) -> None:
+        if error is None:
+            gateway.run(call, job(gateway.replica.state()))
+        else:
+            call.finish(error)
+
+    gateway.replica.synchronize(start)
 
 
 def put(gateway: "Gateway", call: Call, request: Any) -> None:
@@ -110,22 +122,40 @@ def revoke(gateway: "Gateway", call: Call, request: Any) -> None:
 
 
 def time_to_live(gateway: "Gateway", call: Call, request: Any) -> None:
-    def on_result(result: Any) -> None:
-        revision, left_ms, ttl_ms, keys = result
-        response = pb.LeaseTimeToLiveResponse(
-            ID=request.ID, TTL=left_ms // 1000, grantedTTL=_seconds(ttl_ms), keys=keys
-        )
-        gateway.reply(call, response, revision)
+    """Read the time through the protocol, and the keys, which may be many, locally."""
+    kind = pb.LeaseTimeToLiveResponse
 
-    gateway.submit(call, c.TimeToLive(request.ID, request.keys), on_result)
+    def list_keys(response: Any, state: State) -> Iterator[None]:
+        lease = state.leases.table.get(request.ID)
+        parts = (kind(keys=keys) for keys in in_parts(state.keys_of(lease) if lease else (), len))
+        return serve_parts(gateway, call, response, state.revision, "keys", parts)
+
+    def on_result(result: Any) -> None:
+        revision, left_ms, ttl_ms, _ = result
+        response = kind(ID=request.ID, TTL=left_ms // 1000, grantedTTL=_seconds(ttl_ms))
+        if request.keys and ttl_ms:
+            _run_when_current(gateway, call, partial(list_keys, response))
+        else:
+            gateway.reply(call, response, revision)
+
+    gateway.submit(call, c.TimeToLive(request.ID), on_result)
 
 
 def list_leases(gateway: "Gateway", call: Call, request: Any) -> None:
-    def on_result(result: Any) -> None:
-        response = pb.LeaseLeasesResponse(leases=[{"ID": id} for id in result[1]])
-        gateway.reply(call, response, result[0])
+    """List the leases through the protocol. If they are many, list the local ones, as etcd does."""
+    kind = pb.LeaseLeasesResponse
 
-    gateway.submit(call, c.ListLeases(), on_result)
+    def job(revision: int, ids: Iterable[int]) -> Iterator[None]:
+        parts = (kind(leases=[{"ID": id} for id in some]) for some in in_parts(ids, lambda _: 8))
+        return serve_parts(gateway, call, kind(), revision, "leases", parts)
+
+    def local_job(state: State) -> Iterator[None]:
+        return job(state.revision, (id for id, _ in entries(state.leases.table)))
+
+    if (count := len(gateway.replica.state().leases.table)) > gateway.limits.txn_keys_max:
+        _run_when_current(gateway, call, local_job)
+    else:
+        gateway.submit(call, c.ListLeases(), lambda result: gateway.run(call, job(*result)), count)
 
 
 def _seconds(ttl_ms: int) -> int:
@@ -140,6 +170,10 @@ class KeepAliveStream:
         self._gateway, self._call = gateway, call
         self._responses: deque[Any] = deque()
         self._half_closed = False
+
+    @property
+    def pending(self) -> int:
+        return len(self._responses)
 
     def on_request(self, request: Any) -> None:
         response = pb.LeaseKeepAliveResponse(ID=request.ID)

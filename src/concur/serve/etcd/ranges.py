@@ -2,10 +2,11 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from concur.machines import Refused
 from concur.machines.coordination import Range, State
+from concur.machines.coordination.commands import Item
 from concur.machines.coordination.history import weight
 from concur.machines.coordination.operations import scan
 from concur.serve.etcd import errors
@@ -43,35 +44,51 @@ def in_parts(values: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[
 
 def serve_range(gateway: "Gateway", call: Call, command: Range, state: State) -> Iterator[None]:
     """Answer `call` with the result of `command` on `state`, in steps."""
-    response, parts = pb.RangeResponse(), []
-    size, left = 0, command.limit if command.limit > 0 else None
-    try:
-        pages, response.count = yield from scan(state, command)
+    response = pb.RangeResponse()
+
+    def parts(pages: Iterable[list[Item]]) -> Iterator[Any]:
+        left = command.limit if command.limit > 0 else None
         for page in pages:
             items = list(islice(page, left))
             if command.keys_only:
                 items = [(item[0], b"", *item[2:]) for item in items]
             for some in in_parts(items, weight):
                 add_items((message := pb.RangeResponse()).kvs, some)
-                parts.append(call.codec.part(message, "kvs"))
-                size += len(parts[-1])
-                gateway.building_bytes += len(parts[-1])
-                if size > RESPONSE_BYTES_MAX or gateway.is_full():
-                    call.finish(
-                        TOO_LARGE if size > RESPONSE_BYTES_MAX else errors.TOO_MANY_REQUESTS
-                    )
-                    return
-                yield
+                yield message
             if left is not None and (left := left - len(page)) < 0:
                 response.more = True
-                break
-            yield
-            if not call.open:
                 return
-        gateway.stamp(response, state.revision)
-        call.send(call.codec.join(response, "kvs", parts))
-        call.finish()
+            yield None
+
+    try:
+        pages, response.count = yield from scan(state, command)
     except Refused as refused:
         call.finish(errors.of_machine(str(refused)))
+        return
+    yield from serve_parts(gateway, call, response, state.revision, "kvs", parts(pages))
+
+
+def serve_parts(
+    gateway: "Gateway", call: Call, response: Any, revision: int, field: str, parts: Iterable[Any]
+) -> Iterator[None]:
+    """Answer `call` with `response`, whose repeated `field` is that of all `parts`, in steps.
+
+    A part that is None only ends a step.
+    """
+    encoded, size = [], 0
+    try:
+        for part in parts:
+            if part is not None:
+                encoded.append(call.codec.part(part, field))
+                size += len(encoded[-1])
+                gateway.building_bytes += len(encoded[-1])
+            if size > RESPONSE_BYTES_MAX or gateway.is_full():
+                call.finish(TOO_LARGE if size > RESPONSE_BYTES_MAX else errors.TOO_MANY_REQUESTS)
+            if not call.open:
+                return
+            yield
+        gateway.stamp(response, revision)
+        call.send(call.codec.join(response, field, encoded))
+        call.finish()
     finally:
         gateway.building_bytes -= size

@@ -14,8 +14,8 @@ from concur.serve.etcd.schema import pb
 OPERATIONS_TOTAL_MAX = 2048
 """Comparisons and operations in a transaction, with all that are nested in it."""
 
-REVISIONS_PER_KEY = 4
-"""Revisions that a read of the past undoes in the time that it takes to return one key."""
+EVENTS_PER_KEY = 4
+"""Events that a read of the past undoes in the time that it takes to return one key."""
 
 _SORT_TARGETS: tuple[Literal["key", "version", "create", "mod", "value"], ...]
 _SORT_TARGETS = "key", "version", "create", "mod", "value"
@@ -117,7 +117,7 @@ def keys_visited(state: State, operation: c.Operation | c.Compare) -> int:
         elif operation.limit > 0 and operation.sort == "key" and not has_filter(operation):
             count = min(count, operation.limit)
         if operation.revision >= max(1, state.history.compacted):
-            count += max(0, state.revision - operation.revision) // REVISIONS_PER_KEY
+            count += state.count_events(operation.revision + 1, low, high) // EVENTS_PER_KEY
     return count
 
 
