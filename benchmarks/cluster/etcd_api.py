@@ -30,6 +30,7 @@ from benchmarks.cluster.harness.processes import ClusterError, NotInstalled, cpu
 from benchmarks.cluster.harness.system import System
 from benchmarks.cluster.harness.systems import cluster_parser, run_benchmark
 from benchmarks.common import Table, host_calibration
+from concur.serve.load.drive import Address
 
 PROTOCOLS = ("raft", "multi-paxos", "virtual-log")
 CLIENTS, WATCHERS = (1, 64, 256), 100
@@ -100,13 +101,17 @@ def loads(args: argparse.Namespace, load: EtcdLoad) -> dict[str, Callable[[Syste
     """Return the measurements of one round, by their descriptions."""
     timed = partial(load.run, warmup=f"{args.warmup}s", duration=f"{args.seconds}s")
 
+    def addresses(system: System, spread: bool) -> list[Address]:
+        """Put the leader first, so that it gets the same share of connections in all systems."""
+        return list(dict.fromkeys(system.addresses(spread=False) + system.addresses(spread)))
+
     def puts(clients: int, connections: int, system: System) -> Result:
         return timed(
-            "puts", system.addresses(args.spread), clients=clients, connections=connections
+            "puts", addresses(system, args.spread), clients=clients, connections=connections
         )
 
     def watch(spread: bool, system: System) -> Result:
-        writer, endpoints = joined(system.addresses(spread=False)), system.addresses(spread)
+        writer, endpoints = joined(system.addresses(spread=False)), addresses(system, spread)
         return timed("watch", endpoints, clients=WATCHERS, connections=WATCHERS, writer=writer)
 
     where, found = ("the leader", "all nodes"), dict[str, Callable[[System], Result]]()
