@@ -1,4 +1,7 @@
-"""Translate etcd's requests into commands of the coordination machine, and results back."""
+"""Translate etcd's requests into commands of the coordination machine, and results back.
+
+Requests are checked in etcd's order, so that one with several faults gets the same error.
+"""
 
 from collections.abc import Iterable, Iterator
 from typing import Any, Literal
@@ -33,12 +36,20 @@ TRUNCATED = Error(
 )
 
 
+def _key(request: Any) -> bytes:
+    key: bytes = request.key
+    if not key:
+        raise Rejected(errors.of_machine(c.NO_KEY))
+    return key
+
+
 def to_range(request: Any) -> c.Range:
     """Return the command for a `RangeRequest`. Like the functions below, it raises Rejected."""
+    key = _key(request)
     if not (0 <= request.sort_order <= _DESCEND and 0 <= request.sort_target < len(_SORT_TARGETS)):
         raise Rejected(errors.INVALID_SORT)
     return c.Range(
-        request.key, request.range_end, request.limit, request.revision,
+        key, request.range_end, request.limit, request.revision,
         _SORT_TARGETS[request.sort_target], request.sort_order == _DESCEND, request.keys_only,
         request.count_only, request.min_mod_revision, request.max_mod_revision,
         request.min_create_revision, request.max_create_revision,
@@ -46,23 +57,28 @@ def to_range(request: Any) -> c.Range:
 
 
 def to_put(request: Any) -> c.Put:
-    key, value, lease = request.key, request.value, request.lease
+    key, value, lease = _key(request), request.value, request.lease
     if request.ignore_value:
-        if value and key:  # a missing key is reported first
+        if value:
             raise Rejected(errors.VALUE_PROVIDED)
         value = None
     if request.ignore_lease:
-        if lease and key:
+        if lease:
             raise Rejected(errors.LEASE_PROVIDED)
         lease = None
     return c.Put(key, value, lease, request.prev_kv)
 
 
 def to_delete(request: Any) -> c.Delete:
-    return c.Delete(request.key, request.range_end, request.prev_kv)
+    return c.Delete(_key(request), request.range_end, request.prev_kv)
 
 
-def to_txn(request: Any, budget: Iterator[int] | None = None) -> c.Txn:
+def to_txn(
+    request: Any, budget: Iterator[int] | None = None, length_max: int = c.OPERATIONS_MAX
+) -> c.Txn:
+    left = length_max - max(len(request.compare), len(request.success), len(request.failure))
+    if left < 0:
+        raise Rejected(errors.of_machine(c.TOO_MANY_OPERATIONS))
     budget = iter(range(OPERATIONS_TOTAL_MAX)) if budget is None else budget
 
     def counted(requests: Iterable[Any]) -> Iterator[Any]:
@@ -73,8 +89,8 @@ def to_txn(request: Any, budget: Iterator[int] | None = None) -> c.Txn:
 
     return c.Txn(
         tuple(map(_to_compare, counted(request.compare))),
-        tuple([_to_operation(each, budget) for each in counted(request.success)]),
-        tuple([_to_operation(each, budget) for each in counted(request.failure)]),
+        tuple([_to_operation(each, budget, left) for each in counted(request.success)]),
+        tuple([_to_operation(each, budget, left) for each in counted(request.failure)]),
     )
 
 
@@ -83,10 +99,10 @@ def _to_compare(compare: Any) -> c.Compare:
         raise errors.invalid("a comparison has an unknown target or result")
     target, field = _TARGETS[compare.target]
     operator = _OPERATORS[compare.result]
-    return c.Compare(compare.key, target, operator, getattr(compare, field), compare.range_end)
+    return c.Compare(_key(compare), target, operator, getattr(compare, field), compare.range_end)
 
 
-def _to_operation(operation: Any, budget: Iterator[int]) -> c.Operation:
+def _to_operation(operation: Any, budget: Iterator[int], length_max: int) -> c.Operation:
     match operation.WhichOneof("kind"):
         case "request_range":
             return to_range(operation.request_range)
@@ -95,7 +111,7 @@ def _to_operation(operation: Any, budget: Iterator[int]) -> c.Operation:
         case "request_delete_range":
             return to_delete(operation.request_delete_range)
         case "request_txn":
-            return to_txn(operation.request_txn, budget)
+            return to_txn(operation.request_txn, budget, length_max)
     raise Rejected(errors.of_machine(c.KEY_NOT_FOUND))  # as etcd answers an empty operation
 
 
@@ -140,7 +156,10 @@ def fill(response: Any, command: c.Operation, result: Any) -> None:
         revision, response.succeeded, results = result
         branch = command.then if response.succeeded else command.otherwise
         for operation, each in zip(branch, results, strict=True):
-            fill(getattr(response.responses.add(), _RESPONSES[type(operation)]), operation, each)
+            nested = getattr(response.responses.add(), _RESPONSES[type(operation)])
+            fill(nested, operation, each)
+            if type(operation) is c.Txn:
+                nested.header.Clear()  # etcd leaves it empty
     response.header.revision = revision
 
 

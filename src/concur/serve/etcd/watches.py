@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from concur.serve.etcd.gateway import Gateway
 
 NO_WATCHER = -1
+NEVER = -1
+"""What etcd gives as the revision of the last compaction, if there has been none."""
 NO_PUT, NO_DELETE = 0, 1
 STEP = 64
 """Selections or watchers that one step of the job visits."""
@@ -203,17 +205,19 @@ class WatchHub:
         selection = Selection(
             low, high, NO_PUT not in filters, NO_DELETE not in filters, request.prev_kv, call.codec
         )
-        watcher = Watcher(call, id, selection, request.start_revision or revision + 1, request)
+        start = request.start_revision or revision + 1
+        watcher = Watcher(call, id, selection, max(start, 1), request)
         stream.watchers[id] = watcher
         self.count += 1
         self._tell(call, id, revision, created=True)
-        compacted = max(compacted, self._gateway.replica.state().history.compacted)
-        if request.start_revision and watcher.start < max(compacted, 1):
-            self._cancel(watcher, revision, compact_revision=compacted or -1)
+        compacted = max(compacted, self._gateway.replica.state().history.compacted) or NEVER
+        if request.start_revision and start < compacted:
+            self._cancel(watcher, 0, compact_revision=compacted)
         else:
             self._place(watcher)
 
     def _cancel(self, watcher: Watcher, revision: int, **fields: Any) -> None:
+        """End `watcher`. After a compaction, `revision` is 0: no client may resume from it."""
         if type(stream := watcher.call.stream) is WatchStream:
             self._remove(stream.watchers.pop(watcher.id))
             self._tell(watcher.call, watcher.id, revision, canceled=True, **fields)
@@ -303,7 +307,7 @@ class WatchHub:
         while True:
             end, events, compacted, key = _changes(state, start, bounds, key)
             if compacted and end == start and not events:
-                self._cancel(watcher, state.revision, compact_revision=compacted)
+                self._cancel(watcher, 0, compact_revision=compacted)
                 return
             parts += yield from selection.encode(events)
             start = end
