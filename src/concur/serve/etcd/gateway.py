@@ -180,7 +180,9 @@ class Gateway:
     def leader(self) -> str:
         """Return the leader that keeps this replica current, or "" if there is none.
 
-        In a protocol without a leader, that is this node itself while it reaches a majority.
+        A node that does not reach a majority has none, since some protocols keep a leader's name
+        until another is elected. If no replica leads, as in EPaxos or where leaders are separate
+        servers, it is this node itself: clients look for the leader in the member list.
         """
         server, name = self.server, self.server.config.node
         status = server.replica_status()
@@ -189,9 +191,12 @@ class Gateway:
         reached = [
             each for each in status.members if each == name or server.transport.reaches(each)
         ]
-        if 2 * len(reached) <= len(status.members) and status.leader in (None, name):
+        leader = name if status.leader is None else status.leader
+        if 2 * len(reached) <= len(status.members):
             return ""
-        return name if status.leader is None else status.leader
+        if leader != name and not server.transport.reaches(leader):
+            return ""
+        return name if server.coordinates() else leader
 
     def lacks_space(self) -> bool:
         state = self.replica.state()
