@@ -273,7 +273,10 @@ JSON_METHODS = {path: method for _, paths, method in _METHODS for path in paths.
 
 _INSTEAD = {
     "auth": "clients authenticate with TLS certificates, which [security] configures",
-    "member": "use `concur admin members`",
+    "memberadd": "use `concur admin add`",
+    "memberremove": "use `concur admin remove`",
+    "memberupdate": "use `concur admin move`",
+    "memberpromote": "use `concur admin members`",
     "snapshot": "use `concur admin backup`",
     "moveleader": "use `concur admin leader`",
     "transfer-leadership": "use `concur admin leader`",
@@ -286,5 +289,6 @@ _INSTEAD = {
 
 def unimplemented(path: str) -> Error:
     """Return the error for any other path. It says what to use instead, if there is something."""
-    advice = next((f"; {text}" for word, text in _INSTEAD.items() if word in path.lower()), "")
+    name = path.lower().replace("member/", "member")  # the JSON gateway's paths have a slash there
+    advice = next((f"; {text}" for word, text in _INSTEAD.items() if word in name), "")
     return Error(Code.UNIMPLEMENTED, f"concur: {path[:100]} is not implemented{advice}")
