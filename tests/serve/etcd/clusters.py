@@ -14,6 +14,8 @@ async def etcd_nodes(directory, protocol=None, replicas=3, spares=0):
     cluster = Nodes(directory / "cluster", protocol or Raft(), replicas, "coordination", spares)
     cluster.configs = [
         replace(config, listen=replace(config.listen, etcd="127.0.0.1:0"))
+        if config.node.startswith("r")  # the servers of other roles have no store
+        else config
         for config in cluster.configs
     ]
     try:
