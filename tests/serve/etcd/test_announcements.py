@@ -52,12 +52,19 @@ def test_a_follower_serves_watches_and_lists_without_a_heartbeat(tmp_path, name)
             leader, watching, listing = await ready(cluster)
             leader.replica.params.heartbeat_s, last = NEVER_S, leader.replica.round
             await until(lambda: leader.replica.round > last)
-            reader, writer = await post(watching, "watch", {"create_request": {"key": KEY}})
-            await reader.readuntil(b"created")
+            watches = []
+            for id in (5, 5, 7):  # the first two share their responses
+                request = {"create_request": {"key": KEY, "watch_id": id}}
+                watches.append((id, *await post(watching, "watch", request)))
+                await watches[-1][1].readuntil(b"created")
             for version in range(1, 4):
                 await put(leader)
-                await reader.readuntil(b'"version":"%d"' % version)
-            writer.close()
+                for id, reader, _ in watches:
+                    while b'"version":"%d"' % version not in (line := await reader.readline()):
+                        assert line
+                    assert json.loads(line)["result"]["watch_id"] == str(id)
+            for _, _, writer in watches:
+                writer.close()
             await put(leader)
             done = asyncio.get_running_loop().create_future()
             listing.etcd.gateway.replica.synchronize(done.set_result)

@@ -69,7 +69,10 @@ def _run_when_current(
 
 def put(gateway: "Gateway", call: Call, request: Any) -> None:
     command = translation.to_put(request)
-    gateway.submit(call, command, partial(_reply, gateway, call, pb.PutResponse, command))
+    if command.previous:
+        gateway.submit(call, command, partial(_reply, gateway, call, pb.PutResponse, command))
+    else:
+        gateway.submit(call, command, partial(gateway.reply, call, gateway.put_response))
 
 
 def delete_range(gateway: "Gateway", call: Call, request: Any) -> None:

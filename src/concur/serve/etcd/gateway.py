@@ -19,6 +19,7 @@ from concur.serve.etcd.errors import Error, Rejected
 from concur.serve.etcd.limits import Limits
 from concur.serve.etcd.members import numeric_id
 from concur.serve.etcd.replica import LocalReplica
+from concur.serve.etcd.schema import pb
 from concur.serve.etcd.slices import Slicer
 from concur.serve.etcd.watches import WatchHub, WatchStream
 
@@ -56,6 +57,8 @@ class Gateway:
         self.building_bytes = 0
         """The size of the responses that are being built, and of queued watch requests."""
         self.member_id = numeric_id(server.config.node)
+        self.put_response = pb.PutResponse()
+        """Shared by all puts without `prev_kv`: a reply sets the header, and encodes it at once."""
         self._cluster_id = 0
         self._held_bytes = self._jobs = 0
         self._unflushed: dict[Connection, None] = {}

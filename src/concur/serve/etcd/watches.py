@@ -22,7 +22,7 @@ from concur.serve.etcd import errors
 from concur.serve.etcd.batching import MACHINE
 from concur.serve.etcd.calls import Call, Codec
 from concur.serve.etcd.errors import Rejected
-from concur.serve.etcd.ranges import in_parts
+from concur.serve.etcd.ranges import PART_BYTES, in_parts
 from concur.serve.etcd.schema import pb
 from concur.serve.etcd.translation import add_events
 
@@ -75,6 +75,11 @@ class Watcher:
         self.call, self.id, self.selection, self.start = call, id, selection, start
         self.fragment, self.notify = request.fragment, request.progress_notify
         self.synced, self.idle = False, True
+
+    def send(self, responses: Sequence[Sequence[bytes]]) -> None:
+        self.idle = False
+        for pieces in responses:
+            self.call.send(pieces)
 
 
 class WatchStream:
@@ -287,14 +292,29 @@ class WatchHub:
             high = len(keys) if selection.high is None else bisect_left(keys, selection.high, low)
             if low < high:
                 parts = yield from selection.encode([events[at] for at in sorted(order[low:high])])
-                for watcher in list(group) if parts else ():
-                    if self._is_blocked(watcher):
-                        self._unsync(watcher, start)
-                    else:
-                        self._send(watcher, parts, end - 1)
-                    yield
+                if parts:
+                    yield from self._send_to_group(list(group), parts, start, end)
             elif not number % (STEP * STEP):
                 yield
+
+    def _send_to_group(
+        self, group: list[Watcher], parts: Sequence[bytes], start: int, end: int
+    ) -> Iterator[None]:
+        """Send `parts` to synced watchers. Those of different streams often share a watch ID, and
+        then the whole response.
+        """
+        step = max(1, min(STEP, PART_BYTES // sum(map(len, parts))))
+        shared, responses = None, list[Sequence[bytes]]()
+        for number, watcher in enumerate(group, 1):
+            if self._is_blocked(watcher):
+                self._unsync(watcher, start)
+            else:
+                if shared != (own := (watcher.id, watcher.fragment)):
+                    shared, responses = own, self._responses(watcher, parts, end - 1)
+                watcher.send(responses)
+            if not number % step:
+                yield
+        yield
 
     def _catch_up(self, watcher: Watcher) -> Iterator[None]:
         """Send a watcher that is behind its next events, in whole revisions."""
@@ -315,7 +335,7 @@ class WatchHub:
             if not key:
                 break
         if parts:
-            self._send(watcher, parts, end - 1)
+            watcher.send(self._responses(watcher, parts, end - 1))
         watcher.start = end
         self._place(watcher)
 
@@ -334,16 +354,18 @@ class WatchHub:
         call.when_drained(resume)
         return True
 
-    def _send(self, watcher: Watcher, parts: Sequence[bytes], revision: int) -> None:
-        call, response = watcher.call, pb.WatchResponse(watch_id=watcher.id)
+    def _responses(
+        self, watcher: Watcher, parts: Sequence[bytes], revision: int
+    ) -> list[Sequence[bytes]]:
+        """Return the encoded response that has the events `parts`, or its fragments."""
+        join, response = watcher.call.codec.join, pb.WatchResponse(watch_id=watcher.id)
         self._gateway.stamp(response, revision)
-        watcher.idle = False
+        fragments = []
         if watcher.fragment and sum(map(len, parts)) > self._limits.message_bytes_max:
             response.fragment = True
-            for part in parts[:-1]:
-                call.send(call.codec.join(response, "events", (part,)))
+            fragments = [join(response, "events", (part,)) for part in parts[:-1]]
             response.fragment, parts = False, parts[-1:]
-        call.send(call.codec.join(response, "events", parts))
+        return [*fragments, join(response, "events", parts)]
 
     def _tell(self, call: Call, id: int, revision: int, **fields: Any) -> None:
         response = pb.WatchResponse(watch_id=id, **fields)
