@@ -7,7 +7,6 @@ import pytest
 from concur import BadInput, Simulation
 from concur.comparison.freshness import staleness
 from concur.effects import Definite
-from concur.faults.catalogue import Lasting
 from concur.machines.kv import Cas, Delete, Get, Put
 from concur.messages import digest, encode
 from concur.node import seconds
@@ -239,7 +238,7 @@ def test_all_owners_converge_after_faults_and_no_deleted_key_returns(seed: int) 
     world = run.world_
     world.run(world.now + seconds(5))
     assert (run.violations_, world.violations) == ((), [])
-    sick = {fault.host for fault in run.schedule_.faults if isinstance(fault, Lasting)}
+    sick = {fault.host for fault in run.schedule_.lasting if fault.kind == "deaf"}
     healthy = [id for id in world.config.members if id not in sick]
     nodes = {id: node for id in healthy if (node := world.places[id].node)}
     writes = [op for op in run.history_.operations() if op.f != "get" and op.type != "fail"]
