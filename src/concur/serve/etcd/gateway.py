@@ -62,7 +62,7 @@ class Gateway:
         self._cluster_id = 0
         self._held_bytes = self._jobs = 0
         self._unflushed: dict[Connection, None] = {}
-        self._led_s = self.loop.time()  # when the replica last had a leader
+        self._led_s = self.loop.time()  # when the replica last had a leader, or was no member
         self._leaderless = False
         self._timer = self.loop.call_later(0, self._tick)
 
@@ -230,8 +230,13 @@ class Gateway:
         if self.leader():
             replica.become_ready()
             self._led_s = now_s
+        elif not replica.follows:
+            self._led_s = now_s
         self._leaderless = now_s - self._led_s >= self.limits.no_leader_s
-        if self._leaderless or not replica.follows:
+        if not replica.follows:
+            # The Go client resumes a watch at another node, unless the error is "no leader".
+            self.end_streams(errors.STOPPED)
+        elif self._leaderless:
             for call in list(self.streams):
                 if call.requires_leader or (type(call.stream) is WatchStream and not replica.ready):
                     call.finish(errors.NO_LEADER)
