@@ -141,7 +141,9 @@ class Replica(
     * Rejoining: `send_rejoin`.
     """
 
-    routine_: ClassVar[tuple[str, ...]] = (COMMIT, EXECUTED, "fast_path", "slow_path", "cycle")
+    routine_: ClassVar[tuple[str, ...]] = (
+        COMMIT, EXECUTED, "fast_path", "slow_path", "cycle", "log_cut",
+    )  # fmt: skip
 
     # Persistent state. Proposals never change, so commands are written only once.
     proposals: Map[Id, Proposal] = durable(Map())
