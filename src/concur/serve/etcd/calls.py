@@ -30,6 +30,10 @@ class Codec(Protocol):
 class Stream(Protocol):
     """The server's side of a streaming call."""
 
+    @property
+    def pending(self) -> int:
+        """The requests that are in progress. When none is left, the connection is flushed."""
+
     def on_request(self, request: Any) -> None:
         """Handle a message of the client. Raises Rejected."""
 
@@ -108,7 +112,10 @@ class Connection(asyncio.Protocol, ABC):
     def flush(self) -> None:
         if self.transport.is_closing():
             return
-        self.gateway.account(self, self.write())
+        held_bytes = self.write()
+        if self.paused:  # otherwise it is little, and no callback would report its end
+            held_bytes += self.transport.get_write_buffer_size()
+        self.gateway.account(self, held_bytes)
         if self.draining and not self.paused:
             for call in [call for call in self.draining if not call.backlog_bytes]:
                 self.draining.pop(call)()

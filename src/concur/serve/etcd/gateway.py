@@ -1,6 +1,7 @@
 """The state that all connections of a node's etcd gateway share, and the admission of calls."""
 
 import asyncio
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
@@ -20,7 +21,7 @@ from concur.serve.etcd.limits import Limits
 from concur.serve.etcd.members import numeric_id
 from concur.serve.etcd.replica import LocalReplica
 from concur.serve.etcd.schema import pb
-from concur.serve.etcd.slices import Slicer
+from concur.serve.etcd.slices import SLICE_S, Slicer
 from concur.serve.etcd.watches import WatchHub, WatchStream
 
 if TYPE_CHECKING:
@@ -250,13 +251,21 @@ class Gateway:
         self._unflushed[connection] = None
 
     def _flush(self) -> None:
-        connections, self._unflushed = self._unflushed, {}
+        """Flush connections for one slice. The rest go first in the next iteration of the loop."""
+        connections, self._unflushed = iter(self._unflushed), {}
+        until_s = time.monotonic() + 2 * SLICE_S
         for connection in connections:
             try:
                 connection.flush()
             except Exception:
                 log.exception("an etcd connection failed")
                 connection.transport.abort()
+            if time.monotonic() > until_s:
+                break
+        if rest := dict.fromkeys(connections):
+            if not self._unflushed:
+                self.loop.call_soon(self._flush)
+            self._unflushed = rest | self._unflushed
 
     def is_full(self) -> bool:
         """Return whether requests and responses fill the memory that the gateway may use."""

@@ -52,7 +52,7 @@ class ProtobufCodec:
 class GrpcCall(Call):
     """A call on one HTTP/2 stream."""
 
-    __slots__ = ("_responded", "buffer", "id", "method", "request")
+    __slots__ = ("_responded", "buffer", "half_closed", "id", "method", "request")
     codec = ProtobufCodec()
     connection: "GrpcConnection"
 
@@ -64,7 +64,7 @@ class GrpcCall(Call):
         self.buffer = bytearray()
         self.request: bytes | None = None
         """The message of a unary call, until the client has half-closed the stream."""
-        self._responded = False
+        self._responded = self.half_closed = False
 
     def respond(self) -> None:
         """Send the response's headers. Some clients wait for them before they send on a stream."""
@@ -108,10 +108,15 @@ class GrpcCall(Call):
             super().close()
             del self.connection.calls[self.id]
             self.connection.unparsed_bytes -= len(self.buffer) + len(self.request or b"")
+            self.connection.stalled.pop(self, None)
+            self.buffer, self.request = bytearray(), None
 
     @property
     def backlog_bytes(self) -> int:
-        return self.connection.http.queued_body_size(self.id) if self.open else 0
+        try:
+            return self.connection.http.queued_body_size(self.id) if self.open else 0
+        except ngh2.NGH2Error:  # the stream was reset
+            return 0
 
 
 class GrpcConnection(Connection):
@@ -120,6 +125,8 @@ class GrpcConnection(Connection):
     def __init__(self, gateway: "Gateway", transport: asyncio.Transport) -> None:
         super().__init__(gateway, transport)
         self.calls: dict[int, GrpcCall] = {}
+        self.stalled: dict[GrpcCall, None] = {}
+        """The streaming calls whose next request has to wait."""
         self.unparsed_bytes = 0
         self._closing = False
         self._repair = AuthorityRepair()
@@ -186,9 +193,29 @@ class GrpcConnection(Connection):
         if (call := self.calls.get(id)) is None:
             return
         call.buffer += data
+        call.half_closed |= half_closed
         self.unparsed_bytes += len(data)
+        if call not in self.stalled:
+            self._read(call)
+        elif len(call.buffer) > 2 * self.gateway.limits.message_bytes_max:
+            call.finish(errors.TOO_MANY_REQUESTS)
+
+    def _must_wait(self, call: GrpcCall) -> bool:
+        """Return whether a stream has too many requests in progress, or responses to be read."""
+        limits = self.gateway.limits
+        return call.stream is not None and (
+            call.stream.pending >= limits.stream_requests_max
+            or call.backlog_bytes >= limits.backlog_bytes
+        )
+
+    def _read(self, call: GrpcCall) -> None:
         try:
-            while call.open and (message := self._next_message(call)) is not None:
+            while call.open and call.buffer:
+                if self._must_wait(call):
+                    self.stalled[call] = None
+                    return
+                if (message := self._next_message(call)) is None:
+                    break
                 if call.stream is not None:
                     self.gateway.feed(call, self._parse(call, message))
                 elif call.request is None:
@@ -196,7 +223,7 @@ class GrpcConnection(Connection):
                     self.unparsed_bytes += len(message)
                 else:
                     raise errors.invalid("a second message, but the method is not streaming")
-            if half_closed and call.open:
+            if call.half_closed and call.open:
                 self._on_half_close(call)
         except Rejected as rejected:
             call.finish(rejected.error)
@@ -250,6 +277,9 @@ class GrpcConnection(Connection):
             for event in http.events():  # sending, too, closes streams and the connection
                 if type(event) is ngh2.StreamClosed and event.stream_id in self.calls:
                     self.calls[event.stream_id].close()
+            for call in [call for call in self.stalled if not self._must_wait(call)]:
+                self.stalled.pop(call, None)
+                self._read(call)
             if http.want_write and data:
                 self.flush_soon()
             elif not http.want_read or (self._closing and not (self.calls or self._queued())):

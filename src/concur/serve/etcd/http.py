@@ -102,20 +102,27 @@ class HttpConnection(Connection):
         self._unsent: deque[bytes] = deque()
         self.unsent_bytes = 0
         self._deadline: asyncio.TimerHandle | None = None
-        self._closing = False
+        self._closing = self._half_closed = self._discarding = False
 
     def data_received(self, data: bytes) -> None:
+        if self._discarding:
+            return
         if self._call is not None:
             self._ahead_bytes += len(data)
             if self._ahead_bytes > 2 * self._body_bytes_max:
                 self.transport.abort()
                 return
-        elif self._deadline is None:
-            limit_s = self.gateway.limits.request_s
-            self._deadline = self.gateway.loop.call_later(limit_s, self.transport.abort)
+        else:
+            self._start_deadline()
         self._http.receive_data(data)
         self._read()
         self.flush_soon()
+
+    def eof_received(self) -> bool:
+        """Stay open to answer the requests so far. A watch ends, since its client may be gone."""
+        self._half_closed = True
+        self.flush_soon()
+        return self.transport.can_write_eof() and not self._discarding  # TLS has no half-close
 
     def _read(self) -> None:
         try:
@@ -134,6 +141,7 @@ class HttpConnection(Connection):
                         self.send(h11.InformationalResponse(status_code=100, headers=[]))
                     return
         except h11.RemoteProtocolError as error:
+            error.__traceback__ = None  # h11's frames refer to it, which makes a cycle
             self._refuse(errors.invalid(f"malformed HTTP: {error}"[:200]).error)
 
     def _refuse(self, error: Error) -> None:
@@ -157,6 +165,8 @@ class HttpConnection(Connection):
         method = JSON_METHODS.get(rest) if prefix in ("v3", "v3beta") else None
         if b"origin" in headers:
             call.finish(FROM_BROWSER)
+        elif path in ("/version", "/health") and head.method not in (b"GET", b"HEAD"):
+            call.finish(Error(Code.UNIMPLEMENTED, f"concur: {path} expects GET"))
         elif path == "/version":
             call.answer(200, {"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION})
         elif path == "/health":
@@ -190,6 +200,8 @@ class HttpConnection(Connection):
             return
         if not requests:
             raise errors.invalid("the body is empty, expected a JSON object for each request")
+        if len(requests) > (most := self.gateway.limits.stream_requests_max):
+            raise errors.invalid(f"{len(requests)} JSON objects, expected at most {most}")
         call.streams = True
         if self.gateway.open_stream(call, method):
             for request in requests:
@@ -228,25 +240,43 @@ class HttpConnection(Connection):
                 self.flush_soon()
         elif self._call is not None and not self._call.open:
             self._next_request()
+        elif self._half_closed and self._is_idle():
+            self.transport.close()
         return self.unsent_bytes + len(self._body) + self._ahead_bytes
 
+    def _is_idle(self) -> bool:
+        call = self._call
+        return call is None or (call.stream is not None and not call.stream.pending)
+
     def _next_request(self) -> None:
-        if self._http.their_state is h11.SEND_BODY and self.transport.can_write_eof():
+        unread = self._http.their_state in (h11.SEND_BODY, h11.ERROR) and not self._half_closed
+        if unread and self.transport.can_write_eof():
             # Closing now would reset the connection, and the client would lose the error.
-            self.transport.write_eof()
-            self.transport.set_protocol(_Discard(self))
+            if not self._discarding:
+                self._discarding = True
+                self._start_deadline()
+                self.transport.write_eof()
         elif self._closing or set(self._http.states.values()) != {h11.DONE}:
             self.transport.close()
         else:
             self._http.start_next_cycle()
             self._call = self._head = None
             self._ahead_bytes = len(self._http.trailing_data[0])
+            if self._ahead_bytes:
+                self._start_deadline()
             self._read()
+            if self._half_closed:
+                self.flush_soon()
 
     def shut_down(self) -> None:
         self._closing = True
-        if self._call is None:
+        if self._call is None or self._discarding:
             self.transport.close()
+
+    def _start_deadline(self) -> None:
+        if self._deadline is None:
+            limit_s = self.gateway.limits.request_s
+            self._deadline = self.gateway.loop.call_later(limit_s, self.transport.abort)
 
     def _cancel_deadline(self) -> None:
         if self._deadline is not None:
@@ -259,15 +289,3 @@ class HttpConnection(Connection):
             self._call.close()
             self._call = None
         super().connection_lost(error)
-
-
-class _Discard(asyncio.Protocol):
-    """Drops the rest of a refused request, until the client closes or its time is up."""
-
-    def __init__(self, connection: HttpConnection) -> None:
-        self._connection, gateway = connection, connection.gateway
-        self._timer = gateway.loop.call_later(gateway.limits.request_s, connection.transport.abort)
-
-    def connection_lost(self, error: Exception | None) -> None:
-        self._timer.cancel()
-        self._connection.connection_lost(error)

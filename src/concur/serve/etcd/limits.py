@@ -13,6 +13,10 @@ class Limits(msgspec.Struct, frozen=True):
     """Size of a gRPC request. A JSON request may have half as much again, for base64."""
     streams_max: int = 4096
     """Open calls of one connection."""
+    stream_requests_max: int = 512
+    """Requests of one stream that are in progress. Later ones wait, as they do while the client
+    does not read. The stream ends if those that wait exceed twice `message_bytes_max`.
+    """
     pending_max: int = 20_000
     """Requests of all clients that wait for the cluster."""
     held_bytes_max: int = 1 << 30

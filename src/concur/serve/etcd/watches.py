@@ -3,16 +3,16 @@
 A watcher is *synced* if it has had every event before the hub's cursor. The hub reads each new
 revision once, and encodes its events once for all synced watchers that select the same ones. Any
 other watcher is *behind*: it is new, its client reads slowly, or the revision is a large one. It
-reads the history by itself until it reaches the cursor. A slow client thus costs no memory; if it
-falls behind a compaction, its watcher is canceled, as in etcd.
+reads the history, with those that lack the same events, until it reaches the cursor. A slow client
+thus costs no memory; if it falls behind a compaction, its watcher is canceled, as in etcd.
 
 One job does all of this, and also handles the streams' requests, so that none of them meets a
 revision that only some watchers have had.
 """
 
-from bisect import bisect_left
-from collections import deque
-from collections.abc import Generator, Iterator, Sequence
+from bisect import bisect_left, insort
+from collections import OrderedDict, deque
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from concur.machines.coordination import PagedChanges, State
@@ -35,6 +35,9 @@ NEVER = -1
 NO_PUT, NO_DELETE = 0, 1
 STEP = 64
 """Selections or watchers that one step of the job visits."""
+
+REQUEST_BYTES = 512
+"""The memory that a queued request takes, besides its encoding."""
 
 KEYS_BYTES_MAX = 8 << 10
 """Size of the bounds of one watcher, which the node holds for as long as it lasts."""
@@ -69,17 +72,23 @@ class Selection(NamedTuple):
 class Watcher:
     """One watch of a stream. Unless it is synced, `start` is the first revision that it lacks."""
 
-    __slots__ = ("call", "fragment", "id", "idle", "notify", "selection", "start", "synced")
+    __slots__ = ("fragment", "id", "idle", "notify", "selection", "start", "stream", "synced")
 
-    def __init__(self, call: Call, id: int, selection: Selection, start: int, request: Any) -> None:
-        self.call, self.id, self.selection, self.start = call, id, selection, start
+    def __init__(
+        self, stream: "WatchStream", id: int, selection: Selection, start: int, request: Any
+    ) -> None:
+        self.stream, self.id, self.selection, self.start = stream, id, selection, start
         self.fragment, self.notify = request.fragment, request.progress_notify
         self.synced, self.idle = False, True
 
-    def send(self, responses: Sequence[Sequence[bytes]]) -> None:
-        self.idle = False
+    def send(self, responses: Sequence[Sequence[bytes]], revision: int) -> None:
+        """Send encoded responses, which have its events up to `revision`."""
+        self.stream.sent, self.idle = max(self.stream.sent, revision), False
         for pieces in responses:
-            self.call.send(pieces)
+            self.stream.call.send(pieces)
+
+
+Watchers = dict[Watcher, None]
 
 
 class WatchStream:
@@ -88,8 +97,15 @@ class WatchStream:
     def __init__(self, gateway: "Gateway", call: Call) -> None:
         self.call, self._hub = call, gateway.watches
         self.watchers: dict[int, Watcher] = {}
-        self.blocked: list[Watcher] = []
-        self.next_id = 0
+        self.blocked: Watchers = {}
+        self.requests: deque[tuple[Any, int, int, int]] = deque()
+        self.next_id = self.synced_count = 0
+        self.sent = 0
+        """The highest revision up to which one of its watchers was sent events."""
+
+    @property
+    def pending(self) -> int:
+        return len(self.requests)
 
     def on_request(self, request: Any) -> None:
         self._hub.enqueue(self, request)
@@ -98,44 +114,45 @@ class WatchStream:
         pass
 
     def on_close(self) -> None:
-        self._hub.close(self)
+        self._hub.revisit(self)
 
 
 class WatchHub:
-    """The watchers of one node."""
+    """The watchers of one node. Each is synced, starting, behind, or blocked in its stream."""
 
     def __init__(self, gateway: "Gateway") -> None:
         self._gateway, self._limits = gateway, gateway.limits
         self.count = 0
         self._cursor = 0
-        self._synced: dict[Selection, dict[Watcher, None]] = {}
-        self._starting: dict[Watcher, None] = {}  # their first revision is in the future
-        self._behind: deque[Watcher] = deque()
-        self._closed: deque[WatchStream] = deque()
-        self._requests: deque[tuple[WatchStream, Any, int, int, int]] = deque()
+        self._synced: dict[Selection, Watchers] = {}
+        self._starting: list[Watcher] = []  # those that start after the cursor, by `_rank`
+        self._behind: OrderedDict[tuple[Selection, int], Watchers] = OrderedDict()
+        self._changed: deque[WatchStream] = deque()  # closed, or no longer blocked
+        self._requesting: OrderedDict[WatchStream, None] = OrderedDict()
         self._asking: dict[WatchStream, int] = {}  # for progress, up to at least that revision
         self._notified_s = gateway.loop.time()
         self._running = False
 
     def enqueue(self, stream: WatchStream, request: Any) -> None:
         """Queue a request, with what its client may know by now. Raises Rejected."""
-        gateway, size = self._gateway, request.ByteSize()
+        gateway, size = self._gateway, REQUEST_BYTES + request.ByteSize()
         replica = gateway.replica
-        if len(self._requests) >= self._limits.watchers_max or gateway.is_full():
+        if gateway.is_full():
             raise Rejected(errors.TOO_MANY_REQUESTS)
         gateway.building_bytes += size
         revision = max(replica.revision, replica.state().revision) if replica.ready else 0
-        self._requests.append((stream, request, size, revision, replica.compacted))
+        stream.requests.append((request, size, revision, replica.compacted))
+        self._requesting[stream] = None
         self.wake()
 
-    def close(self, stream: WatchStream) -> None:
-        """Remove the watchers of a stream that has ended."""
-        self._closed.append(stream)
+    def revisit(self, stream: WatchStream) -> None:
+        """Remove the watchers of a stream that has ended, or else resume its blocked ones."""
+        self._changed.append(stream)
         self.wake()
 
     def wake(self) -> None:
         """Start the job, since the replica may have executed commands."""
-        if not self._running and (self.count or self._requests or self._closed):
+        if not self._running and (self.count or self._requesting or self._changed):
             self._running = True
             self._gateway.slicer.run(self._work())
 
@@ -143,26 +160,38 @@ class WatchHub:
         replica = self._gateway.replica
         try:
             while True:
-                yield from self._remove_closed()
+                while self._changed:
+                    yield from self._update(self._changed.popleft())
                 if not replica.ready:
-                    self._drop_closed_requests()
                     return
-                yield from self._publish(replica.state())
-                for _ in range(min(STEP, len(self._requests))):
-                    self._handle(*self._requests.popleft())
+                yield from self._publish(state := replica.state())
+                self._handle_requests()
                 for _ in range(min(STEP, len(self._behind))):
-                    yield from self._catch_up(self._behind.popleft())
+                    (selection, start), group = self._behind.popitem(last=False)
+                    yield from self._catch_up(state, selection, start, group)
                 if self.count:
                     replica.hurry()
                 yield from self._report_progress()
                 lags = self._cursor <= replica.state().revision
-                if not (lags or self._requests or self._behind or self._closed):
+                if not (lags or self._requesting or self._behind or self._changed):
                     return
                 yield
         finally:
             self._running = False
 
     # --- requests ---------------------------------------------------------------------------------
+
+    def _handle_requests(self) -> None:
+        """Handle some requests. The streams take turns, so that a busy one delays no other."""
+        for _ in range(STEP):
+            if not self._requesting:
+                return
+            stream = self._requesting.popitem(last=False)[0]
+            self._handle(stream, *stream.requests.popleft())
+            if stream.requests:
+                self._requesting[stream] = None
+            else:
+                stream.call.connection.flush_soon()
 
     def _handle(
         self, stream: WatchStream, request: Any, size: int, revision: int, compacted: int
@@ -179,12 +208,6 @@ class WatchHub:
                     self._cancel(watcher, revision)
             case "progress_request":
                 self._asking[stream] = revision
-
-    def _drop_closed_requests(self) -> None:
-        closed = [request for request in self._requests if not request[0].call.open]
-        self._requests = deque([request for request in self._requests if request[0].call.open])
-        for request in closed:
-            self._handle(*request)
 
     def _create(self, stream: WatchStream, request: Any, revision: int, compacted: int) -> None:
         call, id, low = stream.call, request.watch_id, request.key or b"\0"
@@ -211,7 +234,7 @@ class WatchHub:
             low, high, NO_PUT not in filters, NO_DELETE not in filters, request.prev_kv, call.codec
         )
         start = request.start_revision or revision + 1
-        watcher = Watcher(call, id, selection, max(start, 1), request)
+        watcher = Watcher(stream, id, selection, max(start, 1), request)
         stream.watchers[id] = watcher
         self.count += 1
         self._tell(call, id, revision, created=True)
@@ -223,44 +246,53 @@ class WatchHub:
 
     def _cancel(self, watcher: Watcher, revision: int, **fields: Any) -> None:
         """End `watcher`. After a compaction, `revision` is 0: no client may resume from it."""
-        if type(stream := watcher.call.stream) is WatchStream:
-            self._remove(stream.watchers.pop(watcher.id))
-            self._tell(watcher.call, watcher.id, revision, canceled=True, **fields)
+        self._remove(watcher.stream.watchers.pop(watcher.id))
+        self._tell(watcher.stream.call, watcher.id, revision, canceled=True, **fields)
 
     def _remove(self, watcher: Watcher) -> None:
         self.count -= 1
-        self._unsync(watcher, 0)
-        self._starting.pop(watcher, None)
+        self._unsync(watcher, watcher.start)
+        watcher.stream.blocked.pop(watcher, None)
+        _discard(self._behind, (watcher.selection, watcher.start), watcher)
+        at = bisect_left(self._starting, _rank(watcher), key=_rank)
+        if self._starting[at : at + 1] == [watcher]:
+            del self._starting[at]
 
-    def _remove_closed(self) -> Iterator[None]:
-        while self._closed:
-            stream = self._closed.popleft()
-            self._asking.pop(stream, None)
-            stream.blocked.clear()
-            while stream.watchers:
-                self._remove(stream.watchers.popitem()[1])
-                if not self.count % STEP:
-                    yield
+    def _update(self, stream: WatchStream) -> Iterator[None]:
+        if stream.call.open:
+            blocked, stream.blocked = stream.blocked, {}
+            for watcher in blocked:
+                self._place(watcher)
+                yield
+            return
+        self._asking.pop(stream, None)
+        self._requesting.pop(stream, None)
+        while stream.requests:
+            self._handle(stream, *stream.requests.popleft())
+        while stream.watchers:
+            self._remove(stream.watchers.popitem()[1])
+            yield
+        yield
 
     # --- events -----------------------------------------------------------------------------------
 
     def _place(self, watcher: Watcher) -> None:
         """File a watcher that is not synced, by its start."""
         if watcher.start > self._cursor:
-            self._starting[watcher] = None
+            insort(self._starting, watcher, key=_rank)
         elif watcher.start < self._cursor:
-            self._behind.append(watcher)
+            self._behind.setdefault((watcher.selection, watcher.start), {})[watcher] = None
         else:
             watcher.synced = True
+            watcher.stream.synced_count += 1
             self._synced.setdefault(watcher.selection, {})[watcher] = None
 
     def _unsync(self, watcher: Watcher, start: int) -> None:
         watcher.start = start
         if watcher.synced:
             watcher.synced = False
-            del (group := self._synced[watcher.selection])[watcher]
-            if not group:
-                del self._synced[watcher.selection]
+            watcher.stream.synced_count -= 1
+            _discard(self._synced, watcher.selection, watcher)
 
     def _publish(self, state: State) -> Iterator[None]:
         """Move the cursor, and send the events that it passes to the synced watchers."""
@@ -271,94 +303,104 @@ class WatchHub:
         if self._synced:
             end, events, _, next_key = _changes(state, start, (b"",), b"")
         if end == start or next_key:  # the history lacks it, or it is a large revision
-            end = state.revision + 1
+            self._cursor = state.revision + 1
             for group in list(self._synced.values()):
                 for watcher in list(group):
                     self._unsync(watcher, start)
-                    self._behind.append(watcher)
-                yield
-        elif events:
+                    self._place(watcher)
+                    yield
+        else:
+            self._cursor = end
             yield from self._fan_out(events, start, end)
-        self._cursor = end
-        for watcher in [watcher for watcher in self._starting if watcher.start <= end]:
-            del self._starting[watcher]
-            self._place(watcher)
+        while self._starting and self._starting[-1].start <= self._cursor:
+            self._place(self._starting.pop())
+            yield
 
     def _fan_out(self, events: Sequence[Event], start: int, end: int) -> Iterator[None]:
         order = sorted(range(len(events)), key=lambda at: events[at][0][0])
         keys = [events[at][0][0] for at in order]
-        for number, (selection, group) in enumerate(list(self._synced.items()), 1):
+        for number, selection in enumerate(list(self._synced), 1):
             low = bisect_left(keys, selection.low)
             high = len(keys) if selection.high is None else bisect_left(keys, selection.high, low)
             if low < high:
                 parts = yield from selection.encode([events[at] for at in sorted(order[low:high])])
                 if parts:
-                    yield from self._send_to_group(list(group), parts, start, end)
+                    yield from self._deliver(list(self._synced[selection]), parts, start, end)
+                else:
+                    yield
             elif not number % (STEP * STEP):
                 yield
 
-    def _send_to_group(
-        self, group: list[Watcher], parts: Sequence[bytes], start: int, end: int
+    def _catch_up(
+        self, state: State, selection: Selection, start: int, group: Watchers
     ) -> Iterator[None]:
-        """Send `parts` to synced watchers. Those of different streams often share a watch ID, and
-        then the whole response.
+        """Send watchers that are behind their next events in `state`, in whole revisions."""
+        watchers = []
+        for watcher in group:
+            if not self._blocks(watcher, start):
+                watchers.append(watcher)
+            yield
+        if not watchers:
+            return
+        bounds = (selection.low,) if selection.high is None else selection[:2]
+        end, key = start, b""
+        parts: list[bytes] = []
+        while True:
+            end, events, compacted, key = _changes(state, page := end, bounds, key)
+            if compacted and end == page and not events:
+                for watcher in watchers:
+                    self._cancel(watcher, 0, compact_revision=compacted)
+                    yield
+                return
+            parts += yield from selection.encode(events)
+            yield
+            if not key:
+                break
+        yield from self._deliver(watchers, parts, start, end)
+
+    def _deliver(
+        self, watchers: Iterable[Watcher], parts: Sequence[bytes], start: int, end: int
+    ) -> Iterator[None]:
+        """Send the events from revision `start` to before `end`, and file the watchers anew.
+
+        Copies for all of them could fill the gateway, which would then close clients that do read.
+        Those beyond a share of its memory stay behind, and get the events in a later round.
         """
-        step = max(1, min(STEP, PART_BYTES // sum(map(len, parts))))
+        size, room = sum(map(len, parts)), self._limits.held_bytes_max // 8
+        step = max(1, min(STEP, PART_BYTES // max(1, size)))
         shared, responses = None, list[Sequence[bytes]]()
-        for number, watcher in enumerate(group, 1):
-            if self._is_blocked(watcher):
-                self._unsync(watcher, start)
-            else:
-                if shared != (own := (watcher.id, watcher.fragment)):
-                    shared, responses = own, self._responses(watcher, parts, end - 1)
-                watcher.send(responses)
+        for number, watcher in enumerate(watchers, 1):
+            if not self._blocks(watcher, start):
+                if room <= 0:
+                    self._unsync(watcher, start)
+                else:
+                    room, watcher.start = room - size, end
+                    if parts:  # watchers of different streams often share an ID, and so a response
+                        if shared != (own := (watcher.id, watcher.fragment)):
+                            shared, responses = own, self._responses(watcher, parts, end - 1)
+                        watcher.send(responses, end - 1)
+                if not watcher.synced:
+                    self._place(watcher)
             if not number % step:
                 yield
         yield
 
-    def _catch_up(self, watcher: Watcher) -> Iterator[None]:
-        """Send a watcher that is behind its next events, in whole revisions."""
-        if not watcher.start or not watcher.call.open or self._is_blocked(watcher):
-            return
-        selection, gateway = watcher.selection, self._gateway
-        bounds = (selection.low,) if selection.high is None else selection[:2]
-        state, start, key = gateway.replica.state(), watcher.start, b""
-        parts: list[bytes] = []
-        while True:
-            end, events, compacted, key = _changes(state, start, bounds, key)
-            if compacted and end == start and not events:
-                self._cancel(watcher, 0, compact_revision=compacted)
-                return
-            parts += yield from selection.encode(events)
-            start = end
-            yield
-            if not key:
-                break
-        if parts:
-            watcher.send(self._responses(watcher, parts, end - 1))
-        watcher.start = end
-        self._place(watcher)
-
-    def _is_blocked(self, watcher: Watcher) -> bool:
-        """Return whether its client lags. The watcher is then behind until the client has read."""
-        call, stream = watcher.call, watcher.call.stream
-        if type(stream) is not WatchStream or call.backlog_bytes < self._limits.backlog_bytes:
+    def _blocks(self, watcher: Watcher, start: int) -> bool:
+        """If its client lags, set `watcher` aside until the client has read, and return True."""
+        stream = watcher.stream
+        if stream.call.open and stream.call.backlog_bytes < self._limits.backlog_bytes:
             return False
-
-        def resume() -> None:
-            self._behind.extend(stream.blocked)
-            stream.blocked.clear()
-            self.wake()
-
-        stream.blocked.append(watcher)
-        call.when_drained(resume)
+        self._unsync(watcher, start)
+        stream.blocked[watcher] = None
+        if stream.call.open:
+            stream.call.when_drained(lambda: self.revisit(stream))
         return True
 
     def _responses(
         self, watcher: Watcher, parts: Sequence[bytes], revision: int
     ) -> list[Sequence[bytes]]:
         """Return the encoded response that has the events `parts`, or its fragments."""
-        join, response = watcher.call.codec.join, pb.WatchResponse(watch_id=watcher.id)
+        join, response = watcher.selection.codec.join, pb.WatchResponse(watch_id=watcher.id)
         self._gateway.stamp(response, revision)
         fragments = []
         if watcher.fragment and sum(map(len, parts)) > self._limits.message_bytes_max:
@@ -376,18 +418,31 @@ class WatchHub:
         """Tell synced watchers that they have had every event before the cursor."""
         revision, now_s = self._cursor - 1, self._gateway.loop.time()
         for stream, least in list(self._asking.items()):
-            if revision >= least and all(each.synced for each in stream.watchers.values()):
+            if revision >= max(least, stream.sent) and stream.synced_count == len(stream.watchers):
                 del self._asking[stream]
                 self._tell(stream.call, NO_WATCHER, revision)
             yield
         if now_s >= self._notified_s + self._limits.progress_s:
             self._notified_s = now_s
             for group in list(self._synced.values()):
-                for watcher in [watcher for watcher in group if watcher.notify]:
-                    if watcher.idle and not watcher.call.backlog_bytes:
-                        self._tell(watcher.call, watcher.id, revision)
+                for watcher in group:
+                    call = watcher.stream.call
+                    if watcher.notify and watcher.idle and not call.backlog_bytes:
+                        self._tell(call, watcher.id, revision)
                     watcher.idle = True
                     yield
+
+
+def _rank(watcher: Watcher) -> tuple[int, int]:
+    """Order watchers so that the next one to start is the last."""
+    return -watcher.start, id(watcher)
+
+
+def _discard(groups: dict[Any, Watchers], key: Any, watcher: Watcher) -> None:
+    if watcher in (group := groups.get(key, {})):
+        del group[watcher]
+        if not group:
+            del groups[key]
 
 
 def _changes(state: State, start: int, bounds: tuple[Any, ...], key: bytes) -> Any:
