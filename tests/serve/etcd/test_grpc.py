@@ -1,0 +1,193 @@
+"""gRPC framing, and the repair of `:authority`: any split is served, and no input does harm."""
+
+import asyncio
+from random import Random
+
+import ngh2
+import pytest
+
+from concur.serve.etcd.api import GRPC_METHODS
+from concur.serve.etcd.authority import AuthorityRepair
+from concur.serve.etcd.grpc import GrpcConnection
+from concur.serve.etcd.schema import pb
+from tests.scale import scaled
+from tests.serve.etcd.fuzzing import mutated, pieces, random_message
+from tests.serve.etcd.wire import PATHS, Grpc, framed, run, served
+from tests.serve.sites import until
+
+PUT = framed(pb.PutRequest(key=b"k", value=b"v"))
+
+
+def test_a_message_may_be_split_between_frames_at_any_byte(tmp_path):
+    async def main():
+        async with served(tmp_path) as nodes:
+            client = await nodes.grpc()
+            for at in range(len(PUT) + 1):
+                call = client.open("Put").write(PUT[:at]).write(PUT[at:], end=True)
+                assert (await call.next()).header.revision == 2 + at
+                assert await call.end() == (0, "")
+            data = b"".join(framed(pb.LeaseKeepAliveRequest(ID=id)) for id in (0, 300, 2))
+            for at in range(len(data) + 1):
+                call = client.open("LeaseKeepAlive").write(data[:at]).write(data[at:], end=True)
+                assert await call.end() == (0, "")
+                assert [response.ID for response in call.responses] == [0, 300, 2]
+
+    run(main())
+
+
+def test_a_malformed_call_gets_its_error_and_the_connection_goes_on(tmp_path):
+    cases = [
+        ("Put", b"", 3, "ends before its message"),
+        ("Put", PUT[:3], 3, "ends before its message"),
+        ("Put", PUT + PUT[:-1], 3, "ends before its message"),
+        ("Put", PUT + PUT, 3, "a second message"),
+        ("Put", b"\1" + PUT[1:], 12, "compression"),
+        ("Put", b"\0\xff\xff\xff\xff", 8, "larger than max (4294967295 vs. 2097152)"),
+        ("Put", framed(b"\xff"), 3, "malformed PutRequest"),
+        ("Watch", framed(b"\xff"), 3, "malformed WatchRequest"),
+        ("Watch", b"\0\0", 3, "ends before its message"),
+        ("/etcdserverpb.Auth/UserAdd", PUT, 12, "TLS certificates"),
+        ("/%é", PUT, 12, "/%25%EF%BF%BD"),
+    ]
+
+    async def main():
+        async with served(tmp_path) as nodes:
+            client = await nodes.grpc()
+            for method, data, code, text in cases:
+                status = await client.open(method).write(data, end=True).end()
+                assert status[0] == code
+                assert text in status[1]
+            plain = client.open("Put", {b"content-type": b"application/json"})
+            assert await plain.write(PUT, end=True).end() == (415, "")
+            assert await client.put(b"k") == 2  # so none of them was executed
+
+    run(main())
+
+
+def test_trailers_half_close_a_call_and_a_reset_ends_it(tmp_path):
+    async def main():
+        async with served(tmp_path) as nodes:
+            client = await nodes.grpc()
+            call = client.open("Put").write(PUT)
+            client.http.send_trailers(call.id, [(b"note", b"x")])
+            client.flush()
+            assert (await call.next()).header.revision == 2
+            watch = (await client.watch(key=b"k")).write(b"", end=True)
+            await client.put(b"k")
+            assert (await watch.next()).events[0].kv.mod_revision == 3
+            watch.reset()
+            for _ in range(1200):  # more than libnghttp2 allows by default
+                client.open("Put").write(PUT).reset()
+            assert await client.put(b"k") == 4
+            await until(lambda: not nodes.gateway().watches.count)
+
+    run(main())
+
+
+class Pipe:
+    """A transport that hands what the gateway writes to `receive`."""
+
+    def __init__(self, receive):
+        self.write, self.closed = receive, False
+
+    def is_closing(self):
+        return self.closed
+
+    def close(self):
+        self.closed = True
+
+    abort = close
+
+
+def connected(gateway, receive):
+    connection = GrpcConnection(gateway, Pipe(receive))
+    gateway.connections[connection] = None
+    return connection
+
+
+def test_the_bytes_of_a_connection_may_be_split_anywhere(tmp_path):
+    def recorded():
+        client = Grpc(1 << 16)
+        return client, client.open("Put").write(PUT, end=True), client.http.data_to_send()
+
+    async def main():
+        async with served(tmp_path) as nodes:
+            calls = []
+            for at in range(1, len(recorded()[2])):
+                client, call, data = recorded()
+                connection = connected(nodes.gateway(), client.data_received)
+                connection.data_received(data[:at])
+                connection.data_received(data[at:])
+                calls.append((call, connection))
+            for call, connection in calls:
+                assert await call.end() == (0, "")
+                connection.connection_lost(None)
+            assert nodes.gateway().revision == 1 + len(calls)
+
+    run(main())
+
+
+def random_session(rng):
+    """Return what a client sends for some calls, of which a few are damaged or reset."""
+    client, data = Grpc(rng.choice([0, 20, 1 << 16])), b""
+    for _ in range(rng.randint(1, 6)):
+        name = rng.choice([*PATHS, "Watch", "Watch", "Txn", "Txn"])
+        method, call = GRPC_METHODS[PATHS[name]], client.open(name)
+        for _ in range(rng.randrange(6) if method.streams else 1):
+            body = random_message(rng, method.request).SerializeToString()
+            call.write(framed(mutated(rng, body) if rng.random() < 0.2 else body))
+        call.write(rng.randbytes(rng.random() < 0.1), end=rng.random() < 0.8)
+        data += client.http.data_to_send()
+        if rng.random() < 0.2:
+            call.reset()
+    if rng.random() < 0.1:
+        client.http.send_goaway()
+    return data + client.http.data_to_send()
+
+
+def test_no_input_fails_a_connection_or_leaves_anything_behind(tmp_path):
+    async def session(gateway, rng):
+        connection, data = connected(gateway, len), random_session(rng)
+        for piece in pieces(rng, mutated(rng, data) if rng.random() < 0.4 else data):
+            if not connection.transport.closed:
+                connection.data_received(piece)
+            await asyncio.sleep(rng.choice([0, 0.002]))
+        if rng.random() < 0.1 and not connection.transport.closed:
+            connection.shut_down()
+            await asyncio.sleep(0)
+        connection.transport.close()
+        connection.connection_lost(None)
+
+    async def main():
+        async with served(tmp_path, backlog_bytes=30, stream_requests_max=2) as nodes:
+            gateway = nodes.gateway()
+            for first in range(0, scaled(300, 20_000), 50):
+                await asyncio.gather(*[session(gateway, Random(first + n)) for n in range(50)])
+            assert gateway.counters["calls"] > 300
+            assert await (await nodes.grpc()).put(b"k") > 2
+
+    run(main())
+
+
+def authorities(data):
+    server = ngh2.Connection(ngh2.Role.SERVER)
+    server.initiate_connection()
+    server.receive_data(data)
+    requests = [event for event in server.events() if type(event) is ngh2.RequestReceived]
+    return [dict(request.headers)[b":authority"] for request in requests]
+
+
+@pytest.mark.parametrize("scheme", [b"http://", b"https://", b""])
+@pytest.mark.parametrize("host", [b"127.0.0.1:2379", b"localhost:1", b"[::1]:2379", b"XZXZXZXZXZ"])
+def test_a_url_as_the_authority_is_repaired_however_the_input_is_split(scheme, host):
+    client = Grpc(1 << 16)
+    for _ in range(2):  # the second request refers to the table of headers
+        client.open("Put", {b":authority": scheme + host}).write(framed(b"http://"), end=True)
+    data = client.http.data_to_send()
+    whole = AuthorityRepair()(data)
+    assert authorities(whole) == [scheme.replace(b"/", b"-") + host] * 2
+    assert whole.count(framed(b"http://")) == 2
+    splits = [[data[:at], data[at:]] for at in range(len(data))]
+    for split in (*splits, [bytes([byte]) for byte in data]):
+        repair = AuthorityRepair()
+        assert b"".join([repair(piece) if repair.needed else piece for piece in split]) == whole
