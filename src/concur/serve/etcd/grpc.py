@@ -85,6 +85,19 @@ class GrpcCall(Call):
             self.close()
         self.connection.flush_soon()
 
+    def reply(self, message: Any) -> None:
+        """Do what `send` and `finish` do, in fewer steps: most calls end here."""
+        if self.open:
+            data, http, id = message.SerializeToString(), self.connection.http, self.id
+            self.close()
+            try:
+                http.send_response(id, _HEADERS)
+                http.send_data(id, len(data).to_bytes(PREFIX_BYTES) + data)
+                http.send_trailers(id, _OK)
+            except ngh2.NGH2Error:
+                return
+            self.connection.flush_soon()
+
     def finish(self, error: Error | None = None) -> None:
         if not self.open:
             return
