@@ -257,3 +257,22 @@ def test_etcd3gw(cluster):
         assert rival.acquire()
         assert sorted(member["name"] for member in client.members()) == ["r1", "r2", "r3"]
         assert client.status()["version"]
+
+
+@pytest.mark.long
+def test_etcdctl_resumes_a_watch_that_a_change_of_members_has_ended(tmp_path):
+    def make_voters(names):
+        done = concur("admin", "members", names, "--dir", str(tmp_path / "cluster"))
+        assert done.exit_code == 0, done.output
+
+    with threaded(tmp_path) as cluster:
+        writer, watcher = Etcdctl(cluster.remotes["r1"]), Etcdctl(cluster.remotes["r3"])
+        gateway = cluster.nodes.servers["r3"].etcd.gateway
+        with watcher.running(tmp_path / "watch", "watch", "k", "--rev=1"):
+            writer("put", "k", "1")
+            lines(tmp_path / "watch", 3)
+            make_voters("r1,r2")
+            wait_for(lambda: not gateway.replica.follows, "r3 is no member")
+            writer("put", "k", "2")
+            make_voters("r1,r2,r3")
+            assert lines(tmp_path / "watch", 6) == ["PUT", "k", "1", "PUT", "k", "2"]
