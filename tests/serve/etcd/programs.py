@@ -8,7 +8,7 @@ KEYS = (
     b"\0", b"a", b"a\0", b"a/1", b"a/2", b"a/3",
     b"a0", b"ab", b"b", b"c\xff", b"\xff", b"\xff\xff",
 )  # fmt: skip
-"""etcd's sort keeps ties in key order for up to 12 keys. Beyond that, their order is unspecified."""
+"""etcd's sort keeps ties in key order for up to 12 keys. For more, their order is unspecified."""
 VALUES = b"", b"\0", b"x", b"y", b"xy", b"\xff\xfe", b"v" * 300
 LEASES = 1, 2, 3, 7, -5, (1 << 63) - 1, -(1 << 63)
 TTL_S_MAX = 9_000_000_000

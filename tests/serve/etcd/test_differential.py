@@ -367,7 +367,7 @@ def test_long_lists_large_requests_and_expiry_are_the_same(tmp_path):
 
         for ttl_s in (-1, 0, 1):
             assert pair.call(rpc.LeaseGrantRequest(TTL=ttl_s))["TTL"] == "2"
-        pair.call(rpc.LeaseGrantRequest(TTL=2, ID=100))
+        pair.call(rpc.LeaseGrantRequest(TTL=10, ID=100))
         pair.call(txn(Put(key=b"z", lease=100), Put(key=b"y", lease=100)))
         pair.program.revision += 1
         pair.compare_events()
