@@ -192,7 +192,7 @@ def test_each_group_has_its_own_endpoint_and_keys(tmp_path):
     run(main())
 
 
-@pytest.mark.parametrize("first_port", [0, 2379])
+@pytest.mark.parametrize("first_port", [pytest.param(0, marks=pytest.mark.long), 2379])
 def test_a_local_cluster_keeps_moves_and_restores_its_ports(tmp_path, first_port):
     def ports(port):  # nothing listens on them
         configs = make(tmp_path, Raft(), 3, "coordination", port, spares=1)

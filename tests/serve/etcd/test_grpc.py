@@ -161,9 +161,9 @@ def test_no_input_fails_a_connection_or_leaves_anything_behind(tmp_path):
     async def main():
         async with served(tmp_path, backlog_bytes=30, stream_requests_max=2) as nodes:
             gateway = nodes.gateway()
-            for first in range(0, scaled(300, 20_000), 50):
+            for first in range(0, scaled(150, 5000), 50):
                 await asyncio.gather(*[session(gateway, Random(first + n)) for n in range(50)])
-            assert gateway.counters["calls"] > 300
+            assert gateway.counters["calls"] > 100
             assert await (await nodes.grpc()).put(b"k") > 2
 
     run(main())

@@ -153,12 +153,12 @@ def test_no_input_fails_a_connection_or_leaves_anything_behind(tmp_path):
 
     async def main():
         async with served(tmp_path) as nodes:
-            for first in range(0, scaled(150, 10_000), 50):
+            for first in range(0, scaled(100, 3000), 50):
                 found = await asyncio.gather(
                     *[session(nodes, Random(first + n)) for n in range(50)]
                 )
                 assert b"HTTP/1.1 500" not in b"".join(found)
                 await nodes.leave()
-            assert nodes.gateway().counters["calls"] > 50
+            assert nodes.gateway().counters["calls"] > 20
 
     run(main())

@@ -112,7 +112,9 @@ def test_calls_beyond_the_pending_ones_are_refused(tmp_path):
     run(main())
 
 
-@pytest.mark.parametrize("reads", ["no stream", "no socket", "no JSON"])
+@pytest.mark.parametrize(
+    "reads", ["no stream", "no socket", pytest.param("no JSON", marks=pytest.mark.long)]
+)
 def test_the_client_that_holds_most_is_closed_when_memory_runs_out(tmp_path, reads):
     async def main():
         async with served(tmp_path, held_bytes_max=6 << 20) as nodes:

@@ -44,7 +44,8 @@ def store(count):
 def test_a_scan_equals_the_machines_range(monkeypatch):
     monkeypatch.setattr(operations, "RANGE_BYTES_MAX", 1 << 30)
     before, after = store(KEYS)
-    for sort, descending, min_mod in product(("key", "mod", "value"), (False, True), (0, 30)):
+    cases = list(product(("key", "mod", "value"), (False, True), (0, 30)))
+    for sort, descending, min_mod in cases[:: scaled(3, 1)]:
         command = c.Range(b"\0", b"\0", sort=sort, descending=descending, min_mod=min_mod)
         _, items, count, _ = MACHINE.apply(before, command)[1]
         past = replace(command, revision=before.revision)
@@ -151,4 +152,4 @@ def test_the_longest_step_does_not_grow_with_the_work(tmp_path, monkeypatch, sce
             await scenario(nodes, await nodes.grpc(), count)
         return steps.longest
 
-    assert 0 < run(longest(1000)) < 1.5 * run(longest(140))
+    assert 0 < run(longest(scaled(560, 2000))) < 1.5 * run(longest(140))

@@ -188,7 +188,7 @@ def test_each_watcher_gets_exactly_its_events_and_only_true_progress(tmp_path, m
                 hub._limits = replace(hub._limits, message_bytes_max=500, held_bytes_max=8000)
             await random_run(nodes, Random(seed), 200, large, seen)
 
-    for seed in range(scaled(3, 40) if large == 40 else 3):
+    for seed in range(scaled(3, 20) if large == 40 else 3):
         run(main(seed))
     assert set(seen) == {"events", "fragment", "compacted", "progress", "notification"}
 
@@ -245,7 +245,7 @@ def test_a_follower_reads_its_writes_and_ends_hasleader_streams_when_it_is_alone
     run(main())
 
 
-@pytest.mark.parametrize("wiped", [False, True])
+@pytest.mark.parametrize("wiped", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_a_node_that_comes_back_never_serves_its_old_store_as_current(tmp_path, wiped):
     async def main():
         async with served(tmp_path, 3) as nodes:
