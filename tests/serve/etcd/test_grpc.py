@@ -152,6 +152,8 @@ def test_no_input_fails_a_connection_or_leaves_anything_behind(tmp_path):
             if not connection.transport.closed:
                 connection.data_received(piece)
             await asyncio.sleep(rng.choice([0, 0.002]))
+        if rng.random() < 0.5:  # the others leave before their answers
+            await until(lambda: not gateway.batcher.pending)
         if rng.random() < 0.1 and not connection.transport.closed:
             connection.shut_down()
             await asyncio.sleep(0)
@@ -164,7 +166,9 @@ def test_no_input_fails_a_connection_or_leaves_anything_behind(tmp_path):
             for first in range(0, scaled(150, 5000), 50):
                 await asyncio.gather(*[session(gateway, Random(first + n)) for n in range(50)])
             assert gateway.counters["calls"] > 100
-            assert await (await nodes.grpc()).put(b"k") > 2
+            client = await nodes.grpc()
+            revision = await client.put(b"k")
+            assert (await client.call("Range", key=b"k")).kvs[0].mod_revision == revision
 
     run(main())
 
