@@ -110,7 +110,7 @@ bench: env-dev
 CAMPAIGN_SEEDS ?= 0:4000
 CAMPAIGN_PROTOCOLS ?= $$($(BIN)/python -c 'import concur; print(*(p.name for p in concur.all_protocols()))')
 campaign: env-dev
-	for p in $(CAMPAIGN_PROTOCOLS); do \
+	protocols="$(CAMPAIGN_PROTOCOLS)" || exit 1; for p in $$protocols; do \
 	  $(BIN)/concur simulate $$p --faults all --seeds $(CAMPAIGN_SEEDS) --jobs -1 || exit 1; done
 
 # See docs/explanation/lifecycle-campaign.md. The minutes are CPU time, of all jobs together.

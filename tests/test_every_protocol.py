@@ -34,7 +34,10 @@ SETTINGS = {
     file.parent.name.replace("_", "-"): tomllib.loads(file.read_text())
     for file in TRANSCRIPTS.glob("*/conformance.toml")
 }
-UNREACHABLE = {name: own.get("unreachable", {}) for name, own in SETTINGS.items()}
+UNREACHABLE = {
+    name: own.get("unreachable", {}) | ({} if LONG else own.get("only_in_long_walks", {}))
+    for name, own in SETTINGS.items()
+}
 EFFORT = scaled(0.1, 1.0)
 STATES_FIRST, STATES_LATER = 1000, 300
 """The short suite's budgets for the smallest bounds, which must be exhausted, and for the rest."""
