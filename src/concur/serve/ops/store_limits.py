@@ -4,7 +4,8 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from concur.errors import BadInput
-from concur.machines.coordination.commands import INT_MAX, Configure
+from concur.machines.base import INT_MAX
+from concur.machines.coordination.commands import Configure
 from concur.machines.coordination.machine import KeepsStore
 from concur.serve.maintenance import OwnNode
 from concur.serve.members.changes import Unsupported
