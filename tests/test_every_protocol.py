@@ -4,6 +4,7 @@ The last check, `every_handler_is_reached`, requires walks and transcripts to ru
 short suite runs the same checks with less effort. `tests/protocols/NAME/conformance.toml` may set:
 
 * `[unreachable]`: the handlers that cannot be reached, each with its reason;
+* `[only_in_long_walks]`: likewise, those that only the long suite reaches;
 * what the short suite needs for the checks to reach their conclusions: `walks` (until every handler
   has run), `growth_s` (until the log is compacted in the first half of the run) and `states` (until
   the smallest bounds are exhausted).
