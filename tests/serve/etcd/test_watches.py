@@ -4,6 +4,7 @@ import shutil
 from collections import Counter, deque
 from functools import partial
 from random import Random
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -11,7 +12,8 @@ from msgspec.structs import replace
 from concur.machines.coordination import history
 from concur.parts.membership import Order
 from tests.scale import scaled
-from tests.serve.etcd.wire import NO_LEADER, Failed, run, served
+from tests.serve.etcd.clusters import etcd_nodes
+from tests.serve.etcd.wire import NO_LEADER, Failed, Served, run, served
 from tests.serve.sites import until
 
 STOPPED = (14, "etcdserver: server stopped")
@@ -295,5 +297,50 @@ def test_a_spare_and_a_removed_node_refuse(tmp_path):
             await refuses(client)
             await until(lambda: nodes.gateway("r4").replica.ready)
             assert await (await nodes.grpc("r4")).put(b"k") == 2
+
+    run(main())
+
+
+def test_a_write_whose_sync_fails_is_never_shown(tmp_path):
+    """A single node executes a write before it syncs it, and takes a moment to stop."""
+
+    async def main():
+        async with etcd_nodes(tmp_path, replicas=1) as cluster:
+            nodes, host = Served(cluster), cluster.servers["r1"].host
+            gateway, client = nodes.gateway(), await nodes.grpc()
+            stream, sync, late = await client.watch(**ALL), host.disk.sync, []
+
+            def fail_once_executed():
+                if gateway.replica.state().revision == 1:
+                    return sync()
+                gateway.watches.wake()  # as the gateway's timer may, just before this turn
+                late.extend(
+                    [client.start("Range", serializable=True, **ALL), client.start("Status")]
+                )
+                raise OSError("the disk is full")
+
+            with patch.object(host.disk, "sync", fail_once_executed):
+                client.start("Put", key=b"lost")
+                await until(host.failed.done)
+            assert isinstance(host.failed.exception(), OSError)
+            await until(lambda: stream.responses or stream.status)
+            assert (stream.responses, stream.status) == ([], STOPPED)
+            assert [await call.end() for call in late] == [STOPPED] * 2
+            assert not any(call.responses for call in late)
+            nodes.transports.pop().abort()
+
+    run(main())
+
+
+def test_previous_values_do_not_cancel_a_watcher_that_does_not_ask_for_them(tmp_path, monkeypatch):
+    monkeypatch.setattr(history, "REVISION_BYTES_MAX", 10_000)
+
+    async def main():
+        async with served(tmp_path) as nodes:
+            client = await nodes.grpc()
+            await client.fill([b"a", b"b"], b"v" * 6000)
+            stream = await client.watch(**ALL)
+            await client.call("DeleteRange", **ALL)
+            assert [event.kv.key for event in (await stream.next()).events] == [b"a", b"b"]
 
     run(main())

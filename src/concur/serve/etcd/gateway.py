@@ -49,7 +49,9 @@ class Gateway:
             return machine.store_of(server.replica.machine_state)
 
         self.announcements = Announcements(server, state)
-        self.replica = LocalReplica(state, self.batcher, limits, self.announcements.subscribe)
+        self.replica = LocalReplica(
+            state, self.batcher, limits, self.announcements.subscribe, server.host.failed.done
+        )
         self.slicer = Slicer(self._on_failed_job)
         self.watches = WatchHub(self)
         self.connections: dict[Connection, None] = {}
@@ -93,7 +95,9 @@ class Gateway:
 
     def _admits(self, call: Call) -> bool:
         self.counters["calls"] += 1
-        if call.requires_leader and self._leaderless:
+        if self.replica.has_failed():
+            call.finish(errors.STOPPED)
+        elif call.requires_leader and self._leaderless:
             call.finish(errors.NO_LEADER)
         elif self._is_overloaded():
             self.counters["refused_calls"] += 1
@@ -223,11 +227,12 @@ class Gateway:
 
     def _tick(self) -> None:
         self._timer = self.loop.call_later(TICK_S, self._tick)
-        if self.server.host.failed.done():
+        if self.replica.has_failed():
+            self.end_streams(errors.STOPPED)
             return
         now_s, replica = self.loop.time(), self.replica
         replica.follows = self.server.config.node in (*self.server.members, *self.server.learners)
-        replica.ready &= replica.follows
+        replica.has_caught_up &= replica.follows
         if self.leader():
             replica.become_ready()
             self._led_s = now_s

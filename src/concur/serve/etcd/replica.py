@@ -29,14 +29,17 @@ class LocalReplica:
         batcher: Batcher,
         limits: Limits,
         hurry: Callable[[], None],
+        has_failed: Callable[[], bool],
     ) -> None:
         self.state = state
-        """Returns the state. Between the host's turns, all of it is durable."""
+        """Returns the state. Between the turns of a host that has not failed, it is durable."""
+        self.has_failed = has_failed
+        """Returns whether the host has fail-stopped, perhaps between a write and its sync."""
         self.revision = self.compacted = 0
         """The highest that a result has shown."""
         self.follows = True
         """Whether the node gets the log. A spare or a removed node does not, and serves no keys."""
-        self.ready = False
+        self.has_caught_up = False
         """Whether the state has caught up since the node started. A wiped one is empty at first."""
         self.hurry = hurry
         """Asks the leader to report its commits at once, for the next seconds."""
@@ -44,6 +47,11 @@ class LocalReplica:
         self._loop = asyncio.get_running_loop()
         self._synchronizing = 0
         self.waiting: deque[tuple[int, int, float, Done]] = deque()
+
+    @property
+    def ready(self) -> bool:
+        """Whether clients may see the state."""
+        return self.has_caught_up and not self.has_failed()
 
     def current(self) -> State | None:
         """Return the state, unless it is older than a result that a client has received."""
@@ -74,12 +82,12 @@ class LocalReplica:
         """Resume the calls that the state has caught up with, and fail those that are overdue."""
         while self.waiting:
             revision, compacted, deadline_s, done = self.waiting[0]
-            caught_up = _has(self.state(), revision, compacted)
+            caught_up = not self.has_failed() and _has(self.state(), revision, compacted)
             if not caught_up and self._loop.time() < deadline_s:
                 self.hurry()
                 return
             self.waiting.popleft()
-            self.ready |= caught_up and self.follows
+            self.has_caught_up |= caught_up and self.follows
             done(None if caught_up else errors.TIMED_OUT)
 
     def become_ready(self) -> None:

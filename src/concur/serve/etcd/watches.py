@@ -301,7 +301,7 @@ class WatchHub:
             return
         end, events, next_key = state.revision + 1, (), b""
         if self._synced:
-            end, events, _, next_key = _changes(state, start, (b"",), b"")
+            end, events, _, next_key = _changes(state, start, (b"",), True, b"")
         if end == start or next_key:  # the history lacks it, or it is a large revision
             self._cursor = state.revision + 1
             for group in list(self._synced.values()):
@@ -346,7 +346,9 @@ class WatchHub:
         end, key = start, b""
         parts: list[bytes] = []
         while True:
-            end, events, compacted, key = _changes(state, page := end, bounds, key)
+            end, events, compacted, key = _changes(
+                state, page := end, bounds, selection.previous, key
+            )
             if compacted and end == page and not events:
                 for watcher in watchers:
                     self._cancel(watcher, 0, compact_revision=compacted)
@@ -445,6 +447,6 @@ def _discard(groups: dict[Any, Watchers], key: Any, watcher: Watcher) -> None:
             del groups[key]
 
 
-def _changes(state: State, start: int, bounds: tuple[Any, ...], key: bytes) -> Any:
+def _changes(state: State, start: int, bounds: tuple[Any, ...], previous: bool, key: bytes) -> Any:
     """Return `(next start, events, compacted, next key)`. Events that are held are always valid."""
-    return MACHINE.apply(state, PagedChanges(start, bounds, True, True, key))[1]
+    return MACHINE.apply(state, PagedChanges(start, bounds, previous, True, key))[1]
