@@ -8,11 +8,13 @@ from concur.comparison.compare import prepare
 from concur.effects import Ok
 from concur.errors import BadInput
 from concur.machines import Batch, KeyValue, MachineError
+from concur.machines.batch import Malformed
 from concur.machines.kv import Cas, Get, Put
 from concur.protocols.unreplicated import Unreplicated
 from concur.serve.client import AsyncClient, DefiniteError
+from concur.serve.gate import ClientGate
 from concur.serve.local import make
-from concur.serve.submission import batch_submitter
+from concur.serve.submission import batch_submitter, submit_gated
 from tests.cli.helpers import concur
 from tests.core.test_serves import Plain
 from tests.serve.servers import nodes
@@ -47,6 +49,19 @@ def test_an_unserved_command_fails_alone_in_its_batch(commands, executed, expect
 
     results = Batch.split(asyncio.run(main()).result)
     assert list(map(machine.decode_result, results)) == expected
+
+
+def test_the_result_that_an_earlier_release_gives_the_mark_is_dropped():
+    """A new node marks a batch before it has heard that the leader runs such a release."""
+    machine, outcomes = Batch(KeyValue()), []
+    put, gate = Put("x", 1), ClientGate(machine, ["r1"])
+
+    def invoke(body, done):
+        assert Batch.length(body) == 2
+        done(Ok(machine.encode_result(machine.apply(machine.initial(), (put, Malformed("?")))[1])))
+
+    submit_gated(gate, True, invoke, machine.encode((put,)), outcomes.append)
+    assert list(map(machine.inner.decode_result, Batch.split(outcomes[0].result))) == [None]
 
 
 def test_the_python_client_fails_definitely_at_the_call(tmp_path):

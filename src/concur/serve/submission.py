@@ -67,7 +67,18 @@ def submit_gated(gate: Gate, ordered: bool, submit: Submit, batch: bytes, done: 
         gate.use(needed)
         if mark and ordered:
             batch = machine.checked(batch, needed)
+            done = partial(_without_result_of_mark, len(commands), done)
     submit(batch, done)
+
+
+def _without_result_of_mark(count: int, done: Done, outcome: Outcome) -> None:
+    """Pass on at most `count` results. A replica of an earlier release also answers the mark.
+
+    A new node marks its batches until it has heard that the cluster has such a replica.
+    """
+    if isinstance(outcome, Ok) and Batch.length(outcome.result) > count:
+        outcome = Ok(msgpack.encode(Batch.split(outcome.result)[:count]))
+    done(outcome)
 
 
 def submit_except(
