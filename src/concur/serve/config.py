@@ -417,6 +417,8 @@ def check_groups(config: NodeConfig, where: str) -> None:
 def _check_listening(config: NodeConfig, where: str, prefix: str) -> None:
     for name in ("peers", "redis", "admin", "etcd"):
         address = getattr(config.listen, name)
+        if address and "://" in address:
+            raise BadInput(f"{where}: {prefix}{name} {address!r}, expected host:port, not a URL")
         if address:
             split_address(address, f"{where}: {prefix}{name}")
 

@@ -57,7 +57,10 @@ def check_etcd(protocol: Protocol, machine: Machine[Any, Any], where: str) -> "K
             "such as raft, multi-paxos or epaxos"
         )
     if missing := [name for name in ("ngh2", "google.protobuf", "h11") if not _installed(name)]:
-        raise BadInput(f"{where}: {missing[0]} is not installed; run: {install_extra('etcd')}")
+        raise BadInput(
+            f"{where}: {missing[0]}, of the etcd extra, is not installed; run: "
+            f"{install_extra('etcd')}"
+        )
     return machine
 
 

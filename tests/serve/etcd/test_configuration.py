@@ -19,12 +19,12 @@ from concur.protocols import as_protocol
 from concur.protocols.raft import Raft
 from concur.serve import preflight
 from concur.serve.config import Security, read
-from concur.serve.local import free_ports, make
+from concur.serve.local import directory, free_ports, make
 from concur.serve.net.addresses import split_address
 from concur.serve.net.tls import client_context
 from concur.serve.server import Server
 from tests.serve.endpoints import ask, bearer
-from tests.serve.etcd.wire import hold_batches, post, run, served
+from tests.serve.etcd.wire import NO_LEADER, hold_batches, post, run, served
 from tests.serve.sites import on_each_loop, until
 from tests.serve.test_tls import Authority
 
@@ -82,9 +82,38 @@ def test_what_cannot_be_served_is_refused_in_one_line(tmp_path, monkeypatch):
         assert address in text
         assert "in use" in text
     monkeypatch.setattr(preflight, "find_spec", lambda name: None if name == "ngh2" else name)
-    assert "listen.etcd: ngh2 is not installed; run: " in refusal(start, one_node(tmp_path / "d"))
+    assert "listen.etcd: ngh2, of the etcd extra, is" in refusal(start, one_node(tmp_path / "d"))
     text = refusal(concur.embed, directory=tmp_path / "e", etcd="127.0.0.1:0")
-    assert "ngh2 is not installed" in text
+    assert "is not installed; run: " in text
+    text = refusal(concur.embed, directory=tmp_path / "f", etcd="http://127.0.0.1:2379")
+    assert "expected host:port, not a URL" in text
+
+
+def test_peers_get_none_of_the_client_ports(tmp_path, monkeypatch):
+    monkeypatch.setattr(directory, "free_ports", lambda count: list(range(7000, 7000 + count)))
+    configs = make(tmp_path, Raft(), 3, "coordination", 7001)
+    listens = [(each.nodes[each.node], each.listen.admin, each.listen.etcd) for each in configs]
+    assert len({address for addresses in listens for address in addresses}) == 9
+
+
+def test_a_node_without_a_quorum_refuses_at_once_and_then_recovers(tmp_path):
+    async def main():
+        async with served(tmp_path, replicas=3, no_leader_s=0.2) as nodes:
+            client, gateway = await nodes.grpc(), nodes.gateway()
+            for name in ("r2", "r3"):
+                await nodes.cluster.crash(name)
+            await until(lambda: gateway._leaderless)
+            commands = gateway.batcher.commands
+            assert await client.start("Put", key=b"k").end() == NO_LEADER
+            reader, writer = await nodes.socket()
+            writer.write(b"GET /health HTTP/1.0\r\n\r\n")
+            assert b'{"health":"false","reason":"etcdserver: no leader"}' in await reader.read()
+            assert gateway.batcher.commands <= commands + 1  # its own probe
+            await nodes.cluster.start("r2")
+            await until(lambda: not gateway._leaderless)
+            assert (await client.call("Range", key=b"k")).count == 0
+
+    run(main())
 
 
 def secured(folder):
@@ -97,7 +126,7 @@ def secured(folder):
 
 
 @on_each_loop
-def test_a_client_needs_a_certificate_of_the_authority(tmp_path, play):
+def test_a_client_needs_a_certificate_of_the_authority(tmp_path, play, caplog):
     config, authority = secured(tmp_path)
     stranger = Authority(tmp_path / "theirs").certify("client")[:2]
 
@@ -120,6 +149,7 @@ def test_a_client_needs_a_certificate_of_the_authority(tmp_path, play):
             assert b'"revision":"2"' in await put(server, client_context(*authority.certify("c")))
 
     play(main)
+    assert caplog.text.count("an etcd client's connection failed: TLS: ") >= 1
 
 
 @pytest.mark.skipif(

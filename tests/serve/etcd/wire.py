@@ -250,11 +250,12 @@ class Served:
 def held(etcd):
     """Return each count and collection of a gateway that is not zero or empty."""
     gateway, hub, batcher = etcd.gateway, etcd.gateway.watches, etcd.gateway.batcher
+    serves = gateway.replica.ready and gateway.leader()  # otherwise it probes the cluster
     values = {
         "undecided": etcd.undecided, "connections": gateway.connections, "streams": gateway.streams,
         "building": gateway.building_bytes, "held": gateway._held_bytes, "jobs": gateway._jobs,
         "watchers": hub.count, "waiting": gateway.replica.waiting, "queued": batcher.writes.waiting,
-        "pending": gateway.replica.ready and (batcher.pending or batcher.pending_bytes),
+        "pending": serves and (batcher.pending or batcher.pending_bytes),
     } | {name: value for name, value in vars(hub).items() if hasattr(value, "__len__")}  # fmt: skip
     return {name: value for name, value in values.items() if value}
 

@@ -280,6 +280,8 @@ async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | Non
                 if delays and configs[0].listen.redis:
                     how = f"redis://{await delays.redis_address(region)}"
                 report(f"clients in {region}: {how}")
+            if configs[0].machine == "coordination" and not configs[0].listen.etcd:
+                report("no etcd port; --port opens one")
             report(f"data and logs in {folder}")
             first = configs[0].listen
             url = f"redis://{first.redis}" if first.redis else f"http://{first.admin}"

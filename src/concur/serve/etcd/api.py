@@ -64,7 +64,7 @@ def _run_when_current(
         else:
             call.finish(error)
 
-    gateway.replica.synchronize(start)
+    gateway.synchronize(start)
 
 
 def put(gateway: "Gateway", call: Call, request: Any) -> None:

@@ -66,7 +66,7 @@ class Gateway:
         self._held_bytes = self._jobs = 0
         self._unflushed: dict[Connection, None] = {}
         self._led_s = self.loop.time()  # when the replica last had a leader, or was no member
-        self._leaderless = False
+        self._leaderless = self._probing = False
         self._timer = self.loop.call_later(0, self._tick)
 
     def stop(self) -> None:
@@ -131,12 +131,19 @@ class Gateway:
             elif call.open:
                 self._guarded(call, on_result, result)
 
-        if not self.replica.follows:
+        if self._leaderless or not self.replica.follows:
             raise Rejected(errors.NO_LEADER)
         if call.stream is not None and self._is_overloaded():
             raise Rejected(errors.TOO_MANY_REQUESTS)
         request = Request(MACHINE.encode(command), keys, call, done)
         self.batcher.add(request, MACHINE.read_only(command))
+
+    def synchronize(self, done: Callable[[Error | None], None]) -> None:
+        """Call `done` when the replica is current, or at once if it has long had no leader."""
+        if self._leaderless:
+            done(errors.NO_LEADER)
+        else:
+            self.replica.synchronize(done)
 
     def run(self, call: Call, job: Iterator[None]) -> None:
         """Run the steps of `job`, which answers `call`."""
@@ -238,6 +245,9 @@ class Gateway:
             self._led_s = now_s
         elif not replica.follows:
             self._led_s = now_s
+        elif not self._probing:  # with flexible quorums, a minority may still serve
+            self._probing = True
+            replica.synchronize(self._on_probe)
         self._leaderless = now_s - self._led_s >= self.limits.no_leader_s
         if not replica.follows:
             # The Go client resumes a watch at another node, unless the error is "no leader".
@@ -247,6 +257,11 @@ class Gateway:
                 if call.requires_leader or (type(call.stream) is WatchStream and not replica.ready):
                     call.finish(errors.NO_LEADER)
         self.on_progress()
+
+    def _on_probe(self, error: Error | None) -> None:
+        self._probing = False
+        if error is None:
+            self._led_s = self.loop.time()
 
     # --- connections ------------------------------------------------------------------------------
 

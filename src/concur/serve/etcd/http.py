@@ -190,7 +190,7 @@ class HttpConnection(Connection):
         if local:
             answer(None if self.gateway.replica.ready else errors.NO_LEADER)
         else:
-            self.gateway.replica.synchronize(answer)
+            self.gateway.synchronize(answer)
 
     def _call_method(self, call: JsonCall, method: Method, requests: list[Any]) -> None:
         if not method.streams:

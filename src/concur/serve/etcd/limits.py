@@ -32,7 +32,7 @@ class Limits(msgspec.Struct, frozen=True):
     txn_keys_max: int = 10_000
     """Keys that any other request may visit. Replicas execute it in one turn."""
     no_leader_s: float = 3.0
-    """Time without a leader after which calls that require one fail."""
+    """Time without a leader after which requests fail at once, and streams that require one end."""
     catch_up_s: float = 5.0
     """How long a list waits for the local replica."""
     progress_s: float = 5.0

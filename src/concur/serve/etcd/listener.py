@@ -1,9 +1,11 @@
 """Listen for etcd's clients, and tell gRPC from HTTP/1.1 by a connection's first bytes."""
 
 import asyncio
+import math
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING, cast
 
+from concur._internal.loggers import get_logger
 from concur.machines.coordination.machine import KeepsStore
 from concur.serve.etcd import errors
 from concur.serve.etcd.announcements import SUBSCRIBE
@@ -13,11 +15,14 @@ from concur.serve.etcd.http import HttpConnection
 from concur.serve.etcd.limits import Limits
 from concur.serve.etcd.members import ClientUrls
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
-from concur.serve.net.tls import server_context
+from concur.serve.net.tls import on_bad_certificate, server_context
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
+log = get_logger("concur.serve")
+
+WARN_AGAIN_S = 5.0
 HTTP2_PREFACE = b"PRI "
 TLS_HANDSHAKE = 0x16
 BACKLOG = 4096
@@ -33,6 +38,7 @@ class EtcdServer(ClientUrls):
         super().__init__(server)
         self._machine = machine
         self.limits = Limits()
+        self._warned_s = -math.inf
         self.undecided: dict[asyncio.Transport, None] = {}
         self._listener: asyncio.Server | None = None
 
@@ -46,6 +52,7 @@ class EtcdServer(ClientUrls):
         self.gateway = Gateway(self.server, self._machine, self.urls, self.limits)
         opened.push_async_callback(self._close)
         host, port = split_address(config.listen.etcd, "listen.etcd")
+        reporting = on_bad_certificate.set(self.warn)
         try:
             self._listener = await loop.create_server(
                 lambda: _Undecided(self), host, port, ssl=tls, backlog=BACKLOG,
@@ -53,9 +60,18 @@ class EtcdServer(ClientUrls):
             )  # fmt: skip
         except OSError as error:
             raise cannot_listen("etcd", config.listen.etcd, error) from None
+        finally:
+            on_bad_certificate.reset(reporting)
         port = self._listener.sockets[0].getsockname()[1]
         self.server.addresses["etcd"] = join_address(host, port)
         self.announce(host, port, tls is not None)
+        log.info("etcd clients at %s", self.urls[config.node])
+
+    def warn(self, why: str) -> None:
+        """Log why a connection failed. etcd's clients show only a timeout."""
+        if (now_s := self.gateway.loop.time()) >= self._warned_s + WARN_AGAIN_S:
+            self._warned_s = now_s
+            log.warning("an etcd client's connection failed: %s", why)
 
     @property
     def serves(self) -> bool:
@@ -118,6 +134,7 @@ class _Undecided(asyncio.Protocol):
         gateway, transport = self._owner.gateway, self._transport
         self.connection_lost(None)
         if self._data[0] == TLS_HANDSHAKE:  # h11 would wait for the end of a line
+            self._owner.warn("it uses TLS, but the node has no certificate in [security]")
             transport.write(b"HTTP/1.1 400 This port does not use TLS\r\n\r\n")
             transport.close()
             return

@@ -103,8 +103,9 @@ def make(
         _check_unused(directory / name)
     for name in names:
         shutil.rmtree(directory / name, ignore_errors=True)
-    ports = free_ports(2 * len(names) + (0 if port else replicas))
-    clients = list(range(port, port + replicas)) if port else ports[2 * len(names) :]
+    clients = list(range(port, port + replicas)) if port else []
+    ports = [p for p in free_ports(2 * len(names) + replicas) if p not in clients]
+    clients = clients or ports[2 * len(names) :]
     serves_etcd = bool(port) and machine != "redis"
     cluster = f"local-{secrets.token_hex(4)}"
     # A spare may become a learner.
