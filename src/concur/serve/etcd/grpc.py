@@ -170,7 +170,8 @@ class GrpcConnection(Connection):
             elif type(event) is ngh2.ConnectionClosed:
                 self._close_calls()
                 self._closing = True
-        self.flush_soon()
+        # Go's client sends a PING with most requests. Its answer waits for the request's proposal.
+        self.gateway.loop.call_soon(self.flush_soon)
 
     def _on_headers(self, event: ngh2.RequestReceived) -> None:
         headers = dict(event.headers)
