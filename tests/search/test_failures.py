@@ -45,7 +45,8 @@ def reproduced(search):
     (row,) = (row for row in rows if row["protocol"].split(":")[0] == best["protocol"])
     counts = {name: round(best["metrics"][name]) for name in ("commands", "rejected")}
     assert {name: row[name] for name in best["metrics"]} == best["metrics"] | counts
-    return row, best, done.stderr
+    lines = done.stderr.splitlines(keepends=True)  # a slow machine adds progress lines
+    return row, best, "".join(line for line in lines if not line.startswith("concur: comparing, "))
 
 
 def test_each_region_is_lost_and_the_worst_outage_is_the_downtime(regional):
