@@ -488,7 +488,7 @@ def test_beyond_loopback_status_and_metrics_need_the_token(tmp_path: Path) -> No
     async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         guarded = {path for path, (_, guard, _) in admin._routes.items() if guard}
         changes = {"/leader", "/members", "/add", "/move", "/remove", "/switch"}
-        assert guarded == {"/snapshot", "/backup", *changes}
+        assert guarded == {"/snapshot", "/backup", "/limits", *changes}
 
     with_admin(main, tmp_path)
 
