@@ -108,10 +108,13 @@ def test_a_node_without_a_quorum_refuses_at_once_and_then_recovers(tmp_path):
             reader, writer = await nodes.socket()
             writer.write(b"GET /health HTTP/1.0\r\n\r\n")
             assert b'{"health":"false","reason":"etcdserver: no leader"}' in await reader.read()
+            assert await client.start("MemberList", linearizable=True).end() == NO_LEADER
+            assert len((await client.call("MemberList")).members) == 3
             assert gateway.batcher.commands <= commands + 1  # its own probe
             await nodes.cluster.start("r2")
             await until(lambda: not gateway._leaderless)
             assert (await client.call("Range", key=b"k")).count == 0
+            assert len((await client.call("MemberList", linearizable=True)).members) == 3
 
     run(main())
 

@@ -207,6 +207,21 @@ class KeepAliveStream:
 
 
 def member_list(gateway: "Gateway", call: Call, request: Any) -> None:
+    """List the members that this node knows; if `linearizable`, only after a quorum read."""
+
+    def answer(error: Error | None) -> None:
+        if error is None:
+            gateway.reply(call, _members(gateway), gateway.revision)
+        else:
+            call.finish(error)
+
+    if request.linearizable:
+        gateway.synchronize(answer)
+    else:
+        answer(None)
+
+
+def _members(gateway: "Gateway") -> Any:
     server, response = gateway.server, pb.MemberListResponse()
     voters, scheme = server.members, "https" if server.config.tls_files() else "http"
     for name in dict.fromkeys((*voters, *server.learners)):
@@ -215,7 +230,7 @@ def member_list(gateway: "Gateway", call: Call, request: Any) -> None:
             member.peerURLs.append(f"{scheme}://{address}")
         if url := gateway.urls.get(name):
             member.clientURLs.append(url)
-    gateway.reply(call, response, gateway.revision)
+    return response
 
 
 def status(gateway: "Gateway", call: Call, request: Any) -> None:
