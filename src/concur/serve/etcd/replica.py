@@ -91,7 +91,7 @@ class LocalReplica:
             done(None if caught_up else errors.TIMED_OUT)
 
     def become_ready(self) -> None:
-        """Try to become `ready`, unless an attempt is under way."""
+        """Try to become `ready`, unless an attempt is in flight."""
         if not (self.ready or self._synchronizing or self.waiting):
             self.synchronize(lambda error: None)
 
