@@ -14,6 +14,7 @@ from tests.lifecycle.files import read_image, write_image
 from tests.lifecycle.honu.cluster import Cluster
 from tests.lifecycle.honu.schedule import Schedule
 from tests.lifecycle.honu.simulation import Simulation
+from tests.scale import scaled
 
 
 class Fork:
@@ -43,17 +44,18 @@ class Fork:
         for site, other in itertools.permutations(sites, 2):
             site.db.wait_for_peers(other.address, timeout_s=30)
 
-    def split(self, first, second):
+    def split(self, first, second, witnesses=None):
         a, cluster = self.a, self.cluster
         self.run()
         files, tokens = read_image(a.directory), set(a.machine.tokens)
-        for write, witness in ((first, self.b), (second, self.c)):
+        for write, witness in itertools.zip_longest((first, second), witnesses or self.sites[1:]):
             write_image(a.directory, files)
             a.machine.tokens = set(tokens)
             cluster.open(a)
             write(a.db)
-            self.run(a, witness)
-            self.position = getattr(self, "position", a.db.status().position)
+            if witness:
+                self.run(a, witness)
+                self.position = getattr(self, "position", a.db.status().position)
             self.run()
 
     def values(self, key):
@@ -109,6 +111,55 @@ def test_the_writer_reports_a_rollback_that_leaves_no_trace_in_the_data(fork, ca
     assert "rolled back" in caplog.text
     with pytest.raises(honu.FeedTruncated):
         fork.a.db.watch(after=fork.position)
+
+
+@pytest.mark.parametrize("seed", range(scaled(12, 300)))
+def test_a_lost_update_is_reported_whatever_either_history_does_next(fork, caplog, seed):
+    rng, a, cluster, updates = Random(seed), fork.a, fork.cluster, [0, 0]
+
+    def history(number):
+        for _ in range(rng.randint(1, 6)):
+            if (action := rng.choice(("count", "count", "meet", "meet", "crash"))) == "count":
+                a.db.update_crdt("a/s/n", Counter(), Counter.add)
+                updates[number] += 1
+            elif action == "meet":
+                fork.run(a, rng.choice((fork.b, fork.c)))
+                fork.run(a)
+            else:
+                cluster.kill(a)
+                cluster.open(a)
+
+    def second(db):
+        history(1)
+        if rng.random() < 0.5:
+            fork.run(a, fork.c)
+        if rng.random() < 0.5:
+            cluster.kill(a)
+
+    fork.split(lambda db: history(0), second, witnesses=(fork.b,))
+    fork.run(fork.b, fork.c)
+    fork.run(*fork.sites)
+    totals = {site.db.get_crdt("a/s/n", Counter()).value for site in fork.sites}
+    reported = "rolled back" in caplog.text or "a later state" in caplog.text
+    assert totals == {sum(updates)} or reported
+    assert reported or not updates[0]
+
+
+def test_a_restored_site_reports_the_later_state_once_and_keeps_its_tickets(fork, caplog):
+    cluster, a = fork.cluster, fork.a
+    image = cluster.take_image(a, by_backup=True)
+    a.db.put("later", b"1")
+    fork.run(a, fork.b)
+    fork.run()
+    cluster.replace_disk(a, image)
+    cluster.open(a)
+    ticket = a.db.put("restored", b"2")
+    for _ in range(2):
+        fork.run(a, fork.b)
+        assert fork.b.db.get("restored", ticket=ticket, timeout_s=0) == b"2"
+        fork.run()
+    assert caplog.text.count("a later state") == 1
+    assert "rolled back" not in caplog.text
 
 
 def test_a_copy_that_becomes_a_member_is_no_sign_of_a_rollback(fork, caplog):

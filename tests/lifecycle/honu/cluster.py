@@ -144,6 +144,7 @@ class Cluster:
     def replace_disk(self, site, image=None):
         """Destroy the directory of a closed site, and put `image` there if there is one."""
         shutil.rmtree(site.directory, ignore_errors=True)
+        self.system.restores |= image is not None
         site.disk = image.disk.copy(site.name) if image else Disk(site.name, site.disk.prefixes)
         self.disks[site.disk] = site.disk.current
         write_image(site.directory, image.files if image else {})

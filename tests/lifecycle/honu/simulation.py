@@ -86,6 +86,8 @@ class Simulation(ExitStack):
         """The first one found inside a site's event loop, which would swallow an exception."""
         self.rolls_back = False
         """Whether a machine is rolled back with its memory. If not, no site may report that."""
+        self.restores = False
+        """Whether a directory was restored or copied. If not, no site may report a later state."""
         self._rng = Random(f"system {seed}")
         self._log = log
 
@@ -116,7 +118,8 @@ class Simulation(ExitStack):
         text = f"{self.machine.ip}: {logging.Formatter().format(record)}"
         if record.levelno >= logging.ERROR:
             self.violation = self.violation or Violation("crash", text)
-        if "was rolled back" in text and not self.rolls_back:
+        went_back = "a later state" in text and not self.restores
+        if (went_back or "was rolled back" in text) and not self.rolls_back:
             self.violation = self.violation or Violation("false alarm", text)
         if self._log:
             self._log(f"{self.now:8.2f}     {text}")

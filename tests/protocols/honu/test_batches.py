@@ -9,6 +9,8 @@ from msgspec.structs import replace
 from concur.messages import digest, encode
 from concur.node import seconds
 from concur.parts.engine import walk
+from concur.protocols.honu.messages import Hello, HelloReply
+from concur.protocols.honu.pull_messages import Pull
 from concur.protocols.honu.records import Conflicts, Records, current, get, qualify
 from tests.protocols.honu.test_transfer import Line, Quiet, Sites
 
@@ -150,3 +152,25 @@ def test_a_store_rolled_back_with_its_memory_loses_no_write(later):
     for each in line.nodes.values():
         assert {get(each.table, qualify(key)) for key in lost + again} == {b"v"}
         assert len(list(walk(each.table, b"b"))) == 2
+
+
+def test_a_rollback_is_reported_if_only_a_running_pull_has_met_the_other_history():
+    line = Line(1e6, 0.02)
+    node, saved = line.nodes["r1"], []
+    line.write("r1", ["cart"], 1)
+
+    def alter(message):
+        if isinstance(message, Pull) and message.source == writer and not saved:
+            saved.extend((node.snapshot(), copy.deepcopy(line.images["r1"])))
+            line.write("r1", ["cart"], 2)
+        return None if saved and isinstance(message, Hello | HelloReply) else message
+
+    writer, line.alter = node.records.settings.writer, alter
+    line.wait(lambda: len(get(line.nodes["r2"].table, qualify("cart")) or b"") == 2, 10)
+    node.restore(saved[0])
+    line.images["r1"], line.alter = saved[1], lambda message: message
+    line.write("r1", ["cart", "cart"], 3)
+    line.timers["r1"] = {"exchange": line.time_ns}
+    pause(line, 10)
+    assert node.records.settings.writer != writer
+    assert {len(each.value) for each in current(node.table, qualify("cart"))} == {2, 3}

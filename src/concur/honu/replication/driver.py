@@ -2,9 +2,10 @@
 
 `Core` needs only a running event loop and `env`, and `Driver` gives it the thread. Each step is one
 engine transaction, and its messages leave after the commit. A step that writes nothing does not
-touch the disk, and one that answers a pull reads a snapshot, without the writer lock. A step that
-fails is rolled back and counts as a crash: the driver discards the node, and starts a new one from
-the store after a pause.
+touch the disk. One that answers a pull reads a snapshot, without the writer lock, and is followed
+by a write of one row if it sends writes that are newer than the exchange. A step that fails is
+rolled back and counts as a crash: the driver discards the node, and starts a new one from the store
+after a pause.
 """
 
 import asyncio
@@ -43,8 +44,8 @@ from concur.parts.engine import Table
 from concur.parts.swim import MemberList, Ping, PingAck, PingReq
 from concur.protocols.honu.messages import Hello, HelloReply, RequestId
 from concur.protocols.honu.pull_messages import Fetch, Pull, PullReply
-from concur.protocols.honu.records import Ticket
-from concur.protocols.honu.versions import Vector, member_of, show
+from concur.protocols.honu.records import Records, Ticket
+from concur.protocols.honu.versions import Dot, Vector, member_of, show
 from concur.serve.system.environment import env
 from concur.values import Map
 
@@ -294,6 +295,16 @@ class Core:
                         "replaced each other; check them, and the other sites' logs",
                         self._store.path,
                     )
+                case Observe(name="went_back", values=(address,)):
+                    log.warning(
+                        "%s: %s has met a later state of this site. After a restore or a copy, "
+                        "nothing is lost. After a rollback with memory, writes and CRDT updates "
+                        "from before and after it may have replaced each other; check them",
+                        self._store.path,
+                        address,
+                    )
+                case Observe(name="sent", values=(puller, dot)):
+                    self._note_sent(puller, dot)
                 case Observe(name="new_member", values=(replica,)):
                     log.warning("another site has this site's id, so it is now replica %s", replica)
                     self._store.change_identity(lambda records: None)
@@ -319,6 +330,9 @@ class Core:
             except SnapshotLost:
                 node.restore(before)
         return self._store.step(work)
+
+    def _note_sent(self, puller: str, dot: Dot) -> None:
+        self._store.step(lambda table: Records(table).note_sent(puller, dot))
 
     def _number(self, exchange: RequestId) -> None:
         self._numbers[exchange] = self.greetings = self.greetings + 1

@@ -21,6 +21,7 @@ from concur.parts.engine import transaction
 from concur.parts.swim import Member
 from concur.protocols.honu.anti_entropy import AntiEntropy
 from concur.protocols.honu.messages import Refusal, RequestId, Summary
+from concur.protocols.honu.versions import Dot
 from concur.values import Map, Set
 
 OTHER_CLUSTER = (
@@ -129,6 +130,9 @@ class Site(AntiEntropy):
         began = self.records.cursors.began
         super().fork_writer()
         Positions(self.records).jump(began)  # the two histories may part anywhere after it
+
+    def note_sent(self, puller: str, dot: Dot) -> None:
+        self.observe("sent", puller, dot)  # the step reads a snapshot, so the driver records it
 
     def rejoin(self) -> None:
         """Become a new member, with all the data of the old one."""

@@ -222,9 +222,13 @@ class AntiEntropy(Pulling):
             self.note_refusal(address, reason)
             return False
         self.refusals = self.refusals.discard(address)
-        if records.is_rolled_back(peer.settings.replica, peer.state.known, peer.heard, peer.served):
+        name = peer.settings.replica
+        if records.is_rolled_back(name, peer.state.known, peer.heard, peer.served):
             self.fork_writer()
+        elif records.unexplained(name, peer.served):
+            self.observe("went_back", address)
         records.admit(peer.settings, peer.state)
+        records.acknowledge_served(name, peer.served)
         transfer = self.transfers.get(address)
         if transfer is not None and transfer.peer.settings.writer != peer.settings.writer:
             self.abandon_pull(address)

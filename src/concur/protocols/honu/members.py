@@ -54,6 +54,33 @@ class Members(Merging):
             for vector, limit in zip((known, heard, served), limits, strict=True)
         )
 
+    def unexplained(self, peer: str, served: Vector) -> Vector:
+        """Return the positions of this replica that `peer` has pulled, and this store did not send.
+
+        They come from a later state than the store knows, so it was restored, copied or rolled
+        back. Positions run on from one writer to the next, so this still tells after a crash.
+        """
+        sent = max([position for _, position in self._mark(b"madmitted/", peer)], default=0)
+        later = [dot for dot in self._own(served) if dot[1] > sent]
+        return tuple([dot for dot in later if dot not in self._mark(b"mreported/", peer)])
+
+    def acknowledge_served(self, peer: str, served: Vector) -> None:
+        """Record that the caller has dealt with what `peer` says it has pulled from this replica.
+
+        `admitted_at` rises only after that check, since a higher one would hide the evidence.
+        """
+        if self.unexplained(peer, served):
+            self.table.put(b"mreported/" + peer.encode(), encode(self._own(served)))
+        if self._own(served):
+            self.note_sent(peer, (self.settings.writer, self.head))
+
+    def note_sent(self, peer: str, dot: Dot) -> None:
+        """Record that `peer` may pull this store's writes up to `dot`."""
+        self._raise_mark(b"madmitted/", peer, dot)
+
+    def _own(self, vector: Vector) -> Vector:
+        return tuple([dot for dot in vector if member_of(dot[0]) == self.settings.replica])
+
     def heard(self, replica: str) -> Vector:
         """Return the latest writer of `replica`, with the furthest position that it announced."""
         return self._mark(b"mheard/", replica)
@@ -68,7 +95,7 @@ class Members(Merging):
             self._raise_mark(b"mserved/", peer.replica, (peer.writer, admitted_at))
 
     def admitted_at(self, replica: str) -> int:
-        """Return where the feed ended when this writer last admitted `replica`, or 0."""
+        """Return how far this writer has let `replica` pull its writes, or 0."""
         return dict(self._mark(b"madmitted/", replica)).get(self.settings.writer, 0)
 
     def _mark(self, kind: bytes, replica: str) -> Vector:
@@ -154,7 +181,6 @@ class Members(Merging):
         self.track_scopes(peer)
         announced = dict(state.known).get(peer.writer, 0)
         self._raise_mark(b"mheard/", peer.replica, (peer.writer, announced))
-        self._raise_mark(b"madmitted/", peer.replica, (self.settings.writer, self.head))
 
     def expose(self, peer: Settings) -> None:
         """Record that the keys which `peer` also holds may be replicated from now on."""

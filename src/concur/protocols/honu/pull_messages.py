@@ -41,7 +41,7 @@ class Pull(Message, frozen=True):
     """`puller`, which has seen `known`, asks `source` about some nodes, or about none.
 
     Long `probes` travel compressed in `packed` instead. Offers of more than `inline_bytes_max`
-    become a parcel. `settled` lets a link abridge `known`, as in `Summary`.
+    become a parcel. `settled` lets a link abridge `known`. It and `served` are as in `Summary`.
     """
 
     request: RequestId
@@ -53,12 +53,13 @@ class Pull(Message, frozen=True):
     inline_bytes_max: Count = 0
     path: LinkEstimate = LinkEstimate()
     settled: bytes = b""
+    served: Vector = ()
 
 
 class PullReply(Message, frozen=True):
     """For each of the first probes its children's digests, or None if the offers settle it.
 
-    `admitted` is the puller's id, and where the source's feed ended when it last admitted that id.
+    `admitted` is the puller's id, and how far the source has let that id pull its writes.
     """
 
     request: RequestId

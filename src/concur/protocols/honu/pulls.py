@@ -212,7 +212,8 @@ class Pulling(Source):
         self.record_request(address, replace(flight, nodes=nodes, probe_bytes=len(packed or data)))
         names = records.settings.replica, transfer.peer.settings.writer
         limits = window.size_bytes // 2, window.path
-        self.send(address, Pull(flight.request, *names, records.known(), probes, packed, *limits))
+        pull = Pull(flight.request, *names, records.known(), probes, packed, *limits)
+        self.send(address, replace(pull, served=records.served(transfer.peer.settings.replica)))
 
     def fetch_pieces(self, address: str) -> None:
         """Fill the window with blocks that no pull of this replica has asked for."""

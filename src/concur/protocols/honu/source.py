@@ -16,6 +16,7 @@ from concur.protocols.honu.messages import Hello, RequestId
 from concur.protocols.honu.parcels import BLOCK_BYTES, PIECE_BYTES_MAX
 from concur.protocols.honu.pull_messages import Fetch, LinkEstimate, Piece, Probe, Pull
 from concur.protocols.honu.records import Records
+from concur.protocols.honu.versions import Dot
 from concur.values import Map
 
 if TYPE_CHECKING:
@@ -62,6 +63,7 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
         # The puller trusts a summary of one writer. A store that was wiped or restored since then
         # would pass off the keys that it lacks as deleted.
         known = m.source == records.settings.writer and m.puller in dict(records.state.members)
+        known = known and not records.unexplained(m.puller, m.served)  # `admit` must see it first
         try:
             if known and m.packed:
                 m = replace(m, probes=parcels.expand(self.compressor, m.packed, tuple[Probe, ...]))
@@ -74,6 +76,8 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
             return
         self.note_progress(source, m.path)
         reply = reconcile.answer(records, m, self.params.chunk_bytes_max)
+        if reply.admitted[1] > records.admitted_at(m.puller):
+            self.note_sent(m.puller, (m.source, reply.admitted[1]))
         data = encode((reply.offers, reply.batches))
         if reply.offers and len(data) > min(m.inline_bytes_max, PIECE_BYTES_MAX):
             writes = sum([len(batch.writes) for batch in reply.batches])
@@ -81,6 +85,10 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
             self.keep_parcel(parcel.checksum, data)
             reply = replace(reply, offers=(), batches=(), parcel=parcel)
         self.send(source, reply)
+
+    def note_sent(self, puller: str, dot: Dot) -> None:
+        """Record, before the reply leaves, that it has writes which no admission has covered."""
+        self.records.note_sent(puller, dot)
 
     def keep_parcel(self, checksum: str, data: bytes) -> None:
         """Keep a parcel if there is room. Otherwise its pull fails, and a later one asks again."""
