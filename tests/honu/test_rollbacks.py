@@ -8,6 +8,7 @@ import pytest
 
 from concur import honu
 from concur.crdts import Counter
+from concur.honu.replication.driver import Core
 from concur.node import SECOND
 from concur.protocols.honu.history import DISCARDED_S
 from tests.lifecycle.files import read_image, write_image
@@ -170,3 +171,21 @@ def test_a_copy_that_becomes_a_member_is_no_sign_of_a_rollback(fork, caplog):
     fork.run(*fork.sites, copy)
     assert copy.db.replica != fork.b.db.replica
     assert "rolled back" not in caplog.text
+
+
+@pytest.mark.parametrize("reopens_as_new_writer", [False, True])
+def test_the_warning_precedes_the_commit_that_settles_the_evidence(
+    fork, caplog, monkeypatch, reopens_as_new_writer
+):
+    transact, a, reports = Core._transact, fork.a, ("rolled_back", "went_back")
+
+    def commit_and_lose_reports(*arguments):
+        effects = transact(*arguments)
+        return [each for each in effects if getattr(each, "name", "") not in reports]
+
+    fork.split(lambda db: db.put("x", b"1"), lambda db: db.put("x", b"2"), witnesses=(fork.b,))
+    if reopens_as_new_writer:
+        a.machine.tokens = set()
+    monkeypatch.setattr(Core, "_transact", commit_and_lose_reports)
+    fork.run(a, fork.b)
+    assert caplog.text.count("may have replaced each other") == 1

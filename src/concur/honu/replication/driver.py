@@ -256,6 +256,8 @@ class Core:
             for effect in effects:
                 if isinstance(effect, Send) and isinstance(effect.message, Hello):
                     self._number(effect.message.exchange)
+                elif isinstance(effect, Observe):
+                    self._report_rollback(effect)
             return effects
 
         started_s = env.monotonic()
@@ -289,20 +291,6 @@ class Core:
                         address,
                         ", ".join(map(show, keys)),
                     )
-                case Observe(name="rolled_back"):
-                    log.warning(
-                        "%s: writes and CRDT updates from before and after the rollback may have "
-                        "replaced each other; check them, and the other sites' logs",
-                        self._store.path,
-                    )
-                case Observe(name="went_back", values=(address,)):
-                    log.warning(
-                        "%s: %s has met a later state of this site. After a restore or a copy, "
-                        "nothing is lost. After a rollback with memory, writes and CRDT updates "
-                        "from before and after it may have replaced each other; check them",
-                        self._store.path,
-                        address,
-                    )
                 case Observe(name="sent", values=(puller, dot)):
                     self._note_sent(puller, dot)
                 case Observe(name="new_member", values=(replica,)):
@@ -330,6 +318,24 @@ class Core:
             except SnapshotLost:
                 node.restore(before)
         return self._store.step(work)
+
+    def _report_rollback(self, observation: Observe) -> None:
+        """Warn before the step commits: after that, a crash would leave no evidence to report."""
+        match observation:
+            case Observe(name="rolled_back"):
+                log.warning(
+                    "%s: a peer has met another history of this site. Writes and CRDT updates from "
+                    "the two may have replaced each other; check them, and the other sites' logs",
+                    self._store.path,
+                )
+            case Observe(name="went_back", values=(address,)):
+                log.warning(
+                    "%s: %s has met a later state of this site. After a restore or a copy, "
+                    "nothing is lost. After a rollback with memory, writes and CRDT updates "
+                    "from before and after it may have replaced each other; check them",
+                    self._store.path,
+                    address,
+                )
 
     def _note_sent(self, puller: str, dot: Dot) -> None:
         self._store.step(lambda table: Records(table).note_sent(puller, dot))
