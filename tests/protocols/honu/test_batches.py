@@ -174,3 +174,12 @@ def test_a_rollback_is_reported_if_only_a_running_pull_has_met_the_other_history
     pause(line, 10)
     assert node.records.settings.writer != writer
     assert {len(each.value) for each in current(node.table, qualify("cart"))} == {2, 3}
+
+
+def test_a_new_id_claims_no_pull_from_a_member_whose_removal_may_be_void():
+    line = Line(1e6, 0.02)
+    source, puller = (line.nodes[name].records for name in ("r1", "r2"))
+    puller.remove_member(source.settings.replica)
+    puller.note_served(source.settings, puller.settings.replica, 1)  # the reply was in flight
+    puller.begin_member("new")
+    assert not source.unexplained("new", puller.served(source.settings.replica))

@@ -146,7 +146,7 @@ class Members(Merging):
         """Go on as the new member `replica`, with all data. The old id stays what it was."""
         old = self.settings
         former = (*old.former, old.replica)[-FORMER_MAX:]
-        for name, _ in self.state.members:  # they have not admitted the new id
+        for name in sorted(self.state.ids):  # they have not admitted the new id
             self.table.delete(b"mserved/" + name.encode())
         if self.state.ids <= {old.replica}:  # no site knows the old id through this store
             self.save(replace(self.state, members=(), upgraded=()))
