@@ -44,6 +44,7 @@ admin = "127.0.0.1:8002"
 import codecs
 import re
 from collections.abc import Iterable
+from ipaddress import IPv6Address
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -419,8 +420,22 @@ def _check_listening(config: NodeConfig, where: str, prefix: str) -> None:
         address = getattr(config.listen, name)
         if address and "://" in address:
             raise BadInput(f"{where}: {prefix}{name} {address!r}, expected host:port, not a URL")
-        if address:
-            split_address(address, f"{where}: {prefix}{name}")
+        if address and not _is_host(split_address(address, f"{where}: {prefix}{name}")[0]):
+            raise BadInput(
+                f"{where}: {prefix}{name} {address!r}, expected one host:port without spaces, such "
+                "as 127.0.0.1:7101 or [::1]:7101"
+            )
+
+
+def _is_host(text: str) -> bool:
+    """Return whether `text` has the form of one IP address or host name."""
+    try:
+        if ":" in text:
+            IPv6Address(text)
+        text.encode("idna")  # as the resolver does
+    except ValueError:
+        return False
+    return text.isprintable() and not {" ", ","} & set(text)
 
 
 def _check_members(config: NodeConfig, where: str) -> None:

@@ -72,6 +72,20 @@ def test_an_address_beyond_loopback_needs_mutual_tls(tmp_path, address):
     assert f"listen.etcd at {address}: other machines can reach it, and it lacks mutual TLS" in text
 
 
+@pytest.mark.parametrize(
+    "address",
+    [" 127.0.0.1:2379", "127.0.0.1\xa0:2379", "127.0.0.1:2379,127.0.0.1:2380", "::1", "127.0..1:1"],
+)
+def test_a_mistyped_address_is_not_taken_for_one_beyond_loopback(tmp_path, address):
+    path = tmp_path / "node.toml"
+    path.write_text(
+        'cluster = "c"\nnode = "r1"\nprotocol = "raft"\ndirectory = "d"\nmachine = "coordination"\n'
+        f'nodes.r1 = "127.0.0.1:7101"\nlisten.etcd = "{address}"\n',
+        encoding="utf-8",
+    )
+    assert f"listen.etcd {address!r}, expected one host:port" in refusal(read, path)
+
+
 def test_what_cannot_be_served_is_refused_in_one_line(tmp_path, monkeypatch):
     assert "expected coordination" in refusal(start, one_node(tmp_path / "a", machine="kv"))
     text = refusal(make, tmp_path / "b", as_protocol("dynamo"), 3, "coordination", free_ports(1)[0])
