@@ -95,7 +95,7 @@ def new_replica() -> str:
 
 def _token(records: Records, place: Place) -> str:
     # A restored store that has told its peers less would take their knowledge for a rollback.
-    told = [records.admitted_at(replica) for replica, _ in records.state.members]
+    told = [records.issued(replica) for replica, _ in records.state.members]
     proof = records.settings.writer, records.head, records.cursors.published, told, place.inode
     return digest(encode(proof)).hex()[:24]
 

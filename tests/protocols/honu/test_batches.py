@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from concur.messages import digest, encode
 from concur.node import seconds
 from concur.parts.engine import walk
+from concur.protocols.honu.grants import Grant
 from concur.protocols.honu.messages import Hello, HelloReply
 from concur.protocols.honu.pull_messages import Pull
 from concur.protocols.honu.records import Conflicts, Records, current, get, qualify
@@ -180,6 +181,31 @@ def test_a_new_id_claims_no_pull_from_a_member_whose_removal_may_be_void():
     line = Line(1e6, 0.02)
     source, puller = (line.nodes[name].records for name in ("r1", "r2"))
     puller.remove_member(source.settings.replica)
-    puller.note_served(source.settings, puller.settings.replica, 1)  # the reply was in flight
+    name = source.settings.replica
+    puller.hold_grant(name, [Grant(name, 1, 0)])  # the reply was in flight
     puller.begin_member("new")
-    assert not source.unexplained("new", puller.served(source.settings.replica))
+    assert not source.unknown_grant("new", puller.held_grant(name))
+
+
+@pytest.mark.parametrize("kind", [Hello, Pull])
+@pytest.mark.parametrize("later", [1, 2])
+def test_a_message_that_waits_in_the_saved_image_does_not_hide_a_rollback(monkeypatch, kind, later):
+    line = Line(1e6, 0.02)
+    node, waiting = line.nodes["r1"], []
+    monkeypatch.setattr(Site, "wall_ns", lambda self: line.time_ns)
+    line.alter = lambda m: waiting.append(m) or m
+    line.write("r1", ["cart"], 1)
+    pause(line, 2)
+    writer, other = (line.nodes[name].records.settings.replica for name in ("r1", "r2"))
+    sender = {Hello: lambda m: m.summary.settings.replica, Pull: lambda m: m.puller}[kind]
+    stale = [m for m in waiting if type(m) is kind and sender(m) == other][-1]
+    saved = node.snapshot(), copy.deepcopy(line.images["r1"])
+    line.write("r1", ["cart"], 2)
+    pause(line, 2)
+    node.restore(saved[0])
+    line.images["r1"] = saved[1]
+    line.write("r1", ["cart"] * later, 3)
+    line.hand(("r2", "r1", stale))
+    line.timers["r1"] = {"exchange": line.time_ns}
+    pause(line, 10)
+    assert node.records.settings.writer != writer

@@ -42,10 +42,11 @@ from concur.messages import Message
 from concur.node import SECOND, Config
 from concur.parts.engine import Table
 from concur.parts.swim import MemberList, Ping, PingAck, PingReq
+from concur.protocols.honu.grants import Issued
 from concur.protocols.honu.messages import Hello, HelloReply, RequestId
 from concur.protocols.honu.pull_messages import Fetch, Pull, PullReply
 from concur.protocols.honu.records import Records, Ticket
-from concur.protocols.honu.versions import Dot, Vector, member_of, show
+from concur.protocols.honu.versions import Vector, member_of, show
 from concur.serve.system.environment import env
 from concur.values import Map
 
@@ -291,8 +292,8 @@ class Core:
                         address,
                         ", ".join(map(show, keys)),
                     )
-                case Observe(name="sent", values=(puller, dot)):
-                    self._note_sent(puller, dot)
+                case Observe(name="issued", values=(puller, issued)):
+                    self._save_issued(puller, issued)
                 case Observe(name="new_member", values=(replica,)):
                     log.warning("another site has this site's id, so it is now replica %s", replica)
                     self._store.change_identity(lambda records: None)
@@ -337,8 +338,8 @@ class Core:
                     address,
                 )
 
-    def _note_sent(self, puller: str, dot: Dot) -> None:
-        self._store.step(lambda table: Records(table).note_sent(puller, dot))
+    def _save_issued(self, puller: str, issued: Issued) -> None:
+        self._store.step(lambda table: Records(table).save_issued(puller, issued))
 
     def _number(self, exchange: RequestId) -> None:
         self._numbers[exchange] = self.greetings = self.greetings + 1

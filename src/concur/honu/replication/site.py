@@ -20,8 +20,8 @@ from concur.node import on, seconds
 from concur.parts.engine import transaction
 from concur.parts.swim import Member
 from concur.protocols.honu.anti_entropy import AntiEntropy
+from concur.protocols.honu.grants import Issued
 from concur.protocols.honu.messages import Refusal, RequestId, Summary
-from concur.protocols.honu.versions import Dot
 from concur.values import Map, Set
 
 OTHER_CLUSTER = (
@@ -131,8 +131,8 @@ class Site(AntiEntropy):
         super().fork_writer()
         Positions(self.records).jump(began)  # the two histories may part anywhere after it
 
-    def note_sent(self, puller: str, dot: Dot) -> None:
-        self.observe("sent", puller, dot)  # the step reads a snapshot, so the driver records it
+    def save_issued(self, puller: str, issued: Issued) -> None:
+        self.observe("issued", puller, issued)  # the step reads a snapshot, so the driver saves it
 
     def rejoin(self) -> None:
         """Become a new member, with all the data of the old one."""

@@ -21,11 +21,11 @@ exchange between equal stores is two messages, whose size grows with the number 
 of keys. Otherwise each direction adds a round trip for each level of the tree that it descends, and
 bytes in proportion to the differences.
 
-**Files.** `records.py` is the record layer, with its parts `feed.py`, `trees.py`, `merge.py` and
-`members.py`. It builds on `versions.py`, `settings.py`, `history.py`, `summaries.py`,
-`stability.py`, `removals.py` and `tickets.py`. `anti_entropy.py` replicates it, with `pulls.py`,
-`source.py`, `reconcile.py`, `parcels.py` and `window.py`; `concur.honu` embeds both. `replica.py`
-and `client.py` serve a machine, for the other drivers.
+**Files.** `records.py` is the record layer, with its parts `feed.py`, `trees.py`, `merge.py`,
+`grants.py` and `members.py`. It builds on `versions.py`, `settings.py`, `history.py`,
+`summaries.py`, `stability.py`, `removals.py` and `tickets.py`. `anti_entropy.py` replicates it,
+with `pulls.py`, `source.py`, `reconcile.py`, `parcels.py` and `window.py`; `concur.honu` embeds
+both. `replica.py` and `client.py` serve a machine, for the other drivers.
 
 **Papers**, with the names that the code uses:
 

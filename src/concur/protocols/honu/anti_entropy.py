@@ -154,8 +154,8 @@ class AntiEntropy(Pulling):
     def summary_for(self, address: str, replicas: Collection[str]) -> Summary:
         """Return the summary for `address`, with what the `replicas` that may be there told us."""
         heard = tuple([dot for each in replicas for dot in self.records.heard(each)])
-        served = tuple([dot for each in replicas for dot in self.records.served(each)])
-        return replace(self.summary(address), heard=heard, served=served)
+        grants = tuple([grant for each in replicas for grant in self.records.held_grant(each)])
+        return replace(self.summary(address), heard=heard, grants=grants)
 
     def clock(self) -> int:
         """Return the uptime, if peer selection depends on latency."""
@@ -223,12 +223,14 @@ class AntiEntropy(Pulling):
             return False
         self.refusals = self.refusals.discard(address)
         name = peer.settings.replica
-        if records.is_rolled_back(name, peer.state.known, peer.heard, peer.served):
+        unknown = records.unknown_grant(name, peer.grants)
+        shares_writer = unknown is not None and unknown.writer == records.settings.writer
+        if shares_writer or records.is_rolled_back(peer.state.known, peer.heard):
             self.fork_writer()
-        elif records.unexplained(name, peer.served):
+        elif unknown is not None:
             self.observe("went_back", address)
         records.admit(peer.settings, peer.state)
-        records.acknowledge_served(name, peer.served)
+        records.accept_grant(name, peer.grants, self.wall_ns())
         transfer = self.transfers.get(address)
         if transfer is not None and transfer.peer.settings.writer != peer.settings.writer:
             self.abandon_pull(address)

@@ -88,7 +88,7 @@ class Feed:
         """Replace the replication state, and forget what removed members have announced."""
         if state != self.state:
             for replica in sorted(set(state.removed) - set(self.state.removed)):
-                for row in (b"mheard/", b"mserved/"):  # not the others: the removal may be void
+                for row in (b"mheard/", b"mheld/"):  # not missued/: the removal may be void
                     self.table.delete(row + replica.encode())
             self.state = state
             self.table.put(b"mstate", encode(state))

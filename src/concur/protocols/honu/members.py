@@ -9,13 +9,12 @@ from concur.messages import decode, encode
 from concur.parts.engine import walk
 from concur.protocols.honu.batches import keep, load, name_of, release
 from concur.protocols.honu.feed import STEP_ROWS_MAX
+from concur.protocols.honu.grants import HELD, Granting
 from concur.protocols.honu.history import prune
-from concur.protocols.honu.merge import Merging
 from concur.protocols.honu.removals import Removal, Removed
 from concur.protocols.honu.settings import Settings, shared_scope
 from concur.protocols.honu.stability import State
 from concur.protocols.honu.versions import (
-    Dot,
     Revision,
     Vector,
     covers,
@@ -34,78 +33,28 @@ Scopes = tuple[tuple[str, tuple[bytes, ...]], ...]
 """The members that hold only some of this store's keys, with the prefixes that both hold."""
 
 
-class Members(Merging):
+class Members(Granting):
     """Who this store is, what it has learned from the other members, and what all have seen."""
 
     def begin_writer(self, epoch: str) -> None:
         """Number further writes under `epoch`, which no store has used before."""
         self._become(replace(self.settings, epoch=epoch))
 
-    def is_rolled_back(self, peer: str, known: Vector, heard: Vector, served: Vector) -> bool:
-        """Return whether the member `peer` has met another history of this store's writer.
+    def is_rolled_back(self, known: Vector, heard: Vector) -> bool:
+        """Return whether a peer's vectors show another history of this store's writer.
 
         `known` may exceed what was published, since a copy of the directory vouches for all of it.
-        Only `served` still tells once this history has published as much to another peer.
+        Once this history has published as much to another peer, only a grant still tells.
         """
         writer = self.settings.writer
-        limits = self.head, self.cursors.published, self.admitted_at(peer)
-        return any(
-            dict(vector).get(writer, 0) > limit
-            for vector, limit in zip((known, heard, served), limits, strict=True)
-        )
-
-    def unexplained(self, peer: str, served: Vector) -> Vector:
-        """Return the positions of this replica that `peer` has pulled, and this store did not send.
-
-        They come from a later state than the store knows, so it was restored, copied or rolled
-        back. Positions run on from one writer to the next, so this still tells after a crash.
-        """
-        sent = max([position for _, position in self._mark(b"madmitted/", peer)], default=0)
-        later = [dot for dot in self._own(served) if dot[1] > sent]
-        return tuple([dot for dot in later if dot not in self._mark(b"mreported/", peer)])
-
-    def acknowledge_served(self, peer: str, served: Vector) -> None:
-        """Record that the caller has dealt with what `peer` says it has pulled from this replica.
-
-        `admitted_at` rises only after that check, since a higher one would hide the evidence.
-        """
-        if self.unexplained(peer, served):
-            self.table.put(b"mreported/" + peer.encode(), encode(self._own(served)))
-        if self._own(served):
-            self.note_sent(peer, (self.settings.writer, self.head))
-
-    def note_sent(self, peer: str, dot: Dot) -> None:
-        """Record that `peer` may pull this store's writes up to `dot`."""
-        self._raise_mark(b"madmitted/", peer, dot)
-
-    def _own(self, vector: Vector) -> Vector:
-        return tuple([dot for dot in vector if member_of(dot[0]) == self.settings.replica])
+        limits = (known, self.head), (heard, self.cursors.published)
+        return any(dict(vector).get(writer, 0) > limit for vector, limit in limits)
 
     def heard(self, replica: str) -> Vector:
         """Return the latest writer of `replica`, with the furthest position that it announced."""
-        return self._mark(b"mheard/", replica)
-
-    def served(self, replica: str) -> Vector:
-        """Return the latest writer of `replica`, with the furthest `admitted_at` that it sent."""
-        return self._mark(b"mserved/", replica)
-
-    def note_served(self, peer: Settings, puller: str, admitted_at: int) -> None:
-        """Record the `admitted_at` with which `peer` has answered `puller`, if that is this id."""
-        if puller == self.settings.replica:
-            self._raise_mark(b"mserved/", peer.replica, (peer.writer, admitted_at))
-
-    def admitted_at(self, replica: str) -> int:
-        """Return how far this writer has let `replica` pull its writes, or 0."""
-        return dict(self._mark(b"madmitted/", replica)).get(self.settings.writer, 0)
-
-    def _mark(self, kind: bytes, replica: str) -> Vector:
-        row = self.table.get(kind + replica.encode())
+        row = self.table.get(b"mheard/" + replica.encode())
         found: Vector = () if row is None else decode(row, Vector)
         return found
-
-    def _raise_mark(self, kind: bytes, replica: str, dot: Dot) -> None:
-        if not covers(dict(self._mark(kind, replica)), dot):
-            self.table.put(kind + replica.encode(), encode((dot,)))
 
     def fork_writer(self, epoch: str) -> None:
         """Begin a writer, and move the unpublished writes to it: another store reused their dots.
@@ -146,8 +95,8 @@ class Members(Merging):
         """Go on as the new member `replica`, with all data. The old id stays what it was."""
         old = self.settings
         former = (*old.former, old.replica)[-FORMER_MAX:]
-        for name in sorted(self.state.ids):  # they have not admitted the new id
-            self.table.delete(b"mserved/" + name.encode())
+        for name in sorted(self.state.ids):  # they have granted the new id nothing
+            self.table.delete(HELD + name.encode())
         if self.state.ids <= {old.replica}:  # no site knows the old id through this store
             self.save(replace(self.state, members=(), upgraded=()))
         self._become(replace(old, replica=replica, epoch="", former=former))
@@ -179,8 +128,9 @@ class Members(Merging):
         self.save(replace(ours, cluster=min(identities or (self.settings.replica, peer.replica))))
         self.publish()
         self.track_scopes(peer)
-        announced = dict(state.known).get(peer.writer, 0)
-        self._raise_mark(b"mheard/", peer.replica, (peer.writer, announced))
+        announced = peer.writer, dict(state.known).get(peer.writer, 0)
+        if not covers(dict(self.heard(peer.replica)), announced):
+            self.table.put(b"mheard/" + peer.replica.encode(), encode((announced,)))
 
     def expose(self, peer: Settings) -> None:
         """Record that the keys which `peer` also holds may be replicated from now on."""

@@ -5,6 +5,7 @@ from typing import Literal
 import msgspec
 
 from concur.messages import Count, Message
+from concur.protocols.honu.grants import Grant
 from concur.protocols.honu.removals import Removal
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.stability import State
@@ -25,7 +26,7 @@ class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     The feed ends at `head`, which the trees may not have reached. `invitation` and `vacant` decide
     whether unknown peers join, and `settled` and `cached` let a link abridge `state`; the embedded
     database uses these four. `heard` is how far the receiver's writer has told the sender it was,
-    and `served` is the furthest position in a `PullReply.admitted` that it has sent there.
+    and `grants` has the one that the sender holds from the receiver.
     """
 
     settings: Settings
@@ -37,7 +38,7 @@ class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     settled: bytes = b""
     cached: bytes = b""
     heard: Vector = ()
-    served: Vector = ()
+    grants: tuple[Grant, ...] = ()
 
 
 class Hello(Message, frozen=True):

@@ -6,6 +6,7 @@ import msgspec
 
 from concur.messages import COUNT_MAX, Count, Message
 from concur.protocols.honu.batches import Batch
+from concur.protocols.honu.grants import Grant
 from concur.protocols.honu.messages import Digests, Offer, RequestId
 from concur.protocols.honu.versions import Dot, Key, ReplicaId, Vector
 
@@ -41,7 +42,7 @@ class Pull(Message, frozen=True):
     """`puller`, which has seen `known`, asks `source` about some nodes, or about none.
 
     Long `probes` travel compressed in `packed` instead. Offers of more than `inline_bytes_max`
-    become a parcel. `settled` lets a link abridge `known`. It and `served` are as in `Summary`.
+    become a parcel. `settled` lets a link abridge `known`. It and `grants` are as in `Summary`.
     """
 
     request: RequestId
@@ -53,13 +54,13 @@ class Pull(Message, frozen=True):
     inline_bytes_max: Count = 0
     path: LinkEstimate = LinkEstimate()
     settled: bytes = b""
-    served: Vector = ()
+    grants: tuple[Grant, ...] = ()
 
 
 class PullReply(Message, frozen=True):
     """For each of the first probes its children's digests, or None if the offers settle it.
 
-    `admitted` is the puller's id, and how far the source has let that id pull its writes.
+    `grants` are those that the source accepts from `puller`. The last covers its offers.
     """
 
     request: RequestId
@@ -67,7 +68,8 @@ class PullReply(Message, frozen=True):
     offers: tuple[Offer, ...]
     parcel: Parcel | None = None
     batches: tuple[Batch, ...] = ()
-    admitted: Dot = ("", 0)
+    puller: ReplicaId = ""
+    grants: tuple[Grant, ...] = ()
 
 
 class Fetch(Message, frozen=True):

@@ -97,10 +97,6 @@ class Pulling(Source):
     deferred_ns: Map[str, int] = Map()  # by address: since when
     blocked: Map[str, str] = Map()  # by address: why pulls from there skip a part of a batch
 
-    def wall_ns(self) -> int:
-        """Return the time for retention. Only a driver's engine keeps a history that needs one."""
-        return self._inputs.now() if self.has_engine else 0
-
     def on_applied(self, offers: tuple[Offer, ...], arrived: list[tuple[bytes, Revision]]) -> None:
         """Hook: a peer's `offers` were merged, or its knowledge. `arrived` were new here."""
 
@@ -213,7 +209,8 @@ class Pulling(Source):
         names = records.settings.replica, transfer.peer.settings.writer
         limits = window.size_bytes // 2, window.path
         pull = Pull(flight.request, *names, records.known(), probes, packed, *limits)
-        self.send(address, replace(pull, served=records.served(transfer.peer.settings.replica)))
+        grants = records.held_grant(transfer.peer.settings.replica)
+        self.send(address, replace(pull, grants=grants))
 
     def fetch_pieces(self, address: str) -> None:
         """Fill the window with blocks that no pull of this replica has asked for."""
@@ -327,7 +324,8 @@ class Pulling(Source):
         flight = self.flight_of(source, m.request)
         if flight is None or flight.blocks:
             return
-        self.records.note_served(self.transfers[source].peer.settings, *m.admitted)
+        if m.puller == self.records.settings.replica:
+            self.records.hold_grant(self.transfers[source].peer.settings.replica, m.grants)
         if not flight.nodes:
             self.repeat_lost(source, self.transfers[source], m.request)
             return

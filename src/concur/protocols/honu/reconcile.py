@@ -131,13 +131,7 @@ def answer(records: Records, pull: Pull, bytes_max: int) -> PullReply:
         children.append(None if found is not None else tree.children(each.path))
         if rows >= ROWS_MAX or cost > bytes_max or (found and cost > ALONE_BYTES):
             break
-    admitted, own = records.admitted_at(pull.puller), records.settings.replica
-    sent = [each.version for _, revisions in offers for each in revisions]
-    sent += [batch.writes[-1][1].version for batch in batches.values() if batch.writes]
-    if any(version.replica == own and version.seq > admitted for version in sent):
-        admitted = records.head
-    rest = tuple(batches.values()), (pull.puller, admitted)
-    return PullReply(pull.request, tuple(children), tuple(offers), None, *rest)
+    return PullReply(pull.request, tuple(children), tuple(offers), None, tuple(batches.values()))
 
 
 def _read(

@@ -3,7 +3,7 @@
 Everything here is a deterministic function of a `Table` and its arguments. The embedded database
 and the replica node call the same code. Keys are qualified with their namespace (`qualify`).
 
-`Records` adds local writes and tickets to `feed.py`, `trees.py`, `merge.py` and `members.py`.
+`Records` adds local writes and tickets to a chain of parts, from `feed.py` to `members.py`.
 
 A get reads one row. A put reads that row and writes it, an entry of the feed, and the past version
 if retention keeps it. The hash trees follow later, from the feed (`Records.summarise`).

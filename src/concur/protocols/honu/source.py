@@ -12,11 +12,11 @@ from concur.node import SECOND, invariant, on, seconds
 from concur.parts.engine import EngineNode, transaction
 from concur.parts.swim import Member, Swim
 from concur.protocols.honu import parcels, reconcile
+from concur.protocols.honu.grants import Grant, Issued
 from concur.protocols.honu.messages import Hello, RequestId
 from concur.protocols.honu.parcels import BLOCK_BYTES, PIECE_BYTES_MAX
-from concur.protocols.honu.pull_messages import Fetch, LinkEstimate, Piece, Probe, Pull
+from concur.protocols.honu.pull_messages import Fetch, LinkEstimate, Piece, Probe, Pull, PullReply
 from concur.protocols.honu.records import Records
-from concur.protocols.honu.versions import Dot
 from concur.values import Map
 
 if TYPE_CHECKING:
@@ -53,6 +53,10 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
         if self.has_engine:  # the application writes between steps
             vars(self).pop("records", None)
 
+    def wall_ns(self) -> int:
+        """Return the time for retention and grants. Only a driver's engine has a use for one."""
+        return self._inputs.now() if self.has_engine else 0
+
     def end_half(self, address: str, name: RequestId, size_bytes: int, **half: int) -> None:
         """Hook: one direction of the exchange `name` has ended."""
 
@@ -63,7 +67,7 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
         # The puller trusts a summary of one writer. A store that was wiped or restored since then
         # would pass off the keys that it lacks as deleted.
         known = m.source == records.settings.writer and m.puller in dict(records.state.members)
-        known = known and not records.unexplained(m.puller, m.served)  # `admit` must see it first
+        known = known and not records.unknown_grant(m.puller, m.grants)  # `admit` reports it first
         try:
             if known and m.packed:
                 m = replace(m, probes=parcels.expand(self.compressor, m.packed, tuple[Probe, ...]))
@@ -76,8 +80,7 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
             return
         self.note_progress(source, m.path)
         reply = reconcile.answer(records, m, self.params.chunk_bytes_max)
-        if reply.admitted[1] > records.admitted_at(m.puller):
-            self.note_sent(m.puller, (m.source, reply.admitted[1]))
+        reply = replace(reply, puller=m.puller, grants=self.grant(m, reply))
         data = encode((reply.offers, reply.batches))
         if reply.offers and len(data) > min(m.inline_bytes_max, PIECE_BYTES_MAX):
             writes = sum([len(batch.writes) for batch in reply.batches])
@@ -86,9 +89,21 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
             reply = replace(reply, offers=(), batches=(), parcel=parcel)
         self.send(source, reply)
 
-    def note_sent(self, puller: str, dot: Dot) -> None:
-        """Record, before the reply leaves, that it has writes which no admission has covered."""
-        self.records.note_sent(puller, dot)
+    def grant(self, pull: Pull, reply: PullReply) -> tuple[Grant, ...]:
+        """Return the grants for `reply`, with a new one if it has own writes that none covers."""
+        records = self.records
+        issued = records.issued(pull.puller).confirmed(records.own_grant(pull.grants))
+        covered = issued.grants[-1].position if issued.grants else 0
+        sent = [each.version for _, revisions in reply.offers for each in revisions]
+        sent += [batch.writes[-1][1].version for batch in reply.batches if batch.writes]
+        if any(each.replica == records.settings.replica and each.seq > covered for each in sent):
+            issued = records.extended(issued, self.wall_ns())
+            self.save_issued(pull.puller, issued)
+        return (*[each for each in pull.grants if each not in issued.grants], *issued.grants)
+
+    def save_issued(self, puller: str, issued: Issued) -> None:
+        """Make the grants of `puller` durable before the reply leaves."""
+        self.records.save_issued(puller, issued)
 
     def keep_parcel(self, checksum: str, data: bytes) -> None:
         """Keep a parcel if there is room. Otherwise its pull fails, and a later one asks again."""
