@@ -182,7 +182,7 @@ def test_a_new_id_claims_no_pull_from_a_member_whose_removal_may_be_void():
     source, puller = (line.nodes[name].records for name in ("r1", "r2"))
     puller.remove_member(source.settings.replica)
     name = source.settings.replica
-    puller.hold_grant(name, [Grant(name, 1, 0)])  # the reply was in flight
+    puller.hold_grant(name, [Grant(name, 1, 0, 0)])  # the reply was in flight
     puller.begin_member("new")
     assert not source.unknown_grant("new", puller.held_grant(name))
 

@@ -88,8 +88,7 @@ class Feed:
         """Replace the replication state, and forget what removed members have announced."""
         if state != self.state:
             for replica in sorted(set(state.removed) - set(self.state.removed)):
-                for row in (b"mheard/", b"mheld/"):  # not missued/: the removal may be void
-                    self.table.delete(row + replica.encode())
+                self.table.delete(b"mheard/" + replica.encode())  # grants stay: it may be void
             self.state = state
             self.table.put(b"mstate", encode(state))
 

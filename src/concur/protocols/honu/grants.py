@@ -3,7 +3,10 @@
 Before a store's own writes go to a peer, the store records a *grant* that covers them. The peer
 keeps the latest grant that it has received, and shows it in every greeting and pull. A grant that
 the store does not know was issued from a later state, so the store was restored, copied or rolled
-back. The peer replaces its grant only once the store has accepted it.
+back. The peer replaces its grant, and takes further writes, only from a store that accepts it.
+
+Each grant that a peer holds has a higher number than the one before, whichever history issued it.
+So a store can forget the grants below one that the peer has shown.
 """
 
 from collections.abc import Sequence
@@ -11,7 +14,7 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from concur.messages import Count, decode, encode
+from concur.messages import COUNT_MAX, Count, decode, encode
 from concur.protocols.honu.merge import Merging
 from concur.protocols.honu.versions import ReplicaId, member_of
 
@@ -24,29 +27,28 @@ HELD, ISSUED = b"mheld/", b"missued/"
 
 
 class Grant(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Covers the feed up to `position`. The time tells the grants of two histories apart."""
+    """Covers the feed up to `position`. The time tells two histories' grants of a number apart."""
 
     writer: ReplicaId
     position: Count
     time_ns: int
+    number: Count
 
 
 class Issued(msgspec.Struct, frozen=True, array_like=True):
     """The grants that a peer may still show, oldest first.
 
-    It has shown one of the position `floor`, so it has an earlier one only if it was restored.
-    `reported` is an unknown grant of which the store has warned.
+    It has shown the number `floor`, so a lower one comes from a late message or a restored peer.
     """
 
     grants: tuple[Grant, ...] = ()
     floor: int = 0
-    reported: Grant | None = None
 
     def confirmed(self, shown: Grant | None) -> "Issued":
         """Return the record without the grants that precede `shown`."""
         if shown is None or shown not in self.grants:
             return self
-        return replace(self, grants=self.grants[self.grants.index(shown) :], floor=shown.position)
+        return replace(self, grants=self.grants[self.grants.index(shown) :], floor=shown.number)
 
 
 class Granting(Merging):
@@ -67,23 +69,28 @@ class Granting(Merging):
         if (grant := self.own_grant(shown)) is None:
             return None
         issued = self.issued(peer)
-        known = grant in (*issued.grants, issued.reported) or grant.position < issued.floor
-        return None if known else grant
+        return None if grant in issued.grants or grant.number < issued.floor else grant
 
     def accept_grant(self, peer: str, shown: Sequence[Grant], now_ns: int) -> None:
         """Accept what `peer` shows in a greeting, once the caller has reported an unknown grant."""
         issued = self.issued(peer).confirmed(self.own_grant(shown))
-        issued = replace(issued, reported=self.unknown_grant(peer, shown) or issued.reported)
-        if len(issued.grants) < AHEAD_MAX:
+        if unknown := self.unknown_grant(peer, shown):  # it covers the other history's feed
+            issued = Issued((unknown, self._grant_after(unknown, now_ns)), unknown.number)
+        elif len(issued.grants) < AHEAD_MAX:
             issued = self.extended(issued, now_ns)
         self.save_issued(peer, issued)
 
     def extended(self, issued: Issued, now_ns: int) -> Issued:
         """Return `issued` with a grant that covers the whole feed."""
-        if self.head <= (issued.grants[-1].position if issued.grants else 0):
+        last = issued.grants[-1] if issued.grants else None
+        if self.head <= (last.position if last else 0):
             return issued
-        grants = (*issued.grants, Grant(self.settings.writer, self.head, now_ns))
+        grants = (*issued.grants, self._grant_after(last, now_ns))
         return replace(issued, grants=grants[:1] + grants[1:][1 - ISSUED_MAX :])
+
+    def _grant_after(self, last: Grant | None, now_ns: int) -> Grant:
+        number = min(last.number + 1, COUNT_MAX) if last else 0
+        return Grant(self.settings.writer, self.head, now_ns, number)
 
     def save_issued(self, peer: str, issued: Issued) -> None:
         """Replace the record of the grants of `peer`."""
@@ -95,8 +102,11 @@ class Granting(Merging):
         row = self.table.get(HELD + peer.encode())
         return () if row is None else (decode(row, Grant),)
 
-    def hold_grant(self, peer: str, accepted: Sequence[Grant]) -> None:
-        """Keep the last of the grants that `peer` accepts, if the one held so far is among them."""
+    def hold_grant(self, peer: str, accepted: Sequence[Grant]) -> bool:
+        """Keep the last of the grants that `peer` accepts, or return False if they omit ours."""
         held = self.held_grant(peer)
-        if accepted and held != (accepted[-1],) and all(each in accepted for each in held):
+        if not all(each in accepted for each in held):
+            return False
+        if accepted and held != (accepted[-1],):
             self.table.put(HELD + peer.encode(), encode(accepted[-1]))
+        return True

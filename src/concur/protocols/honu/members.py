@@ -9,7 +9,7 @@ from concur.messages import decode, encode
 from concur.parts.engine import walk
 from concur.protocols.honu.batches import keep, load, name_of, release
 from concur.protocols.honu.feed import STEP_ROWS_MAX
-from concur.protocols.honu.grants import HELD, Granting
+from concur.protocols.honu.grants import HELD, ISSUED, Granting
 from concur.protocols.honu.history import prune
 from concur.protocols.honu.removals import Removal, Removed
 from concur.protocols.honu.settings import Settings, shared_scope
@@ -95,8 +95,9 @@ class Members(Granting):
         """Go on as the new member `replica`, with all data. The old id stays what it was."""
         old = self.settings
         former = (*old.former, old.replica)[-FORMER_MAX:]
-        for name in sorted(self.state.ids):  # they have granted the new id nothing
+        for name in sorted(self.state.ids):  # a grant is between two ids
             self.table.delete(HELD + name.encode())
+            self.table.delete(ISSUED + name.encode())
         if self.state.ids <= {old.replica}:  # no site knows the old id through this store
             self.save(replace(self.state, members=(), upgraded=()))
         self._become(replace(old, replica=replica, epoch="", former=former))

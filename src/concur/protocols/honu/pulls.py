@@ -324,10 +324,17 @@ class Pulling(Source):
         flight = self.flight_of(source, m.request)
         if flight is None or flight.blocks:
             return
-        if m.puller == self.records.settings.replica:
-            self.records.hold_grant(self.transfers[source].peer.settings.replica, m.grants)
+        records, transfer = self.records, self.transfers[source]
+        has_new_id = m.puller != records.settings.replica
+        granted = has_new_id or records.hold_grant(transfer.peer.settings.replica, m.grants)
         if not flight.nodes:
-            self.repeat_lost(source, self.transfers[source], m.request)
+            self.repeat_lost(source, transfer, m.request)
+            return
+        if not granted:
+            # Another reply has replaced the grant since the request. If that came from another
+            # history of the source, taking both would leave no evidence for one of the two.
+            transfer = self.complete_request(source, flight, size(m))
+            self.advance(source, replace(transfer, pending=(*flight.nodes, *transfer.pending)))
             return
         if m.parcel and not parcels.has_room([m.parcel.size_bytes]):
             self.observe("refused", source, parcels.describe_excess(m.parcel))

@@ -3,6 +3,7 @@
 The first byte of a row's key tells what the row is. This is format 2:
 
     m NAME                        the format, settings, state, cursors, and what concerns peers
+    m NAME / REPLICA              a peer's announced position, or the grants from or to it
     d KEY                         the current version and its value, or several siblings
     h KEY 0 ~COUNTER WRITER       a past version; the counter is inverted, so the newest is first
     l KEY 0 ~COUNTER WRITER       a landmark
