@@ -9,9 +9,11 @@ number of ("call", arguments), each answered by a RESP2 reply, and then ("done",
 import hashlib
 import json
 import math
+import operator
 import os
 import resource
 import signal
+import struct
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -91,6 +93,21 @@ def to_lua(lua: Any, value: Any, null: Any) -> Any:
     return null if value is None else value
 
 
+def read_number(data: bytes, kind: bytes) -> float:
+    """Decode a big-endian float (kind "f"), signed integer ("i") or unsigned integer."""
+    if kind == b"f":
+        return float(struct.unpack(">f" if len(data) == 4 else ">d", data)[0])
+    return float(int.from_bytes(data, signed=kind == b"i"))
+
+
+def write_float(text: bytes, size: int) -> bytes:
+    """Encode a decimal number as a big-endian float of four or eight bytes."""
+    try:
+        return struct.pack(">f" if size == 4 else ">d", float(text))
+    except OverflowError:
+        return struct.pack(">f", float(text) * math.inf)
+
+
 def deny(*_: object) -> NoReturn:
     raise AttributeError("scripts cannot access Python")
 
@@ -119,6 +136,8 @@ def serve(instructions_max: int, bytes_max: int, cpu_s: float) -> None:
         lambda text: hashlib.sha1(text, usedforsecurity=False).hexdigest().encode(),
         lambda: abort(f"it ran more than {instructions_max:,} instructions"),
         lambda: abort(no_memory), instructions_max, bytes_max, int.from_bytes(os.urandom(3)),
+        Path(__file__).with_name("libraries.lua").read_bytes(), read_number, write_float,
+        operator.and_,
     )  # fmt: skip
     while True:
         sha, code, load, keys, arguments, protocol = receive()

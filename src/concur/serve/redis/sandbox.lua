@@ -4,6 +4,7 @@
 -- there loads code, or reaches an environment, an upvalue or a Python object.
 
 local call, convert_json, sha1, out_of_instructions, out_of_memory, instructions_max, bytes_max, seed = ...
+local libraries, read_number, write_float, band = select(9, ...)
 
 local STEP = 1000 -- instructions between two calls of the hook
 local DEPTH_MAX = 100 -- of nested tables in a reply
@@ -183,6 +184,8 @@ for name in string.gmatch([[_VERSION assert error getmetatable ipairs next pairs
     select setmetatable tonumber tostring type unpack]], "%S+") do
   library[name] = _G[name]
 end
+library.cmsgpack, library.struct, library.bit =
+  assert(loadstring(libraries, "@libraries"))(checked, read_number, write_float, band)
 
 local globals = {
   __metatable = false,
