@@ -123,3 +123,18 @@ def test_the_limits_hold_inside_the_libraries() -> None:
                 await client.eval(code, 0)
 
     with_client(use, script_instructions_max=100_000, script_bytes_max=4 << 20)
+
+
+def test_a_script_runs_from_cached_bytecode_as_it_does_from_source() -> None:
+    async def use(client: Any) -> None:
+        changing = "local old = {type(bit.bor), rawget(_G, 'x')} bit.bor = 1 rawset(_G, 'x', 1)"
+        long_table = "local t = {" + "1," * 26_000 + "} return #t"
+        for evicting in (0, 130, 0):
+            assert await client.eval(f"{changing} return old", 0) == [b"function"]
+            assert await client.eval(long_table, 0) == 26_000
+            with pytest.raises(redis.ResponseError, match=r"user_script:2: .* local 'named'"):
+                await client.eval("local named\nreturn named.field", 0)
+            for number in range(evicting):
+                assert await client.eval(f"return {number}", 0) == number
+
+    with_client(use)

@@ -30,6 +30,9 @@ HEADROOM = 3
 so this leaves room for garbage and one operation; `sandbox.lua` limits what a script holds.
 """
 
+CACHED_MAX, CACHED_BYTES_MAX = 128, 256 << 10
+"""The number of scripts whose bytecode is kept, and the size of each."""
+
 MORE_ESCAPES = str.maketrans({"/": "\\/", "\x7f": "\\u007f"})
 
 
@@ -119,6 +122,13 @@ def serve(instructions_max: int, bytes_max: int, cpu_s: float) -> None:
         unpack_returned_tuples=True, max_memory=HEADROOM * bytes_max,
     )  # fmt: skip
     no_memory = f"it used more than {bytes_max / (1 << 20):g} MiB of memory"
+    bytecodes: dict[bytes, bytes] = {}  # by SHA, oldest first
+
+    def remember(sha: bytes, bytecode: bytes) -> None:
+        if len(bytecode) <= CACHED_BYTES_MAX:
+            bytecodes[sha] = bytecode
+        if len(bytecodes) > CACHED_MAX:
+            del bytecodes[next(iter(bytecodes))]
 
     def convert(value: Any, null: Any = None) -> tuple[bool, Any]:
         """Encode JSON or, given the value that stands for null, decode it."""
@@ -137,7 +147,7 @@ def serve(instructions_max: int, bytes_max: int, cpu_s: float) -> None:
         lambda: abort(f"it ran more than {instructions_max:,} instructions"),
         lambda: abort(no_memory), instructions_max, bytes_max, int.from_bytes(os.urandom(3)),
         Path(__file__).with_name("libraries.lua").read_bytes(), read_number, write_float,
-        operator.and_,
+        operator.and_, bytecodes.get, remember,
     )  # fmt: skip
     while True:
         sha, code, load, keys, arguments, protocol = receive()

@@ -4,13 +4,15 @@
 -- there loads code, or reaches an environment, an upvalue or a Python object.
 
 local call, convert_json, sha1, out_of_instructions, out_of_memory, instructions_max, bytes_max, seed = ...
-local libraries, read_number, write_float, band = select(9, ...)
+local libraries, read_number, write_float, band, recall, remember = select(9, ...)
 
 local STEP = 1000 -- instructions between two calls of the hook
 local DEPTH_MAX = 100 -- of nested tables in a reply
+local CACHED_SOURCE_BYTES_MAX = 128 * 1024
 local SOURCE = "@user_script"
 local null = newproxy() -- cjson.null
 local format, sub, find, concat = string.format, string.sub, string.find, table.concat
+local dump = string.dump
 local left = 0
 
 math.randomseed(seed)
@@ -218,9 +220,18 @@ local function describe(problem)
   return { text, place }
 end
 
+-- Python holds the bytecode of recent scripts. It thus counts against no script's memory, and each
+-- run gets a function of its own.
+local function compile(sha, code)
+  if sub(code, 1, 1) == "\27" then return nil, "user_script: binary chunks are not accepted" end
+  local bytecode = recall(sha)
+  local script, problem = loadstring(bytecode or code, SOURCE)
+  if script and not bytecode and #code <= CACHED_SOURCE_BYTES_MAX then remember(sha, dump(script)) end
+  return script, problem
+end
+
 return function(sha, code, only_compile, keys, arguments, resp3)
-  local script, problem = nil, "user_script: binary chunks are not accepted"
-  if sub(code, 1, 1) ~= "\27" then script, problem = loadstring(code, SOURCE) end
+  local script, problem = compile(sha, code)
   if not script then
     checked(false, problem)
     return false, line("-ERR Error compiling script (new function): ", problem)
