@@ -22,6 +22,9 @@ T = TypeVar("T", covariant=True)
 STEPS_MAX = 150
 """The length limit of a walk. Small systems show bugs within about 50 steps, plus detours."""
 
+FRUITLESS_MAX = 10_000
+"""Walks in a row without a new state, after which a limit on states is taken to be out of reach."""
+
 
 class Guide(Protocol[T]):
     """Chooses the path of each walk, and may learn from earlier walks."""
@@ -50,7 +53,8 @@ def walk(
     model : Model
         The model to check.
     budget : Budget
-        Limits on time, states and memory.
+        Limits on time, states and memory. With a limit on states but none on time or walks, the
+        search also ends after `FRUITLESS_MAX` walks in a row that reach no new state.
     seed : int
         The seed of the first walk. Each further walk uses the next seed.
     walks_max : int, optional
@@ -71,11 +75,15 @@ def walk(
     walker = _Walker(model)
     walks = 0
     stopped_by: StoppedBy = ""
+    may_never_end = walks_max is None and budget.seconds is None and budget.states is not None
     try:
         guide = UniformGuide(model) if guide is None else guide
         while walker.violation is None and not stopped_by and walks != walks_max:
+            known = len(walker.before)
             stopped_by = walker.walk(guide.path(Stream(seed + walks, "walk")), meter)
             walks += 1
+            if may_never_end and len(walker.before) > known:
+                walks_max = walks + FRUITLESS_MAX
     except KeyboardInterrupt:
         stopped_by = "interrupted"
     except MemoryError:
