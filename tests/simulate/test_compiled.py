@@ -49,7 +49,9 @@ def test_where_there_is_a_compiler_the_core_is_compiled() -> None:
 @pytest.mark.parametrize("name", scaled(["raft", "mu"], [kind.name for kind in all_protocols()]))
 def test_compiled_and_pure_write_the_same_trace(name: str, tmp_path: Path) -> None:
     run = ("simulate", name, "--seed", "3", "--seconds", scaled("2", "4"), "--faults", "all")
-    run += ("--workload", scaled("mixed:think_s=0.2", "mixed:think_s=0.05"), "--trace")
+    serves_all = {kind.name: kind.serves is None for kind in all_protocols()}[name]
+    workload = scaled("mixed:think_s=0.2", "mixed:think_s=0.05")
+    run += ("--workload", workload, "--trace") if serves_all else ("--trace",)
     one, other = tmp_path / "compiled.jsonl", tmp_path / "pure.jsonl"
     assert concur(*run, str(one)).exit_code == 0
     python("-m", "concur", *run, str(other), CONCUR_PURE="1")
