@@ -16,6 +16,8 @@ SHORT_RUN = (
     "sqlite 2 4 add-site:1 slow-link:1 put-large:1 partition:1 read-with-ticket:1 heal:1 retire:1 "
     "atomic-batch:1 move:1 stop:1 reopen:1",
     "sqlite 2 5 correct-policy:1 toggle-listening:1",
+    "sqlite 2 31949 restore:698 remove-each-other:741 restore:474 atomic-batch:986 "
+    "atomic-batch:448",
 )
 
 FOUND = {

@@ -83,13 +83,14 @@ class State(msgspec.Struct, frozen=True, array_like=True):
         removals = tuple(sorted({*self.removals, *removals}))
         removed = self.removed if removals == self.removals else removed_by(removals)
         addresses = {each.replica: each.address for each in removals} | dict(members + self.members)
+        authors = [each.author for each in removals]  # only the current format names one
         present = addresses.keys() - set(removed)
         return replace(
             self,
             members=tuple([(name, addresses[name]) for name in sorted(present)]),
             removed=removed,
             removals=removals,
-            upgraded=tuple(sorted(addresses.keys() & {*self.upgraded, *upgraded})),
+            upgraded=tuple(sorted(addresses.keys() & {*self.upgraded, *upgraded, *authors})),
         )
 
     def with_round(self, other: "State") -> "State":
