@@ -14,8 +14,7 @@ from concur.machines import redis as m
 from concur.machines.redis import key_table, keyspace
 from concur.machines.redis.key_table import page_of
 from concur.machines.redis.keyspace import Keyspace, bind, bind_all
-from concur.machines.redis.values import Hash
-from concur.values import Map
+from concur.machines.redis.values import StoredHash, from_encoded
 from tests.scale import scaled
 
 MACHINE = Batch(Redis())
@@ -82,7 +81,7 @@ def test_a_scan_of_a_packed_store_finds_each_key_once(packed: Keyspace) -> None:
 
 
 def test_each_step_of_a_restore_reads_one_short_frame(packed: Keyspace) -> None:
-    space = bind(bind(packed, b"h", Hash(Map({b"f": b"v"})), 900), b"s", b"v", 700)
+    space = bind(bind(packed, b"h", from_encoded(StoredHash([(b"f", b"v")])), 900), b"s", b"v", 700)
     space = bind_all(space, {b"long%d" % number: bytes(100_000) for number in range(10)})
     data = MACHINE.snapshot(space)
     stream, offsets = BytesIO(data), [0]

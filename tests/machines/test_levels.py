@@ -14,7 +14,7 @@ from concur.serve.ops.readiness import PROBE
 from concur.sessions import NotUnderstood, Sessions, opening
 
 REDIS, BATCH = Redis(), Batch(Redis())
-SET, UNKNOWN = encode(r.Set(b"k", b"v")), encode(("set-add", b"k", b"v"))
+SET, UNKNOWN = encode(r.Set(b"k", b"v")), encode(("bit-count", b"k", b"v"))
 HASH_SET = r.HashSet(b"h", ((b"f", b"v"),))
 
 RELEASED = {
@@ -26,13 +26,27 @@ RELEASED = {
         Exec(bodies)""",
     COLLECTIONS: """
         TypeOf(key) GetRange(key,start,stop) Stamps(keys) Published() HashGet(key,fields)
-        HashItems(key,part,match) HashLength(key) HashFieldLength(key,field) ListLength(key)
+        HashItems(key,part,match,cursor,count) HashLength(key) HashFieldLength(key,field)
+        ListLength(key)
         ListRange(key,start,stop) FlushDb() GetExpire(key,at_ms,ttl_ms) IncrByFloat(key,by)
         Rename(keys,absent) ExecIf(calls) Watch(keys) Commit(attempts,now_ms,owner,claim_ms)
         InDatabase(number,body) Publish(channel,message) HashSet(key,items,absent)
         HashDelete(key,fields) HashIncrBy(key,field,by) HashIncrByFloat(key,field,by)
         ListPush(key,items,left) ListPop(key,count,left) ListTrim(key,start,stop)""",
-    ANNOUNCED: "Overdue(now_ms) KeyOverdue(now_ms,key) DeleteOverdue(now_ms,key)",
+    ANNOUNCED: """
+        Overdue(now_ms) KeyOverdue(now_ms,key) Length(key,kind)
+        ScanMembers(key,kind,cursor,match,count) AnyExists(keys)
+        ListFind(key,item,rank,count,compared_max) SetContains(key,items) SetMembers(key)
+        SetPick(key,count,seed) SortedScores(key,items) SortedRank(key,item,reverse)
+        SortedRange(key,by,low,high,reverse,scores,offset,count) SortedCount(key,by,low,high)
+        StreamRange(key,low,high,count,reverse) StreamRead(keys,after,count)
+        DeleteOverdue(now_ms,key) LiftLimits() RemoveMembers(key,kind,items) PopFirst(keys,end)
+        ListPushExisting(key,items,left) ListMove(keys,from_left,to_left) ListSet(key,index,item)
+        ListInsert(key,pivot,item,before) ListRemove(key,count,item) SetAdd(key,items)
+        SetMove(keys,item) SetPop(key,count,seed)
+        SortedAdd(key,items,only,compare,changed,increment) SortedRemoveRange(key,by,low,high)
+        SortedPop(key,count,highest) StreamAdd(key,items,now_ms,id,length_max,id_min,existing)
+        StreamTrim(key,length_max,id_min) StreamDelete(key,items)""",
 }
 
 
@@ -55,6 +69,10 @@ def test_no_command_or_field_appears_without_a_level():
         (r.Expire(b"k", r.TIME_MAX + 1), COLLECTIONS),
         (r.SetWith(b"k", b"v", at_ms=-r.TIME_MAX - 1), COLLECTIONS),
         (HASH_SET, COLLECTIONS),
+        (r.Scan(0, kind="zset"), ANNOUNCED),
+        (r.HashItems(b"h", cursor=0), COLLECTIONS),
+        (r.HashItems(b"h", cursor=1), ANNOUNCED),
+        (r.SetAdd(b"s", (b"m",)), ANNOUNCED),
         (r.InDatabase(1, SET), COLLECTIONS),
     ],
     ids=repr,

@@ -1,6 +1,6 @@
 """The state machine behind the Redis gateway (`concur.serve.redis`).
 
-Keys are bytes, and values are bytes, hashes or lists. An absent key reads as None, as in `kv`, and
+Keys are bytes, and values are bytes or collections. An absent key reads as None, as in `kv`, and
 is distinct from an empty value. Errors use Redis's wording, and the gateway forwards them to
 clients.
 
@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from concur import features
 from concur.errors import BadInput
 from concur.machines.base import Machine, Refused
-from concur.machines.redis.collections import APPLY as COLLECTIONS
+from concur.machines.redis import collections, hashes, lists, members, sets, sorted_sets, streams
 from concur.machines.redis.collections import TOO_COSTLY, bounded
 from concur.machines.redis.commands import (
     COUNT_MAX,
@@ -38,12 +38,10 @@ from concur.machines.redis.commands import (
     MESSAGES_BYTES_MAX,
     MESSAGES_MAX,
     PATTERN_LENGTH_MAX,
-    READS,
     REPLY_LENGTH_MAX,
     SCRIPTS,
     TIME_MAX,
     WALKS_MAX,
-    WRITES,
     WRITTEN_MAX,
     Append,
     Cas,
@@ -118,6 +116,40 @@ from concur.machines.redis.keyspace import (
     with_database,
     with_shared,
 )
+from concur.machines.redis.queue_commands import (
+    READS,
+    WRITES,
+    AnyExists,
+    Length,
+    LiftLimits,
+    ListFind,
+    ListInsert,
+    ListMove,
+    ListPushExisting,
+    ListRemove,
+    ListSet,
+    PopFirst,
+    RemoveMembers,
+    ScanMembers,
+    SetAdd,
+    SetContains,
+    SetMembers,
+    SetMove,
+    SetPick,
+    SetPop,
+    SortedAdd,
+    SortedCount,
+    SortedPop,
+    SortedRange,
+    SortedRank,
+    SortedRemoveRange,
+    SortedScores,
+    StreamAdd,
+    StreamDelete,
+    StreamRange,
+    StreamRead,
+    StreamTrim,
+)
 from concur.machines.redis.snapshot import (
     from_snapshot,
     from_snapshot_steps,
@@ -161,6 +193,7 @@ __all__ = [
     "WALKS_MAX",
     "WRITES",
     "WRITTEN_MAX",
+    "AnyExists",
     "Append",
     "Cas",
     "Commit",
@@ -191,23 +224,52 @@ __all__ = [
     "IncrByFloat",
     "KeyOverdue",
     "KeysLike",
+    "Length",
+    "LiftLimits",
+    "ListFind",
+    "ListInsert",
     "ListLength",
+    "ListMove",
     "ListPop",
     "ListPush",
+    "ListPushExisting",
     "ListRange",
+    "ListRemove",
+    "ListSet",
     "ListTrim",
     "MGet",
     "MSet",
     "Overdue",
+    "PopFirst",
     "Publish",
     "Published",
     "Redis",
+    "RemoveMembers",
     "Rename",
     "Scan",
+    "ScanMembers",
     "Set",
+    "SetAdd",
+    "SetContains",
+    "SetMembers",
+    "SetMove",
+    "SetPick",
+    "SetPop",
     "SetWith",
+    "SortedAdd",
+    "SortedCount",
+    "SortedPop",
+    "SortedRange",
+    "SortedRank",
+    "SortedRemoveRange",
+    "SortedScores",
     "Stamps",
     "StrLen",
+    "StreamAdd",
+    "StreamDelete",
+    "StreamRange",
+    "StreamRead",
+    "StreamTrim",
     "Tick",
     "TypeOf",
     "Watch",
@@ -220,7 +282,7 @@ _key = attrgetter("key")
 
 
 class Redis(Machine[Keyspace, Any]):
-    """Redis strings, hashes and lists by key, with optional expiry.
+    """Redis strings, hashes, lists, sets, sorted sets and streams by key, with optional expiry.
 
     Its commands, such as `Get`, `Set` and `Expire`, are in `concur.machines.redis`.
     """
@@ -307,9 +369,9 @@ class Redis(Machine[Keyspace, Any]):
             return level
         inside = [member(self, b) for c in commands if type(c) in _NESTING for b in bodies_of(c)]
         inner = [command for _, command in inside]
-        if any(number for number, _ in inside) or any(map(_has_later_option, (*commands, *inner))):
+        if any(number for number, _ in inside):
             level = max(level, features.COLLECTIONS)
-        return max(level, super().level_of(inner))
+        return max(level, super().level_of(inner), *map(_level_of_options, (*commands, *inner)))
 
     def encode(self, command: Any) -> bytes:
         """Encode `command`, then decode it to check the limits that its field types declare."""
@@ -407,14 +469,18 @@ _KINDS = {
 }
 _KINDS["delete"] = Delete
 _NESTING = frozenset((Exec, ExecIf, Commit, InDatabase))
-_LEVEL_VARIES = _NESTING | {Scan, SetWith, Expire}
+_LEVEL_VARIES = _NESTING | {Scan, SetWith, Expire, HashItems}
 
 
-def _has_later_option(command: Any) -> bool:
-    """Return whether the first level would ignore or reject a field of `command`."""
-    if type(command) is SetWith or type(command) is Expire:
-        return command.at_ms is not None and abs(command.at_ms) > TIME_MAX
-    return type(command) is Scan and bool(command.kind)
+def _level_of_options(command: Any) -> int:
+    """Return the first level that neither ignores nor rejects a field of `command`."""
+    kind = type(command)
+    if (kind is HashItems and command.cursor) or (
+        kind is Scan and command.kind in ("set", "zset", "stream")
+    ):
+        return features.ANNOUNCED
+    is_far = (kind is SetWith or kind is Expire) and abs(command.at_ms or 0) > TIME_MAX
+    return features.COLLECTIONS if is_far or (kind is Scan and command.kind) else features.FIRST
 
 
 def _frozen(value: Any) -> Any:
@@ -650,5 +716,6 @@ _APPLY: dict[type, Callable[[Keyspace, Any], tuple[Keyspace, Any]]] = {
     Overdue: _overdue, KeyOverdue: _key_overdue, DeleteOverdue: _delete_overdue,
     FlushAll: _flush_all, FlushDb: _flush_db, Tick: _tick, TypeOf: _type_of, GetRange: _get_range,
     IncrByFloat: _incr_float, GetExpire: _get_expire, Rename: _rename, Watch: _watch,
-    Stamps: _stamps, Publish: _publish, Published: _published, **COLLECTIONS,
+    Stamps: _stamps, Publish: _publish, Published: _published, **collections.APPLY, **hashes.APPLY,
+    **lists.APPLY, **sets.APPLY, **sorted_sets.APPLY, **streams.APPLY, **members.APPLY,
 }  # fmt: skip

@@ -46,7 +46,9 @@ NOW_MAX = 1 << 43
 """Latest time that a `Tick` may carry, in Unix milliseconds: the year 2248."""
 
 ELEMENTS_MAX = 1 << 16
-"""Maximum number of fields in a hash or elements in a list, which one command can read whole."""
+"""Maximum number of elements that one command reads or removes. Until `LiftLimits`, it is also the
+maximum size of a hash or list.
+"""
 
 DATABASES = 16
 """Number of databases that clients can select."""
@@ -151,7 +153,7 @@ class Scan(_Level1, frozen=True):
     cursor: Annotated[int, msgspec.Meta(ge=0, le=INT_MAX)]
     match: Pattern = b"*"
     count: Annotated[int, msgspec.Meta(ge=1, le=INT_MAX)] = 10
-    kind: Literal["", "string", "hash", "list"] = ""
+    kind: Literal["", "string", "hash", "list", "set", "zset", "stream"] = ""
 
 
 class KeysLike(_Level1, frozen=True):
@@ -161,7 +163,7 @@ class KeysLike(_Level1, frozen=True):
 
 
 class TypeOf(_Level2, frozen=True):
-    """TYPE: return "string", "hash", "list", or "none" if `key` is absent."""
+    """TYPE: return "string", "hash", "list", "set", "zset", "stream", or "none" if absent."""
 
     key: Key
 
@@ -408,11 +410,17 @@ class HashGet(_Level2, frozen=True):
 
 
 class HashItems(_Level2, frozen=True):
-    """HGETALL: return the fields that fit `match`, sorted, their values, or both alternating."""
+    """HGETALL: return the fields that fit `match`, sorted, their values, or both alternating.
+
+    With a `cursor` it is HSCAN. Unless that is 0 and the hash can be read whole, the result is then
+    the next cursor, followed by about `count` fields with their values.
+    """
 
     key: Key
     part: Literal["fields", "values", "both"] = "both"
     match: Pattern = b"*"
+    cursor: Annotated[int, msgspec.Meta(ge=0, le=INT_MAX)] | None = None
+    count: Annotated[int, msgspec.Meta(ge=1, le=INT_MAX)] = 10
 
 
 class HashLength(_Level2, frozen=True):

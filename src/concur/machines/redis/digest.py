@@ -7,13 +7,15 @@ short string packed and every expired key removed.
 """
 
 from collections.abc import Iterator
+from itertools import chain
 from typing import Any
 
 from concur.machines.digest import entries
 from concur.machines.redis.key_table import PACKED_BYTES_MAX, page_of
 from concur.machines.redis.keyspace import EXPIRY_SHARDS, EXPIRY_SHIFT, Keyspace
 from concur.machines.redis.pages import LOOSE, Expiring, exchange, find, keys_of
-from concur.machines.redis.values import Hash, List
+from concur.machines.redis.tree import WIDTH_MAX, Tree
+from concur.machines.redis.values import CHECKSUM_BYTES, type_name
 
 VERSION = 1
 """Increase it whenever equal contents would give other items than in the last release."""
@@ -23,6 +25,7 @@ def contents(state: Keyspace) -> Iterator[Any]:
     """Yield the items of all databases, and of the state that they share."""
     shared, channels = state.shared, state.shared.channels
     yield "redis", VERSION, state.now_ms, shared.watches, shared.claims, channels.end, channels.size
+    yield ("lifted",) if state.lifted else None
     for message in entries(channels.messages):
         yield "message", message
     for database, space in ((0, state), *state.databases.items()):
@@ -61,12 +64,23 @@ def _keys(database: int, space: Keyspace) -> Iterator[Any]:
     yield ("keys", database, live) if live else None
 
 
+def _pairs(tree: Tree) -> Iterator[tuple[bytes, bytes]]:
+    for at in range(0, len(tree), WIDTH_MAX):
+        flat = tree.slice(at, at + WIDTH_MAX)
+        yield from zip(flat[::2], flat[1::2], strict=True)
+
+
 def _large(name: Any, value: Any) -> Iterator[Any]:
-    if type(value) is Hash:
-        for field in entries(value.fields):
-            yield "field", name, field
-    elif type(value) is List:
-        for index, element in entries(value.items):
-            yield "element", name, index - value.first, element
+    kind = type_name(value)
+    if kind == "hash":
+        for key, each in _pairs(value.items):
+            yield "field", name, (key[CHECKSUM_BYTES:], each)
+    elif kind == "list":
+        for index, (_, element) in enumerate(_pairs(value.items)):
+            yield "element", name, index, element
+    elif kind != "string":
+        yield kind, name, value.last
+        for pair in chain(_pairs(value.items), _pairs(value.order)):
+            yield "pair", name, pair
     else:
         yield "string", name, value

@@ -6,8 +6,8 @@ to one of `PAGES` pages by checksum. A page is one byte string (`concur.machines
 Snapshots hold the pages as they are, and SCAN visits them in a fixed order.
 
 A read searches a page and a write copies it, which is slower than a `Map`. The values of the first
-`LOOSE_MAX` keys are therefore *loose*: ordinary objects in a `Map`. So are long strings, hashes and
-lists. Which values are loose follows from the log, and no result shows it.
+`LOOSE_MAX` keys are therefore *loose*: ordinary objects in a `Map`. So are long strings and
+collections. Which values are loose follows from the log, and no result shows it.
 """
 
 from collections.abc import Iterable, Iterator

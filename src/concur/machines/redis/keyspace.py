@@ -67,6 +67,7 @@ class Keyspace(msgspec.Struct, frozen=True, array_like=True):
     watched: Map[bytes, int] | None = None  # None rather than empty, which is quicker to test
     databases: "Map[int, Keyspace]" = Map()
     shared: Shared = Shared()
+    lifted: bool = False  # whether `LiftLimits` has run
 
 
 def value_at(space: Keyspace, key: bytes) -> Value | None:
@@ -166,13 +167,20 @@ def database(state: Keyspace, number: int) -> Keyspace:
     """Return the keyspace of a database, which is empty if it has never been written."""
     found = state.databases.get(number) if number else state
     if found is None:
-        return Keyspace(now_ms=state.now_ms, horizon=state.now_ms >> EXPIRY_SHIFT)
+        horizon = state.now_ms >> EXPIRY_SHIFT
+        return Keyspace(now_ms=state.now_ms, horizon=horizon, lifted=state.lifted)
     return found
 
 
 def with_database(state: Keyspace, number: int, space: Keyspace) -> Keyspace:
     """Return `state` with `space`, a later version of `database(state, number)`, in its place."""
     return replace(state, databases=state.databases.put(number, space)) if number else space
+
+
+def lifted(state: Keyspace) -> Keyspace:
+    """Return `state` with `lifted` set in all databases."""
+    others = Map({n: replace(space, lifted=True) for n, space in state.databases.items()})
+    return replace(state, databases=others, lifted=True)
 
 
 def with_shared(state: Keyspace, shared: Shared) -> Keyspace:

@@ -1,5 +1,8 @@
 """The snapshot format of the Redis machine.
 
+Version 3 adds sets, sorted sets, streams and `_Database.lifted`. A large collection is a number of
+`_Pairs` and a `_Large`. It is written only for a state that version 2 cannot hold.
+
 Version 2 is `MAGIC` and a sequence of frames (`concur.machines.frames`): for each database a
 `_Database`, its `_Pages` and its `_Loose` values, and finally `_End`. The expiry index is rebuilt.
 
@@ -10,6 +13,7 @@ from array import array
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator
 from io import BytesIO
+from operator import add
 from typing import Annotated, Any
 
 import msgspec
@@ -21,22 +25,31 @@ from concur.machines.frames import FRAME_ITEMS, FrameReader, join_frames, slices
 from concur.machines.redis.key_table import PAGES, KeyTable, page_of
 from concur.machines.redis.keyspace import Keyspace, bind, expiry_bucket, with_database
 from concur.machines.redis.pages import Expiring, survey
-from concur.machines.redis.values import Shared, Value
+from concur.machines.redis.tree import EMPTY, WIDTH_MAX
+from concur.machines.redis.values import (
+    Collection,
+    Encoded,
+    Shared,
+    Value,
+    from_encoded,
+    to_encoded,
+)
 from concur.messages import decode, encode
 from concur.values import Map
 
-MAGIC = b"keyspace-2\n"
+MAGIC, MAGIC_3 = b"keyspace-2\n", b"keyspace-3\n"
 
 
 class _Frame(msgspec.Struct, frozen=True, array_like=True):
     pass
 
 
-class _Database(_Frame, frozen=True, tag="database"):
+class _Database(_Frame, frozen=True, tag="database", omit_defaults=True):
     number: int
     now_ms: int
     horizon: int
     watched: Map[bytes, int]
+    lifted: bool = False
 
 
 class _Pages(_Frame, frozen=True, tag="pages"):
@@ -45,7 +58,18 @@ class _Pages(_Frame, frozen=True, tag="pages"):
 
 
 class _Loose(_Frame, frozen=True, tag="loose"):
-    items: list[tuple[bytes, Value, int | None]]  # key, value and expiry time
+    items: list[tuple[bytes, Encoded, int | None]]  # key, value and expiry time
+
+
+class _Pairs(_Frame, frozen=True, tag="pairs"):
+    is_order: bool  # which tree of the next `_Large` they belong to
+    flat: list[bytes]
+
+
+class _Large(_Frame, frozen=True, tag="large"):
+    key: bytes
+    value: Collection  # without its pairs
+    at_ms: int | None
 
 
 class _End(_Frame, frozen=True, tag="end"):
@@ -60,13 +84,18 @@ class _Version1(_Frame, frozen=True):
 
 
 def to_snapshot(state: Keyspace) -> bytes:
-    """Encode `state` in the current version."""
-    return join_frames(_frames(state), MAGIC)
+    """Encode `state` in version 2 if possible, and otherwise in version 3."""
+    is_later = state.lifted or any(
+        type(value) is Collection and value.kind not in ("hash", "list")
+        for space in (state, *state.databases.values())
+        for _, value, _ in _loose(space)
+    )
+    return join_frames(_frames(state, is_later), MAGIC_3 if is_later else MAGIC)
 
 
 def to_version_1(state: Keyspace) -> bytes | None:
     """Encode `state` in version 1, or return None if it holds more than strings in database 0."""
-    if state.databases or state.watched or state.shared != Shared():
+    if state.databases or state.watched or state.shared != Shared() or state.lifted:
         return None
     plain = _Version1(state.now_ms, state.horizon, [], [])
     for key in sorted(key for _, keys in state.values.buckets(0) for key in keys):
@@ -80,17 +109,33 @@ def to_version_1(state: Keyspace) -> bytes | None:
     return encode(plain)
 
 
-def _frames(state: Keyspace) -> Iterator[Any]:
+def _loose(space: Keyspace) -> Iterator[tuple[bytes, Value, int | None]]:
+    for key, v in space.values.loose.items():
+        yield (key, v.value, v.at_ms) if isinstance(v, Expiring) else (key, v, None)
+
+
+def _frames_of(key: bytes, value: Collection, at_ms: int | None) -> Iterator[Any]:
+    for is_order, tree in ((False, value.items), (True, value.order)):
+        for at in range(0, len(tree), FRAME_ITEMS):
+            flat = tree.slice(at, at + FRAME_ITEMS)
+            for part in slices(map(add, map(len, flat[::2]), map(len, flat[1::2]))):
+                yield _Pairs(is_order, flat[2 * part.start : 2 * part.stop])
+    yield _Large(key, replace(value, items=EMPTY, order=EMPTY), at_ms)
+
+
+def _frames(state: Keyspace, is_later: bool) -> Iterator[Any]:
     for number, space in ((0, state), *state.databases.items()):
-        yield _Database(number, space.now_ms, space.horizon, space.watched or Map())
+        yield _Database(number, space.now_ms, space.horizon, space.watched or Map(), space.lifted)
         numbers = space.values.pages.keys()
         pages: list[Any] = space.values.pages.get_all(numbers)
         for part in slices(map(len, pages)):
             yield _Pages(numbers[part], pages[part])
-        items: list[Any] = [
-            encode((key, v.value, v.at_ms) if type(v) is Expiring else (key, v, None))
-            for key, v in space.values.loose.items()
-        ]
+        items: list[Any] = []
+        for key, value, at_ms in _loose(space):
+            if is_later and type(value) is Collection and len(value.items) > WIDTH_MAX:
+                yield from _frames_of(key, value, at_ms)
+            else:
+                items.append(encode((key, to_encoded(value), at_ms)))
         for part in slices(map(len, items)):
             yield _Loose(list[Any](map(msgspec.Raw, items[part])))
     yield _End(state.shared)
@@ -105,13 +150,13 @@ def from_snapshot_steps(read: Callable[[int], bytes], size: int) -> Generator[No
     """Do the work of `from_snapshot` in steps, as `Machine.restore_steps` describes."""
     head = read(min(size, len(MAGIC)))
     left = size - len(head)
-    if head != MAGIC:
+    if head not in (MAGIC, MAGIC_3):
         return (yield from _from_version_1(head + read(left)))
     state, current = Keyspace(), None
     reader = FrameReader(f"Keyspace in {size} bytes", read, left)
     while True:
-        frame = reader.frame(_Database | _Pages | _Loose | _End)
-        if current is not None and isinstance(frame, _Pages | _Loose):
+        frame = reader.frame(_Database | _Pages | _Loose | _Pairs | _Large | _End)
+        if current is not None and isinstance(frame, _Pages | _Loose | _Pairs | _Large):
             current.add(frame)
             yield
             continue
@@ -134,10 +179,20 @@ class _Restored:
         self.loose: Map[bytes, Any] = Map()
         self.count = self.loose_count = 0
         self.by_expiry: dict[int, array[int]] = defaultdict(lambda: array("I"))
+        self.trees = [EMPTY, EMPTY]  # of the next `_Large`
 
-    def add(self, frame: _Pages | _Loose) -> None:
+    def add(self, frame: _Pages | _Loose | _Pairs | _Large) -> None:
+        if isinstance(frame, _Pairs):
+            if len(frame.flat) % 2:
+                raise BadInput("malformed Keyspace: a key of a collection has no value")
+            self.trees[frame.is_order] = self.trees[frame.is_order].extend(frame.flat)
+            return
+        if isinstance(frame, _Large):
+            value = replace(frame.value, items=self.trees[0], order=self.trees[1])
+            frame, self.trees = _Loose([(frame.key, value, frame.at_ms)]), [EMPTY, EMPTY]
         if isinstance(frame, _Loose):
-            pairs = {k: v if at is None else Expiring(v, at) for k, v, at in frame.items}
+            items = [(key, from_encoded(value), at) for key, value, at in frame.items]
+            pairs = {k: v if at is None else Expiring(v, at) for k, v, at in items}
             self.loose = self.loose.exchange(pairs)[0]
             for key, _, at_ms in frame.items:
                 if at_ms is not None:
@@ -159,7 +214,7 @@ class _Restored:
         self.by_expiry[expiry_bucket(at_ms, page)].append(page)
 
     def finish(self) -> Generator[None, None, Keyspace]:
-        if self.loose_count != len(self.loose):
+        if self.loose_count != len(self.loose) or any(self.trees):
             raise BadInput("malformed Keyspace: its pages and its values do not match")
         by_expiry: Map[int, bytes] = Map()
         expiring = 0
@@ -173,7 +228,8 @@ class _Restored:
             yield
         head, table = self.head, KeyTable(self.loose, self.pages, self.count)
         table.settle()
-        return Keyspace(table, by_expiry, head.now_ms, head.horizon, expiring, head.watched or None)
+        times, watched = (head.now_ms, head.horizon), head.watched or None
+        return Keyspace(table, by_expiry, *times, expiring, watched, lifted=head.lifted)
 
 
 def _from_version_1(data: bytes) -> Generator[None, None, Keyspace]:

@@ -21,7 +21,8 @@ from msgspec.structs import replace
 from concur.errors import BadInput
 from concur.machines.base import Machine, Refused
 from concur.machines.redis import commands
-from concur.machines.redis.collections import TOO_LONG, Applied
+from concur.machines.redis import queue_commands as q
+from concur.machines.redis.collections import TOO_LONG, Applied, length_at
 from concur.machines.redis.commands import (
     ELEMENTS_MAX,
     REPLY_LENGTH_MAX,
@@ -41,7 +42,7 @@ from concur.machines.redis.keyspace import (
     with_database,
     with_shared,
 )
-from concur.machines.redis.values import Claim, Hash, Value
+from concur.machines.redis.values import Claim, Encoded, from_encoded, to_encoded
 from concur.messages import decode, encode
 
 CLAIMS_MAX, CLAIMED_KEYS_MAX = 64, 512
@@ -59,10 +60,18 @@ the same. No MessagePack value starts with this byte, and a hash is longer than 
 
 _DIGEST_BYTES = 32
 _CONTAINERS = (commands.Exec, commands.ExecIf, commands.Commit)
-_ONE_DATABASE = frozenset(commands.READS + commands.WRITES) - {
+_ONE_DATABASE = frozenset(q.READS + q.WRITES) - {
     *_CONTAINERS, InDatabase, commands.Tick, commands.FlushAll, commands.Publish,
-    commands.Published, commands.Overdue,
+    commands.Published, commands.Overdue, q.LiftLimits,
 }  # fmt: skip
+_READS = frozenset(q.READS)
+_RANGES = frozenset((
+    commands.HashItems, commands.ListRange, q.ListFind, q.ScanMembers, q.SetMembers, q.SetPick,
+    q.SetPop, q.SortedRange, q.SortedPop, q.StreamRange,
+))  # fmt: skip
+SEARCHES = frozenset((q.ListFind, q.ListInsert, q.ListRemove))
+"""The commands whose time grows with the length of a list."""
+_SEARCHED_PER_ELEMENT = 64  # searching so many elements takes about as long as reading one
 _Redis = Machine[Keyspace, Any]
 
 
@@ -103,7 +112,7 @@ def keys_of(command: Any) -> tuple[bytes, ...]:
 def is_read_only(machine: _Redis, bodies: Iterable[bytes]) -> bool:
     """Return whether none of `bodies` writes. A malformed one only gets an error result."""
     members = (member(machine, body)[1] for body in bodies)
-    return all(command is None or type(command) in commands.READS for command in members)
+    return all(command is None or type(command) in _READS for command in members)
 
 
 def digest(result: bytes) -> bytes:
@@ -131,7 +140,7 @@ class Budget:
 
     def run(self, state: Keyspace, body: bytes) -> tuple[Keyspace, bytes]:
         """Run one encoded command, as `Machine.run` does."""
-        command, scale = member(self._machine, body)[1], self._scale
+        (number, command), scale = member(self._machine, body), self._scale
         kind = type(command)
         if kind in _CONTAINERS:
             raise Refused("EXEC inside of EXEC")
@@ -146,11 +155,16 @@ class Budget:
         self._bytes += len(result)
         if self._bytes > scale * REPLY_LENGTH_MAX:
             raise Refused(TOO_LONG)
-        if kind is commands.HashItems or kind is commands.ListRange:
+        if kind in _RANGES:
             found = self._machine.decode_result(result)
             self._elements += len(found) if type(found) is tuple else 0
-            if self._elements > scale * 2 * ELEMENTS_MAX:
-                raise Refused(f"more than {2 * ELEMENTS_MAX} elements read in a transaction")
+        elif kind is q.SortedRemoveRange and type(n := self._machine.decode_result(result)) is int:
+            self._elements += min(n, ELEMENTS_MAX)
+        if kind in SEARCHES:
+            length = length_at(database(state, number), command.key)
+            self._elements += min(length // _SEARCHED_PER_ELEMENT, ELEMENTS_MAX // 4)
+        if self._elements > scale * 2 * ELEMENTS_MAX:
+            raise Refused(f"more than {2 * ELEMENTS_MAX} elements read in a transaction")
         return state, result
 
 
@@ -231,12 +245,13 @@ def _fresh(state: Keyspace, keys: Iterable[tuple[int, bytes]]) -> tuple[bytes, .
         if value is None or isinstance(value, bytes):
             size = len(value or b"")
         else:
-            held: Any = value.fields if isinstance(value, Hash) else value.items
-            if len(held) > FRESH_ELEMENTS_MAX:
+            if len(value.items) > FRESH_ELEMENTS_MAX:
                 continue
-            size = sum(map(len, held.values()))
+            flat = value.items.slice()
+            size = sum(map(len, flat[1::2] if value.kind in ("hash", "list") else flat))
         if size < left:
-            found.append(encode((number, key, value, expiry_at(space, key))))
+            stored = None if value is None else to_encoded(value)
+            found.append(encode((number, key, stored, expiry_at(space, key))))
             size = len(found[-1])
         left -= size
         if left <= 0:
@@ -247,8 +262,11 @@ def _fresh(state: Keyspace, keys: Iterable[tuple[int, bytes]]) -> tuple[bytes, .
 def refresh(state: Keyspace, fresh: Iterable[bytes]) -> Keyspace:
     """Overwrite keys of a stale `state` with the values that a failed commit returned."""
     for data in fresh:
-        number, key, value, at_ms = decode(data, tuple[int, bytes, Value | None, int | None])
+        number, key, value, at_ms = decode(data, tuple[int, bytes, Encoded | None, int | None])
         space = database(state, number)
-        space = unbind(space, key) if value is None else bind(space, key, value, at_ms)
+        if value is None:
+            space = unbind(space, key)
+        else:
+            space = bind(space, key, from_encoded(value), at_ms)
         state = with_database(state, number, space)
     return state

@@ -5,10 +5,13 @@ These structs are stored in snapshots, so their tags and the order of their fiel
 
 import re
 from fractions import Fraction
+from typing import Literal
+from zlib import crc32
 
 import msgspec
 
 from concur.machines.base import INT_MAX, INT_MIN, Refused
+from concur.machines.redis.tree import EMPTY, Tree, flatten
 from concur.values import Map
 
 NOT_AN_INTEGER = "value is not an integer or out of range"
@@ -26,20 +29,71 @@ class WrongType(Refused):
         super().__init__("Operation against a key holding the wrong kind of value")
 
 
-class Hash(msgspec.Struct, frozen=True, array_like=True, tag="hash"):
-    """A hash. A stored one is never empty."""
+Kind = Literal["hash", "list", "set", "zset", "stream"]
 
-    fields: Map[bytes, bytes] = Map()
+CHECKSUM_BYTES = 4
 
 
-class List(msgspec.Struct, frozen=True, array_like=True, tag="list"):
-    """A list, whose element `i` is `items[first + i]`. A stored one is never empty."""
+class Collection(msgspec.Struct, frozen=True, array_like=True, tag="collection"):
+    """Any value but a string. A stored one is never empty, unless it is a stream.
 
-    items: Map[int, bytes] = Map()
+    | kind | the pairs in `items` | other fields |
+    | --- | --- | --- |
+    | hash | `placed(field)`, value | |
+    | list | nothing, element | `first`: the index of its first element in a `StoredList` |
+    | set | `placed(member)`, nothing | |
+    | zset | `placed(member)`, score | `order`: each score followed by its member, as keys |
+    | stream | id, encoded fields | `last`: the highest id that it has had |
+    """
+
+    kind: Kind
+    items: Tree = EMPTY
+    order: Tree = EMPTY
+    first: int = 0
+    last: bytes = b""
+
+
+class StoredHash(msgspec.Struct, frozen=True, array_like=True, tag="hash"):
+    """A hash as feature level 2 encodes it: sorted (field, value) pairs."""
+
+    fields: list[tuple[bytes, bytes]]
+
+
+class StoredList(msgspec.Struct, frozen=True, array_like=True, tag="list"):
+    """A list as feature level 2 encodes it: (index, element) pairs, from the index `first` on."""
+
+    items: list[tuple[int, bytes]]
     first: int = 0
 
 
-Value = bytes | Hash | List
+Value = bytes | Collection
+Encoded = bytes | Collection | StoredHash | StoredList
+
+
+def placed(name: bytes) -> bytes:
+    """Return a field or member behind its checksum, by which scans count, whatever is deleted."""
+    return crc32(name).to_bytes(CHECKSUM_BYTES) + name
+
+
+def to_encoded(value: Value) -> Encoded:
+    """Return `value` in a form that feature level 2 can decode, if it has the type."""
+    if type(value) is not Collection or value.kind not in ("hash", "list"):
+        return value
+    flat = value.items.slice()
+    if value.kind == "list":
+        return StoredList(list(enumerate(flat[1::2], value.first)), value.first)
+    fields = [key[CHECKSUM_BYTES:] for key in flat[::2]]
+    return StoredHash(sorted(zip(fields, flat[1::2], strict=True)))
+
+
+def from_encoded(value: Encoded) -> Value:
+    """Undo `to_encoded`."""
+    if isinstance(value, StoredHash):
+        return Collection("hash", EMPTY.update({placed(f): each for f, each in value.fields}))
+    if isinstance(value, StoredList):
+        flat = flatten([b""] * len(value.items), [each for _, each in value.items])
+        return Collection("list", EMPTY.extend(flat), first=value.first)
+    return value
 
 
 class Channels(msgspec.Struct, frozen=True, array_like=True):
@@ -71,7 +125,7 @@ def type_name(value: Value | None) -> str:
     """Return the name that TYPE gives to `value`."""
     if value is None:
         return "none"
-    return "string" if isinstance(value, bytes) else str(value.__struct_config__.tag)
+    return "string" if isinstance(value, bytes) else value.kind
 
 
 def to_integer(digits: bytes) -> int | None:

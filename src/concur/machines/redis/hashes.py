@@ -1,0 +1,79 @@
+"""The hash commands of the Redis machine."""
+
+from collections.abc import Mapping
+from itertools import chain
+
+from concur.machines.redis import commands
+from concur.machines.redis.collections import (
+    Applied,
+    Handlers,
+    bounded,
+    load,
+    look_up,
+    matching,
+    read,
+    scan,
+    store,
+)
+from concur.machines.redis.commands import ELEMENTS_MAX
+from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.tree import Tree
+from concur.machines.redis.values import Collection, add_float, add_integer, placed
+
+
+def _fields(state: Keyspace, key: bytes) -> Tree:
+    return load(state, key, "hash").items
+
+
+def _change(state: Keyspace, key: bytes, changes: Mapping[bytes, bytes | None]) -> Applied:
+    """Set or remove fields, and return by how many their number has changed."""
+    before = _fields(state, key)
+    after = before.update({placed(field): value for field, value in changes.items()})
+    count = abs(len(after) - len(before))
+    unchanged = not count and all(value is None for value in changes.values())
+    return state if unchanged else store(state, key, Collection("hash", after)), count
+
+
+def _get(state: Keyspace, c: commands.HashGet) -> Applied:
+    return state, look_up(_fields(state, c.key), map(placed, c.fields))
+
+
+def _items(state: Keyspace, c: commands.HashItems) -> Applied:
+    fields = _fields(state, c.key)
+    if c.cursor or (c.cursor == 0 and len(fields) > ELEMENTS_MAX):
+        cursor, found = scan(fields, c.cursor, c.match, c.count)
+        return state, (cursor, *bounded(tuple(chain.from_iterable(found.items()))))
+    found = matching(read(fields, range(len(fields))), c.match)
+    parts = {"fields": found, "values": found.values(), "both": chain.from_iterable(found.items())}
+    return state, bounded(tuple(parts[c.part]))
+
+
+def _field_length(state: Keyspace, c: commands.HashFieldLength) -> Applied:
+    value = _fields(state, c.key).get(placed(c.field))
+    return state, None if value is None else len(value)
+
+
+def _set(state: Keyspace, c: commands.HashSet) -> Applied:
+    fields = _fields(state, c.key)
+    pairs = [pair for pair in c.items if not c.absent or fields.get(placed(pair[0])) is None]
+    return _change(state, c.key, dict(pairs))
+
+
+def _incr(state: Keyspace, c: commands.HashIncrBy) -> Applied:
+    old = _fields(state, c.key).get(placed(c.field))
+    total = add_integer(old, c.by, "hash value is not an integer")
+    return _change(state, c.key, {c.field: b"%d" % total})[0], total
+
+
+def _incr_float(state: Keyspace, c: commands.HashIncrByFloat) -> Applied:
+    add_float(None, c.by)  # Redis checks the increment before the type
+    total = add_float(_fields(state, c.key).get(placed(c.field)), c.by, "hash value is not a float")
+    return _change(state, c.key, {c.field: total})[0], total
+
+
+APPLY: Handlers = {
+    commands.HashGet: _get, commands.HashItems: _items, commands.HashFieldLength: _field_length,
+    commands.HashSet: _set, commands.HashIncrBy: _incr, commands.HashIncrByFloat: _incr_float,
+    commands.HashLength: lambda state, c: (state, len(_fields(state, c.key))),
+    commands.HashDelete: lambda state, c: _change(state, c.key, dict.fromkeys(c.fields)),
+}  # fmt: skip

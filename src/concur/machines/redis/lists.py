@@ -1,0 +1,131 @@
+"""The list commands of the Redis machine. Those that search for a value take linear time."""
+
+from collections.abc import Sequence
+from itertools import islice
+
+from msgspec.structs import replace
+
+from concur.machines.base import Refused
+from concur.machines.redis import commands
+from concur.machines.redis import queue_commands as q
+from concur.machines.redis.collections import (
+    Applied,
+    Handlers,
+    bounded,
+    indexes,
+    limited,
+    load,
+    read,
+    store,
+)
+from concur.machines.redis.commands import ELEMENTS_MAX, WRITTEN_MAX
+from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.tree import flatten
+from concur.machines.redis.values import Collection
+
+
+def _spliced(held: Collection, start: int, stop: int, items: Sequence[bytes] = ()) -> Collection:
+    return replace(held, items=held.items.splice(start, stop, flatten([b""] * len(items), items)))
+
+
+def _keep(held: Collection, kept: range) -> Collection:
+    items = held.items.splice(kept.stop, len(held.items)).splice(0, kept.start)
+    return replace(held, items=items, first=held.first + kept.start)
+
+
+def _range(state: Keyspace, c: commands.ListRange) -> Applied:
+    items = load(state, c.key, "list").items
+    return state, bounded(tuple(read(items, indexes(len(items), c.start, c.stop))[1::2]))
+
+
+def _push(state: Keyspace, c: commands.ListPush | q.ListPushExisting) -> Applied:
+    held = load(state, c.key, "list")
+    length = len(held.items)
+    if type(c) is q.ListPushExisting and not length:
+        return state, 0
+    if c.left:
+        held = replace(_spliced(held, 0, 0, c.items[::-1]), first=held.first - len(c.items))
+    else:
+        held = _spliced(held, length, length, c.items)
+    return store(state, c.key, held), len(held.items)
+
+
+def pop(state: Keyspace, c: commands.ListPop) -> Applied:
+    """Apply a `ListPop`."""
+    held = load(state, c.key, "list")
+    length = len(held.items)
+    if not length:
+        return state, None
+    if not (count := min(c.count, length)):
+        return state, ()
+    if c.left:
+        taken, kept = read(held.items, range(count))[1::2], range(count, length)
+    else:
+        taken, kept = read(held.items, range(length - count, length))[::-2], range(length - count)
+    return store(state, c.key, _keep(held, kept)), bounded(tuple(taken))
+
+
+def _trim(state: Keyspace, c: commands.ListTrim) -> Applied:
+    held = load(state, c.key, "list")
+    return store(state, c.key, _keep(held, indexes(len(held.items), c.start, c.stop))), None
+
+
+def _move(state: Keyspace, c: q.ListMove) -> Applied:
+    source, target = c.keys
+    if not (items := load(state, source, "list").items):
+        return state, None
+    at = 0 if c.from_left else len(items) - 1
+    item = items.slice(at, at + 1)[1]
+    if source == target and (len(items) == 1 or c.from_left == c.to_left):
+        return store(state, source, load(state, source, "list")), item  # it keeps its TTL
+    state = pop(state, commands.ListPop(source, 1, c.from_left))[0]
+    return _push(state, commands.ListPush(target, (item,), c.to_left))[0], item
+
+
+def _set(state: Keyspace, c: q.ListSet) -> Applied:
+    held = load(state, c.key, "list")
+    length = len(held.items)
+    if not -length <= c.index < length:
+        raise Refused("index out of range" if length else "no such key")
+    at = c.index % length
+    return store(state, c.key, _spliced(held, at, at + 1, (c.item,))), None
+
+
+def _insert(state: Keyspace, c: q.ListInsert) -> Applied:
+    held = load(state, c.key, "list")
+    length = len(held.items)
+    for at in held.items.positions_of(c.pivot, 0, length, False):
+        at += not c.before
+        return store(state, c.key, _spliced(held, at, at, (c.item,))), length + 1
+    return state, -1 if length else 0
+
+
+def _remove(state: Keyspace, c: q.ListRemove) -> Applied:
+    held = load(state, c.key, "list")
+    matches = held.items.positions_of(c.item, 0, len(held.items), c.count < 0)
+    found = sorted(islice(matches, min(abs(c.count) or WRITTEN_MAX + 1, WRITTEN_MAX + 1)))
+    count = limited(len(found), WRITTEN_MAX)
+    while found:  # from the right, and adjacent ones together
+        stop = (start := found.pop()) + 1
+        while found and found[-1] == start - 1:
+            start = found.pop()
+        held = _spliced(held, start, stop)
+    return store(state, c.key, held) if count else state, count
+
+
+def _find(state: Keyspace, c: q.ListFind) -> Applied:
+    items = load(state, c.key, "list").items
+    compared, skipped = min(c.compared_max or len(items), len(items)), max(abs(c.rank) - 1, 0)
+    start = len(items) - compared if c.rank < 0 else 0
+    matches = items.positions_of(c.item, start, start + compared, c.rank < 0)
+    found = tuple(islice(matches, min(skipped + (c.count or len(items)), ELEMENTS_MAX + 1)))
+    limited(len(found))
+    return state, found[skipped:]
+
+
+APPLY: Handlers = {
+    commands.ListLength: lambda state, c: (state, len(load(state, c.key, "list").items)),
+    commands.ListRange: _range, commands.ListPush: _push, commands.ListPop: pop,
+    commands.ListTrim: _trim, q.ListPushExisting: _push, q.ListMove: _move, q.ListSet: _set,
+    q.ListInsert: _insert, q.ListRemove: _remove, q.ListFind: _find,
+}  # fmt: skip

@@ -1,0 +1,37 @@
+"""The commands of the Redis machine that apply to several kinds of collection."""
+
+from itertools import chain
+
+from concur.machines.redis import lists, sets, sorted_sets
+from concur.machines.redis import queue_commands as q
+from concur.machines.redis.collections import Applied, Handlers, bounded, load, scan
+from concur.machines.redis.commands import ListPop
+from concur.machines.redis.keyspace import Keyspace
+
+
+def _scan(state: Keyspace, c: q.ScanMembers) -> Applied:
+    cursor, found = scan(load(state, c.key, c.kind).items, c.cursor, c.match, c.count)
+    if c.kind == "set":
+        return state, (cursor, *bounded(tuple(found)))
+    pairs = zip(found, map(sorted_sets.score_text, found.values()), strict=True)
+    return state, (cursor, *bounded(tuple(chain.from_iterable(pairs))))
+
+
+def _remove(state: Keyspace, c: q.RemoveMembers) -> Applied:
+    if c.kind == "set":
+        return sets.change(state, c.key, c.items, False)
+    return sorted_sets.remove(state, c.key, c.items)
+
+
+def _pop_first(state: Keyspace, c: q.PopFirst) -> Applied:
+    for key in c.keys:
+        if c.end in ("left", "right"):
+            after, found = lists.pop(state, ListPop(key, 1, c.end == "left"))
+        else:
+            after, found = sorted_sets.pop(state, q.SortedPop(key, 1, c.end == "max"))
+        if found:
+            return after, (key, *found)
+    return state, None
+
+
+APPLY: Handlers = {q.ScanMembers: _scan, q.RemoveMembers: _remove, q.PopFirst: _pop_first}

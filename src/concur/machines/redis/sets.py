@@ -1,0 +1,80 @@
+"""The set commands of the Redis machine."""
+
+from collections.abc import Iterable
+from hashlib import blake2b
+
+from concur.machines.base import Refused
+from concur.machines.redis import queue_commands as q
+from concur.machines.redis.collections import (
+    TOO_LONG,
+    Applied,
+    Handlers,
+    bounded,
+    limited,
+    load,
+    look_up,
+    matching,
+    read,
+    store,
+)
+from concur.machines.redis.commands import REPLY_LENGTH_MAX, WRITTEN_MAX
+from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.values import CHECKSUM_BYTES, Collection, placed
+
+
+def change(state: Keyspace, key: bytes, members: Iterable[bytes], add: bool) -> Applied:
+    """Add or remove `members`, and return by how many their number has changed."""
+    before = load(state, key, "set").items
+    after = before.update(dict.fromkeys(map(placed, members), b"" if add else None))
+    count = abs(len(after) - len(before))
+    return store(state, key, Collection("set", after)) if count else state, count
+
+
+def _contains(state: Keyspace, c: q.SetContains) -> Applied:
+    found = look_up(load(state, c.key, "set").items, map(placed, c.items))
+    return state, tuple([each is not None for each in found])
+
+
+def _members(state: Keyspace, c: q.SetMembers) -> Applied:
+    items = load(state, c.key, "set").items
+    return state, bounded(tuple(matching(read(items, range(len(items))), b"*")))
+
+
+def _move(state: Keyspace, c: q.SetMove) -> Applied:
+    source, target = c.keys
+    if not load(state, source, "set").items:
+        return state, False
+    load(state, target, "set")
+    after, count = change(state, source, (c.item,), False)
+    moves = count and source != target
+    return change(after, target, (c.item,), True)[0] if moves else state, bool(count)
+
+
+def _pick(state: Keyspace, c: q.SetPick | q.SetPop) -> Applied:
+    """Pick by a partial Fisher-Yates shuffle of the positions, or with repetition."""
+    items = load(state, c.key, "set").items
+    length, swapped = len(items), dict[int, int]()
+    count = limited(min(c.count, length) if c.count >= 0 or not length else -c.count, WRITTEN_MAX)
+    found, size = list[bytes](), 0
+    for step in range(count):
+        draw = int.from_bytes(blake2b(b"%d %d" % (c.seed, step), digest_size=8).digest())
+        at = draw % length
+        if c.count > 0:
+            other = step + draw % (length - step)
+            at, swapped[other] = swapped.get(other, other), swapped.get(step, step)
+        found.append(items.slice(at, at + 1)[0][CHECKSUM_BYTES:])
+        if (size := size + len(found[-1])) > REPLY_LENGTH_MAX:
+            raise Refused(TOO_LONG)
+    return state, tuple(found)
+
+
+def _pop(state: Keyspace, c: q.SetPop) -> Applied:
+    found = _pick(state, c)[1]
+    return change(state, c.key, found, False)[0], found
+
+
+APPLY: Handlers = {
+    q.SetAdd: lambda state, c: change(state, c.key, c.items, True),
+    q.SetContains: _contains, q.SetMembers: _members, q.SetMove: _move, q.SetPick: _pick,
+    q.SetPop: _pop,
+}  # fmt: skip

@@ -1,0 +1,199 @@
+"""The sorted-set commands of the Redis machine.
+
+A score is stored as eight bytes that sort as the numbers do.
+"""
+
+import math
+import re
+import struct
+from collections.abc import Iterable
+from itertools import chain
+
+from concur.machines.base import Refused
+from concur.machines.redis import queue_commands as q
+from concur.machines.redis.collections import (
+    Applied,
+    Handlers,
+    bounded,
+    indexes,
+    load,
+    look_up,
+    read,
+    store,
+)
+from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.tree import Tree
+from concur.machines.redis.values import (
+    NOT_A_FLOAT,
+    NOT_AN_INTEGER,
+    Collection,
+    placed,
+    to_integer,
+)
+
+_NUMBER = re.compile(
+    rb"[+-]?((\d{1,400}(\.\d{0,400})?|\.\d{1,400})(e[+-]?\d{1,4})?|inf(inity)?)", re.IGNORECASE
+)
+_DOUBLE = struct.Struct(">d")
+_SIGN, _ALL = 1 << 63, (1 << 64) - 1
+_SCORE_BYTES = 8
+
+
+def to_float(text: bytes) -> float | None:
+    """Parse a decimal number or an infinity. Return None for anything else."""
+    return float(text) if _NUMBER.fullmatch(text) else None
+
+
+def _score(text: bytes) -> float:
+    number, digits = to_float(text), text.lower().partition(b"e")[0]
+    overflows = number is not None and math.isinf(number) and b"inf" not in digits
+    if number is None or overflows or (number == 0 and digits.strip(b"+-.0")):
+        raise Refused(NOT_A_FLOAT)
+    return number
+
+
+def _packed(score: float, after: bool = False) -> bytes:
+    """Return the stored form of `score` or, with `after`, the next possible one."""
+    bits = int.from_bytes(_DOUBLE.pack(score + 0.0))  # the sum turns -0 into 0
+    return ((bits ^ (_ALL if bits & _SIGN else _SIGN)) + after).to_bytes(_SCORE_BYTES)
+
+
+def _unpacked(data: bytes) -> float:
+    bits = int.from_bytes(data[:_SCORE_BYTES])
+    score: float = _DOUBLE.unpack((bits ^ (_SIGN if bits & _SIGN else _ALL)).to_bytes(8))[0]
+    return score
+
+
+def score_text(data: bytes) -> bytes:
+    """Return a stored score as Redis 7.0 prints it."""
+    return b"%.17g" % _unpacked(data)
+
+
+def _rank_of(order: Tree, by: q.By, bound: bytes, is_high: bool) -> int:
+    """Return the position at which a range with `bound` begins or, if `is_high`, ends."""
+    is_open = bound[:1] == b"("
+    after = is_open != is_high
+    if by == "score":
+        if (score := to_float(bound[is_open:])) is None:
+            raise Refused("min or max is not a float")
+        return order.rank(_packed(score, after))
+    if bound in (b"-", b"+"):
+        return len(order) if bound == b"+" else 0
+    if bound[:1] not in (b"(", b"["):
+        raise Refused("min or max not valid string range item")
+    return order.rank(order.first[:_SCORE_BYTES] + bound[1:] + b"\0" * after)
+
+
+def _positions(order: Tree, by: q.By, low: bytes, high: bytes, reverse: bool = False) -> range:
+    if by != "rank":
+        start = _rank_of(order, by, low, False)
+        return range(start, max(start, _rank_of(order, by, high, True)))
+    first, last = to_integer(low), to_integer(high)
+    if first is None or last is None:
+        raise Refused(NOT_AN_INTEGER)
+    found = indexes(len(order), first, last)
+    return range(len(order) - found.stop, len(order) - found.start) if reverse else found
+
+
+def _select(
+    state: Keyspace, c: q.SortedRange | q.SortedCount | q.SortedRemoveRange, reverse: bool = False
+) -> tuple[Collection, range]:
+    _positions(Tree(), c.by, c.low, c.high)  # Redis checks the bounds before the type
+    held = load(state, c.key, "zset")
+    return held, _positions(held.order, c.by, c.low, c.high, reverse)
+
+
+def _listed(entries: Iterable[bytes], scores: bool) -> tuple[bytes, ...]:
+    if not scores:
+        return bounded(tuple([each[_SCORE_BYTES:] for each in entries]))
+    pairs = [(each[_SCORE_BYTES:], score_text(each)) for each in entries]
+    return bounded(tuple(chain.from_iterable(pairs)))
+
+
+def _without(held: Collection, positions: range) -> Collection:
+    if len(positions) == len(held.order):
+        return Collection("zset")
+    gone = [placed(each[_SCORE_BYTES:]) for each in read(held.order, positions)[::2]]
+    order = held.order.splice(positions.start, positions.stop)
+    return Collection("zset", held.items.update(dict.fromkeys(gone)), order)
+
+
+def _add(state: Keyspace, c: q.SortedAdd) -> Applied:
+    scores = [_score(text) for text, _ in c.items]
+    held = load(state, c.key, "zset")
+    items: dict[bytes, bytes] = {}
+    order: dict[bytes, bytes | None] = {}
+    count, last = 0, None
+    for score, (_, member) in zip(scores, c.items, strict=True):
+        name = placed(member)
+        old, last = items.get(name) or held.items.get(name), None
+        if c.only and (old is None) != (c.only == "nx"):
+            continue
+        if c.increment and old is not None and math.isnan(score := score + _unpacked(old)):
+            raise Refused("resulting score is not a number (NaN)")
+        new = _packed(score)
+        if c.compare and old is not None and (new <= old if c.compare == "gt" else new >= old):
+            continue
+        last = new
+        if new != old:
+            count += old is None or c.changed
+            if old is not None:
+                order[old + member] = None
+            items[name], order[new + member] = new, b""
+    if items:
+        state = store(
+            state, c.key, Collection("zset", held.items.update(items), held.order.update(order))
+        )
+    return state, (last and score_text(last)) if c.increment else count
+
+
+def remove(state: Keyspace, key: bytes, members: Iterable[bytes]) -> Applied:
+    """Remove `members`, and return how many there were."""
+    held = load(state, key, "zset")
+    found = {each: score for each in members if (score := held.items.get(placed(each)))}
+    items = held.items.update(dict.fromkeys(map(placed, found)))
+    order = held.order.update({score + each: None for each, score in found.items()})
+    return store(state, key, Collection("zset", items, order)) if found else state, len(found)
+
+
+def _scores(state: Keyspace, c: q.SortedScores) -> Applied:
+    found = look_up(load(state, c.key, "zset").items, map(placed, c.items))
+    return state, tuple([each and score_text(each) for each in found])
+
+
+def _rank(state: Keyspace, c: q.SortedRank) -> Applied:
+    held = load(state, c.key, "zset")
+    if (score := held.items.get(placed(c.item))) is None:
+        return state, None
+    rank = held.order.rank(score + c.item)
+    return state, len(held.order) - 1 - rank if c.reverse else rank
+
+
+def _range(state: Keyspace, c: q.SortedRange) -> Applied:
+    held, found = _select(state, c, c.reverse)
+    step = -1 if c.reverse else 1
+    found = found[::step][c.offset if c.offset >= 0 else len(found) :]
+    found = (found if c.count < 0 else found[: c.count])[::step]
+    return state, _listed(read(held.order, found)[::2][::step], c.scores)
+
+
+def _remove_range(state: Keyspace, c: q.SortedRemoveRange) -> Applied:
+    held, found = _select(state, c)
+    return store(state, c.key, _without(held, found)) if found else state, len(found)
+
+
+def pop(state: Keyspace, c: q.SortedPop) -> Applied:
+    """Apply a `SortedPop`."""
+    held = load(state, c.key, "zset")
+    length = len(held.order)
+    count = min(c.count, length)
+    found = range(length - count, length) if c.highest else range(count)
+    taken = _listed(read(held.order, found)[::2][:: -1 if c.highest else 1], True)
+    return store(state, c.key, _without(held, found)) if found else state, taken
+
+
+APPLY: Handlers = {
+    q.SortedAdd: _add, q.SortedScores: _scores, q.SortedRank: _rank, q.SortedRange: _range,
+    q.SortedCount: lambda state, c: (state, len(_select(state, c)[1])),
+    q.SortedRemoveRange: _remove_range, q.SortedPop: pop,
+}  # fmt: skip

@@ -1,0 +1,153 @@
+"""The stream commands of the Redis machine. There are no consumer groups.
+
+An id is a time and a sequence number of 64 bits each. Here it is one number of 128 bits.
+"""
+
+import re
+from typing import Any
+
+from msgspec import msgpack
+from msgspec.structs import replace
+
+from concur.machines.base import Refused
+from concur.machines.redis import queue_commands as q
+from concur.machines.redis.collections import (
+    TOO_LONG,
+    Applied,
+    Handlers,
+    bounded,
+    limited,
+    load,
+    read,
+    store,
+)
+from concur.machines.redis.commands import ELEMENTS_MAX, REPLY_LENGTH_MAX
+from concur.machines.redis.keyspace import Keyspace, value_at
+from concur.machines.redis.tree import Tree
+from concur.machines.redis.values import Collection
+
+_INVALID = "Invalid stream ID specified as stream command argument"
+_ID = re.compile(rb"(\d{1,20})(?:-(\d{1,20}))?")
+_PART_MAX, _ID_MAX, _ID_BYTES = (1 << 64) - 1, (1 << 128) - 1, 16
+_fields = msgpack.Decoder(tuple[bytes, ...]).decode
+
+
+def parse_id(text: bytes, sequence: int = 0) -> int:
+    """Parse an id, whose sequence number is by default `sequence`. Raises Refused."""
+    match = _ID.fullmatch(text)
+    parts = (int(match[1]), int(match[2] or sequence)) if match else (_ID_MAX, 0)
+    if max(parts) > _PART_MAX:
+        raise Refused(_INVALID)
+    return parts[0] << 64 | parts[1]
+
+
+def _text(id: int) -> bytes:
+    return b"%d-%d" % (id >> 64, id & _PART_MAX)
+
+
+def _rank(items: Tree, id: int) -> int:
+    return len(items) if id > _ID_MAX else items.rank(id.to_bytes(_ID_BYTES))
+
+
+def has_entries_after(value: Collection, after: bytes) -> bool:
+    """Return whether the stream `value` has an entry whose id is above the valid id `after`."""
+    return _rank(value.items, parse_id(after) + 1) < len(value.items)
+
+
+def _entries(items: Tree, positions: range, reverse: bool = False) -> tuple[Any, ...]:
+    flat = read(items, positions)
+    ids = [_text(int.from_bytes(each)) for each in flat[::2]]
+    fields = list(map(_fields, bounded(tuple(flat[1::2]))))
+    limited(sum(map(len, fields)) // 2, 2 * ELEMENTS_MAX)
+    return tuple(zip(ids, fields, strict=True))[:: -1 if reverse else 1]
+
+
+def _trimmed(items: Tree, c: q.StreamAdd | q.StreamTrim) -> Tree:
+    below = 0 if c.id_min is None else _rank(items, parse_id(c.id_min))
+    return items.splice(0, max(below, 0 if c.length_max is None else len(items) - c.length_max))
+
+
+def _add(state: Keyspace, c: q.StreamAdd) -> Applied:
+    if not c.items or len(c.items) % 2:
+        raise Refused("wrong number of arguments for 'xadd' command")
+    _trimmed(Tree(), c)  # Redis checks the ids before the type
+    counts_on = c.id.endswith(b"-*") and c.id.count(b"-") == 1
+    id = c.now_ms << 64 if c.id == b"*" else parse_id(c.id[:-2] if counts_on else c.id)
+    if not (id or counts_on or c.id == b"*"):
+        raise Refused("The ID specified in XADD must be greater than 0-0")
+    held = load(state, c.key, "stream")
+    if c.existing and value_at(state, c.key) is None:
+        return state, None
+    last = int.from_bytes(held.last)
+    if last == _ID_MAX:
+        raise Refused("The stream has exhausted the last possible ID, unable to add more items")
+    if c.id == b"*" or (counts_on and id >> 64 == (last + 1) >> 64):
+        id = max(id, last + 1)
+    if id <= last:
+        raise Refused(
+            "The ID specified in XADD is equal or smaller than the target stream top item"
+        )
+    name = id.to_bytes(_ID_BYTES)
+    items = _trimmed(held.items.extend((name, msgpack.encode(c.items))), c)
+    return store(state, c.key, replace(held, items=items, last=name)), _text(id)
+
+
+def _shrink(state: Keyspace, key: bytes, held: Collection, items: Tree) -> Applied:
+    count = len(held.items) - len(items)
+    return store(state, key, replace(held, items=items)) if count else state, count
+
+
+def _trim(state: Keyspace, c: q.StreamTrim) -> Applied:
+    _trimmed(Tree(), c)
+    held = load(state, c.key, "stream")
+    return _shrink(state, c.key, held, _trimmed(held.items, c))
+
+
+def _delete(state: Keyspace, c: q.StreamDelete) -> Applied:
+    held = load(state, c.key, "stream")
+    ids = [parse_id(each).to_bytes(_ID_BYTES) for each in c.items] if held.last else []
+    return _shrink(state, c.key, held, held.items.update(dict.fromkeys(ids)))
+
+
+def _bound(text: bytes, is_high: bool) -> int:
+    if text in (b"-", b"+"):
+        return _ID_MAX if text == b"+" else 0
+    is_open = text[:1] == b"("
+    id = parse_id(text[is_open:], _PART_MAX if is_high else 0) + is_open * (-1 if is_high else 1)
+    if not 0 <= id <= _ID_MAX:
+        raise Refused(f"invalid {'end' if is_high else 'start'} ID for the interval")
+    return id
+
+
+def _range(state: Keyspace, c: q.StreamRange) -> Applied:
+    low, high = _bound(c.low, False), _bound(c.high, True)
+    held, step = load(state, c.key, "stream"), -1 if c.reverse else 1
+    if c.count == 0 and held.last:
+        return state, None
+    found = range(_rank(held.items, low), _rank(held.items, high + 1))[::step][: c.count][::step]
+    return state, _entries(held.items, found, c.reverse)
+
+
+def _read(state: Keyspace, c: q.StreamRead) -> Applied:
+    if len(c.keys) != len(c.after):
+        raise Refused("each stream needs one id")
+    chosen = []
+    for key, after in zip(c.keys, c.after, strict=True):
+        held = load(state, key, "stream")
+        id = int.from_bytes(held.last) if after == b"$" else parse_id(after)
+        found = range(_rank(held.items, id + 1), len(held.items))[: c.count or None]
+        chosen.append((_text(id), held.items, found))
+    limited(sum([len(found) for _, _, found in chosen]))
+    results, size = [], 0
+    for after, items, found in chosen:
+        results.append((after, _entries(items, found)))
+        size += sum([len(each) for _, fields in results[-1][1] for each in fields])
+        if size > REPLY_LENGTH_MAX:
+            raise Refused(TOO_LONG)
+    return state, tuple(results)
+
+
+APPLY: Handlers = {
+    q.StreamAdd: _add, q.StreamTrim: _trim, q.StreamDelete: _delete, q.StreamRange: _range,
+    q.StreamRead: _read,
+}  # fmt: skip
