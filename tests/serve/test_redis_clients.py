@@ -87,8 +87,8 @@ def test_redis_py_does_what_it_does_with_redis(protocol: int) -> None:
         pipeline = client.pipeline(transaction=True)
         pipeline.set("n", 1).incr("n").get("n").get("none")
         assert await pipeline.execute() == [True, 2, "2", None]
-        with pytest.raises(redis.ResponseError, match="unknown command 'SADD'"):
-            await client.sadd("a", "b")
+        with pytest.raises(redis.ResponseError, match="unknown command 'PFADD'"):
+            await client.pfadd("a", "b")
         with pytest.raises(redis.ResponseError, match="not an integer"):
             await client.set("s", "x") and await client.incr("s")
         assert (await client.info())["leader"] == "r1"

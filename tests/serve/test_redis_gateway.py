@@ -519,7 +519,7 @@ CONVERSATION = [
         b"-ERR AUTH <password> called without any password configured for the default user. "
         b"Are you sure your configuration is correct?\r\n",
     ),
-    (("sadd", "a", "b"), b"-ERR unknown command 'sadd', with args beginning with: 'a' 'b' \r\n"),
+    (("pfadd", "a", "b"), b"-ERR unknown command 'pfadd', with args beginning with: 'a' 'b' \r\n"),
 ]  # fmt: skip
 
 

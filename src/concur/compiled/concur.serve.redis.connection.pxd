@@ -8,7 +8,7 @@ cdef class RespConnection:
     cdef Gateway _gateway
     cdef readonly Parser _parser
     cdef readonly object _transport
-    cdef public object id, job, name, since_ms, transaction, watching
+    cdef public object id, job, name, since_ms, transaction, waiter, watching
     cdef public list bodies, keys, replies
     cdef public Py_ssize_t bytes, db, held, protocol, known, known_taken, subscribed
     cdef public bint authenticated, backlog, busy, closing, resuming, paused, blocked, timed, waiting

@@ -20,6 +20,7 @@ from concur.machines import machine as machine_named
 from concur.messages import Codec, Message, encode
 from concur.node import Config, Node
 from concur.parts.membership import Order
+from concur.serve.announcements import Commits
 from concur.serve.backup import seed
 from concur.serve.clock import Clock
 from concur.serve.config import NodeConfig
@@ -116,8 +117,9 @@ class Server:
         self.divergence = Divergence(self)
         self.lineage = Lineage(self)
         self.clock = Clock(self)
+        self.commits = Commits(self)
         self.services: tuple[Service, ...] = (
-            self.peers, self.lineage, self.upgrades, self.divergence, self.clock,
+            self.peers, self.lineage, self.upgrades, self.divergence, self.clock, self.commits,
         )  # fmt: skip
         self.etcd: EtcdServer | None = None
         if config.listen.etcd:
@@ -383,6 +385,7 @@ class Server:
 
     def _observe(self, id: str, effect: Decide | Observe) -> None:
         self.reads.on_progress()
+        self.commits.on_progress()
         if self.etcd is not None:
             self.etcd.on_progress()
         self.divergence.observe(id, effect)

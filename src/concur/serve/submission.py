@@ -34,6 +34,11 @@ def node_machine(protocol: Protocol, batch: Batch[Any]) -> Machine[Any, Any]:
     return batch.inner if protocol.tags.ordering == "none" else batch
 
 
+def prepended(bodies: list[bytes], batch: bytes) -> bytes:
+    """Return `batch` with the encoded commands `bodies` at its start."""
+    return msgpack.encode([*map(Raw, bodies), *msgpack.decode(batch, type=list[Raw])])
+
+
 def batch_submitter(
     protocol: Protocol, machine: Batch[Any], invoke: Submit, gate: Gate | None = None
 ) -> Submit:

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from concur.protocols import protocol
-from concur.serve.etcd import announcements
+from concur.serve import announcements
 from concur.serve.net.addresses import split_address
 from tests.serve.etcd.clusters import etcd_nodes
 

@@ -11,14 +11,14 @@ from concur.errors import BadInput
 from concur.machines import Refused
 from concur.machines.coordination import State
 from concur.machines.coordination.machine import KeepsStore
+from concur.serve.announcements import Announcements
 from concur.serve.etcd import errors
-from concur.serve.etcd.announcements import Announcements
 from concur.serve.etcd.api import Method
 from concur.serve.etcd.batching import MACHINE, Batcher, Request
 from concur.serve.etcd.calls import Call, Connection
 from concur.serve.etcd.errors import Error, Rejected
 from concur.serve.etcd.limits import Limits
-from concur.serve.etcd.members import numeric_id
+from concur.serve.etcd.members import ClientUrls, numeric_id
 from concur.serve.etcd.replica import LocalReplica
 from concur.serve.etcd.schema import pb
 from concur.serve.etcd.slices import SLICE_S, Slicer
@@ -48,7 +48,9 @@ class Gateway:
         def state() -> State:
             return machine.store_of(server.replica.machine_state)
 
-        self.announcements = Announcements(server, state)
+        self.announcements = Announcements(
+            server, ClientUrls.route, lambda: (state().revision, state().history.compacted)
+        )
         self.replica = LocalReplica(
             state, self.batcher, limits, self.announcements.subscribe, server.host.failed.done
         )

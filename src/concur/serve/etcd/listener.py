@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, cast
 
 from concur._internal.loggers import get_logger
 from concur.machines.coordination.machine import KeepsStore
+from concur.serve.announcements import SUBSCRIBE
 from concur.serve.etcd import errors
-from concur.serve.etcd.announcements import SUBSCRIBE
 from concur.serve.etcd.gateway import Gateway
 from concur.serve.etcd.grpc import GrpcConnection
 from concur.serve.etcd.http import HttpConnection

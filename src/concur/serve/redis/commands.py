@@ -33,7 +33,8 @@ class CommandSpec(msgspec.Struct, frozen=True):
     `arity` includes the command name; a negative value means "at least". `keys` gives the positions
     of the keys as (first, last, step). `scans` marks commands that iterate over the keyspace and
     may therefore be slow. `element_args` is the number of arguments for each field or element that
-    follows the key.
+    follows the key. `searches` marks those whose time grows with the length of a list. For a
+    request that blocks, `timeout_s` returns its timeout, which may be infinite.
     """
 
     name: str
@@ -44,6 +45,8 @@ class CommandSpec(msgspec.Struct, frozen=True):
     summary: str
     scans: bool = False
     element_args: int = 0
+    searches: bool = False
+    timeout_s: Callable[[list[bytes]], float | None] | None = None
 
     def count_keys(self, args: list[bytes]) -> int:
         """Return the number of keys or elements in `args`, or 1 if the command takes none."""
@@ -288,7 +291,7 @@ def _expiretime(unit_ms: int) -> Translate:
     return lambda args, clock: (m.ExpireTime(args[1]), shape)
 
 
-def _scan_options(words: list[bytes], typed: bool) -> tuple[int, bytes, int, str | None]:
+def scan_options(words: list[bytes], typed: bool) -> tuple[int, bytes, int, str | None]:
     """Parse a cursor and the options after it, and return (cursor, pattern, count, type)."""
     cursor = int(words[0]) if words[0].isdigit() and len(words[0]) <= 20 else -1
     if not 0 <= cursor <= INT_MAX:
@@ -312,8 +315,8 @@ def _scan_options(words: list[bytes], typed: bool) -> tuple[int, bytes, int, str
 
 
 def _scan(args: list[bytes], clock: Clock) -> Translation:
-    cursor, match, count, kind = _scan_options(args[1:], typed=True)
-    if kind not in (None, "string", "hash", "list"):
+    cursor, match, count, kind = scan_options(args[1:], typed=True)
+    if kind not in (None, "string", "hash", "list", "set", "zset", "stream"):
         match, kind = b"[]", None  # no key has that type, and this pattern matches none
     return m.Scan(cursor, match, count, kind or ""), r.SCANNED  # type: ignore[arg-type]
 
@@ -323,8 +326,8 @@ def _keys(args: list[bytes], clock: Clock) -> Translation:
 
 
 def is_slow(command: Any) -> bool:
-    """Return whether a KEYS or SCAN command may take more than about a millisecond."""
-    if type(command) is m.Scan and command.count <= SHORT_SCAN:
+    """Return whether KEYS or a scan may take more than about a millisecond."""
+    if type(command) in (m.Scan, m.ScanMembers) and command.count <= SHORT_SCAN:
         return glob(command.match).cost(b"1") > 0
     return True
 
@@ -385,7 +388,8 @@ def _hincrby(args: list[bytes], clock: Clock) -> Translation:
 
 
 def _hscan(args: list[bytes], clock: Clock) -> Translation:
-    return m.HashItems(args[1], "both", _scan_options(args[2:], typed=False)[1]), r.SCANNED_WHOLE
+    cursor, match, count, _ = scan_options(args[2:], typed=False)
+    return m.HashItems(args[1], "both", match, cursor, count), r.SCANNED
 
 
 def _push(left: bool) -> Translate:

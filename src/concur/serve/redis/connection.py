@@ -8,7 +8,8 @@ connection take effect in order and each one sees the effects of its predecessor
 
 Some requests need the outcome of an earlier one: EXEC needs the stamps that WATCH returns, for
 example. The earlier request *stalls* the connection, which then parses nothing more until all its
-pending requests are answered. A script stalls it too, and starts once those before it are answered.
+pending requests are answered. A script or a blocking command stalls it too, and starts once those
+before it are answered.
 """
 
 import asyncio
@@ -18,6 +19,8 @@ from typing import TYPE_CHECKING, Any, cast
 import msgspec
 
 from concur.machines.redis import COUNT_MAX, KEY_LENGTH_MAX, WRITTEN_MAX, Exec, ExecIf, Get, Set
+from concur.machines.redis.collections import length_at
+from concur.machines.redis.keyspace import database
 from concur.serve.net.sockets import keep_alive, set_options
 from concur.serve.redis.commands import (
     CommandError,
@@ -33,6 +36,7 @@ from concur.serve.redis.resp import PRE_AUTH_LIMITS, QUEUED, Parser, ProtocolErr
 from concur.serve.redis.scripts import Job
 from concur.serve.redis.ticks import TIMED, sets_expiry
 from concur.serve.redis.transactions import Deferred, Part, Script, Transaction, exec_reply
+from concur.serve.redis.waiters import Waiter
 
 if TYPE_CHECKING:
     from concur.serve.redis.gateway import Gateway
@@ -50,6 +54,9 @@ HTTP = (b"POST", b"HOST:")
 otherwise a web page could make a browser write to a cluster on the same machine.
 """
 
+SEARCHED_PER_KEY = 2048
+"""Searching so many elements of a list takes about as long as a command on one key."""
+
 NOAUTH = "NOAUTH Authentication required."
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -65,7 +72,7 @@ class RespConnection:
         "_gateway", "_parser", "_transport", "authenticated", "backlog", "blocked", "bodies",
         "busy", "bytes", "closing", "db", "held", "id", "job", "keys", "known", "known_taken",
         "name", "paused", "protocol", "replies", "resuming", "since_ms", "stalled", "subscribed",
-        "timed", "transaction", "waiting", "watching", "writes",
+        "timed", "transaction", "waiter", "waiting", "watching", "writes",
     )  # fmt: skip
 
     def __init__(self, gateway: "Gateway", transport: Any = None) -> None:
@@ -84,6 +91,7 @@ class RespConnection:
         self.watching: Transaction | None = None  # the next transaction, after WATCH
         self.transaction: Transaction | None = None
         self.job: Job | None = None  # a script that follows the pending requests
+        self.waiter: Waiter | None = None  # a blocking command that follows them
         self.stalled = False
         self.bodies: list[bytes] = []
         self.replies: list[Reply | bytes] = []
@@ -141,6 +149,8 @@ class RespConnection:
 
     def eof_received(self) -> bool:
         """Answer pending requests before closing: `printf ... | nc` half-closes immediately."""
+        if self.waiter is not None and self.waiter.queued:
+            self.abort()  # the client may be gone, and then an element would be lost
         self.finish()
         return not self._transport.is_closing()
 
@@ -211,6 +221,7 @@ class RespConnection:
             self.abort()
             return True
         if entry is None:
+            self._gateway.counters["unknown_commands"] += 1
             self.reject(unknown(args))
         elif len(args) != entry.arity and (entry.arity > 0 or len(args) < -entry.arity):
             self._reject_arity(entry.name)
@@ -229,7 +240,7 @@ class RespConnection:
             return entry.slow or self.stalled or (len(self.replies) > _FEW and self._is_full())
         else:
             self.reject(NOAUTH)
-        return len(self.replies) > _FEW and self._is_full()
+        return self.waiter is not None or (len(self.replies) > _FEW and self._is_full())
 
     def _reject_arity(self, name: str) -> None:
         message = wrong_arity(name.encode())
@@ -272,7 +283,13 @@ class RespConnection:
         timed = entry.writes and type(command) in TIMED and sets_expiry(command)
         if entry.scans and (t is not None or is_slow(command)):
             keys = gateway.limits.batch_keys_max  # make it the last command of its batch
-        if t is None:
+        elif entry.searches:
+            length = length_at(database(gateway.state(), self.db), args[1])
+            keys = min(keys + length // SEARCHED_PER_KEY, gateway.limits.batch_keys_max)
+        if t is None and entry.timeout_s and (timeout_s := entry.timeout_s(args)) is not None:
+            self.waiter = Waiter(self, command, shape[self.protocol], timeout_s)
+            self.stalled = True
+        elif t is None:
             self._enqueue(body, shape[self.protocol], entry.writes, timed, keys)
         else:
             t.keys += keys
@@ -474,7 +491,12 @@ class RespConnection:
                 self.replies = []
                 self.known = 0
                 self._transport.write(data)
-            if self.stalled and not self.bodies:
+            if self.waiter is not None and not self.bodies:
+                if self.closing:
+                    self._gateway.waiters.forget(self)
+                else:
+                    self._gateway.waiters.resume(self.waiter)
+            if self.stalled and not self.bodies and self.waiter is None:
                 if self.job is None:
                     self.stalled = False
                 else:
@@ -517,6 +539,10 @@ class RespConnection:
         """Stop accepting requests, and close once the pending ones are answered."""
         self.closing = True
         self.advance()
+
+    def is_lost(self) -> bool:
+        """Return whether no reply can reach the client any more."""
+        return bool(self._transport.is_closing())
 
     def abort(self) -> None:
         self.closing = True
@@ -567,7 +593,9 @@ class RespConnection:
         if self.backlog and not (full or self.resuming or self.stalled):
             self.resuming = True
             self._gateway.soon(self._resume_parsing)
-        full |= self.backlog
+        # A blocked client is still read from, since only that shows when it disconnects.
+        has_room = self._parser.held < self._gateway.limits.pending_bytes_max
+        full |= self.backlog and not (self.waiter is not None and has_room)
         if full is not self.paused and not self._transport.is_closing():
             self.paused = full
             if full:

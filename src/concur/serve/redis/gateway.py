@@ -9,6 +9,7 @@ The gateway does not depend on the host: its caller supplies callbacks. Only scr
 child process, need an event loop.
 """
 
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -26,6 +27,7 @@ from concur.serve.redis.replies import Reply, error_reply
 from concur.serve.redis.resp import error
 from concur.serve.redis.scripts import ScriptRunner
 from concur.serve.redis.ticks import tick
+from concur.serve.redis.waiters import Waiters
 from concur.serve.rejections import rejection_message
 
 MACHINE = Batch(Redis())
@@ -51,15 +53,16 @@ class PendingBatch:
 class _Caller:
     """Stands in for the transport of the connection that carries the gateway's own commands."""
 
-    done: Callable[[bool, bytes], None]
+    def __init__(self) -> None:
+        self.pending: deque[Callable[[bool, bytes], None]] = deque()
 
     def on_result(self, result: bytes) -> bytes:
-        self.done(True, result)
+        self.pending.popleft()(True, result)
         return b""
 
     def write(self, data: bytes) -> None:
-        if data:  # only a failed batch produces a reply
-            self.done(False, data)
+        for line in data.splitlines(keepends=True):  # only a failed batch produces replies
+            self.pending.popleft()(False, line)
 
     def is_closing(self) -> bool:
         return False
@@ -99,7 +102,10 @@ class Gateway:
     state : callable, optional
         Returns the machine's state on the local replica, which may lag. Scripts are evaluated
         on it, and published messages and the key counts of INFO come from it. Without it,
-        SUBSCRIBE is rejected and scripts can read only small values by name.
+        SUBSCRIBE and blocking commands are rejected, and scripts can read only small values by
+        name.
+    follow : callable, optional
+        Asks the cluster to keep that replica current for a while, and returns whether it will.
     """
 
     def __init__(
@@ -115,6 +121,7 @@ class Gateway:
         due: Callable[[int], bool] = lambda now_ms: False,
         log: Callable[[str], None] = lambda line: None,
         state: Callable[[], Keyspace] | None = None,
+        follow: Callable[[], bool] = lambda: False,
     ) -> None:
         self.info = info
         self.clock_ms = clock_ms
@@ -125,7 +132,8 @@ class Gateway:
         self.connections: dict[int, RespConnection] = {}
         self.counters = {
             "commands": 0, "batches": 0, "connections": 0, "refused_connections": 0, "evicted": 0,
-            "local_commands": 0, "script_retries": 0,
+            "local_commands": 0, "script_retries": 0, "unknown_commands": 0,
+            "returned_elements": 0, "lost_elements": 0,
         }  # fmt: skip
         self.soon = soon
         self.later = later
@@ -138,6 +146,8 @@ class Gateway:
         self._framed_on_outcome = framed(self._on_outcome, __name__)
         self.has_replica = state is not None
         self.state = state or MACHINE.initial
+        self.follow = follow
+        self.waiters = Waiters(self)
         self.pubsub = PubSub(self)
         self.scripts = ScriptRunner(self)
         # One for all commands: a connection has a reference cycle (system/gc_tuning.py).
@@ -160,6 +170,7 @@ class Gateway:
     def forget(self, connection: RespConnection) -> None:
         """Unregister a connection and release its share of the memory budget."""
         self.pubsub.forget(connection)
+        self.waiters.forget(connection)
         if self.connections.pop(connection.id, None) is not None:
             self.held -= connection.held
             connection.held = 0
@@ -188,15 +199,17 @@ class Gateway:
     def execute(self, body: bytes, writes: bool, done: Callable[[bool, bytes], None]) -> None:
         """Add a command of the gateway's own to the next batch, after a tick if it `writes`.
 
-        Call `done(True, result)`, or `done(False, error reply)` if the batch fails. Only one such
-        command may be pending.
+        Call `done(True, result)`, or `done(False, error reply)` if the batch fails.
         """
-        self._caller.done = done
+        self._caller.pending.append(done)
         self._own.submit(body, self._caller.on_result, writes, writes)
         self._own.advance()
 
     def tick(self) -> None:
         """Schedule a `Tick` command if a key is due to expire. Call this about every 100 ms."""
+        if self.waiters.count or self.pubsub.polling:
+            self.follow()
+            self.waiters.wake()
         if not self._tick and self._due(self.clock_ms()):
             self._tick = True
             self.writes.pacer.request_batch()
@@ -255,6 +268,7 @@ class Gateway:
                 lane.expect(len(batch.segments))
                 if self.pubsub.polling:  # a message precedes the reply to its PUBLISH if it can
                     self.pubsub.deliver()
+                self.waiters.wake()
             self._deliver(batch, outcome.result)
         else:
             self._fail(batch, _failure_reply(outcome, batch.writes))

@@ -39,6 +39,8 @@ class Limits(msgspec.Struct, frozen=True):
         below the largest command that a leader accepts (`COMMAND_BYTES_MAX`).
     subscriptions_max, patterns_max : int
         Subscriptions of all connections to channels, and to patterns.
+    waited_keys_max : int
+        Keys that the blocking commands of all connections wait for.
     script_instructions_max, script_bytes_max : int
         Lua instructions and bytes of Lua memory that one script may use.
     script_cpu_s : float
@@ -62,3 +64,4 @@ class Limits(msgspec.Struct, frozen=True):
     script_instructions_max: int = 50_000_000
     script_bytes_max: int = 64 << 20
     script_cpu_s: float = 2.0
+    waited_keys_max: int = 100_000

@@ -23,6 +23,7 @@ from concur.machines.redis.globs import glob
 from concur.machines.redis.keyspace import database, key_counts
 from concur.machines.redis.transactions import digest
 from concur.messages import encode
+from concur.serve.redis import queue_commands
 from concur.serve.redis.commands import (
     COMMANDS,
     FLUSH_OPTIONS,
@@ -457,12 +458,13 @@ def _info(conn: "RespConnection", args: list[bytes]) -> bytes:
         },
         "clients": {
             "connected_clients": str(len(gateway.connections)),
-            "blocked_clients": "0",
+            "blocked_clients": str(gateway.waiters.count),
             "maxclients": str(gateway.limits.connections_max),
             "clients_held_bytes": str(gateway.held),
         },
         "memory": {
             "used_memory": str(_resident_bytes()),
+            "maxmemory_policy": "noeviction",
             "number_of_cached_scripts": str(key_counts(database(state, m.SCRIPTS))[0]),
         },
         "persistence": {
@@ -618,7 +620,11 @@ LOCAL_COMMANDS = (
     LocalCommand("command", -1, _command, "describe the supported commands", slow=True),
 )
 
-ENTRIES: tuple[CommandSpec | LocalCommand, ...] = (*COMMANDS, *LOCAL_COMMANDS)
+ENTRIES: tuple[CommandSpec | LocalCommand, ...] = (
+    *COMMANDS,
+    *queue_commands.COMMANDS,
+    *LOCAL_COMMANDS,
+)
 TABLE: dict[bytes, CommandSpec | LocalCommand] = {
     word.encode(): entry for entry in ENTRIES for word in (entry.name, entry.name.upper())
 }

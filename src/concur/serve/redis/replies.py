@@ -81,8 +81,68 @@ POPPED = _shape(
     lambda found, nil: NIL_ARRAY[NIL.index(nil)] if found is None else array([*map(bulk, found)])
 )
 MAP = _shape(lambda items, nil: mapping(NIL.index(nil), [*map(bulk, items)]))
-SCANNED_WHOLE = _same(lambda found: array([bulk(b"0"), array([*map(bulk, found)])]))
-SCANNED = _same(lambda found: array([bulk(b"%d" % found[0]), array([*map(bulk, found[1:])])]))
+INTEGERS = _same(lambda values: array([*map(integer, values)]))
+INTEGER_OR_NIL = _shape(lambda value, nil: nil if value is None else integer(value))
+FIRST_INTEGER = _shape(lambda values, nil: integer(values[0]) if values else nil)
+SET: Shape = (
+    BULKS[0],
+    reply_with(lambda found: b"~%d\r\n%b" % (len(found), b"".join(map(bulk, found)))),
+)
+
+
+def _scanned(found: tuple[Any, ...]) -> bytes:
+    """Render a step of a scan. Without a cursor, it is a hash that was read whole."""
+    cursor, items = (found[0], found[1:]) if found and type(found[0]) is int else (0, found)
+    return array([bulk(b"%d" % cursor), array([*map(bulk, items)])])
+
+
+def _double(score: bytes | None) -> bytes:
+    return NIL[1] if score is None else b",%b\r\n" % score
+
+
+def _score(result: bytes) -> bytes:
+    value = _decode(result)
+    return error_reply(value) if type(value) is MachineError else _double(value)
+
+
+def _scored(found: tuple[bytes, ...] | None) -> bytes:
+    """Render strings of which the last is a score, in RESP3."""
+    return (
+        array([*map(bulk, found[:-1]), *map(_double, found[-1:])]) if found is not None else NIL[1]
+    )
+
+
+def _scored_pairs(found: tuple[bytes, ...]) -> bytes:
+    return array([*map(_scored, zip(found[::2], found[1::2], strict=True))])
+
+
+def _entries(found: tuple[Any, ...]) -> bytes:
+    return array([array([bulk(id), array([*map(bulk, fields)])]) for id, fields in found])
+
+
+SCANNED = _same(_scanned)
+SCORE: Shape = BULK[0], _score
+FIRST_SCORE: Shape = FIRST[0], reply_with(lambda scores: _double(scores[0]))
+SCORES: Shape = BULKS[0], reply_with(lambda scores: array([*map(_double, scores)]))
+SCORED: Shape = POPPED[0], reply_with(_scored)
+SCORED_PAIRS: Shape = BULKS[0], reply_with(_scored_pairs)
+ENTRIES = _shape(lambda found, nil: NIL_ARRAY[NIL.index(nil)] if found is None else _entries(found))
+
+
+def streams(keys: tuple[bytes, ...]) -> Shape:
+    """Return the shape of XREAD on `keys`, which leaves out the streams without entries."""
+
+    def render(found: tuple[Any, ...], nil: bytes) -> bytes:
+        protocol = NIL.index(nil)
+        named = zip(keys, found, strict=True)
+        pairs = [(bulk(key), _entries(entries)) for key, (_, entries) in named if entries]
+        if not pairs:
+            return NIL_ARRAY[protocol]
+        if protocol:
+            return mapping(protocol, [part for pair in pairs for part in pair])
+        return array([*map(array, pairs)])
+
+    return _shape(render)
 
 
 @lru_cache(maxsize=8)  # thousands of pending TTL requests share one shape

@@ -69,6 +69,9 @@ CLAIM_ROUNDS, CLAIM_S_MIN, CLAIM_S_MAX = 20, 0.25, 5.0
 BLOCKED_S = 0.002
 """Pause after a round in which every script had to wait for another gateway."""
 
+CATCH_UP_S, CATCH_UP_POLL_S = 0.05, 0.001
+"""How long a round waits for the replica to execute the last commit, and how often it looks."""
+
 CALLS_MAX = 2000
 """Commands that a script may call. Replicas run them in one step, which has to fit a heartbeat."""
 
@@ -185,7 +188,9 @@ class Attempt:
         conn, entry = self.job.connection, TABLE.get(args[0].upper())
         try:
             if entry is None:
-                raise CommandError("ERR Unknown Redis command called from script")
+                conn.gateway.counters["unknown_commands"] += 1
+                name = args[0][:128].decode("utf-8", "replace")
+                raise CommandError(f"ERR Unknown Redis command '{name}' called from script")
             if len(args) != entry.arity and (entry.arity > 0 or len(args) < -entry.arity):
                 raise CommandError("ERR Wrong number of args calling Redis command from script")
             if read_only and (entry.name == "publish" or getattr(entry, "writes", False)):
@@ -233,6 +238,7 @@ class ScriptRunner:
         self._task: asyncio.Task[None] | None = None
         self._fresh: Sequence[bytes] = ()  # the values that the last commit returned
         self._commit_s = 0.0
+        self._written_ms = 0  # at most the time of the tick before the last commit that wrote
         self._round_s = 0.0  # a maximum of recent durations, which decays
 
     def submit(self, job: Job) -> None:
@@ -252,6 +258,7 @@ class ScriptRunner:
         try:
             while self._waiting:
                 began = env.monotonic()
+                await self._catch_up(began + CATCH_UP_S)
                 state = advance(self._gateway.state(), max(self._gateway.clock_ms(), 0))
                 attempts = await self._evaluate(refresh(state, self._fresh), began)
                 self._round_s = max(env.monotonic() - began, self._round_s)
@@ -261,6 +268,15 @@ class ScriptRunner:
                     await asyncio.sleep(BLOCKED_S)
         finally:
             self._task, self._fresh = None, ()
+
+    async def _catch_up(self, deadline: float) -> None:
+        """Let the replica execute the last commit, which returned no large values."""
+        gateway = self._gateway
+        while gateway.follow() and gateway.state().now_ms < self._written_ms:
+            if env.monotonic() > deadline:
+                break
+            await asyncio.sleep(CATCH_UP_POLL_S)
+        self._written_ms = 0
 
     async def _evaluate(self, state: Keyspace, began: float) -> list[Attempt]:
         attempts: list[Attempt] = []
@@ -296,6 +312,7 @@ class ScriptRunner:
         calls = tuple((tuple(each.job.transaction.guards), tuple(each.calls)) for each in attempts)
         command = m.Commit(calls, now_ms, self._owner, int(claim_s * 1000))
         done: asyncio.Future[tuple[bool, bytes]] = asyncio.get_running_loop().create_future()
+        self._written_ms = self._gateway.clock_ms() if writes else 0
         self._gateway.execute(encode(command), writes, partial(_resolve, done))
         sent = env.monotonic()
         executed, data = await done

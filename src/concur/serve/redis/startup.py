@@ -3,6 +3,7 @@
 import asyncio
 import ssl
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -14,6 +15,7 @@ from concur.machines.redis import Tick
 from concur.machines.redis.keyspace import Keyspace, due, has_ttls
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.redis.gateway import Gateway
+from concur.serve.redis.growth import submit_lifting
 from concur.serve.redis.limits import Limits
 from concur.serve.redis.server import RedisServer
 from concur.serve.redis.ticks import Timekeeper, expires_keys
@@ -46,9 +48,14 @@ async def serve_redis(
         )  # fmt: skip
         limits = msgspec.structs.replace(limits, connections_max=clients_max)
 
+    def state() -> Keyspace:
+        found: Keyspace = server.replica.machine_state
+        return found
+
     clock_ms = server.clock.now_ms
     submit = server.upgrades.submitter()
     if expires_keys(server.protocol, batch):
+        submit = partial(submit_lifting, submit, server.upgrades, state)
         submit = Timekeeper(submit, server.protocol, server.upgrades, clock_ms).submit
         submit = server.clock.guard(submit, lambda body: type(batch.recall(body)[0]) is Tick)
     gateway = Gateway(
@@ -65,7 +72,8 @@ async def serve_redis(
         limits=limits,
         due=TickPolicy(server).due,
         log=log.warning,
-        state=lambda: server.replica.machine_state,
+        state=state,
+        follow=server.commits.announcements.subscribe,
     )
     server.redis = RedisServer(gateway)
     opened.push_async_callback(server.redis.close)

@@ -32,7 +32,7 @@ from concur.machines.redis.keyspace import Keyspace, advance, due
 from concur.machines.redis.transactions import bodies_of, member
 from concur.serve.batch_pacer import Done
 from concur.serve.gate import Gate
-from concur.serve.submission import Submit
+from concur.serve.submission import Submit, prepended
 
 SLACK_MS = 200
 """How far the log's time may lag when it is checked, and for how long a check holds."""
@@ -44,7 +44,6 @@ TIMED = (SetWith, Expire, GetExpire)
 """Command types that may set an expiry."""
 
 _encode = msgspec.msgpack.Encoder().encode
-_bodies = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
 def sets_expiry(command: Any) -> bool:
@@ -154,4 +153,4 @@ class Timekeeper:
                 outcome = Ok(_encode(results[len(checks) :]))
             done(outcome)
 
-        self._submit(_encode([*map(msgspec.Raw, checks), *_bodies(batch)]), on_outcome)
+        self._submit(prepended(checks, batch), on_outcome)

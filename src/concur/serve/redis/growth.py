@@ -1,0 +1,68 @@
+"""Lift the limit on hashes and lists before one of them reaches it.
+
+Feature level 2 refuses a 65,537th element, and a command must have the same result in every
+release. `LiftLimits` needs level 3, after which a cluster cannot go back to level 2. It is
+therefore sent only when a collection is on its way to that size.
+"""
+
+from collections.abc import Callable
+
+from concur.effects import Ok, Outcome
+from concur.errors import BadInput
+from concur.features import ANNOUNCED
+from concur.machines import Batch
+from concur.machines import redis as m
+from concur.machines.redis.collections import length_at
+from concur.machines.redis.keyspace import Keyspace, database
+from concur.machines.redis.transactions import bodies_of, member
+from concur.messages import encode
+from concur.serve.batch_pacer import Done
+from concur.serve.gate import Gate
+from concur.serve.submission import Submit, prepended
+
+NEAR = m.ELEMENTS_MAX // 8
+"""The length at which to lift the limit. The margin is for a local replica that lags."""
+
+_GROWING = frozenset((
+    m.ListPush, m.ListPushExisting, m.ListInsert, m.ListMove, m.HashSet, m.HashIncrBy,
+    m.HashIncrByFloat,
+))  # fmt: skip
+_NESTING = frozenset((m.Exec, m.ExecIf, m.Commit, m.InDatabase))
+_RELEVANT = _GROWING | _NESTING
+
+
+def submit_lifting(
+    submit: Submit, gate: Gate, state: Callable[[], Keyspace], batch: bytes, done: Done
+) -> None:
+    """Submit `batch`, after a `LiftLimits` if it makes a collection of `state()` large."""
+
+    def on_outcome(outcome: Outcome) -> None:
+        try:
+            if type(outcome) is Ok:
+                outcome = Ok(encode(Batch.split(outcome.result)[1:]))
+        except BadInput:
+            pass  # the whole batch was refused, which the caller reports
+        done(outcome)
+
+    if gate.level >= ANNOUNCED and not state().lifted and _grows_large(gate, state(), batch):
+        submit(prepended([encode(m.LiftLimits())], batch), on_outcome)
+    else:
+        submit(batch, done)
+
+
+def _grows_large(gate: Gate, state: Keyspace, batch: bytes) -> bool:
+    commands, added = gate.machine.recall(batch), 0
+    if _RELEVANT.isdisjoint(map(type, commands)):
+        return False
+    for outer in commands:
+        inside = [(0, outer)]
+        if type(outer) in _NESTING:
+            bodies = [encode(outer)] if type(outer) is m.InDatabase else bodies_of(outer)
+            inside = [member(gate.machine.inner, body) for body in bodies]
+        for number, c in inside:
+            if type(c) in _GROWING:
+                added += len(getattr(c, "items", "1"))
+                key = c.keys[1] if type(c) is m.ListMove else c.key
+                if length_at(database(state, number), key) + added > NEAR:
+                    return True
+    return False

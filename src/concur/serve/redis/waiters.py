@@ -1,0 +1,288 @@
+"""Blocking commands: BLPOP and its kin, and XREAD with BLOCK.
+
+The state machine never blocks. The gateway keeps a queue of waiters for each key, watches its own
+replica, and sends an ordinary attempt for as many waiters as that has elements. Waiting therefore
+costs no log entry. The replica may lag, so it only decides *when* to try: every element and every
+empty reply comes from a command that the cluster has executed.
+"""
+
+import heapq
+import math
+from collections.abc import Iterator
+from itertools import count
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from concur.machines import MachineError, Redis
+from concur.machines import redis as m
+from concur.machines.redis.keyspace import database, value_at
+from concur.machines.redis.streams import has_entries_after
+from concur.machines.redis.values import Collection
+from concur.serve.redis.commands import in_database
+from concur.serve.redis.replies import Reply, error_reply
+from concur.serve.redis.resp import NIL_ARRAY, error
+from concur.serve.system.environment import env
+
+if TYPE_CHECKING:
+    from concur.serve.redis.connection import RespConnection
+    from concur.serve.redis.gateway import Gateway
+
+TURN_KEYS, PAUSE_S = 1000, 0.002
+"""Keys to look up in one iteration of the event loop, and the pause before the next ones."""
+TIMER_S_MAX = 1.0
+"""The longest timer. Timers cannot be cancelled, so a longer one would outlive its waiter."""
+
+_decode = Redis().decode_result
+_KINDS = {"left": "list", "right": "list", "min": "zset", "max": "zset"}
+
+
+class Waiter:
+    """A blocking request, which repeats `command` until its result is not empty."""
+
+    __slots__ = (
+        "attempting", "command", "connection", "db", "deadline_s", "keys", "pending", "queued",
+        "reply", "seen_empty",
+    )  # fmt: skip
+
+    def __init__(
+        self, connection: "RespConnection", command: Any, reply: Reply, timeout_s: float
+    ) -> None:
+        self.connection, self.command, self.reply = connection, command, reply
+        self.db = connection.db
+        sources = command.keys[:1] if type(command) is m.ListMove else command.keys
+        self.keys: tuple[bytes, ...] = tuple(dict.fromkeys(sources))
+        self.deadline_s = timeout_s  # a duration until it is queued
+        self.queued = False
+        self.pending = False  # a command of it is in flight
+        self.attempting = False  # that command may take an element
+        self.seen_empty = False  # the cluster has had nothing for it, so it may time out
+
+
+class _Queue:
+    """The waiters of one key, in order of arrival, and what they know of its local value."""
+
+    __slots__ = ("attempts", "left", "readers", "takers", "value")
+
+    def __init__(self) -> None:
+        self.takers: dict[Waiter, None] = {}
+        self.readers: dict[Waiter, Any] = {}  # each with the value that it last looked at
+        self.attempts = 0  # of takers, in flight
+        self.value: Any = None
+        self.left = 0  # elements of `value` that no attempt has been sent for
+
+
+class Waiters:
+    """The blocked connections of a gateway."""
+
+    def __init__(self, gateway: "Gateway") -> None:
+        self.count = 0
+        self._gateway = gateway
+        self._keys = 0
+        self._queues: dict[tuple[int, bytes], _Queue] = {}
+        self._deadlines: list[tuple[float, int, Waiter]] = []  # a heap, with some that have ended
+        self._numbers = count()
+        self._timer_s = math.inf
+        self._scan: Iterator[tuple[int, bytes]] | None = None
+        self._scheduled = self._changed = False
+
+    def resume(self, waiter: Waiter) -> None:
+        """Go on with `waiter`, whose connection has no other request pending."""
+        if waiter.pending:  # its batch failed, and the client has got the error
+            self.forget(waiter.connection)
+        elif not waiter.queued:
+            self._add(waiter)
+        elif env.monotonic() >= waiter.deadline_s:
+            self._time_out(waiter)
+
+    def forget(self, connection: "RespConnection") -> None:
+        """End the wait of `connection`, if it has one."""
+        waiter, connection.waiter = connection.waiter, None
+        if waiter is None or not waiter.queued:
+            return
+        self._settle(waiter)
+        waiter.queued = False
+        self.count, self._keys = self.count - 1, self._keys - len(waiter.keys)
+        for key in waiter.keys:
+            queue = self._queues[waiter.db, key]
+            queue.takers.pop(waiter, None)
+            queue.readers.pop(waiter, None)
+            if not queue.takers and not queue.readers:
+                del self._queues[waiter.db, key]
+        if len(self._deadlines) > 2 * self.count + 64:
+            self._deadlines = sorted(each for each in self._deadlines if each[2].queued)
+
+    def wake(self) -> None:
+        """Look at the replica at the end of this iteration of the loop: it may have changed."""
+        self._changed = True
+        if self._queues and not self._scheduled:
+            self._scheduled = True
+            self._gateway.soon(self._look)
+
+    # --- queues -----------------------------------------------------------------------------------
+
+    def _add(self, waiter: Waiter) -> None:
+        gateway = self._gateway
+        if not gateway.has_replica:
+            return self._finish(waiter, error("ERR this gateway has no replica to wait on"))
+        if self._keys + len(waiter.keys) > (most := gateway.limits.waited_keys_max):
+            return self._finish(waiter, error(f"ERR this node's clients wait for {most} keys"))
+        waiter.queued, waiter.deadline_s = True, env.monotonic() + waiter.deadline_s
+        self.count, self._keys = self.count + 1, self._keys + len(waiter.keys)
+        reads = type(waiter.command) is m.StreamRead
+        for key in waiter.keys:
+            queue = self._queues.setdefault((waiter.db, key), _Queue())
+            (queue.readers if reads else queue.takers)[waiter] = None
+        if waiter.deadline_s < math.inf:
+            heapq.heappush(self._deadlines, (waiter.deadline_s, next(self._numbers), waiter))
+            self._set_timer()
+        gateway.follow()
+        space = database(gateway.state(), waiter.db)
+        if reads:
+            self._attempt(waiter)
+        elif all(value_at(space, key) is None for key in waiter.keys):
+            self._send(waiter, m.AnyExists(waiter.keys))
+        elif self._is_first(waiter):
+            self._attempt(waiter)
+        else:
+            self.wake()
+
+    def _is_first(self, waiter: Waiter) -> bool:
+        """Return whether no earlier waiter still needs an element of the keys of `waiter`."""
+        queues = [self._queues[waiter.db, key] for key in waiter.keys]
+        return all(next(iter(queue.takers)) is waiter for queue in queues)
+
+    def _look(self) -> None:
+        if self._scan is None:
+            self._scan, self._changed = iter(list(self._queues)), False
+        state = self._gateway.state()
+        for number, (db, key) in enumerate(self._scan, 1):
+            if (queue := self._queues.get((db, key))) is not None:
+                self._serve(key, queue, value_at(database(state, db), key))
+            if number == TURN_KEYS:
+                self._gateway.later(PAUSE_S, self._look)
+                return
+        self._scan, self._scheduled = None, False
+        if self._changed:
+            self.wake()
+
+    def _serve(self, key: bytes, queue: _Queue, value: Any) -> None:
+        """Send an attempt for each waiter of `queue` that the local `value` has something for."""
+        if type(value) is not Collection:
+            return
+        for waiter, seen in list(queue.readers.items()) if value.kind == "stream" else ():
+            if seen is not value and not waiter.pending:
+                queue.readers[waiter], command = value, waiter.command
+                named = zip(command.keys, command.after, strict=True)
+                if any(has_entries_after(value, id) for name, id in named if name == key):
+                    self._attempt(waiter)
+        if queue.attempts:  # one that fails must keep its place ahead of the others
+            return
+        if value is not queue.value:
+            queue.value, queue.left = value, len(value.items)
+        chosen: list[Waiter] = []
+        for waiter in queue.takers:
+            if len(chosen) >= queue.left or waiter.pending:
+                break
+            kind = _KINDS[getattr(waiter.command, "end", "left")]
+            if kind == value.kind and not waiter.connection.blocked:
+                chosen.append(waiter)
+        queue.left -= len(chosen)
+        for waiter in chosen:
+            self._attempt(waiter)
+
+    # --- commands ---------------------------------------------------------------------------------
+
+    def _attempt(self, waiter: Waiter) -> None:
+        if type(waiter.command) is not m.StreamRead:
+            waiter.attempting = True
+            for key in waiter.keys:
+                self._queues[waiter.db, key].attempts += 1
+        self._send(waiter, waiter.command)
+
+    def _settle(self, waiter: Waiter) -> None:
+        for key in waiter.keys if waiter.attempting else ():
+            self._queues[waiter.db, key].attempts -= 1
+        waiter.pending = waiter.attempting = False
+        self.wake()
+
+    def _send(self, waiter: Waiter, command: Any) -> None:
+        def on_result(result: bytes) -> bytes:
+            found = _decode(result)
+            if not waiter.queued or waiter.connection.is_lost():
+                self._give_back(waiter, found)
+                return b""
+            self._settle(waiter)
+            if type(found) is not MachineError and self._goes_on(waiter, command, found):
+                return b""
+            self.forget(waiter.connection)
+            return error_reply(found) if type(found) is MachineError else waiter.reply(result)
+
+        waiter.pending, connection = True, waiter.connection
+        body = in_database(waiter.db, command)
+        connection.submit(body, on_result, waiter.attempting, keys=len(waiter.keys))
+        connection.advance()
+
+    def _goes_on(self, waiter: Waiter, command: Any, found: Any) -> bool:
+        """Handle the result of `command`, and return whether `waiter` still waits."""
+        if type(command) is m.StreamRead:
+            waiter.command = replace(command, after=tuple([id for id, _ in found]))
+            found = any(entries for _, entries in found) or None
+        elif type(command) is m.AnyExists:
+            if found and self._is_first(waiter):
+                self._attempt(waiter)
+            waiter.seen_empty = not found
+            return True
+        elif found is None:  # the replica lags, so wait until it changes
+            for key in waiter.keys:
+                self._queues[waiter.db, key].left = 0
+        waiter.seen_empty = found is None
+        return found is None
+
+    def _give_back(self, waiter: Waiter, found: Any) -> None:
+        """Return an element to where it was: its client left while the pop was in flight."""
+        if type(waiter.command) is not m.PopFirst or type(found) is not tuple:
+            return
+        key, item, *score = found
+        command: Any = m.ListPush(key, (item,), waiter.command.end == "left")
+        if score:
+            command = m.SortedAdd(key, ((score[0], item),), "nx")
+
+        def done(executed: bool, data: bytes) -> None:
+            returned = executed and type(_decode(data)) is not MachineError
+            self._gateway.counters["returned_elements" if returned else "lost_elements"] += 1
+            if not returned:
+                self._gateway.log(f"an element of {key[:100]!r} may be lost: its client has left")
+
+        self._gateway.execute(in_database(waiter.db, command), True, done)
+
+    # --- timeouts ---------------------------------------------------------------------------------
+
+    def _finish(self, waiter: Waiter, reply: bytes) -> None:
+        self.forget(waiter.connection)
+        waiter.connection.add_reply(reply)
+        waiter.connection.advance()
+
+    def _time_out(self, waiter: Waiter) -> None:
+        if waiter.seen_empty:
+            self._finish(waiter, NIL_ARRAY[waiter.connection.protocol])
+        else:
+            self._attempt(waiter)
+
+    def _set_timer(self) -> None:
+        now_s = env.monotonic()
+        at_s = min(self._deadlines[0][0], now_s + TIMER_S_MAX)
+        if at_s < self._timer_s:
+            self._timer_s = at_s
+            self._gateway.later(max(at_s - now_s, 0), lambda: self._on_timer(at_s))
+
+    def _on_timer(self, at_s: float) -> None:
+        if at_s != self._timer_s:
+            return
+        self._timer_s, now_s = math.inf, env.monotonic()
+        while self._deadlines and self._deadlines[0][0] <= now_s:
+            waiter = heapq.heappop(self._deadlines)[2]
+            if waiter.queued and not waiter.pending:  # otherwise `resume` follows the result
+                self._time_out(waiter)
+        if self._deadlines:
+            self._set_timer()
