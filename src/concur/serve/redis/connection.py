@@ -491,7 +491,7 @@ class RespConnection:
                 self.replies = []
                 self.known = 0
                 self._transport.write(data)
-            if self.waiter is not None and not self.bodies:
+            if self.waiter is not None and not (self.bodies or self.blocked):
                 if self.closing:
                     self._gateway.waiters.forget(self)
                 else:

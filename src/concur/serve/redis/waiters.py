@@ -169,6 +169,7 @@ class Waiters:
     def _serve(self, key: bytes, queue: _Queue, value: Any) -> None:
         """Send an attempt for each waiter of `queue` that the local `value` has something for."""
         if type(value) is not Collection:
+            queue.value = None
             return
         for waiter, seen in list(queue.readers.items()) if value.kind == "stream" else ():
             if seen is not value and not waiter.pending:
@@ -182,10 +183,11 @@ class Waiters:
             queue.value, queue.left = value, len(value.items)
         chosen: list[Waiter] = []
         for waiter in queue.takers:
+            if waiter.connection.blocked:  # it does not read its replies
+                continue
             if len(chosen) >= queue.left or waiter.pending:
                 break
-            kind = _KINDS[getattr(waiter.command, "end", "left")]
-            if kind == value.kind and not waiter.connection.blocked:
+            if _KINDS[getattr(waiter.command, "end", "left")] == value.kind:
                 chosen.append(waiter)
         queue.left -= len(chosen)
         for waiter in chosen:
@@ -200,9 +202,15 @@ class Waiters:
                 self._queues[waiter.db, key].attempts += 1
         self._send(waiter, waiter.command)
 
-    def _settle(self, waiter: Waiter) -> None:
+    def _settle(self, waiter: Waiter, found: Any = ()) -> None:
+        """End the command that `waiter` has in flight, whose result is `found` if it has one."""
         for key in waiter.keys if waiter.attempting else ():
-            self._queues[waiter.db, key].attempts -= 1
+            queue = self._queues[waiter.db, key]
+            queue.attempts -= 1
+            if found is None:  # the replica lags, so wait until it changes
+                queue.left = 0
+            elif not (type(found) is bytes or (type(found) is tuple and found[:1] == (key,))):
+                queue.value = None  # it took no element here, so count them again
         waiter.pending = waiter.attempting = False
         self.wake()
 
@@ -212,7 +220,7 @@ class Waiters:
             if not waiter.queued or waiter.connection.is_lost():
                 self._give_back(waiter, found)
                 return b""
-            self._settle(waiter)
+            self._settle(waiter, found)
             if type(found) is not MachineError and self._goes_on(waiter, command, found):
                 return b""
             self.forget(waiter.connection)
@@ -233,9 +241,6 @@ class Waiters:
                 self._attempt(waiter)
             waiter.seen_empty = not found
             return True
-        elif found is None:  # the replica lags, so wait until it changes
-            for key in waiter.keys:
-                self._queues[waiter.db, key].left = 0
         waiter.seen_empty = found is None
         return found is None
 
@@ -282,7 +287,7 @@ class Waiters:
         self._timer_s, now_s = math.inf, env.monotonic()
         while self._deadlines and self._deadlines[0][0] <= now_s:
             waiter = heapq.heappop(self._deadlines)[2]
-            if waiter.queued and not waiter.pending:  # otherwise `resume` follows the result
+            if waiter.queued and not (waiter.pending or waiter.connection.blocked):  # or `resume`
                 self._time_out(waiter)
         if self._deadlines:
             self._set_timer()
