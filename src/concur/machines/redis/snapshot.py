@@ -1,6 +1,6 @@
 """The snapshot format of the Redis machine.
 
-Version 3 adds sets, sorted sets, streams and `_Database.lifted`. A large collection is a number of
+Version 3 adds sets, sorted sets, streams and `_Lifted`. A large collection is a number of
 `_Pairs` and a `_Large`. It is written only for a state that version 2 cannot hold.
 
 Version 2 is `MAGIC` and a sequence of frames (`concur.machines.frames`): for each database a
@@ -44,12 +44,15 @@ class _Frame(msgspec.Struct, frozen=True, array_like=True):
     pass
 
 
-class _Database(_Frame, frozen=True, tag="database", omit_defaults=True):
+class _Database(_Frame, frozen=True, tag="database"):
     number: int
     now_ms: int
     horizon: int
     watched: Map[bytes, int]
-    lifted: bool = False
+
+
+class _Lifted(_Database, frozen=True, tag="lifted"):
+    """In place of `_Database`, after `LiftLimits`."""
 
 
 class _Pages(_Frame, frozen=True, tag="pages"):
@@ -125,7 +128,8 @@ def _frames_of(key: bytes, value: Collection, at_ms: int | None) -> Iterator[Any
 
 def _frames(state: Keyspace, is_later: bool) -> Iterator[Any]:
     for number, space in ((0, state), *state.databases.items()):
-        yield _Database(number, space.now_ms, space.horizon, space.watched or Map(), space.lifted)
+        head = _Lifted if space.lifted else _Database
+        yield head(number, space.now_ms, space.horizon, space.watched or Map())
         numbers = space.values.pages.keys()
         pages: list[Any] = space.values.pages.get_all(numbers)
         for part in slices(map(len, pages)):
@@ -155,7 +159,7 @@ def from_snapshot_steps(read: Callable[[int], bytes], size: int) -> Generator[No
     state, current = Keyspace(), None
     reader = FrameReader(f"Keyspace in {size} bytes", read, left)
     while True:
-        frame = reader.frame(_Database | _Pages | _Loose | _Pairs | _Large | _End)
+        frame = reader.frame(_Database | _Lifted | _Pages | _Loose | _Pairs | _Large | _End)
         if current is not None and isinstance(frame, _Pages | _Loose | _Pairs | _Large):
             current.add(frame)
             yield
@@ -165,7 +169,7 @@ def from_snapshot_steps(read: Callable[[int], bytes], size: int) -> Generator[No
             state = with_database(state, number, space)
         if type(frame) is _End and current is not None and not reader.left:
             return replace(state, shared=frame.shared)
-        if type(frame) is not _Database:
+        if not isinstance(frame, _Database):
             raise reader.malformed("a frame is out of place")
         current = _Restored(frame)
 
@@ -229,7 +233,7 @@ class _Restored:
         head, table = self.head, KeyTable(self.loose, self.pages, self.count)
         table.settle()
         times, watched = (head.now_ms, head.horizon), head.watched or None
-        return Keyspace(table, by_expiry, *times, expiring, watched, lifted=head.lifted)
+        return Keyspace(table, by_expiry, *times, expiring, watched, lifted=type(head) is _Lifted)
 
 
 def _from_version_1(data: bytes) -> Generator[None, None, Keyspace]:
