@@ -20,6 +20,7 @@ Handlers = dict[type, Callable[[Keyspace, Any], Applied]]
 
 TOO_COSTLY = "it takes too long to compare so many bytes of keys with this pattern"
 TOO_LONG = f"the reply would be longer than {REPLY_LENGTH_MAX} bytes"
+TOO_MANY = "this concerns more than"
 
 SCANNED_MAX = 4096
 """Elements that one step of a scan examines at most, whatever its count."""
@@ -35,18 +36,22 @@ def bounded(found: tuple[Any, ...]) -> tuple[Any, ...]:
 def limited(count: int, most: int = ELEMENTS_MAX) -> int:
     """Return `count`. Raises Refused if one command may not visit so many elements."""
     if count > most:
-        raise Refused(f"this concerns more than {most} elements; use a count, a range or a scan")
+        raise Refused(f"{TOO_MANY} {most} elements; use a count, a range or a scan")
     return count
 
 
 def read(tree: Tree, positions: range) -> list[bytes]:
     """Return the pairs at `positions`, flat. Raises Refused if a reply cannot hold them."""
     limited(len(positions))
-    leaves = tree.leaves(positions.start, positions.stop)
-    # Keys and headers take less than this margin, so only `bounded` decides near the limit.
-    if sum([len(leaf.data) for _, leaf in leaves]) > 2 * REPLY_LENGTH_MAX:
+    # The weight depends on the tree's shape, which differs between replicas, so it decides nothing
+    # near the limit. That in turn leaves room for keys, and `bounded` decides about the reply.
+    weight = tree.weight(positions.start, positions.stop)
+    if weight > 3 * REPLY_LENGTH_MAX:
         raise Refused(TOO_LONG)
-    return tree.slice(positions.start, positions.stop)
+    flat = tree.slice(positions.start, positions.stop)
+    if weight > 2 * REPLY_LENGTH_MAX and sum(map(len, flat)) > 2 * REPLY_LENGTH_MAX:
+        raise Refused(TOO_LONG)
+    return flat
 
 
 def look_up(tree: Tree, keys: Iterable[bytes]) -> tuple[bytes | None, ...]:

@@ -8,10 +8,10 @@ from concur.machines.redis.collections import (
     Applied,
     Handlers,
     bounded,
+    limited,
     load,
     look_up,
     matching,
-    read,
     scan,
     store,
 )
@@ -43,7 +43,8 @@ def _items(state: Keyspace, c: commands.HashItems) -> Applied:
     if c.cursor or (c.cursor == 0 and len(fields) > ELEMENTS_MAX):
         cursor, found = scan(fields, c.cursor, c.match, c.count)
         return state, (cursor, *bounded(tuple(chain.from_iterable(found.items()))))
-    found = matching(read(fields, range(len(fields))), c.match)
+    # Not `read`: however large the hash, the part that is asked for may fit in a reply.
+    found = matching(fields.slice(0, limited(len(fields))), c.match)
     parts = {"fields": found, "values": found.values(), "both": chain.from_iterable(found.items())}
     return state, bounded(tuple(parts[c.part]))
 

@@ -74,7 +74,7 @@ def _rank_of(order: Tree, by: q.By, bound: bytes, is_high: bool) -> int:
     is_open = bound[:1] == b"("
     after = is_open != is_high
     if by == "score":
-        if (score := to_float(bound[is_open:])) is None:
+        if (score := to_float(bound[is_open:] or b"0")) is None:  # as C's strtod does
             raise Refused("min or max is not a float")
         return order.rank(_packed(score, after))
     if bound in (b"-", b"+"):

@@ -15,7 +15,6 @@ from concur.machines.redis.collections import (
     TOO_LONG,
     Applied,
     Handlers,
-    bounded,
     limited,
     load,
     read,
@@ -41,6 +40,14 @@ def parse_id(text: bytes, sequence: int = 0) -> int:
     return parts[0] << 64 | parts[1]
 
 
+def parse_new_id(text: bytes, now_ms: int = 0) -> tuple[int, bool]:
+    """Return the lowest id that XADD may use, and whether it may count on. Raises Refused."""
+    if text == b"*":
+        return now_ms << 64, True
+    counts_on = text.endswith(b"-*") and text.count(b"-") == 1
+    return parse_id(text[:-2] if counts_on else text), counts_on
+
+
 def _text(id: int) -> bytes:
     return b"%d-%d" % (id >> 64, id & _PART_MAX)
 
@@ -54,12 +61,19 @@ def has_entries_after(value: Collection, after: bytes) -> bool:
     return _rank(value.items, parse_id(after) + 1) < len(value.items)
 
 
-def _entries(items: Tree, positions: range, reverse: bool = False) -> tuple[Any, ...]:
-    flat = read(items, positions)
-    ids = [_text(int.from_bytes(each)) for each in flat[::2]]
-    fields = list(map(_fields, bounded(tuple(flat[1::2]))))
-    limited(sum(map(len, fields)) // 2, 2 * ELEMENTS_MAX)
-    return tuple(zip(ids, fields, strict=True))[:: -1 if reverse else 1]
+def _entries(ranges: list[tuple[Tree, range]]) -> list[tuple[Any, ...]]:
+    """Return the entries in each range. Raises Refused if one reply cannot hold them all."""
+    limited(sum([len(positions) for _, positions in ranges]))
+    found, size, count = [], 0, 0
+    for items, positions in ranges:
+        flat, entries = read(items, positions), []
+        if (size := size + sum(map(len, flat[1::2]))) > REPLY_LENGTH_MAX:
+            raise Refused(TOO_LONG)
+        for id, fields in zip(flat[::2], map(_fields, flat[1::2]), strict=True):
+            count = limited(count + len(fields) // 2, 2 * ELEMENTS_MAX)
+            entries.append((_text(int.from_bytes(id)), fields))
+        found.append(tuple(entries))
+    return found
 
 
 def _trimmed(items: Tree, c: q.StreamAdd | q.StreamTrim) -> Tree:
@@ -68,12 +82,11 @@ def _trimmed(items: Tree, c: q.StreamAdd | q.StreamTrim) -> Tree:
 
 
 def _add(state: Keyspace, c: q.StreamAdd) -> Applied:
+    _trimmed(Tree(), c)  # Redis checks the ids before the type
+    id, counts_on = parse_new_id(c.id, c.now_ms)
     if not c.items or len(c.items) % 2:
         raise Refused("wrong number of arguments for 'xadd' command")
-    _trimmed(Tree(), c)  # Redis checks the ids before the type
-    counts_on = c.id.endswith(b"-*") and c.id.count(b"-") == 1
-    id = c.now_ms << 64 if c.id == b"*" else parse_id(c.id[:-2] if counts_on else c.id)
-    if not (id or counts_on or c.id == b"*"):
+    if not (id or counts_on):
         raise Refused("The ID specified in XADD must be greater than 0-0")
     held = load(state, c.key, "stream")
     if c.existing and value_at(state, c.key) is None:
@@ -109,7 +122,8 @@ def _delete(state: Keyspace, c: q.StreamDelete) -> Applied:
     return _shrink(state, c.key, held, held.items.update(dict.fromkeys(ids)))
 
 
-def _bound(text: bytes, is_high: bool) -> int:
+def parse_bound(text: bytes, is_high: bool) -> int:
+    """Return the lowest or highest id within a bound of XRANGE. Raises Refused."""
     if text in (b"-", b"+"):
         return _ID_MAX if text == b"+" else 0
     is_open = text[:1] == b"("
@@ -120,31 +134,30 @@ def _bound(text: bytes, is_high: bool) -> int:
 
 
 def _range(state: Keyspace, c: q.StreamRange) -> Applied:
-    low, high = _bound(c.low, False), _bound(c.high, True)
+    low, high = parse_bound(c.low, False), parse_bound(c.high, True)
     held, step = load(state, c.key, "stream"), -1 if c.reverse else 1
     if c.count == 0 and held.last:
         return state, None
     found = range(_rank(held.items, low), _rank(held.items, high + 1))[::step][: c.count][::step]
-    return state, _entries(held.items, found, c.reverse)
+    return state, _entries([(held.items, found)])[0][::step]
 
 
 def _read(state: Keyspace, c: q.StreamRead) -> Applied:
     if len(c.keys) != len(c.after):
         raise Refused("each stream needs one id")
-    chosen = []
+    ids, ranges = [], []
     for key, after in zip(c.keys, c.after, strict=True):
         held = load(state, key, "stream")
+        if after == b">":
+            raise Refused(
+                "The > ID can be specified only when calling XREADGROUP using the GROUP <group> "
+                "<consumer> option."
+            )
         id = int.from_bytes(held.last) if after == b"$" else parse_id(after)
         found = range(_rank(held.items, id + 1), len(held.items))[: c.count or None]
-        chosen.append((_text(id), held.items, found))
-    limited(sum([len(found) for _, _, found in chosen]))
-    results, size = [], 0
-    for after, items, found in chosen:
-        results.append((after, _entries(items, found)))
-        size += sum([len(each) for _, fields in results[-1][1] for each in fields])
-        if size > REPLY_LENGTH_MAX:
-            raise Refused(TOO_LONG)
-    return state, tuple(results)
+        ids.append(_text(id))
+        ranges.append((held.items, found))
+    return state, tuple(zip(ids, _entries(ranges), strict=True))
 
 
 APPLY: Handlers = {

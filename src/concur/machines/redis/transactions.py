@@ -19,10 +19,10 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from concur.errors import BadInput
-from concur.machines.base import Machine, Refused
+from concur.machines.base import Machine, MachineError, Refused
 from concur.machines.redis import commands
 from concur.machines.redis import queue_commands as q
-from concur.machines.redis.collections import TOO_LONG, Applied, length_at
+from concur.machines.redis.collections import TOO_COSTLY, TOO_LONG, TOO_MANY, Applied, length_at
 from concur.machines.redis.commands import (
     ELEMENTS_MAX,
     REPLY_LENGTH_MAX,
@@ -65,12 +65,14 @@ _ONE_DATABASE = frozenset(q.READS + q.WRITES) - {
     commands.Published, commands.Overdue, q.LiftLimits,
 }  # fmt: skip
 _READS = frozenset(q.READS)
-_RANGES = frozenset((
-    commands.HashItems, commands.ListRange, q.ListFind, q.ScanMembers, q.SetMembers, q.SetPick,
-    q.SetPop, q.SortedRange, q.SortedPop, q.StreamRange,
-))  # fmt: skip
 SEARCHES = frozenset((q.ListFind, q.ListInsert, q.ListRemove))
 """The commands whose time grows with the length of a list."""
+_LEVEL_2_RANGES = frozenset((commands.HashItems, commands.ListRange))
+_VARIABLE = _LEVEL_2_RANGES | SEARCHES | {
+    q.ScanMembers, q.SetMembers, q.SetPick, q.SetPop, q.SortedRange, q.SortedPop,
+    q.SortedRemoveRange, q.StreamRange, q.StreamRead,
+}  # fmt: skip
+_COSTLY = ELEMENTS_MAX // 4  # the charge for the longest search, and for running into a limit
 _SEARCHED_PER_ELEMENT = 64  # searching so many elements takes about as long as reading one
 _Redis = Machine[Keyspace, Any]
 
@@ -145,27 +147,49 @@ class Budget:
         if kind in _CONTAINERS:
             raise Refused("EXEC inside of EXEC")
         self._walks += kind is commands.Scan or kind is commands.KeysLike
+        if kind is q.ScanMembers or (kind is commands.HashItems and command.cursor):
+            self._walks += command.match != b"*"  # its result does not show what it has examined
         if self._walks > scale * WALKS_MAX:
             raise Refused(f"more than {WALKS_MAX} KEYS or SCAN in a transaction")
         elements = getattr(command, "items", ()) or getattr(command, "fields", ())
         self._keys += len(elements or keys_of(command)) or 1
-        if self._keys > scale * WRITTEN_MAX:
-            raise Refused(f"more than {WRITTEN_MAX} keys in a transaction")
+        self._check_keys()
         state, result = self._machine.run(state, body)
         self._bytes += len(result)
         if self._bytes > scale * REPLY_LENGTH_MAX:
             raise Refused(TOO_LONG)
-        if kind in _RANGES:
-            found = self._machine.decode_result(result)
-            self._elements += len(found) if type(found) is tuple else 0
-        elif kind is q.SortedRemoveRange and type(n := self._machine.decode_result(result)) is int:
-            self._elements += min(n, ELEMENTS_MAX)
-        if kind in SEARCHES:
-            length = length_at(database(state, number), command.key)
-            self._elements += min(length // _SEARCHED_PER_ELEMENT, ELEMENTS_MAX // 4)
+        if kind in _VARIABLE:
+            self._charge(database(state, number), command, self._machine.decode_result(result))
+            self._check_keys()
         if self._elements > scale * 2 * ELEMENTS_MAX:
             raise Refused(f"more than {2 * ELEMENTS_MAX} elements read in a transaction")
         return state, result
+
+    def _check_keys(self) -> None:
+        if self._keys > self._scale * WRITTEN_MAX:
+            raise Refused(f"more than {WRITTEN_MAX} keys in a transaction")
+
+    def _charge(self, space: Keyspace, command: Any, found: Any) -> None:
+        """Count the work that shows only in the result. That of level 2 must not change."""
+        kind = type(command)
+        count = len(found) if type(found) is tuple else found if type(found) is int else 0
+        if type(found) is MachineError:
+            is_limit = found.message.startswith((TOO_LONG, TOO_MANY, TOO_COSTLY))
+            count = _COSTLY if is_limit and kind not in _LEVEL_2_RANGES else 0
+        elif kind in (q.SetPick, q.SetPop, q.ListRemove):  # each element costs as much as a key
+            self._keys += max(count - 1, 0)
+        elif kind is q.StreamRange or kind is q.StreamRead:
+            streams = [found or ()] if kind is q.StreamRange else [each for _, each in found]
+            count = sum([len(fields) // 2 for entries in streams for _, fields in entries])
+        elif kind is q.SortedRemoveRange:
+            count = min(count, ELEMENTS_MAX)
+        elif kind is q.ListInsert:
+            count = 0
+        if kind in SEARCHES:
+            length = length_at(space, command.key)
+            count += min(length // _SEARCHED_PER_ELEMENT, _COSTLY)
+            count += min(abs(getattr(command, "rank", 0)), length, ELEMENTS_MAX)
+        self._elements += count
 
 
 def run_calls(

@@ -19,10 +19,12 @@ import msgspec
 WIDTH_MAX = 64
 """Maximum number of pairs in a leaf, and of children of any other node."""
 LEAF_BYTES_MAX = 8192
-"""Maximum size of a leaf with several pairs. An update copies the leaf."""
+"""Maximum size of a leaf with several pairs. Any access copies the leaf, so a larger pair is kept
+unencoded, in a leaf of its own.
+"""
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(list[bytes]).decode
+_decode_flat = msgspec.msgpack.Decoder(list[bytes]).decode
 _size, _first = attrgetter("size"), attrgetter("first")
 
 
@@ -39,7 +41,8 @@ class Tree:
         self.children = tuple(children)
         self.firsts: tuple[bytes, ...] = tuple(map(_first, children))
         self.starts: tuple[int, ...] = tuple(accumulate(map(_size, children), initial=0))
-        self.data = b"" if children else _encode(flat)
+        is_large = len(flat) == 2 and len(flat[0]) + len(flat[1]) > LEAF_BYTES_MAX
+        self.data = b"" if children else tuple(flat) if is_large else _encode(flat)
         self.size: int = self.starts[-1] if children else len(flat) // 2
         self.first: bytes = (self.firsts or flat or (b"",))[0]
 
@@ -89,11 +92,16 @@ class Tree:
             flat += _decode(leaf.data)[2 * max(start - base, 0) : 2 * (stop - base)]
         return flat
 
+    def weight(self, start: int, stop: int) -> int:
+        """Return the bytes of the pairs from `start` up to `stop`, or a little more, quickly."""
+        held = [leaf.data for _, leaf in self.leaves(start, stop)]
+        return sum([len(data) if isinstance(data, bytes) else sum(map(len, data)) for data in held])
+
     def positions_of(self, value: bytes, start: int, stop: int, reverse: bool) -> Iterator[int]:
         """Yield the positions from `start` up to `stop` that have `value`."""
         encoded = _encode(value)
         for base, leaf in self.leaves(start, stop, reverse):
-            if encoded in leaf.data:
+            if isinstance(leaf.data, tuple) or encoded in leaf.data:
                 values = enumerate(_decode(leaf.data)[1::2], base)
                 found = [at for at, each in values if each == value and start <= at < stop]
                 yield from found[::-1] if reverse else found
@@ -171,6 +179,10 @@ EMPTY = Tree()
 def flatten(keys: Sequence[bytes], values: Sequence[bytes]) -> list[bytes]:
     """Return `keys` and `values` as a flat list."""
     return list(chain.from_iterable(zip(keys, values, strict=True)))
+
+
+def _decode(data: bytes | tuple[bytes, ...]) -> list[bytes]:
+    return list(data) if isinstance(data, tuple) else _decode_flat(data)
 
 
 def _leaves(flat: list[bytes]) -> list[Tree]:

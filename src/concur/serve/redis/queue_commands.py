@@ -9,8 +9,9 @@ from collections.abc import Callable
 from typing import Any
 
 from concur.machines import redis as m
-from concur.machines.base import INT_MAX
+from concur.machines.base import INT_MAX, Refused
 from concur.machines.redis.sorted_sets import to_float
+from concur.machines.redis.streams import parse_bound, parse_id, parse_new_id
 from concur.machines.redis.values import to_integer
 from concur.serve.redis import replies as r
 from concur.serve.redis.commands import (
@@ -238,7 +239,7 @@ def _trimming(args: list[bytes], adds: bool) -> tuple[int, dict[str, Any]]:
             if more > 1 and args[at + 1] in (b"~", b"="):
                 approximate, at = args[at + 1] == b"~", at + 1
             if option == b"MINID":
-                fields["id_min"] = _id(args[at + 1])
+                fields["id_min"] = _valid(parse_id, args[at + 1])
             elif (length_max := parse_int(args[at + 1])) >= 0:
                 fields["length_max"] = length_max
             else:
@@ -251,6 +252,7 @@ def _trimming(args: list[bytes], adds: bool) -> tuple[int, dict[str, Any]]:
         elif adds and option == b"NOMKSTREAM":
             fields["existing"], at = True, at + 1
         elif adds:
+            _valid(parse_new_id, args[at])
             break
         else:
             raise CommandError(SYNTAX)
@@ -266,12 +268,21 @@ def _id(text: bytes) -> bytes:
     return text[:64]
 
 
+def _valid(parse: Callable[..., Any], text: bytes, *options: Any) -> bytes:
+    """Return an id if `parse` accepts it. Redis reports a bad one before later arguments."""
+    try:
+        parse(text, *options)
+    except Refused as exc:
+        raise CommandError(f"ERR {exc}") from None
+    return text
+
+
 def _xadd(args: list[bytes], clock: Clock) -> Translation:
     at, fields = _trimming(args, adds=True)
     if at >= len(args):
         raise CommandError(wrong_arity(args[0]))
     items, now_ms = tuple(args[at + 1 :]), max(clock(), 0)
-    return m.StreamAdd(args[1], items, now_ms, _id(args[at]), **fields), r.BULK
+    return m.StreamAdd(args[1], items, now_ms, args[at], **fields), r.BULK
 
 
 def _xtrim(args: list[bytes], clock: Clock) -> Translation:
@@ -284,12 +295,13 @@ def _xdel(args: list[bytes], clock: Clock) -> Translation:
 
 def _xrange(reverse: bool) -> Translate:
     def translate(args: list[bytes], clock: Clock) -> Translation:
+        low, high = args[3:1:-1] if reverse else args[2:4]
+        low, high = _valid(parse_bound, low, False), _valid(parse_bound, high, True)
         count, words = None, iter(args[4:])
         for word in words:
             if word.upper() != b"COUNT" or (value := next(words, None)) is None:
                 raise CommandError(SYNTAX)
             count = max(parse_int(value), 0)
-        low, high = map(_id, args[3:1:-1] if reverse else args[2:4])
         return m.StreamRange(args[1], low, high, count, reverse), r.ENTRIES
 
     return translate
@@ -309,6 +321,11 @@ def _xread_options(args: list[bytes]) -> tuple[int, float | None, list[bytes]]:
             return count, timeout_s, args[at + 1 :]
         if option == b"COUNT":
             count = max(parse_int(value), 0)
+        elif option in (b"GROUP", b"NOACK"):
+            raise CommandError(
+                f"ERR The {option.decode()} option is only supported by XREADGROUP. You called "
+                "XREAD instead."
+            )
         elif option != b"BLOCK":
             break
         elif (timeout_ms := to_integer(value)) is None:
