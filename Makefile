@@ -112,6 +112,8 @@ CAMPAIGN_PROTOCOLS ?= $$($(BIN)/python -c 'import concur; print(*(p.name for p i
 campaign: env-dev
 	protocols="$(CAMPAIGN_PROTOCOLS)" || exit 1; for p in $$protocols; do \
 	  $(BIN)/concur simulate $$p --faults all --seeds $(CAMPAIGN_SEEDS) --jobs -1 || exit 1; done
+	$(BIN)/concur simulate raft --workload redis-queues:think_s=0.05 --faults all \
+	  --seeds $(CAMPAIGN_SEEDS) --jobs -1
 
 # See docs/explanation/lifecycle-campaign.md. The minutes are CPU time, of all jobs together.
 LIFECYCLE_MINUTES ?= 20

@@ -50,6 +50,8 @@ from concur.workloads import (
     Mixed,
     QueueMix,
     Recorded,
+    RedisMix,
+    RedisQueues,
     RegisterMix,
     TransactionMix,
     Workload,
@@ -244,6 +246,8 @@ _WORKLOADS: dict[str, type[Workload]] = {
         Mixed,
         QueueMix,
         Recorded,
+        RedisMix,
+        RedisQueues,
         RegisterMix,
         TransactionMix,
     )

@@ -23,7 +23,7 @@ from concur.workloads.base import ClientScript, Workload
 from concur.workloads.kv import HotKey, Mix, Mixed
 from concur.workloads.others import CounterMix, Drawn, LockCycle, QueueMix, RegisterMix
 from concur.workloads.recorded import ENDINGS, Recorded, RecordedFrame
-from concur.workloads.redis import RedisMix
+from concur.workloads.redis import RedisMix, RedisQueues
 from concur.workloads.traces.columns import field_of
 from concur.workloads.transactions import TransactionMix
 from concur.workloads.ycsb import is_ycsb, read_ycsb
@@ -39,6 +39,7 @@ __all__ = [
     "QueueMix",
     "Recorded",
     "RedisMix",
+    "RedisQueues",
     "RegisterMix",
     "TransactionMix",
     "Workload",
@@ -81,6 +82,7 @@ _PRESETS: dict[str, tuple[type[Workload], dict[str, Any]]] = {
     "lock": (LockCycle, {}),
     "queue": (QueueMix, {}),
     "redis": (RedisMix, {}),
+    "redis-queues": (RedisQueues, {}),
     "transactions": (TransactionMix, {}),
     "write-transactions": (TransactionMix, {"writes": 0.4}),
     "read-transactions": (TransactionMix, {"reads": 0.8, "writes": 0.2, "write_keys": 1}),

@@ -1,4 +1,4 @@
-"""The default workload of the Redis machine."""
+"""The workloads of the Redis machine."""
 
 from typing import Any
 
@@ -75,3 +75,70 @@ class RedisMix(WritingWorkload, frozen=True, kw_only=True):
     def command_types(self) -> tuple[type, ...]:
         others = () if self.plain else (redis.IncrBy, redis.Delete, redis.Append, redis.Cas)
         return redis.Get, redis.Set, *others
+
+
+def _queue_commands(a: bytes, b: bytes, item: bytes, draw: int) -> tuple[Any, ...]:
+    """Return one command of each kind. `a` and `b` are the suffixes of two keys."""
+    lists, sets, zsets = ((kind + a, kind + b) for kind in (b"list-", b"set-", b"zset-"))
+    stream, left = b"stream-" + a, bool(draw & 1)
+    return (
+        redis.ListPush(lists[0], (item,), left),
+        redis.ListMove(lists, left, bool(draw & 2)),
+        redis.PopFirst(lists, "left"),
+        redis.PopFirst(lists, "right"),
+        redis.ListRange(lists[0], 0, -1),
+        redis.AnyExists(lists),
+        redis.SetAdd(sets[0], (item, b"%d" % (draw % 3))),
+        redis.SetPop(sets[0], 2 + left, draw),
+        redis.SetMembers(sets[0]),
+        redis.SortedAdd(zsets[0], ((b"%d" % (draw % 5), item),)),
+        redis.PopFirst(zsets, "min"),
+        redis.PopFirst(zsets, "max"),
+        redis.SortedRange(zsets[0], "rank", b"0", b"-1", scores=True),
+        redis.StreamAdd(stream, (b"job", item), 0, length_max=2),
+        redis.StreamRead((stream,), (b"0",)),
+    )
+
+
+class RedisQueuesScript(ClientScript):
+    __slots__ = ("_keys", "_values")
+
+    def __init__(self, workload: "RedisQueues", index: int, clients: int, seed: int) -> None:
+        super().__init__(workload, index, clients, seed)
+        self._values, self._keys = UniqueValues(index, workload.value_bytes), workload.keys
+
+    def choose(self, result: bytes | None) -> Any:
+        stream = self._stream
+        a, b = (b"%d" % (1 + (next(stream) * self._keys >> 32)) for _ in range(2))
+        return stream.choice(_queue_commands(a, b, self._values.next().encode(), next(stream)))
+
+
+class RedisQueues(WritingWorkload, frozen=True, kw_only=True):
+    """A workload for the Redis machine's lists, sets, sorted sets and streams.
+
+    Clients add unique elements, move them between lists, read them, and pop them: from sets at
+    random, and otherwise with `PopFirst`, which is one attempt of a blocking pop. Pops outnumber
+    additions, so that collections stay short and a history is quick to check.
+
+    Parameters
+    ----------
+    keys : int, default 2
+        The number of keys of each type.
+    value_bytes : int, default 16
+        The size of each element.
+    name, think_s, rate, rate_total
+        See `Workload`.
+    """
+
+    script = RedisQueuesScript
+    machine_name = "redis"
+    summary = "add to, move between and pop from lists, sets, sorted sets and streams"
+
+    keys: int = 2
+
+    def check(self) -> None:
+        super().check()
+        self.require_keys()
+
+    def command_types(self) -> tuple[type, ...]:
+        return tuple(dict.fromkeys(map(type, _queue_commands(b"", b"", b"", 0))))
