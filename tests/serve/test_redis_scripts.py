@@ -105,15 +105,15 @@ CATCHERS = (
         ("pcall(cjson.decode, '[' .. ('[],'):rep(2e5) .. '1]')", "memory|CPU"),
         ("local t = {} for i = 1, 60 do t = {t, t} end return t", "memory|CPU"),
         ("pcall(string.find, ('a'):rep(99), ('a*'):rep(99) .. 'b')", "0.2 s of CPU time"),
-        ("redis.call('del', unpack(ARGV)) pcall(redis.call, 'del', unpack(ARGV))", "10000 keys"),
-        ("while true do redis.call('append', 's', ('x'):rep(2^15)) end", "2000 commands"),
+        ("redis.call('del', unpack(ARGV)) pcall(redis.call, 'del', unpack(ARGV))", "12500 keys"),
+        ("while true do redis.call('append', 's', ('x'):rep(2^12)) end", "5500 commands"),
     ],
 )
 def test_a_script_beyond_a_limit_fails_alone_and_writes_nothing(code: str, why: str) -> None:
     async def use(client: Any) -> None:
         before, failed, after = await asyncio.gather(
             client.eval(INCREMENT, 1, "n"),
-            client.eval(f"redis.call('set', 'n', 50) {code}", 0, *["k"] * 6000 * ("ARGV" in code)),
+            client.eval(f"redis.call('set', 'n', 50) {code}", 0, *["k"] * 7000 * ("ARGV" in code)),
             client.eval(INCREMENT, 1, "n"),
             return_exceptions=True,
         )
@@ -123,6 +123,25 @@ def test_a_script_beyond_a_limit_fails_alone_and_writes_nothing(code: str, why: 
     with_client(use, script_instructions_max=100_000, script_bytes_max=8 << 20, script_cpu_s=0.2)
 
 
+@pytest.mark.long
+def test_a_script_may_be_as_large_as_the_largest_promotion_of_bullmq() -> None:
+    promote = """
+        redis.call('zrem', 'delayed', unpack(ARGV))
+        for _, id in ipairs(ARGV) do
+            redis.call('hget', id, 'priority')
+            redis.call('zadd', 'prioritized', redis.call('incr', 'counter'), id)
+            redis.call('xadd', 'events', '*', 'event', 'waiting', 'jobId', id, 'prev', 'delayed')
+            redis.call('hset', id, 'delay', 0)
+        end
+    """
+
+    async def use(client: Any) -> None:
+        await client.eval(promote, 0, *range(1000))
+        assert (await client.zcard("prioritized"), await client.xlen("events")) == (1000, 1000)
+
+    with_client(use)
+
+
 def test_a_scripts_error_names_the_limit() -> None:
     async def use(client: Any) -> None:
         for code, why in [
@@ -130,7 +149,7 @@ def test_a_scripts_error_names_the_limit() -> None:
             ("for i = 1, 2 do redis.call('rpush', 'l', unpack(ARGV)) end", "counts as a key"),
         ]:
             with pytest.raises(Exception, match=why):
-                await client.eval(code, 0, *["k"] * 6000 * ("ARGV" in code))
+                await client.eval(code, 0, *["k"] * 7000 * ("ARGV" in code))
 
     with_client(use)
 

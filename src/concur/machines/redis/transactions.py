@@ -125,11 +125,11 @@ def digest(result: bytes) -> bytes:
 class Budget:
     """Runs the commands of a transaction, and raises Refused once they exceed its limits.
 
-    `scale` multiplies the limits.
+    `scale` multiplies the limits, of which `keys_max` is that on keys, fields and elements.
     """
 
-    def __init__(self, machine: _Redis, scale: int = 1) -> None:
-        self._machine, self._scale = machine, scale
+    def __init__(self, machine: _Redis, scale: int = 1, keys_max: int = WRITTEN_MAX) -> None:
+        self._machine, self._scale, self._keys_max = machine, scale, keys_max
         self._keys = self._walks = self._elements = self._bytes = 0
 
     @property
@@ -166,8 +166,8 @@ class Budget:
         return state, result
 
     def _check_keys(self) -> None:
-        if self._keys > self._scale * WRITTEN_MAX:
-            raise Refused(f"more than {WRITTEN_MAX} keys in a transaction")
+        if self._keys > self._scale * self._keys_max:
+            raise Refused(f"more than {self._keys_max} keys in a transaction")
 
     def _charge(self, space: Keyspace, command: Any, found: Any) -> None:
         """Count the work that shows only in the result. That of level 2 must not change."""

@@ -66,14 +66,21 @@ not end while the log's time stands still, after a tick from a clock that was ah
 CLAIM_ROUNDS, CLAIM_S_MIN, CLAIM_S_MAX = 20, 0.25, 5.0
 """A claim lasts for this many rounds, enough for the gateways ahead of it, within these bounds."""
 
-BLOCKED_S = 0.002
-"""Pause after a round in which every script had to wait for another gateway."""
+BLOCKED_S, BLOCKED_S_MAX = 0.002, 0.1
+"""While every script waits for another gateway: how often to look at the replica's claims, and when
+to commit again anyway, because only a commit removes the claim of a dead gateway.
+"""
 
 CATCH_UP_S, CATCH_UP_POLL_S = 0.05, 0.001
 """How long a round waits for the replica to execute the last commit, and how often it looks."""
 
-CALLS_MAX = 2000
-"""Commands that a script may call. Replicas run them in one step, which has to fit a heartbeat."""
+CALLS_MAX, KEYS_MAX = 5_500, 12_500
+"""Commands that a script may call, and keys, fields and elements that they may name.
+
+Replicas run them in one step, and the largest scripts delay heartbeats. Lower limits would stop
+a BullMQ queue with a backlog for good: it promotes 1,000 delayed jobs at once, with up to five
+commands and eleven keys each. A `Commit` has room for 20,000 keys.
+"""
 
 READS_CHECKED_MAX = 64
 """Reads of an aborted script that are still checked: it may have looped over stale data."""
@@ -107,7 +114,7 @@ class Attempt:
         self.job, self.state = job, state
         self.calls: list[Call] = []
         self.parts: list[Part] = []
-        self.budget = Budget(_MACHINE)
+        self.budget = Budget(_MACHINE, keys_max=KEYS_MAX)
         self.size = sum(len(body) + _CALL_BYTES for body, _ in job.transaction.guards)
         self.slow = self.waited = False
         self._db = 0
@@ -264,10 +271,32 @@ class ScriptRunner:
                 self._round_s = max(env.monotonic() - began, self._round_s)
                 self._fresh = await self._commit(attempts, state.now_ms) if attempts else ()
                 self._round_s = max(env.monotonic() - began, 0.95 * self._round_s)
-                if self._waiting and all(job.blocked for job in self._waiting):
-                    await asyncio.sleep(BLOCKED_S)
+                if self._all_blocked():
+                    await self._wait_for_turn()
         finally:
             self._task, self._fresh = None, ()
+
+    def _all_blocked(self) -> bool:
+        return bool(self._waiting) and all(job.blocked for job in self._waiting)
+
+    async def _wait_for_turn(self) -> None:
+        """Watch the local replica for the end of the claims ahead, which costs no log entries."""
+        deadline = env.monotonic() + BLOCKED_S_MAX
+        await self._catch_up(env.monotonic() + CATCH_UP_S)
+        while True:
+            await asyncio.sleep(BLOCKED_S)
+            if not (self._all_blocked() and self._gateway.follow()) or env.monotonic() > deadline:
+                return
+            claims = self._gateway.state().shared.claims
+            place = next((at for at, one in enumerate(claims) if one.owner == self._owner), None)
+            if place is None:
+                return
+            wanted = set(claims[place].keys)
+            if all(wanted.isdisjoint(one.keys) for one in claims[:place]):
+                break
+        self._fresh = ()
+        for job in self._waiting:  # the gateways ahead have changed what these attempts read
+            job.blocked = None
 
     async def _catch_up(self, deadline: float) -> None:
         """Let the replica execute the last commit, which returned no large values."""
