@@ -20,6 +20,7 @@ from concur.logs import Log
 from concur.machines.base import Machine, MachineError, result_error
 from concur.machines.digest import digest_of
 from concur.machines.load import load
+from concur.machines.redis.tree import Tree
 from concur.values import Map, Set
 
 PAIRS_MAX = 400
@@ -504,7 +505,7 @@ def freeze(value: Any, depth: int = 0) -> Any:
 
 def state_error(value: Any) -> str | None:
     """Return why a state may not hold `value` and what to use instead, or None if it may."""
-    if value is None or isinstance(value, bool | int | str | bytes | Log):
+    if value is None or isinstance(value, bool | int | str | bytes | Log | Tree):
         return None
     kind = type(value).__name__
     instead = {
