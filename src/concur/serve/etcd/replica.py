@@ -28,7 +28,7 @@ class LocalReplica:
         state: Callable[[], State],
         batcher: Batcher,
         limits: Limits,
-        hurry: Callable[[], None],
+        hurry: Callable[[], object],
         has_failed: Callable[[], bool],
     ) -> None:
         self.state = state
