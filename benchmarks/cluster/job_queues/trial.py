@@ -26,6 +26,8 @@ class Outcome:
     """Acknowledged jobs that ran to their end at least once."""
     lost: dict[str, list[str]]
     """The other acknowledged jobs, each with the keys that still mention it."""
+    failed: set[str]
+    """The jobs that had an attempt that failed."""
     repeated: int
     script_failures: list[str]
     """Lines in which the library logged a script's error."""
@@ -58,6 +60,7 @@ def trial(
             acknowledged=len(acknowledged),
             run=len(ends),
             lost=keys_that_mention(store.endpoints[0], sorted(acknowledged - done.keys())),
+            failed=set(app.attempts("failed")),
             repeated=sum(len(times) > 1 for times in done.values()),
             script_failures=app.log_lines(*SCRIPT_ERRORS),
             script_retries=retries + sum(map(script_retries, store.endpoints)),
