@@ -51,7 +51,8 @@ def test_a_transfer_survives_newer_snapshots(
             await AsyncClient.connect(tmp_path / "cluster") as client,
         ):
             await client.propose(Put("x", 0))
-            behind = "r2" if await cluster.leader() == "r3" else "r3"
+            leaders = {server.status()["leader"] for server in cluster.servers.values()}
+            behind = "r2" if "r3" in leaders else "r3"  # a leader need not be a replica
             await cluster.crash(behind)
             for number in range(60):
                 await client.propose(Put(f"k{number}", "v" * 100))
