@@ -195,6 +195,10 @@ def upgrade(cluster, old, level):
             assert "snapshot_installed" in cluster.status(last)["counters"]
             with cluster.client("r1") as client, pytest.raises(redis.ResponseError, match=last):
                 client.hset("hash", "field", "value")
+        if load.counts:
+            for words in ("sadd set a", "zadd zset 1 a", "xadd stream * f v", "blpop list 0"):
+                with cluster.client("r1") as client, pytest.raises(redis.ResponseError, match=last):
+                    client.execute_command(*words.split())
         restart(cluster, load, last, CURRENT, signal.SIGTERM)
     return load
 
@@ -218,7 +222,7 @@ def test_a_rolling_upgrade_under_load_loses_nothing(commit, protocol, tmp_path):
             if load.counts:
                 assert len(set(load.sums)) == len(load.sums)
                 assert 0 <= int(client.get("sum")) - len(load.sums) <= len(load.unknown)
-                assert client.hset("hash", "field", "value") == 1
+                assert client.hset("hash", "field", "value") == client.sadd("set", "a") == 1
         if cluster.protocol.tags.ordering != "none":
             with Client([f"127.0.0.1:{cluster.peers['r1']}"]) as client:
                 for node in cluster.replicas:
