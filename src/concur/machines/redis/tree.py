@@ -157,13 +157,15 @@ class Tree:
 
     def _update(self, keys: list[bytes], changes: Mapping[bytes, bytes | None]) -> list["Tree"]:
         if not self.children:
-            flat = _decode(self.data)
-            held = flat[::2]
-            for key in reversed(keys):  # from the right, so that positions remain valid
-                at, value = bisect_left(held, key), changes[key]
-                end = at + (at < len(held) and held[at] == key)
-                flat[2 * at : 2 * end] = () if value is None else (key, value)
-            return _leaves(flat)
+            old = _decode(self.data)
+            held, flat, done = old[::2], [], 0
+            for key in keys:
+                at = bisect_left(held, key, done)
+                flat += old[2 * done : 2 * at]
+                if (value := changes[key]) is not None:
+                    flat += key, value
+                done = at + (at < len(held) and held[at] == key)
+            return _leaves(flat + old[2 * done :])
         children, stop = list(self.children), len(keys)
         while stop:
             at = bisect_right(self.firsts, keys[stop - 1], 1) - 1
