@@ -173,6 +173,8 @@ def test_errors_and_limits(monkeypatch):
     assert client.ask("blpop", "s", 0).startswith(b"-WRONGTYPE")
     assert client.ask("blpop", "q", -1) == b"-ERR timeout is negative\r\n"
     assert client.ask("blpop", "a", "b", "c", 0).startswith(b"-ERR this node's clients wait")
+    assert client.ask("blpop", "a", "a", "a", 0).startswith(b"-ERR this node's clients wait")
+    assert client.ask("blpop", "a" * 2048, 0).startswith(b"-ERR this node's clients wait")
     client.ask("nothing")
     assert b"total_unknown_commands:1" in client.ask("info")
 
@@ -216,3 +218,35 @@ def test_each_element_is_delivered_once_or_stays_and_no_client_waits_beside_one(
     for client, wanted in clients.items():
         if not (client.wire.written or client.wire.closing):
             assert not any(length_at(node.state, key) for key in wanted)
+
+
+def test_a_list_that_leaves_and_returns_unchanged_is_served(node):
+    client = node.blocked("blpop", "q", 0)
+    node.remote(push(b"q", b"x"))
+    while not node.submitted:
+        node.turn()
+    present, node.state = node.state, MACHINE.initial()  # as after RENAME to another key
+    answer = node.execute()
+    node.state = present
+    answer()
+    node.pause(5000)
+    assert client.received() == request("q", "x")
+
+
+@pytest.mark.parametrize(
+    ("waits", "writes"),
+    [("blpop q 0", "rpush q x y"), ("xread block 0 streams q $", "xadd q * f v")],
+)
+def test_an_attempt_that_evicts_another_waiter_stalls_nobody(monkeypatch, waits, writes):
+    node = Node(monkeypatch, limits=Limits(held_bytes_max=100_000))
+    first, large, last = [node.blocked(*waits.split()) for _ in range(3)]
+    first.send(request("ping"))
+    large.send(b"\n" * (100_000 - node.gateway.held - 10))
+    assert not large.wire.aborted
+    node.client().ask(*writes.split())
+    assert large.wire.aborted
+    large.hang_up()
+    node.pause(100)
+    assert first.received().startswith(b"*")
+    assert last.received().startswith(b"*")
+    assert not node.gateway.waiters._queues

@@ -40,7 +40,8 @@ class Limits(msgspec.Struct, frozen=True):
     subscriptions_max, patterns_max : int
         Subscriptions of all connections to channels, and to patterns.
     waited_keys_max : int
-        Keys that the blocking commands of all connections wait for.
+        Keys that the blocking commands of all connections wait for. Each KiB of their names counts
+        as one more.
     script_instructions_max, script_bytes_max : int
         Lua instructions and bytes of Lua memory that one script may use.
     script_cpu_s : float

@@ -32,6 +32,10 @@ TURN_KEYS, PAUSE_S = 1000, 0.002
 """Keys to look up in one iteration of the event loop, and the pause before the next ones."""
 TIMER_S_MAX = 1.0
 """The longest timer. Timers cannot be cancelled, so a longer one would outlive its waiter."""
+RECOUNT_S = 2.0
+"""When to count an unchanged value again: RENAME can take it away and bring it back unseen."""
+BYTES_PER_KEY = 1024
+"""So many bytes of keys count as one more key towards `waited_keys_max`, which bounds memory."""
 
 _decode = Redis().decode_result
 _KINDS = {"left": "list", "right": "list", "min": "zset", "max": "zset"}
@@ -42,7 +46,7 @@ class Waiter:
 
     __slots__ = (
         "attempting", "command", "connection", "db", "deadline_s", "keys", "pending", "queued",
-        "reply", "seen_empty",
+        "reply", "seen_empty", "weight",
     )  # fmt: skip
 
     def __init__(
@@ -52,6 +56,7 @@ class Waiter:
         self.db = connection.db
         sources = command.keys[:1] if type(command) is m.ListMove else command.keys
         self.keys: tuple[bytes, ...] = tuple(dict.fromkeys(sources))
+        self.weight = len(sources) + sum(map(len, command.keys)) // BYTES_PER_KEY
         self.deadline_s = timeout_s  # a duration until it is queued
         self.queued = False
         self.pending = False  # a command of it is in flight
@@ -62,7 +67,7 @@ class Waiter:
 class _Queue:
     """The waiters of one key, in order of arrival, and what they know of its local value."""
 
-    __slots__ = ("attempts", "left", "readers", "takers", "value")
+    __slots__ = ("attempts", "left", "readers", "recount_s", "takers", "value")
 
     def __init__(self) -> None:
         self.takers: dict[Waiter, None] = {}
@@ -70,6 +75,7 @@ class _Queue:
         self.attempts = 0  # of takers, in flight
         self.value: Any = None
         self.left = 0  # elements of `value` that no attempt has been sent for
+        self.recount_s = 0.0
 
 
 class Waiters:
@@ -102,7 +108,7 @@ class Waiters:
             return
         self._settle(waiter)
         waiter.queued = False
-        self.count, self._keys = self.count - 1, self._keys - len(waiter.keys)
+        self.count, self._keys = self.count - 1, self._keys - waiter.weight
         for key in waiter.keys:
             queue = self._queues[waiter.db, key]
             queue.takers.pop(waiter, None)
@@ -125,10 +131,10 @@ class Waiters:
         gateway = self._gateway
         if not gateway.has_replica:
             return self._finish(waiter, error("ERR this gateway has no replica to wait on"))
-        if self._keys + len(waiter.keys) > (most := gateway.limits.waited_keys_max):
+        if self._keys + waiter.weight > (most := gateway.limits.waited_keys_max):
             return self._finish(waiter, error(f"ERR this node's clients wait for {most} keys"))
         waiter.queued, waiter.deadline_s = True, env.monotonic() + waiter.deadline_s
-        self.count, self._keys = self.count + 1, self._keys + len(waiter.keys)
+        self.count, self._keys = self.count + 1, self._keys + waiter.weight
         reads = type(waiter.command) is m.StreamRead
         for key in waiter.keys:
             queue = self._queues.setdefault((waiter.db, key), _Queue())
@@ -172,15 +178,16 @@ class Waiters:
             queue.value = None
             return
         for waiter, seen in list(queue.readers.items()) if value.kind == "stream" else ():
-            if seen is not value and not waiter.pending:
+            if seen is not value and waiter.queued and not waiter.pending:
                 queue.readers[waiter], command = value, waiter.command
                 named = zip(command.keys, command.after, strict=True)
                 if any(has_entries_after(value, id) for name, id in named if name == key):
                     self._attempt(waiter)
         if queue.attempts:  # one that fails must keep its place ahead of the others
             return
-        if value is not queue.value:
-            queue.value, queue.left = value, len(value.items)
+        now_s = env.monotonic()
+        if value is not queue.value or now_s >= queue.recount_s:
+            queue.value, queue.left, queue.recount_s = value, len(value.items), now_s + RECOUNT_S
         chosen: list[Waiter] = []
         for waiter in queue.takers:
             if waiter.connection.blocked:  # it does not read its replies
@@ -191,7 +198,10 @@ class Waiters:
                 chosen.append(waiter)
         queue.left -= len(chosen)
         for waiter in chosen:
-            self._attempt(waiter)
+            if waiter.queued:
+                self._attempt(waiter)
+            else:  # an earlier attempt exceeded the memory limit, which evicted this client
+                queue.left += 1
 
     # --- commands ---------------------------------------------------------------------------------
 
