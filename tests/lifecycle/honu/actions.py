@@ -1,5 +1,6 @@
 """What the operator and the application do. An action returns whether it found something to do."""
 
+import functools
 from operator import methodcaller
 
 from concur.crdts import Counter
@@ -17,10 +18,10 @@ def action(function):
 
 
 def at_a_running_site(function):
+    @functools.wraps(function)  # so that it can be pickled for other jobs
     def choosing(cluster, rng):
         return bool(cluster.running) and function(cluster, rng, rng.choice(cluster.running))
 
-    choosing.__name__ = function.__name__
     return action(choosing)
 
 

@@ -15,7 +15,8 @@ FAULTS = {}
 
 
 def fault(function):
-    FAULTS[function.__name__.replace("_", "-")] = contextmanager(function)
+    FAULTS[function.__name__.replace("_", "-")] = manager = contextmanager(function)
+    return manager  # pickle finds it by its name
 
 
 @fault

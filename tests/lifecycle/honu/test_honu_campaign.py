@@ -1,12 +1,13 @@
 """A short, fixed run of Honu's lifecycle campaign, the bugs that it found, and tests of itself."""
 
+import pickle
 from collections import Counter
 
 import pytest
 
 from tests.lifecycle.honu.actions import ACTIONS
 from tests.lifecycle.honu.faults import FAULTS
-from tests.lifecycle.honu.schedule import Schedule, run
+from tests.lifecycle.honu.schedule import HONU, Schedule, run
 from tests.processes import under_hash_seeds
 
 SHORT_RUN = (
@@ -123,3 +124,7 @@ def test_a_schedule_runs_the_same_under_any_hash_seed():
 def test_random_schedules_break_no_property():
     for seed in range(30):
         passes(str(Schedule.draw("sqlite", seed)))
+
+
+def test_the_campaign_can_be_sent_to_other_jobs():
+    assert pickle.loads(pickle.dumps(HONU)).actions == HONU.actions
