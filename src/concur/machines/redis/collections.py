@@ -112,7 +112,8 @@ def scan(tree: Tree, cursor: int, match: bytes, count: int) -> tuple[int, dict[b
     stop, cursor = min(start + min(count, SCANNED_MAX), len(tree)), 0
     if stop < len(tree):  # names with one checksum stay together
         cursor = int.from_bytes(tree.slice(stop - 1, stop)[0][:CHECKSUM_BYTES]) + 1
-        stop = len(tree) if cursor >> 8 * CHECKSUM_BYTES else tree.rank(cursor.to_bytes(4))
+        is_last = cursor >> 8 * CHECKSUM_BYTES
+        stop = len(tree) if is_last else tree.rank(cursor.to_bytes(CHECKSUM_BYTES))
     return cursor if stop < len(tree) else 0, matching(read(tree, range(start, stop)), match)
 
 

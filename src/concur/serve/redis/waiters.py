@@ -297,7 +297,8 @@ class Waiters:
         self._timer_s, now_s = math.inf, env.monotonic()
         while self._deadlines and self._deadlines[0][0] <= now_s:
             waiter = heapq.heappop(self._deadlines)[2]
-            if waiter.queued and not (waiter.pending or waiter.connection.blocked):  # or `resume`
+            # A waiter that is busy now times out in `resume`, when its connection is idle again.
+            if waiter.queued and not (waiter.pending or waiter.connection.blocked):
                 self._time_out(waiter)
         if self._deadlines:
             self._set_timer()
