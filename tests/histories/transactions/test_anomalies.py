@@ -96,6 +96,51 @@ def test_a_cycle_justifies_each_edge_and_each_inferred_order():
     ]
 
 
+def test_an_edge_that_rests_on_updates_of_the_initial_value_names_them():
+    history = written(
+        "0 ok 7-13: w x 1",
+        "1 ok 11-18: r x nil, w x 2",
+        "2 ok 12-24: r x 2, w x 4",
+        "3 ok 15-17: r x 2",
+        "1 ok 20-23: r x 4",
+    )
+    (anomaly,) = check_transactions(history, consistency="strong-snapshot-isolation").anomalies
+    assert anomaly.transactions == (0, 1, 2, 4)
+    assert anomaly.lines[5:] == (
+        "  T0 -realtime-> T4: T0 ended before T4 began",
+        "  T4 -rw-> T0: T4 read x = 4, and T0 overwrote it with 1",
+        "  T1, T2 in turn read and updated x, so any other write before T2 would be lost",
+    )
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["0: r x nil, w x 1", "1: w x 4", "2: r x 1, w x 5", "1: r x 5, w x 6"],
+        ["0: w x 1", "1: r x 1, w x 2", "2: r x 2, w x 3", "0: w x 4", "0: r x 3, w x 5"],
+        ["0: a x 1", "0: r x [], a x 2"],
+    ],
+    ids=["from the initial value", "from a blind write", "list"],
+)
+@pytest.mark.parametrize("isolation", ["snapshot-isolation", "serializable"])
+def test_a_write_within_a_chain_of_updates_is_not_a_cycle_of_overwrites(isolation, lines):
+    history = written(*lines)
+    assert check_transactions(history, consistency="strong-session-read-committed").valid is True
+    (anomaly,) = check_transactions(history, consistency=f"strong-session-{isolation}").anomalies
+    assert (anomaly.name, anomaly.transactions) == ("G-single-process", tuple(range(len(lines))))
+    assert [edge.kind for edge in anomaly.cycle].count("rw") == 1
+
+
+def test_a_long_chain_of_updates_does_not_crowd_the_cycle_out_of_the_text():
+    updates = (f"r x {n or 'nil'}, w x {n + 1}" for n in range(50))
+    history = written(*updates, "0: w x 99", "0: r x 50")
+    (anomaly,) = check_transactions(history, consistency="strong-session-serializable").anomalies
+    assert anomaly.transactions == tuple(range(52))
+    text = "\n".join(anomaly.lines)
+    assert all(f"T{number} (process" in text for number in (0, 49, 50, 51))
+    assert "50 transactions, from T0 to T49, in turn read and updated x" in text
+
+
 def test_a_long_session_is_one_edge():
     history = written("0: w x 1", *(f"0: w y {n}" for n in range(50)), "0: r x nil")
     (anomaly,) = check_transactions(history, consistency="strict-serializable").anomalies

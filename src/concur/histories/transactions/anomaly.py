@@ -65,10 +65,10 @@ class Anomaly(msgspec.Struct, frozen=True):
     ----------
     name : str
         Adya's name, such as "G1c", or another from docs/guides/transactions.md. A cycle that
-        needs the
-        order of a session or real time has the suffix "-process" or "-realtime".
+        needs the order of a session or real time has the suffix "-process" or "-realtime".
     transactions : tuple of int
-        The operation numbers of the transactions involved. The text calls number 3 "T3".
+        The operation numbers of the transactions involved, including those that justify the edges
+        of the cycle. The text calls number 3 "T3".
     cycle : tuple of Edge
         The cycle, if the evidence is one.
     lines : tuple of str
@@ -88,15 +88,19 @@ def anomaly_of(
     keys: Sequence[Any],
     argument: Iterable[str],
     cycle: Iterable[Edge] = (),
+    supporting: Iterable[int] = (),
 ) -> Anomaly:
-    """Return the anomaly `name` among the transactions `numbers`, which concerns `keys`."""
-    involved = sorted(set(numbers))
-    listed = [transactions.describe(number, keys) for number in involved[:LISTED_MAX]]
+    """Return the anomaly `name` among the transactions `numbers`, which concerns `keys`.
+
+    The `supporting` transactions are involved too, but the text lists them only if it has room.
+    """
+    involved = list(dict.fromkeys([*sorted(numbers), *sorted(supporting)]))
+    listed = [transactions.describe(number, keys) for number in sorted(involved[:LISTED_MAX])]
     if len(involved) > LISTED_MAX:
         listed.append(f"and {len(involved) - LISTED_MAX:,} more transactions")
     meaning = MEANINGS[name.removesuffix("-process").removesuffix("-realtime")]
     lines = (f"{name}: {meaning}", *(f"  {line}" for line in (*listed, *argument)))
-    return Anomaly(name, tuple(involved), tuple(cycle), lines)
+    return Anomaly(name, tuple(sorted(involved)), tuple(cycle), lines)
 
 
 class Violation(Exception):

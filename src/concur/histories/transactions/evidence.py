@@ -3,31 +3,49 @@
 An inferred edge rests on a premise: the opposite order of two writes would close another cycle.
 The anomaly includes those cycles too. Every order of the writes has at least one of them, so it is
 named after the most general of their classes (Adya, "Weak consistency", 1999, chapters 3 and 4).
+
+An edge that leaves a chain of updates also assumes that no other write falls within the chain. The
+first update after such a write would have missed it, which is a G-single. So the anomaly includes
+the updates, and is never named G0 or G1c.
 """
 
 from collections.abc import Iterable, Sequence
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Any, NamedTuple
 
 from concur.histories.transactions.anomaly import Anomaly, Edge, anomaly_of
 from concur.histories.transactions.dependencies import Dependencies
 from concur.histories.transactions.graph import PROCESS, REALTIME, RW, WR, WW, Graph, Hop, cost
 from concur.histories.transactions.polygraph import Chain
-from concur.histories.transactions.transaction import show, show_key
+from concur.histories.transactions.transaction import INITIAL, show, show_key
 
 PREMISES_MAX = 8
 """With more premises, a minimal set of transactions is the better evidence."""
+UPDATES_NAMED_MAX = 6
+"""The text gives a longer chain of updates by its length and its ends."""
 CLASSES = ("G0", "G1c", "G-single", "G-nonadjacent", "G2-item")
 
 
 class _Premise(NamedTuple):
-    """`first` wrote `key` before `second`, as cycle number `user` assumes and `path` may show."""
+    """A `claim` on the order of writes, which cycle number `user` assumes and `path` may show."""
 
-    first: str
-    second: str
-    key: Any
+    claim: str
+    denial: str
     user: int
     path: list[Edge]
+
+
+class _Run(NamedTuple):
+    """The `updates` that followed `start`'s write of `key`, each having read the one before.
+
+    Cycle number `user` assumes that `rival` did not write the key between them.
+    """
+
+    key: Any
+    start: int
+    updates: list[int]
+    rival: int
+    user: int
 
 
 class Evidence:
@@ -37,38 +55,51 @@ class Evidence:
         self.found = found
         self.graph = graph
         self.mentioned: set[int] = set()
+        self.supporting: set[int] = set()  # the updates within chains, which may be many
         self.keys: list[Any] = []
 
     def cycle(self, hops: list[Hop]) -> Anomaly | None:
         """Return the anomaly of a dependency cycle; None if it needs too many premises."""
         cycles = [self._edges(hops)]
         premises: dict[int, _Premise] = {}  # by the cycle that the opposite order closes
+        runs: dict[Chain, _Run] = {}
         pending, explained = [(0, hop) for hop in hops], set()
         while pending:
             user, (_, _, (_, key, round_, pair)) = pending.pop(0)
-            if not round_ or pair in explained:
+            if pair is None or pair in explained:
                 continue
             explained.add(pair)
-            if len(explained) > PREMISES_MAX:
+            first, second = pair
+            runs.setdefault(first, self._run(first, second.head, user))
+            if not round_:  # `first` starts at the initial value, which no write precedes
+                continue
+            if len(premises) == PREMISES_MAX:
                 return None
-            opposite = self._opposite(pair[0], pair[1], round_)
+            runs.setdefault(second, self._run(second, first.head, len(cycles)))
+            opposite = self._opposite(first, second, round_)
             pending += [(len(cycles), hop) for hop in opposite]
             path = self._edges(opposite[:-1]) if opposite[-1][2][0] == WW else []
-            first, second = map(self._chain, pair)
-            premises[len(cycles)] = _Premise(first, second, key, user, path)
+            one, other = self._chain(first), self._chain(second)
+            wrote = f"wrote {show_key(key)} before"
+            premises[len(cycles)] = _Premise(
+                f"{one} {wrote} {other}", f"{other} {wrote} {one}", user, path
+            )
             cycles.append(self._edges(opposite))
+        assumed = [run for run in runs.values() if run.updates]
+        if assumed and not any(edge.kind == RW for cycle in cycles for edge in cycle):
+            premises[len(cycles)], interruption = self._interruption(assumed[0])
+            cycles.append(interruption)
         name = max(map(_class_of, cycles), key=CLASSES.index)
         # Lead with the cycle that gives the name. The premises on the way to it are then reversed.
         at = shown = list(map(_class_of, cycles)).index(name)
         argument = list(map(str, cycles[shown]))
         while at:
-            first, second, key, at, _ = premises.pop(at)
-            claim = f"{second} wrote {show_key(key)} before {first}"
-            argument += _indented(f"{claim}, or this would be a cycle:", cycles[at])
-        for at, (first, second, key, _, path) in premises.items():
-            claim = f"{first} wrote {show_key(key)} before {second}"
+            _, denial, at, _ = premises.pop(at)
+            argument += _indented(f"{denial}, or this would be a cycle:", cycles[at])
+        for at, (claim, _, _, path) in premises.items():
             claim += ", since:" if path else ", or this would be a cycle:"
             argument += _indented(claim, path or cycles[at])
+        argument += map(self._describe_run, assumed)
         kinds = {edge.kind for cycle in cycles for edge in cycle}
         suffix = next((f"-{kind}" for kind in (REALTIME, PROCESS) if kind in kinds), "")
         return self._anomaly(name + suffix, argument, cycles[shown])
@@ -109,8 +140,10 @@ class Evidence:
         return self._anomaly(_visibility_class(paths), argument, cycle)
 
     def _anomaly(self, name: str, argument: Iterable[str], cycle: list[Edge]) -> Anomaly:
-        numbers = [self.found.numbers[t] for t in self.mentioned]
-        return anomaly_of(self.found.transactions, name, numbers, self.keys, argument, cycle)
+        found = self.found
+        numbers = [found.numbers[t] for t in self.mentioned]
+        supporting = [found.numbers[t] for t in self.supporting]
+        return anomaly_of(found.transactions, name, numbers, self.keys, argument, cycle, supporting)
 
     def _observation(self, writer: int, reader: int, causal: bool) -> list[Edge]:
         """Return a short path of reads and session steps by which `reader` observes `writer`."""
@@ -131,6 +164,45 @@ class Evidence:
             if path := self.graph.path(start, ends, round_ - 1):
                 cycles.append([*path, (path[-1][1], start, (kind, first.key, 0, None))])
         return min(cycles, key=cost)
+
+    def _run(self, chain: Chain, rival: int, user: int) -> _Run:
+        """Return the updates of a chain, except those whose order a read of a list reveals."""
+        known = {chain.head, *self.found.versions.get(chain.key, ())}
+        updates, t = [], chain.tail
+        while t not in known:
+            updates.append(t)
+            t = next(writer for key, writer, _ in self.found.reads[t] if key == chain.key)
+        return _Run(chain.key, t, updates[::-1], rival, user)
+
+    def _interruption(self, run: _Run) -> tuple[_Premise, list[Edge]]:
+        """Return the premise that the rival stays out of a run, and the cycle if it does not."""
+        last = run.updates[-1]
+        cycle = [self._edge(last, run.rival, RW, run.key), self._edge(run.rival, last, WW, run.key)]
+        rival, place = self._name(run.rival), f"{show_key(run.key)} {self._span(run)}"
+        denial = f"{rival} wrote {place}"
+        if len(run.updates) > 1:
+            denial += " (the cycle above is for the last gap; each gap has one)"
+        premise = _Premise(f"{rival} did not write {place}", denial, run.user, [])
+        return premise, sorted(cycle, key=attrgetter("source"))
+
+    def _describe_run(self, run: _Run) -> str:
+        self.supporting.update(run.updates)
+        if len(run.updates) > UPDATES_NAMED_MAX:
+            first, last = self._name(run.updates[0]), self._name(run.updates[-1])
+            subject = f"{len(run.updates):,} transactions, from {first} to {last},"
+        else:
+            subject = ", ".join(map(self._name, run.updates))
+        subject += " in turn" if len(run.updates) > 1 else ""
+        return (
+            f"{subject} read and updated {show_key(run.key)}, "
+            f"so any other write {self._span(run)} would be lost"
+        )
+
+    def _span(self, run: _Run) -> str:
+        last = self._name(run.updates[-1])
+        if run.start == INITIAL:
+            return f"before {last}"
+        return f"between {self._name(run.start)} and {last}"
 
     def _edges(self, hops: list[Hop]) -> list[Edge]:
         """Describe a path without its relays, and with each stretch of a session as one edge."""

@@ -91,14 +91,18 @@ class Polygraph:
         return chains
 
     def _put_first(self, first: Chain, others: list[Chain]) -> None:
+        """Put the chain of the initial value before the others. Its edges cite the two chains."""
         graph, readers = self.graph, first.readers
         if len(readers) > 2 and len(others) > 2:
             readers = [graph.relay(readers)]
         for other in others:
+            pair = None
             if first.tail != INITIAL:
-                graph.add(first.tail, other.head + graph.shift, (WW, first.key, 0, None))
+                pair = first, other
+                graph.add(first.tail, other.head + graph.shift, (WW, first.key, 0, pair))
+            reason = RW, first.key, 0, pair
             for reader in readers:
-                graph.add(reader, other.head, (RW, first.key, 0, None))
+                graph.add(reader, other.head, reason)
 
     def edges(self, first: Chain, second: Chain) -> list[tuple[int, int]]:
         """Return the edges that put `first` before `second`: one ww, then the rw."""
