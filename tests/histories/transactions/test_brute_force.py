@@ -18,6 +18,11 @@ from tests.histories.transactions.generate import history_of, random_transaction
 from tests.scale import scaled
 
 RW_EDGES = {"G0": [0], "G1c": [0], "G-single": [1], "G2-item": range(2, 9)}
+WEAKEST_TO_FORBID = {
+    name + suffix: prefix + isolation
+    for name, isolation in (("G0", "read-uncommitted"), ("G1c", "read-committed"))
+    for suffix, prefix in (("", ""), ("-process", "strong-session-"), ("-realtime", "strong-"))
+}
 
 
 @pytest.mark.parametrize(
@@ -59,6 +64,11 @@ def test_every_level_agrees_with_brute_force(lists, repeats, pruned, histories, 
                 for anomaly in verdict.anomalies:
                     cycle, kind = anomaly.cycle, anomaly.name.split("-process")[0].split("-real")[0]
                     assert [e.kind for e in cycle].count("rw") in RW_EDGES.get(kind, range(9))
+                    if weakest := WEAKEST_TO_FORBID.get(anomaly.name):
+                        # Under read uncommitted, being read does not prove that an info committed.
+                        if any(txn.outcome == "info" for txn in txns):
+                            weakest = weakest.replace("uncommitted", "committed")
+                        assert check_transactions(history, "", weakest).valid is False, seed
                     if cycle and not repeats:  # its transactions and their sources suffice
                         reads, named = Reads(Transactions(history)), anomaly.transactions
                         sources = {writer for n in named for _, writer, _ in reads.of[n]}
