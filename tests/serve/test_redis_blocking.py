@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from concur.effects import Definite
+from concur.effects import Definite, Indefinite
 from concur.machines import redis as m
 from concur.machines.redis.collections import length_at
 from concur.serve.redis import MACHINE, Limits, waiters
@@ -164,6 +164,58 @@ def test_a_failed_pop_ends_its_wait_and_leaves_the_element_to_the_next(node):
     assert first.received().startswith(b"-TRYAGAIN")
     assert second.received() == request("q", "x")
     assert first.ask("ping") == b"+PONG\r\n"
+
+
+@pytest.mark.parametrize("leaves", [False, True])
+@pytest.mark.parametrize(
+    ("waits", "outcome", "lost"),
+    [
+        ("blpop q 0", Indefinite("timed out"), 1),
+        ("blpop q 0", Definite("no leader"), 0),
+        ("blmove q d left left 0", Indefinite("timed out"), 0),
+    ],
+)
+def test_a_pop_with_an_unknown_outcome_is_counted_and_logged(
+    monkeypatch, leaves, waits, outcome, lost
+):
+    lines = []
+    node = Node(monkeypatch, log=lines.append)
+    client = node.blocked(*waits.split())
+    node.remote(push(b"q", b"x"))
+    while not node.submitted:
+        node.turn()
+    if leaves:
+        client.hang_up()
+    node.fail(outcome)
+    assert node.gateway.counters["lost_elements"] == lost
+    assert lines == lost * ["an element of b'q' may be lost: the outcome of its pop is unknown"]
+
+
+def test_a_client_that_stops_reading_before_its_pop_is_sent_holds_up_nobody(node):
+    first, second = node.blocked("blpop", "q", 0), node.blocked("blpop", "q", 0)
+    node.remote(push(b"q", b"x"))
+    node.turn()
+    assert first.connection.bodies
+    first.wire.client_reads = False
+    first.connection.push(bytes(1 << 20))  # a published message
+    node.run()
+    assert second.received() == request("q", "x")
+    first.received()
+    node.remote(push(b"q", b"y"))
+    node.run()
+    first.wire.read_all()
+    node.pause(100)
+    assert first.received() == request("q", "y")
+
+
+def test_a_blocking_command_behind_other_requests_counts_as_held_memory(node):
+    client = node.client()
+    client.send(request("get", "k") + request("blpop", "q" * 50_000, 0))
+    node.turn()
+    assert node.gateway.held > 50_000
+    node.run()
+    assert node.gateway.waiters.count == 1
+    assert node.gateway.held < 1000
 
 
 def test_errors_and_limits(monkeypatch):

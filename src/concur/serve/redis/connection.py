@@ -453,6 +453,8 @@ class RespConnection:
         self, bodies: list[bytes], keys: list[int], replies: list[Reply | bytes], writes: bool
     ) -> None:
         """Return commands that were taken but not executed to the front of the queue."""
+        if self.is_lost():
+            return
         self.bodies = bodies + self.bodies
         self.keys = keys + self.keys
         self.replies = replies + self.replies
@@ -515,17 +517,26 @@ class RespConnection:
             or self.transaction is not None
             or self.watching is not None
             or self.job is not None
+            or self.waiter is not None
         ):
             self._enforce_limits()
 
     def _enforce_limits(self) -> None:
         """Apply back-pressure, report memory use, and drop a client with too much unread output."""
         self._pause_or_resume()
+        waiter = self.waiter
+        if self.blocked and self.bodies and waiter is not None and waiter.attempting:
+            # The pop cannot be sent now, and the other waiters of its keys would wait for it.
+            self.bodies, self.keys, self.replies = [], [], []
+            self.bytes, self.writes = 0, False
+            self._gateway.waiters.settle(waiter)
         held = self._parser.memory + self.bytes + self.known + self.known_taken
         held += REQUEST_BYTES * len(self.replies)
         for t in (self.transaction, self.watching, self.job.transaction if self.job else None):
             if t is not None:
                 held += t.size + REQUEST_BYTES * (len(t.parts) + len(t.guards))
+        if waiter is not None and not waiter.queued:  # `waited_keys_max` bounds the queued ones
+            held += sum([REQUEST_BYTES + len(key) for key in waiter.command.keys])
         if self.blocked:
             unread = self._transport.get_write_buffer_size()
             held += unread

@@ -27,7 +27,7 @@ from concur.serve.redis.replies import Reply, error_reply
 from concur.serve.redis.resp import error
 from concur.serve.redis.scripts import ScriptRunner
 from concur.serve.redis.ticks import tick
-from concur.serve.redis.waiters import Waiters
+from concur.serve.redis.waiters import Attempt, Waiters
 from concur.serve.rejections import rejection_message
 
 MACHINE = Batch(Redis())
@@ -271,6 +271,8 @@ class Gateway:
                 self.waiters.wake()
             self._deliver(batch, outcome.result)
         else:
+            if type(outcome) is Indefinite:
+                _report_pops(batch)
             self._fail(batch, _failure_reply(outcome, batch.writes))
         if lane.waiting or (self._tick and lane is self.writes):
             lane.pacer.request_batch()
@@ -315,6 +317,13 @@ class Gateway:
     def _fail(self, batch: PendingBatch, failure: bytes) -> None:
         for connection, _, _, replies in batch.segments:
             connection.deliver(b"".join([r if type(r) is bytes else failure for r in replies]))
+
+
+def _report_pops(batch: PendingBatch) -> None:
+    for _, _, _, replies in batch.segments:
+        for reply in replies:
+            if type(reply) is Attempt:
+                reply.on_indefinite()
 
 
 def _failure_reply(outcome: Definite | Indefinite | Any, writes: bool) -> bytes:

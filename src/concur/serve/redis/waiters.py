@@ -64,6 +64,24 @@ class Waiter:
         self.seen_empty = False  # the cluster has had nothing for it, so it may time out
 
 
+class Attempt:
+    """The reply function of a waiter's command, which also learns when its batch has failed."""
+
+    __slots__ = ("command", "waiter")
+
+    def __init__(self, waiter: Waiter, command: Any) -> None:
+        self.waiter, self.command = waiter, command
+
+    def __call__(self, result: bytes) -> bytes:
+        return self.waiter.connection.gateway.waiters.on_result(self.waiter, self.command, result)
+
+    def on_indefinite(self) -> None:
+        """Report a pop whose outcome is unknown: no client will get what it may have taken."""
+        if type(self.command) is m.PopFirst:
+            why = "the outcome of its pop is unknown"
+            self.waiter.connection.gateway.waiters.report_loss(self.waiter.keys, why)
+
+
 class _Queue:
     """The waiters of one key, in order of arrival, and what they know of its local value."""
 
@@ -106,7 +124,7 @@ class Waiters:
         waiter, connection.waiter = connection.waiter, None
         if waiter is None or not waiter.queued:
             return
-        self._settle(waiter)
+        self.settle(waiter)
         waiter.queued = False
         self.count, self._keys = self.count - 1, self._keys - waiter.weight
         for key in waiter.keys:
@@ -212,7 +230,7 @@ class Waiters:
                 self._queues[waiter.db, key].attempts += 1
         self._send(waiter, waiter.command)
 
-    def _settle(self, waiter: Waiter, found: Any = ()) -> None:
+    def settle(self, waiter: Waiter, found: Any = ()) -> None:
         """End the command that `waiter` has in flight, whose result is `found` if it has one."""
         for key in waiter.keys if waiter.attempting else ():
             queue = self._queues[waiter.db, key]
@@ -225,21 +243,22 @@ class Waiters:
         self.wake()
 
     def _send(self, waiter: Waiter, command: Any) -> None:
-        def on_result(result: bytes) -> bytes:
-            found = _decode(result)
-            if not waiter.queued or waiter.connection.is_lost():
-                self._give_back(waiter, found)
-                return b""
-            self._settle(waiter, found)
-            if type(found) is not MachineError and self._goes_on(waiter, command, found):
-                return b""
-            self.forget(waiter.connection)
-            return error_reply(found) if type(found) is MachineError else waiter.reply(result)
-
         waiter.pending, connection = True, waiter.connection
         body = in_database(waiter.db, command)
-        connection.submit(body, on_result, waiter.attempting, keys=len(waiter.keys))
+        connection.submit(body, Attempt(waiter, command), waiter.attempting, keys=len(waiter.keys))
         connection.advance()
+
+    def on_result(self, waiter: Waiter, command: Any, result: bytes) -> bytes:
+        """Handle the result of `command`, and return the reply, which is empty if there is none."""
+        found = _decode(result)
+        if not waiter.queued or waiter.connection.is_lost():
+            self._give_back(waiter, found)
+            return b""
+        self.settle(waiter, found)
+        if type(found) is not MachineError and self._goes_on(waiter, command, found):
+            return b""
+        self.forget(waiter.connection)
+        return error_reply(found) if type(found) is MachineError else waiter.reply(result)
 
     def _goes_on(self, waiter: Waiter, command: Any, found: Any) -> bool:
         """Handle the result of `command`, and return whether `waiter` still waits."""
@@ -264,12 +283,18 @@ class Waiters:
             command = m.SortedAdd(key, ((score[0], item),), "nx")
 
         def done(executed: bool, data: bytes) -> None:
-            returned = executed and type(_decode(data)) is not MachineError
-            self._gateway.counters["returned_elements" if returned else "lost_elements"] += 1
-            if not returned:
-                self._gateway.log(f"an element of {key[:100]!r} may be lost: its client has left")
+            if executed and type(_decode(data)) is not MachineError:
+                self._gateway.counters["returned_elements"] += 1
+            else:
+                self.report_loss((key,), "its client has left, and putting it back failed")
 
         self._gateway.execute(in_database(waiter.db, command), True, done)
+
+    def report_loss(self, keys: tuple[bytes, ...], why: str) -> None:
+        """Count and log an element of one of `keys` that may have reached no client."""
+        self._gateway.counters["lost_elements"] += 1
+        others = " or of a later key of that command" if len(keys) > 1 else ""
+        self._gateway.log(f"an element of {keys[0][:100]!r}{others} may be lost: {why}")
 
     # --- timeouts ---------------------------------------------------------------------------------
 
