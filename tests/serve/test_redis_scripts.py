@@ -271,6 +271,23 @@ def test_a_script_that_waits_for_its_turn_does_not_give_up(monkeypatch: pytest.M
     assert rig.gateway.counters["script_retries"] == 50
 
 
+def test_a_node_that_follows_the_log_commits_nothing_while_it_waits_for_its_turn(monkeypatch):
+    def follow():
+        looks.append(rig.gateway.counters["batches"])
+        if len(looks) == 20:  # the other gateway commits, which ends its claim
+            increment = ((), ((MACHINE.inner.encode(m.IncrBy(b"n", 10)), b""),))
+            rig.state, _ = MACHINE.apply(rig.state, (m.Commit((increment,), 0, b"other", 500),))
+        return True
+
+    monkeypatch.setattr(scripts, "BLOCKED_S_MAX", DEADLINE_S)
+    looks, rig = [], Rig(follow=follow)
+    lost = m.Commit((((), ((MACHINE.inner.encode(m.Get(b"n")), b"stale"),)),), 0, b"other", 500)
+    rig.state, _ = MACHINE.apply(rig.state, (m.Tick(rig.now_ms), lost))
+    assert replies(rig, evaluating(rig, 1, "eval", INCREMENT, 1, "n")) == [b":11\r\n"]
+    assert looks[19] == 1
+    assert rig.gateway.counters["script_retries"] == 1
+
+
 def test_a_script_is_not_repeated_after_an_unknown_outcome() -> None:
     rig = Rig()
     clients = evaluating(rig, 1, "eval", INCREMENT, 1, "n")

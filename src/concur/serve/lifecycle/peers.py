@@ -221,6 +221,9 @@ class Peers(Service):
         for peer, why in self.conflicts.items():
             if before.get(peer) != why:
                 log.warning("%s: ignoring %s: %s", self._node, peer, why)
+        # A third node's word that a peer holds the ID can overtake that peer's own announcement.
+        for peer in sorted(before.keys() - self.conflicts.keys()):
+            log.warning("%s: no longer ignoring %s", self._node, peer)
         blocked = set(self.conflicts)
         if not self.record.id:
             blocked |= {peer for peer, theirs in self.announced.items() if theirs.record.id}
