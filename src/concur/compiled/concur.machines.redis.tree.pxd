@@ -1,0 +1,40 @@
+cimport cython
+
+cdef unsigned char _BIN_8
+
+@cython.final
+cdef class Tree:
+    cdef readonly tuple children, firsts, large, starts
+    cdef readonly bytes data, first
+    cdef readonly Py_ssize_t size
+
+    cdef list _flat(self)
+    @cython.locals(leaf=Tree, base=Py_ssize_t, low=Py_ssize_t, high=Py_ssize_t, at=Py_ssize_t)
+    cpdef list slice(self, start=*, stop=*)
+    @cython.locals(child=Tree, low=Py_ssize_t, high=Py_ssize_t, size=Py_ssize_t)
+    cdef list _splice(self, Py_ssize_t start, Py_ssize_t stop, flat)
+    @cython.locals(node=Tree, base=Py_ssize_t)
+    cpdef rank(self, bytes key)
+    @cython.locals(node=Tree, at=Py_ssize_t)
+    cpdef get(self, bytes key)
+    @cython.locals(child=Tree, children=list, at=Py_ssize_t, start=Py_ssize_t, stop=Py_ssize_t)
+    cdef list _update(self, list keys, changes)
+    @cython.locals(data=bytes, at=Py_ssize_t, done=Py_ssize_t, size=Py_ssize_t)
+    cdef list _update_data(self, list keys, changes)
+
+@cython.locals(array=bytes, count=Py_ssize_t)
+cdef bytes _packed(flat)
+cdef list _unpacked(bytes data, Py_ssize_t size)
+cdef Py_ssize_t _end(bytes data, Py_ssize_t at) except -1
+cdef bytes _string(bytes data, Py_ssize_t at)
+cdef Py_ssize_t _skip(bytes data, Py_ssize_t at, Py_ssize_t count) except -1
+cdef Py_ssize_t _seek(bytes data, Py_ssize_t at, bytes key) except -1
+cdef list _leaves_of(bytes data, Py_ssize_t size)
+@cython.locals(leaf=Tree, size=Py_ssize_t)
+cdef list _leaves(list flat)
+@cython.locals(leaf=Tree)
+cdef Tree _leaf(bytes data, Py_ssize_t size)
+@cython.locals(parent=Tree, child=Tree)
+cdef list _parents(list nodes)
+@cython.locals(root=Tree)
+cdef Tree _root(list nodes)
