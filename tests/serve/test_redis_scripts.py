@@ -106,7 +106,7 @@ CATCHERS = (
         ("local t = {} for i = 1, 60 do t = {t, t} end return t", "memory|CPU"),
         ("pcall(string.find, ('a'):rep(99), ('a*'):rep(99) .. 'b')", "0.2 s of CPU time"),
         ("redis.call('del', unpack(ARGV)) pcall(redis.call, 'del', unpack(ARGV))", "12500 keys"),
-        ("while true do redis.call('append', 's', ('x'):rep(2^12)) end", "5500 commands"),
+        ("while true do redis.call('append', 's', ('x'):rep(2^12)) end", "8200 commands"),
     ],
 )
 def test_a_script_beyond_a_limit_fails_alone_and_writes_nothing(code: str, why: str) -> None:

@@ -62,7 +62,6 @@ class Application:
     def _spawn(self, name: str, command: list[str], url: str) -> Process:
         variables = [f"JOBS_URL={url}", f"JOBS_LEDGER={self.ledger}"]
         variables += [f"JOBS_LIBRARY={self.library}", f"PYTHONPATH={HERE.parents[2]}"]
-        variables.append("dramatiq_lua_max_stack=1000")  # see docs/guides/job-queues.md
         log = self.folder / f"{name}.log"
         return Process(name, ["env", *variables, *command], log, interactive=name == "producer")
 

@@ -49,10 +49,10 @@ def test_immediate_delayed_and_retried_jobs_run_once(app):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("library", "jobs"), [("huey", 4200), ("dramatiq", 3000), ("bullmq", 1050)]
+    ("library", "jobs"), [("huey", 4200), ("dramatiq", 4200), ("bullmq", 1050)]
 )
 def test_a_backlog_of_delayed_jobs_runs(app, jobs):
-    """These libraries move due jobs in one script: huey all, dramatiq 500 and BullMQ 1,000."""
+    """These libraries move due jobs in one script: huey all, dramatiq 3,996, BullMQ 1,000."""
     names = [f"job-{number}-delayed" for number in range(jobs)]
     for name in names:
         assert app.enqueue(name, delay_s=1)

@@ -74,12 +74,13 @@ to commit again anyway, because only a commit removes the claim of a dead gatewa
 CATCH_UP_S, CATCH_UP_POLL_S = 0.05, 0.001
 """How long a round waits for the replica to execute the last commit, and how often it looks."""
 
-CALLS_MAX, KEYS_MAX = 5_500, 12_500
+CALLS_MAX, KEYS_MAX = 8_200, 12_500
 """Commands that a script may call, and keys, fields and elements that they may name.
 
 Replicas run them in one step, and the largest scripts delay heartbeats. Lower limits would stop
-a BullMQ queue with a backlog for good: it promotes 1,000 delayed jobs at once, with up to five
-commands and eleven keys each. A `Commit` has room for 20,000 keys.
+a queue with a backlog for good. BullMQ promotes 1,000 delayed jobs at once, with up to five commands
+and eleven keys each, and dramatiq fetches nearly 4,000, with two commands and three keys each. A
+`Commit` has room for 20,000 keys.
 """
 
 READS_CHECKED_MAX = 64
