@@ -181,8 +181,9 @@ def measure_large_store(args: argparse.Namespace, load: EtcdLoad, system: System
             role = "leader" if index == system.wait_for_leader() else "follower"
             line = f"{system.name}: a {role} lists them in {listing().seconds:.2f} s"
             if isinstance(system, ConcurEtcd):
-                stall_ms = system.longest_stall_ms(index, listing)
-                line += f"; the longest stall in another list takes {stall_ms:.1f} ms of CPU time"
+                with system.longest_turns_ms([index]) as turns:
+                    listing()
+                line += f"; the longest stall in another list takes {turns[0]:.1f} ms of CPU time"
             print(line, flush=True)
         report_memory("after the lists")
 

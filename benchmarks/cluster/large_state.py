@@ -5,8 +5,9 @@ each of three new clusters, and then all of them into another. That cluster is k
 Finally a follower is stopped until the log is compacted, and fetches a snapshot.
 
 The longest stall is the slowest reply to a PING, which each node is sent every 5 ms. It includes
-the time that the node and the probe wait for a core. Memory is the peak resident size, and that of
-the forked process that saves a snapshot includes the pages that it shares with its node.
+the time that the node and the probe wait for a core. The longest turn is the CPU time of one
+iteration of a node's event loop. Memory is the peak resident size, and that of the forked process
+that saves a snapshot includes the pages that it shares with its node.
 """
 
 import argparse
@@ -51,8 +52,10 @@ async def run(args: argparse.Namespace) -> int:
                 (system,) = systems
                 assert isinstance(system, ConcurSystem)
                 print(f"calibration: {host_calibration(args.dir)}")
-                with watching(system, f"load {keys:,} keys"):
+                meter = system.longest_turns_ms(leader_first(system))
+                with meter as turns, watching(system, f"load {keys:,} keys"):
                     took_s = keys / sets_per_s(system.addresses(False)[0], keys, 10**8, 64, 64)
+                print(f"longest turn: {', '.join(f'{each:.0f}' for each in turns)} ms of CPU time")
                 if keys < args.keys:
                     small.append(took_s)
                     continue
@@ -95,12 +98,17 @@ def catch_up(system: ConcurSystem, keys: int) -> None:
     print(f"snapshots installed: {system.counter('snapshot_installed')}")
 
 
+def leader_first(system: ConcurSystem) -> list[int]:
+    """Return the indexes of the running nodes."""
+    leader = system.wait_for_leader()
+    nodes = [i for i, node in enumerate(system.nodes) if node.running]
+    return sorted(nodes, key=lambda index: index != leader)
+
+
 @contextmanager
 def watching(system: ConcurSystem, what: str) -> Iterator[None]:
     """Print the duration of the block, its elections, and each node's longest stall and memory."""
-    leader = system.wait_for_leader()
-    nodes = [i for i, node in enumerate(system.nodes) if node.running]
-    nodes.sort(key=lambda index: index != leader)
+    nodes = leader_first(system)
     stalls, savers, done = dict.fromkeys(nodes, 0.0), [0.0], threading.Event()
 
     def ping(index: int) -> None:

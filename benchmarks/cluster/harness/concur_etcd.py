@@ -1,15 +1,10 @@
 """Concur as a system under test that serves etcd's API."""
 
-import os
-import signal
 import tomllib
-from collections.abc import Callable
 
-from benchmarks.cluster.harness import stall_meter
 from benchmarks.cluster.harness.concur_system import ConcurSystem
 from benchmarks.cluster.harness.etcd_wire import EtcdWire
-from benchmarks.cluster.harness.processes import wait_for
-from benchmarks.cluster.harness.system import HOST, START_S_MAX, http_get
+from benchmarks.cluster.harness.system import HOST, http_get
 from concur._internal.text import toml_text
 from concur.serve import local
 
@@ -18,7 +13,6 @@ class ConcurEtcd(ConcurSystem):
     """A cluster with the settings of `concur up` and the `coordination` machine."""
 
     wire = EtcdWire
-    module = stall_meter.__name__
 
     def prepare(self) -> None:
         self.configs = local.make(
@@ -34,19 +28,3 @@ class ConcurEtcd(ConcurSystem):
 
     def serves_read(self, index: int) -> bool:
         return http_get(self.endpoints[index][1], "/v3/kv/range", '{"key": "LQ=="}') is not None
-
-    def longest_stall_ms(self, index: int, work: Callable[[], object]) -> float:
-        """Return the CPU time of the longest iteration of a node's event loop during `work`."""
-        node = self.nodes[index]
-
-        def reports() -> list[str]:
-            return [
-                line for line in node.log.read_text().splitlines() if stall_meter.REPORT in line
-            ]
-
-        before = len(reports())
-        os.kill(node.pid, signal.SIGUSR1)
-        work()
-        os.kill(node.pid, signal.SIGUSR1)
-        wait_for("a stall report", lambda: len(reports()) > before, START_S_MAX, [node])
-        return float(reports()[-1].split()[-1])

@@ -5,13 +5,17 @@ measured and killed.
 """
 
 import json
+import os
+import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from benchmarks.cluster.harness.processes import Process
-from benchmarks.cluster.harness.system import System, http_get, send_raw
+from benchmarks.cluster.harness import stall_meter
+from benchmarks.cluster.harness.processes import Process, wait_for
+from benchmarks.cluster.harness.system import START_S_MAX, System, http_get, send_raw
 from concur.protocols import protocol
 from concur.serve import local
 from concur.serve.config import NodeConfig
@@ -24,7 +28,6 @@ class ConcurSystem(System):
     """A cluster of the named protocol, with the settings of `concur up` and the `redis` machine."""
 
     wire: Callable[[], Wire] = RespWire
-    module = "concur.cli"
     configs: list[NodeConfig]
 
     def __init__(self, folder: Path, name: str, **parameters: str) -> None:
@@ -49,7 +52,8 @@ class ConcurSystem(System):
     def spawn(self, index: int) -> Process:
         folder = self.folder / self.configs[index].node
         command = [
-            sys.executable, "-m", self.module, "serve", "--config", str(folder / "node.toml"),
+            sys.executable, "-m", stall_meter.__name__, "serve",
+            "--config", str(folder / "node.toml"),
         ]  # fmt: skip
         return Process(f"{self.name} {self.configs[index].node}", command, folder / "log")
 
@@ -85,3 +89,23 @@ class ConcurSystem(System):
 
     def serves_read(self, index: int) -> bool:
         return send_raw(self.endpoints[index], b"GET -\r\nQUIT\r\n").startswith(b"$")
+
+    @contextmanager
+    def longest_turns_ms(self, indexes: list[int]) -> Iterator[list[float]]:
+        """Yield a list that gets the CPU time of each node's longest iteration during the block."""
+        nodes, found = [self.nodes[index] for index in indexes], list[float]()
+
+        def reports() -> list[list[str]]:
+            logs = [node.log.read_text().splitlines() for node in nodes]
+            return [[line for line in log if stall_meter.REPORT in line] for log in logs]
+
+        def toggle() -> None:
+            for node in nodes:
+                os.kill(node.pid, signal.SIGUSR1)
+
+        expected = [len(lines) + 1 for lines in reports()]
+        toggle()
+        yield found
+        toggle()
+        wait_for("the reports", lambda: list(map(len, reports())) == expected, START_S_MAX, nodes)
+        found += [float(lines[-1].split()[-1]) for lines in reports()]

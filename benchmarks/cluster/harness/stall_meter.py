@@ -9,10 +9,11 @@ import signal
 import time
 
 REPORT = "longest stall in ms:"
+TICK_S = 0.001
 
 
 class StallMeter:
-    """Runs a callback in every iteration of the loop, which therefore spins while it measures."""
+    """Measures the CPU time between the calls of a timer, which is at most `TICK_S` too long."""
 
     def __init__(self) -> None:
         self._measuring = False
@@ -26,7 +27,7 @@ class StallMeter:
         now_s = time.thread_time()
         longest_s = max(longest_s, now_s - before_s)
         if self._measuring:
-            asyncio.get_running_loop().call_soon(self._tick, now_s, longest_s)
+            asyncio.get_running_loop().call_later(TICK_S, self._tick, now_s, longest_s)
         else:
             print(REPORT, longest_s * 1e3, flush=True)
 
