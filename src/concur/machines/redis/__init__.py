@@ -322,19 +322,22 @@ class Redis(Machine[Keyspace, Any]):
     def run_all(
         self, state: Keyspace, commands: tuple[Any, ...], bytes_max: int
     ) -> tuple[Keyspace, tuple[bytes, ...]] | None:
-        """Handle a batch of only SETs, or only GETs of existing keys without a TTL."""
-        kinds = set(map(type, commands))
-        if kinds not in ({Get}, {Set}) or type(self).apply is not Redis.apply:
+        """Handle a batch of GETs of existing keys without a TTL, or of SETs after any tick."""
+        ticks = 1 if commands and type(commands[0]) is Tick else 0
+        kinds = set(map(type, commands[ticks:]))
+        if type(self).apply is not Redis.apply:
             return None
-        if Get in kinds:
+        if kinds == {Get} and not ticks:
             found = plain_strings(state, map(_key, commands))
             if found is None:
                 return None
             fits = sum(map(len, found)) + _HEADER_BYTES_MAX * len(found) < bytes_max
             return (state, tuple(map(encode, found))) if fits else None
-        if len(commands) >= bytes_max:
+        if kinds != {Set} or len(commands) >= bytes_max:
             return None
-        pairs = {command.key: command.value for command in commands}
+        if ticks:
+            state = advance(state, commands[0].now_ms)
+        pairs = {command.key: command.value for command in commands[ticks:]}
         return bind_all(state, pairs), (_NONE,) * len(commands)
 
     def read_only(self, command: Any) -> bool:
