@@ -55,6 +55,9 @@ core, because the log keeps growing until the snapshot is saved.
 RETRY_S = 5.0
 """The delay before a failed save is retried."""
 
+SYNC_BYTES = 2 << 20
+"""The bytes between two syncs of a snapshot. A sync of the journal can wait for one of them."""
+
 FILES_MAX = 1 << 20
 """The child closes all descriptors below this number. It is more than a process uses, yet small
 enough for systems that need one system call per descriptor.
@@ -316,8 +319,10 @@ def _write_snapshot(disk: Disk, job: Job, file: int) -> str:
     """Write, sync and rename the snapshot file. Return an error message, or "" on success."""
     assert job.encode is not None
     try:
-        disk.write(file, job.encode(), 0)
-        disk.sync(file)
+        data = memoryview(job.encode())
+        for at in range(0, len(data) or 1, SYNC_BYTES):
+            disk.write(file, data[at : at + SYNC_BYTES], at)
+            disk.sync(file)
         disk.rename(f"{job.name}.part", job.name)
         disk.sync_names()
     except Exception as error:
