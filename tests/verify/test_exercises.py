@@ -47,8 +47,13 @@ def test_every_exercise_of_every_protocol_can_be_started(kind):
 @pytest.mark.long
 @pytest.mark.parametrize("kind", all_protocols(), ids=lambda kind: kind.name)
 def test_every_exercise_of_every_protocol_reaches_its_point(kind):
-    found, done = statuses(kind(), 60_000)
-    assert done.result.found.verdict == "holds"
+    found = statuses(kind(), 3000)[0]
+    for one in kind().exercises():
+        is_missed = found[one.name] == "not exercised" and not one.sampled
+        if is_missed or "exhausted" not in found.values():
+            found |= statuses(declaring(kind, one), 60_000)[0]
+    assert "violated" not in found.values()
+    assert "exhausted" in found.values()
     assert [name for name in found if found[name] == "not exercised"] in ([], ["mixed faults"])
 
 

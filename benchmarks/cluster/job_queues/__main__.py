@@ -10,16 +10,13 @@ ends when 95% of the jobs have run, because the last ones wait for the library's
 BullMQ needs the modules of tests/serve/queues/package.json in NODE_PATH.
 """
 
-import argparse
-import shutil
 import sys
-import tempfile
 from pathlib import Path
 
 from benchmarks.cluster.harness.processes import ClusterError, NotInstalled
-from benchmarks.cluster.job_queues.application import LIBRARIES, require
+from benchmarks.cluster.job_queues.application import LIBRARIES
 from benchmarks.cluster.job_queues.stores import STORES
-from benchmarks.cluster.job_queues.trial import Outcome, trial
+from benchmarks.cluster.job_queues.trial import Outcome, on_new_store
 from benchmarks.common import Parser, Table, host_calibration
 from concur._internal.parallel import unwinding
 
@@ -46,26 +43,14 @@ def main() -> int:
         for library in args.libraries or LIBRARIES:
             for store in [args.store] if args.store else STORES:
                 try:
-                    show(library, store, run(library, store, args))
+                    options = args.dir, args.jobs, args.kills, args.patience, args.keep
+                    show(library, store, on_new_store(library, STORES[store], *options))
                 except NotInstalled as why:
                     print(f"{library} on {store}: skipped, {why}", flush=True)
                 except ClusterError as why:
                     print(f"{library} on {store}: FAILED, {why}", flush=True)
                     status = 1
     return status
-
-
-def run(library: str, name: str, args: argparse.Namespace) -> Outcome:
-    require(library)
-    folder = Path(tempfile.mkdtemp(prefix=f"{library}-{name}-", dir=args.dir))
-    store = STORES[name](folder / "store")
-    try:
-        store.start()
-        return trial(library, store, folder, args.jobs, args.kills, args.patience)
-    finally:
-        store.stop()
-        if not args.keep:
-            shutil.rmtree(folder, ignore_errors=True)
 
 
 def show(library: str, store: str, outcome: Outcome) -> None:

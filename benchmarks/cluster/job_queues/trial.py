@@ -1,15 +1,19 @@
 """Run jobs through one library while the store's leader is killed, and account for each job."""
 
+import shutil
+import tempfile
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
 from random import Random
+from typing import Any
 
 from benchmarks.cluster.harness.processes import ClusterError, wait_for
 from benchmarks.cluster.harness.system import START_S_MAX
-from benchmarks.cluster.job_queues.application import Application
+from benchmarks.cluster.job_queues.application import Application, require
 from benchmarks.cluster.job_queues.stores import Store, keys_that_mention, script_retries
 
 WORKERS = 4
@@ -35,6 +39,28 @@ class Outcome:
     worker_restarts: int
     jobs_per_s: float
     """From the first enqueue until 95% of the jobs that ran had done so, outages included."""
+
+
+def on_new_store(
+    library: str,
+    kind: Callable[[Path], Any],
+    parent: Path,
+    jobs: int,
+    kills: int,
+    patience_s: float,
+    keep: bool = False,
+) -> Outcome:
+    """Run a `trial` on a new store of `kind` under `parent`. Remove its files unless `keep`."""
+    require(library)
+    folder = Path(tempfile.mkdtemp(prefix=f"{library}-", dir=parent))
+    store = kind(folder / "store")
+    try:
+        store.start()
+        return trial(library, store, folder, jobs, kills, patience_s)
+    finally:
+        store.stop()
+        if not keep:
+            shutil.rmtree(folder, ignore_errors=True)
 
 
 def trial(

@@ -194,7 +194,9 @@ class Tree:
             stop = start
         return _parents(children)
 
-    def _update_data(self, keys: list[bytes], changes: Mapping[bytes, bytes | None]) -> list["Tree"]:
+    def _update_data(
+        self, keys: list[bytes], changes: Mapping[bytes, bytes | None]
+    ) -> list["Tree"]:
         """Update a leaf without decoding it. A large pair is dropped."""
         data, size, parts, done = self.data, 0 if self.large else self.size, [], 0
         for key in keys:
