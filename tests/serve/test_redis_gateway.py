@@ -196,6 +196,19 @@ def test_commands_beyond_the_result_limit_are_resubmitted(
     assert rig.client().ask("get", "n") == b"$1\r\n3\r\n"
 
 
+def test_a_batch_of_writes_to_a_large_store_is_half_as_long(monkeypatch) -> None:
+    monkeypatch.setattr("concur.serve.redis.gateway.LARGE_STORE_KEYS", 10)
+    rig = Rig(limits=Limits(batch_keys_max=10))
+    client, lengths = rig.client(), []
+    client.send(request("select", 1) + b"".join(request("set", key, "v") for key in range(20)))
+    rig.turn()
+    while rig.submitted:
+        lengths.append(MACHINE.length(rig.submitted[0][0]))
+        rig.execute()()
+        rig.turn()
+    assert lengths == [10, 5, 5]
+
+
 def test_clients_left_out_of_a_batch_go_first_in_the_next(rig: Rig) -> None:
     greedy, modest = rig.client(), rig.client()
     greedy.ask("set", "large", bytes(batch.RESULT_BYTES_MAX))

@@ -89,6 +89,11 @@ def key_counts(space: Keyspace) -> tuple[int, int]:
     return len(space.values), space.expiring
 
 
+def key_total(state: Keyspace) -> int:
+    """Return the number of keys in all databases, including any not yet swept."""
+    return state.values.count + sum([space.values.count for space in state.databases.values()])
+
+
 def expiry_at(space: Keyspace, key: bytes) -> int | None:
     """Return the expiry time of an existing key, or None if it has no TTL."""
     found = space.values.get(key)

@@ -1,10 +1,10 @@
 """`Tree`: an immutable sequence of (key, value) pairs of bytes, which holds a collection.
 
 It is a B+ tree whose nodes know their sizes, so a pair can be found by position or, if the keys are
-sorted, by key. A leaf is one byte string, a run of MessagePack strings. Searching or freeing a large
-collection therefore visits leaves and not elements. An update copies one path, and decodes no leaf
-unless it splits one. Nodes are removed when empty and never merged, so the shape depends on the
-history; no result, snapshot or digest shows it.
+sorted, by key. A leaf is one byte string, a run of MessagePack strings. Searching or freeing a
+large collection therefore visits leaves and not elements. An update copies one path, and decodes no
+leaf unless it splits one. Nodes are removed when empty and never merged, so the shape depends on
+the history; no result, snapshot or digest shows it.
 
 Pairs are passed as *flat* lists, in which keys and values alternate.
 """

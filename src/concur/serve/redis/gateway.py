@@ -17,7 +17,7 @@ from typing import Any
 from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import BadInput
 from concur.machines import Batch, MachineError, Redis
-from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.keyspace import Keyspace, key_total
 from concur.serve.batch_pacer import Lane, Later, Soon
 from concur.serve.ops.profiler import framed
 from concur.serve.redis.connection import RespConnection
@@ -33,6 +33,10 @@ from concur.serve.rejections import rejection_message
 MACHINE = Batch(Redis())
 """The state machine that a cluster behind a gateway must replicate."""
 
+LARGE_STORE_KEYS = 1 << 15
+"""Keys from which a write costs several times as much, above all just after a snapshot's fork, when
+it copies about eight pages of memory.
+"""
 
 Segment = tuple[RespConnection, list[bytes], list[int], list[Reply | bytes]]
 """One connection's share of a batch: connection, commands, key counts and reply functions."""
@@ -229,6 +233,8 @@ class Gateway:
         """Fill one batch from the waiting connections. Those that do not fit stay queued."""
         batch, waiting = PendingBatch(), lane.waiting
         keys_left, bytes_left = self.limits.batch_keys_max, self.limits.batch_bytes_max
+        if lane is self.writes and key_total(self.state()) >= LARGE_STORE_KEYS:
+            keys_left -= keys_left // 2
         while waiting and keys_left > 0 and bytes_left > 0:
             connection = waiting.popleft()
             if not connection.bodies or connection.blocked:

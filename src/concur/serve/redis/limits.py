@@ -34,6 +34,7 @@ class Limits(msgspec.Struct, frozen=True):
     batch_keys_max : int
         Keys per batch, plus those of one more command (at most `WRITTEN_MAX`). A replica
         executes a batch in one step and sends no messages meanwhile, so batches must be short.
+        A batch of writes to a large store gets half as many.
     batch_bytes_max : int
         Bytes per batch, plus one more command. Together with `request`, this keeps a batch
         below the largest command that a leader accepts (`COMMAND_BYTES_MAX`).

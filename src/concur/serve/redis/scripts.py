@@ -78,9 +78,9 @@ CALLS_MAX, KEYS_MAX = 8_200, 12_500
 """Commands that a script may call, and keys, fields and elements that they may name.
 
 Replicas run them in one step, and the largest scripts delay heartbeats. Lower limits would stop
-a queue with a backlog for good. BullMQ promotes 1,000 delayed jobs at once, with up to five commands
-and eleven keys each, and dramatiq fetches nearly 4,000, with two commands and three keys each. A
-`Commit` has room for 20,000 keys.
+a queue with a backlog for good. BullMQ promotes 1,000 delayed jobs at once, with up to five
+commands and eleven keys each, and dramatiq fetches nearly 4,000, with two commands and three keys
+each. A `Commit` has room for 20,000 keys.
 """
 
 READS_CHECKED_MAX = 64

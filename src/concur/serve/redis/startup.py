@@ -26,6 +26,9 @@ if TYPE_CHECKING:
 
 log = get_logger("concur.serve")
 
+BATCH_KEYS_MAX = 1024
+"""Twice the default of `Limits`, which the etcd gateway shares: Redis's commands are cheaper."""
+
 CLOCK_AHEAD_S = 60
 """Warn when the replicated time is this far ahead of the local clock."""
 
@@ -40,7 +43,7 @@ async def serve_redis(
         raise BadInput(
             f"listen.redis: the machine is {config.machine}, expected redis for Redis clients"
         )
-    loop, limits = asyncio.get_running_loop(), Limits()
+    loop, limits = asyncio.get_running_loop(), Limits(batch_keys_max=BATCH_KEYS_MAX)
     if clients_max < limits.connections_max:
         log.warning(
             "accepting at most %d Redis clients: the limit on open files is %d (ulimit -n)",
