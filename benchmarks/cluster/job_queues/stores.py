@@ -19,6 +19,11 @@ class RaftCluster(ConcurSystem):
     def __init__(self, folder: Path) -> None:
         super().__init__(folder, "raft")
 
+    def start(self) -> None:
+        super().start()
+        indexes = range(self.replicas)  # a worker of RQ exits if its node is not yet listening
+        wait_for("all nodes", lambda: all(map(self.serves_read, indexes)), START_S_MAX, self.nodes)
+
     def fail_over(self) -> int:
         """Kill the leader and restart it once another leads. Return its script retries."""
         leader = self.wait_for_leader()
