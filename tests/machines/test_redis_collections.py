@@ -294,10 +294,11 @@ def test_a_command_on_too_many_elements_is_refused(large: Any, command: Any) -> 
         (m.ListInsert(b"list", b"absent", b"b"), 130),
         (m.ScanMembers(b"set", "set", 0, b"*x*"), m.WALKS_MAX + 1),
         (m.HashItems(b"hash", match=b"*x*", cursor=1), m.WALKS_MAX + 1),
+        (m.HashItems(b"hash", match=b"*x*", cursor=0), m.WALKS_MAX + 1),
         (m.StreamRange(b"x"), 14),
         (m.StreamRead((b"x",), (b"0",)), 14),
     ],
-    ids=range(9),
+    ids=range(10),
 )
 def test_a_transaction_counts_the_work_of_its_commands(
     large: Any, command: Any, count: int

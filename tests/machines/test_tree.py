@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from concur.machines.redis import tree
+from concur.machines.redis import pages, tree
 from concur.machines.redis.tree import EMPTY, Tree
 from tests.scale import scaled
 
@@ -72,3 +72,11 @@ def test_by_key_it_is_a_sorted_dict(seed: int) -> None:
             assert (held.get(key), held.rank(key)) == (model.get(key), sum(k < key for k in model))
         same = EMPTY.extend(flat(pairs))
         assert (same, hash(same)) == (held, hash(held))
+
+
+@pytest.mark.parametrize("seed", [0])
+def test_every_empty_key_is_the_same() -> None:
+    other = b"x" * int("0")  # not the interpreter's shared empty string
+    held = EMPTY.update({b"": b"1"}).update({other: b"2"})
+    assert (held.slice(), held.get(other)) == ([b"", b"2"], b"2")
+    assert pages.find(pages.exchange(b"", other, b"1")[0], other) == b"1"

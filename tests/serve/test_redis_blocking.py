@@ -208,6 +208,19 @@ def test_a_client_that_stops_reading_before_its_pop_is_sent_holds_up_nobody(node
     assert first.received() == request("q", "y")
 
 
+def test_a_failed_pop_for_a_client_that_does_not_read_holds_up_nobody(node):
+    first, second = node.blocked("blpop", "q", 0), node.blocked("blpop", "q", 0)
+    node.remote(push(b"q", b"x"))
+    while not node.submitted:
+        node.turn()
+    first.wire.client_reads = False
+    first.connection.push(bytes(1 << 20))
+    node.fail(Definite("no leader"))
+    node.run()
+    assert second.received() == request("q", "x")
+    assert first.received().endswith(b"no leader\r\n")
+
+
 def test_a_blocking_command_behind_other_requests_counts_as_held_memory(node):
     client = node.client()
     client.send(request("get", "k") + request("blpop", "q" * 50_000, 0))

@@ -196,6 +196,12 @@ def test_commands_beyond_the_result_limit_are_resubmitted(
     assert rig.client().ask("get", "n") == b"$1\r\n3\r\n"
 
 
+def test_the_scans_of_a_transaction_do_not_depend_on_the_size_of_batches() -> None:
+    client = Rig(limits=Limits(batch_keys_max=4096)).client()
+    client.send(request("multi") + 16 * request("scan", 0))
+    assert b"QUEUED\r\n*16\r\n" in client.ask("exec")
+
+
 def test_a_batch_of_writes_to_a_large_store_is_half_as_long(monkeypatch) -> None:
     monkeypatch.setattr("concur.serve.redis.gateway.LARGE_STORE_KEYS", 10)
     rig = Rig(limits=Limits(batch_keys_max=10))

@@ -8,6 +8,7 @@ from concur.machines.redis.collections import (
     Applied,
     Handlers,
     bounded,
+    length_at,
     limited,
     load,
     look_up,
@@ -38,10 +39,15 @@ def _get(state: Keyspace, c: commands.HashGet) -> Applied:
     return state, look_up(_fields(state, c.key), map(placed, c.fields))
 
 
+def is_scan(state: Keyspace, c: commands.HashItems) -> bool:
+    """Return whether `c` reads one step of a scan, and not the whole hash."""
+    return bool(c.cursor) or (c.cursor == 0 and length_at(state, c.key) > ELEMENTS_MAX)
+
+
 def _items(state: Keyspace, c: commands.HashItems) -> Applied:
     fields = _fields(state, c.key)
-    if c.cursor or (c.cursor == 0 and len(fields) > ELEMENTS_MAX):
-        cursor, found = scan(fields, c.cursor, c.match, c.count)
+    if is_scan(state, c):
+        cursor, found = scan(fields, c.cursor or 0, c.match, c.count)
         return state, (cursor, *bounded(tuple(chain.from_iterable(found.items()))))
     # Not `read`: however large the hash, the part that is asked for may fit in a reply.
     found = matching(fields.slice(0, limited(len(fields))), c.match)

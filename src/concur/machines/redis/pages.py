@@ -56,7 +56,8 @@ def _value(page: bytes, at: int) -> Any:
 def _seek(page: bytes, key: bytes) -> int:
     """Return the offset of the first record whose key is at least `key`, or else the length."""
     at = 0
-    while at < len(page) and page[at + _HEAD : _key_end(page, at)] < key:
+    # In Cython 3.3, an empty string can be less than another.
+    while key and at < len(page) and page[at + _HEAD : _key_end(page, at)] < key:
         at = _end(page, at)
     return at
 

@@ -32,6 +32,7 @@ from concur.machines.redis.commands import (
     Call,
     InDatabase,
 )
+from concur.machines.redis.hashes import is_scan
 from concur.machines.redis.keyspace import (
     Keyspace,
     bind,
@@ -147,7 +148,9 @@ class Budget:
         if kind in _CONTAINERS:
             raise Refused("EXEC inside of EXEC")
         self._walks += kind is commands.Scan or kind is commands.KeysLike
-        if kind is q.ScanMembers or (kind is commands.HashItems and command.cursor):
+        if kind is q.ScanMembers or (
+            kind is commands.HashItems and is_scan(database(state, number), command)
+        ):
             self._walks += command.match != b"*"  # its result does not show what it has examined
         if self._walks > scale * WALKS_MAX:
             raise Refused(f"more than {WALKS_MAX} KEYS or SCAN in a transaction")

@@ -257,7 +257,8 @@ def _skip(data: bytes, at: int, count: int) -> int:
 
 def _seek(data: bytes, at: int, key: bytes) -> int:
     """Return the offset of the first pair from `at` on whose key is at least `key`, or the end."""
-    while at < len(data) and _string(data, at) < key:
+    # In Cython 3.3, an empty string can be less than another.
+    while key and at < len(data) and _string(data, at) < key:
         at = _end(data, _end(data, at))
     return at
 

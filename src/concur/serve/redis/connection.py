@@ -57,6 +57,9 @@ otherwise a web page could make a browser write to a cluster on the same machine
 SEARCHED_PER_KEY = 2048
 """Searching so many elements of a list takes about as long as a command on one key."""
 
+SLOW_KEYS = 512
+"""The most keys that a scan or search counts for in a transaction, which may have 16 scans."""
+
 NOAUTH = "NOAUTH Authentication required."
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -281,11 +284,13 @@ class RespConnection:
                 self._queue(t, error(str(exc)))
             return
         timed = entry.writes and type(command) in TIMED and sets_expiry(command)
-        if entry.scans and (t is not None or is_slow(command)):
-            keys = gateway.limits.batch_keys_max  # make it the last command of its batch
-        elif entry.searches:
-            length = length_at(database(gateway.state(), self.db), args[1])
-            keys = min(keys + length // SEARCHED_PER_KEY, gateway.limits.batch_keys_max)
+        if entry.scans or entry.searches:
+            most = gateway.limits.batch_keys_max if t is None else SLOW_KEYS
+            if entry.searches:
+                length = length_at(database(gateway.state(), self.db), args[1])
+                keys = min(keys + length // SEARCHED_PER_KEY, most)
+            elif t is not None or is_slow(command):
+                keys = most  # alone, it is then the last command of its batch
         if t is None and entry.timeout_s and (timeout_s := entry.timeout_s(args)) is not None:
             self.waiter = Waiter(self, command, shape[self.protocol], timeout_s)
             self.stalled = True

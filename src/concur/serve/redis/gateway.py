@@ -322,6 +322,8 @@ class Gateway:
 
     def _fail(self, batch: PendingBatch, failure: bytes) -> None:
         for connection, _, _, replies in batch.segments:
+            if Attempt in map(type, replies):  # the error ends its wait
+                self.waiters.forget(connection)
             connection.deliver(b"".join([r if type(r) is bytes else failure for r in replies]))
 
 

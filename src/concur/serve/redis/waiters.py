@@ -112,9 +112,7 @@ class Waiters:
 
     def resume(self, waiter: Waiter) -> None:
         """Go on with `waiter`, whose connection has no other request pending."""
-        if waiter.pending:  # its batch failed, and the client has got the error
-            self.forget(waiter.connection)
-        elif not waiter.queued:
+        if not waiter.queued:
             self._add(waiter)
         elif env.monotonic() >= waiter.deadline_s:
             self._time_out(waiter)
