@@ -16,10 +16,13 @@ from typing import Any
 
 import pytest
 
+from concur.protocols.raft import Raft
+from concur.serve import local
 from tests.cli.helpers import refused
 from tests.cli.test_process import CONCUR
 from tests.processes import hear_ctrl_c
 from tests.scale import scaled
+from tests.serve.test_tls import Authority
 
 pytestmark = pytest.mark.xdist_group("processes")
 GENEROUS_S = 60
@@ -118,6 +121,24 @@ def test_it_serves_survives_kill_9_and_keeps_what_was_acknowledged(tmp_path: Pat
     assert "protocol multi-paxos, but it was made with raft" in refused(
         "up", "multi-paxos", "--dir", str(directory)
     )
+
+
+@pytest.mark.parametrize("tls", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_it_becomes_ready_with_a_password_or_tls(tmp_path: Path, tls: bool) -> None:
+    (config,) = local.make(tmp_path / "data", Raft(), 1, "redis", 0)
+    (secret := tmp_path / "password").write_text("sesame")
+    security = {"password_file": secret}
+    if tls:
+        files = Authority(tmp_path / "tls").certify("r1")
+        security = dict(zip(("certificate", "key", "authority"), files, strict=True))
+    with (tmp_path / "data" / "r1" / "node.toml").open("a") as file:
+        file.write("\n[security]\n" + "".join(f'{k} = "{v}"\n' for k, v in security.items()))
+    with up("raft", "--replicas", "1", "--dir", str(tmp_path / "data")) as cluster:
+        if not tls:
+            assert cluster.ask("PING").startswith(b"-NOAUTH")
+            admin = int(config.listen.admin.rpartition(":")[2])
+            assert cluster.ask("PING", port=admin).startswith(b"-ERR this is an admin port")
+        assert cluster.stop()[0] == 130
 
 
 def test_an_in_memory_protocol_warns_and_cannot_restart(tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ rewritten and it recovers from its peers.
 
 import asyncio
 import re
+import ssl
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
@@ -135,7 +136,7 @@ class Cluster:
         return min(2 * delay_s, RESTART_AFTER_S_MAX)
 
     async def ready(self) -> None:
-        """Wait until every node answers a read, or reports ready if it has no Redis port.
+        """Wait until every node answers a read, or reports ready if it has no open Redis port.
 
         Raises BadInput if a node cannot start, or after `READY_S_MAX` seconds.
         """
@@ -156,11 +157,11 @@ class Cluster:
     async def _wait_for_all(self) -> None:
         async with asyncio.TaskGroup() as group:
             for config in self.configs:
-                listen = config.listen
-                ready = (
-                    wait_for_read(listen.redis) if listen.redis else wait_for_ready(listen.admin)
-                )
-                group.create_task(ready)
+                listen, security = config.listen, config.security
+                if listen.redis and not (security.password_file or security.certificate):
+                    group.create_task(wait_for_read(listen.redis))
+                else:
+                    group.create_task(wait_for_ready(listen.admin, bool(security.certificate)))
 
     def kill(self, nodes: Iterable[str]) -> None:
         """Send SIGKILL to `nodes`, and do not restart them."""
@@ -207,19 +208,24 @@ async def wait_for_read(address: str) -> None:
     await _poll(address, b"*2\r\n$3\r\nGET\r\n$1\r\n-\r\n", b"$")
 
 
-async def wait_for_ready(address: str) -> None:
+async def wait_for_ready(address: str, tls: bool = False) -> None:
     """Wait until the admin endpoint at `address` reports that its node is ready."""
-    await _poll(
-        address, f"GET /ready HTTP/1.1\r\nHost: {address}\r\n\r\n".encode(), b"HTTP/1.1 200"
-    )
+    context = None
+    if tls:  # the request holds no secret, and the node is a child of this process
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    request = f"GET /ready HTTP/1.1\r\nHost: {address}\r\n\r\n".encode()
+    await _poll(address, request, b"HTTP/1.1 200", context)
 
 
-async def _poll(address: str, request: bytes, expected: bytes) -> None:
+async def _poll(
+    address: str, request: bytes, expected: bytes, tls: ssl.SSLContext | None = None
+) -> None:
     """Send `request` until the reply starts with `expected`."""
     host, _, port = address.rpartition(":")
     while True:
         with suppress(OSError):
-            reader, writer = await asyncio.open_connection(host, int(port))
+            reader, writer = await asyncio.open_connection(host, int(port), ssl=tls)
             with closing(writer):
                 writer.write(request)
                 if (await reader.readline()).startswith(expected):

@@ -7,6 +7,7 @@ a response is closed, so idle connections cannot lock operators out.
 
 import asyncio
 import os
+import re
 import ssl
 from collections import Counter
 from collections.abc import Awaitable, Callable
@@ -31,6 +32,8 @@ FIELDS_MAX = 16
 """Limit on the number of query parameters."""
 PIECE_BYTES = 256 << 10
 """How much of a file is sent at a time. The client has `response_s` to accept each piece."""
+
+_REDIS_REQUEST = re.compile(rb"\*\d+\r\n\$")
 
 
 class Limits(msgspec.Struct, frozen=True):
@@ -150,6 +153,10 @@ class Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         if self._request_ended:
+            return
+        if self._head is None and _REDIS_REQUEST.match(data):
+            self._transport.write(b"-ERR this is an admin port, expected the node's Redis port\r\n")
+            self._transport.close()
             return
         try:
             self._http.receive_data(data)
