@@ -72,6 +72,8 @@ def test_no_command_or_field_appears_without_a_level():
         (r.Scan(0, kind="zset"), ANNOUNCED),
         (r.HashItems(b"h", cursor=0), COLLECTIONS),
         (r.HashItems(b"h", cursor=1), ANNOUNCED),
+        (r.Publish(b"c", bytes(1 << 20)), COLLECTIONS),
+        (r.Publish(b"c", bytes((1 << 20) + 1)), ANNOUNCED),
         (r.SetAdd(b"s", (b"m",)), ANNOUNCED),
         (r.InDatabase(1, SET), COLLECTIONS),
     ],

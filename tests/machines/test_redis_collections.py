@@ -262,9 +262,9 @@ def test_the_limit_of_a_stream_read_covers_all_its_streams(monkeypatch: Any) -> 
 @pytest.fixture(scope="module")
 def large() -> Any:
     pushes = [m.ListPush(b"list", (b"a",) * m.WRITTEN_MAX)] * 7
-    return after(
-        m.LiftLimits(), *pushes, add("set", names(0, 50)), m.StreamAdd(b"x", (b"",) * 20_000, 1)
-    )
+    fields = m.HashSet(b"hash", tuple((b"%d" % at, b"") for at in range(m.ELEMENTS_MAX + 1)))
+    others = add("set", names(0, 50)), m.StreamAdd(b"x", (b"",) * 20_000, 1)
+    return REDIS.apply(after(m.LiftLimits(), *pushes, *others), fields)[0]
 
 
 @pytest.mark.parametrize(

@@ -94,7 +94,8 @@ def test_subscriptions_and_messages_are_limited() -> None:
     assert b"limit of 2 subscriptions" in client.ask("subscribe", "a", "b", "c")
     assert b"pattern is longer" in client.ask("psubscribe", "*" * 257)
     assert b"channel is longer" in client.ask("publish", "c" * 1025, "")
-    assert b"message is longer" in client.ask("publish", "c", bytes((1 << 20) + 1))
+    assert b"too large" in client.ask("publish", "c", bytes(m.MESSAGE_LENGTH_MAX + 1))
+    assert client.ask("publish", "c", bytes(m.MESSAGE_LENGTH_MAX)) == b":0\r\n"
     assert b"field is longer" in client.ask("hset", "h", bytes(65537), "")
 
 

@@ -52,6 +52,8 @@ def batch_submitter(
 
     def unserved(command: Any) -> str:
         why = protocol.unserved(machine.inner.name, (type(command),))
+        if why and type(machine.inner) is Redis:  # its clients do not know the machine's names
+            why += "; for other commands, scripts and databases, use a protocol such as raft"
         return f"{protocol.label} {why}" if why else ""
 
     return partial(submit_except, machine, unserved, submit)

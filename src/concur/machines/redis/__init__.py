@@ -33,6 +33,7 @@ from concur.machines.redis.commands import (
     KEY_LENGTH_MAX,
     KEYS_MAX,
     LENGTH_MAX,
+    LEVEL_2_MESSAGE_LENGTH_MAX,
     MATCH_COST_MAX,
     MESSAGE_LENGTH_MAX,
     MESSAGES_BYTES_MAX,
@@ -472,14 +473,16 @@ _KINDS = {
 }
 _KINDS["delete"] = Delete
 _NESTING = frozenset((Exec, ExecIf, Commit, InDatabase))
-_LEVEL_VARIES = _NESTING | {Scan, SetWith, Expire, HashItems}
+_LEVEL_VARIES = _NESTING | {Scan, SetWith, Expire, HashItems, Publish}
 
 
 def _level_of_options(command: Any) -> int:
     """Return the first level that neither ignores nor rejects a field of `command`."""
     kind = type(command)
-    if (kind is HashItems and command.cursor) or (
-        kind is Scan and command.kind in ("set", "zset", "stream")
+    if (
+        (kind is HashItems and command.cursor)
+        or (kind is Scan and command.kind in ("set", "zset", "stream"))
+        or (kind is Publish and len(command.message) > LEVEL_2_MESSAGE_LENGTH_MAX)
     ):
         return features.ANNOUNCED
     is_far = (kind is SetWith or kind is Expire) and abs(command.at_ms or 0) > TIME_MAX

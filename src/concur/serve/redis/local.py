@@ -310,7 +310,10 @@ def _watch(conn: "RespConnection", args: list[bytes]) -> bytes:
     # The guard fails until the stamps have arrived, so EXEC cannot succeed after a failed WATCH.
     if too_many or max(map(len, keys)) > m.KEY_LENGTH_MAX:
         t.guards[:] = [(encode(m.Stamps(())), encode(None))]
-        raise CommandError("ERR too many or too long keys are watched")
+        raise CommandError(
+            f"ERR too many or too long keys are watched, expected at most {m.WRITTEN_MAX} keys "
+            f"and {WATCHED_BYTES_MAX} bytes"
+        )
     at = len(t.guards)
     t.guards.append((stamps, encode(None)))
     t.keys, t.size = t.keys + len(keys), t.size + len(stamps)
