@@ -35,7 +35,8 @@ class Up:
         self.process = process
         assert process.stdout is not None
         line = process.stdout.readline()
-        assert line.startswith("ready redis://127.0.0.1:"), (line, process.communicate()[1])
+        assert re.match("ready rediss?://127.0.0.1:", line), (line, process.communicate()[1])
+        self.tls = "rediss" in line
         self.port = int(line.rpartition(":")[2])
 
     def ask(self, *words: str, port: int = 0) -> bytes:
@@ -134,6 +135,7 @@ def test_it_becomes_ready_with_a_password_or_tls(tmp_path: Path, tls: bool) -> N
     with (tmp_path / "data" / "r1" / "node.toml").open("a") as file:
         file.write("\n[security]\n" + "".join(f'{k} = "{v}"\n' for k, v in security.items()))
     with up("raft", "--replicas", "1", "--dir", str(tmp_path / "data")) as cluster:
+        assert cluster.tls == tls
         if not tls:
             assert cluster.ask("PING").startswith(b"-NOAUTH")
             admin = int(config.listen.admin.rpartition(":")[2])

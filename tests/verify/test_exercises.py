@@ -49,7 +49,7 @@ def test_every_exercise_of_every_protocol_can_be_started(kind):
 def test_every_exercise_of_every_protocol_reaches_its_point(kind):
     found = statuses(kind(), 3000)[0]
     for one in kind().exercises():
-        is_missed = found[one.name] == "not exercised" and not one.sampled
+        is_missed = found[one.name] == "not exercised" and one.name != "mixed faults"
         if is_missed or "exhausted" not in found.values():
             found |= statuses(declaring(kind, one), 60_000)[0]
     assert "violated" not in found.values()

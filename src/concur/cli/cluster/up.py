@@ -271,20 +271,21 @@ async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | Non
         if starting.done():
             starting.result()
             for config in configs:
-                redis = f"redis://{config.listen.redis}, " if config.listen.redis else ""
+                listen = config.listen
+                redis = f"{_url(config, 'redis', listen.redis)}, " if listen.redis else ""
                 node = config.node + (f" in {delays.regions[config.node]}" if delays else "")
-                etcd = f", etcd http://{config.listen.etcd}" if config.listen.etcd else ""
-                report(f"{node} at {redis}admin http://{config.listen.admin}{etcd}")
+                etcd = f", etcd {_url(config, 'http', listen.etcd)}" if listen.etcd else ""
+                report(f"{node} at {redis}admin {_url(config, 'http', listen.admin)}{etcd}")
             for region in network.client_regions if network else ():
                 how = f"Client({str(folder)!r}, name={client_name(region)!r})"
                 if delays and configs[0].listen.redis:
-                    how = f"redis://{await delays.redis_address(region)}"
+                    how = _url(configs[0], "redis", await delays.redis_address(region))
                 report(f"clients in {region}: {how}")
             if configs[0].machine == "coordination" and not configs[0].listen.etcd:
                 report("no etcd port; --port opens one")
             report(f"data and logs in {folder}")
             first = configs[0].listen
-            url = f"redis://{first.redis}" if first.redis else f"http://{first.admin}"
+            url = _url(configs[0], "redis" if first.redis else "http", first.redis or first.admin)
             print(f"ready {url}", flush=True)
             either = [signalled, cluster.failed]
             await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
@@ -294,3 +295,8 @@ async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | Non
         return 128 + signalled.result()
     finally:
         await cluster.stop()
+
+
+def _url(config: "NodeConfig", scheme: str, address: str) -> str:
+    """Return the URL of a node's `address`, with the TLS form of `scheme` if it uses TLS."""
+    return f"{scheme}{'s' if config.security.certificate else ''}://{address}"
