@@ -73,6 +73,7 @@ from concur.protocols.zab import Zab as Zab
 from concur.search import ProtocolSearch as ProtocolSearch
 from concur.serve.client import AsyncClient as AsyncClient, Client as Client
 from concur.simulate.simulation import Simulation as Simulation
+from concur.status import Cell as Cell
 from concur.status import ReplicaStatus as ReplicaStatus
 from concur.values import Map as Map, Set as Set
 

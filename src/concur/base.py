@@ -34,6 +34,7 @@ from concur.search_hints import RequestPath, SearchContext, SearchSpace
 if TYPE_CHECKING:
     from concur.messages import Message
     from concur.promises import Statement
+    from concur.status import Cell
 
 _UNSET: Any = object()
 
@@ -314,6 +315,13 @@ class Protocol(_Described):
         change them, and may keep notes in `memory`. `concur.audits` has helpers.
         """
         return ()
+
+    def describe_state(self, node: Any, /) -> "Iterable[Cell] | None":
+        """Return the cells that `concur explore` shows for the server `node`, the newest last.
+
+        By default, or after None, it shows the node's log or else its latest decisions.
+        """
+        return None
 
     def crash_tolerance(self, replicas: int) -> int:
         """Return how many of `replicas` can be down or wiped while the cluster stays available.

@@ -1,6 +1,6 @@
 """What a replica reports to its driver: a typed status, and the standard observations."""
 
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -50,6 +50,24 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     def follows(self) -> bool:
         """Whether the protocol has a leader, and this replica is not it."""
         return self.leader is not None and not self.leads
+
+
+class Cell(NamedTuple):
+    """One box in the explorer's picture of a replica; see `Protocol.describe_state`.
+
+    Attributes
+    ----------
+    label : str
+        A few characters, such as an index.
+    value : object
+        The explorer shows the commands within it, or else the value itself.
+    committed : bool or None
+        Whether the replica knows it to be committed. None where that has no meaning.
+    """
+
+    label: str
+    value: Any
+    committed: bool | None = None
 
 
 def status_problem(replica: Any) -> str:

@@ -47,6 +47,7 @@ from concur.effects import Invoke, Ok, Start, Timer
 from concur.logs import Log
 from concur.messages import Command, Message
 from concur.node import Node, on
+from concur.status import Cell
 from concur.values import Map
 
 IN_SYNC, REPAIR, VIEW_CHANGE = "in-sync", "repair", "view-change"
@@ -394,6 +395,11 @@ class JITPaxos2020(Protocol):
         for defect in self.repaired:
             if defect not in DEFECTS:
                 yield f"repaired: {defect!r}, expected some of {', '.join(DEFECTS)}"
+
+    def describe_state(self, node: object, /) -> list[Cell] | None:
+        if not isinstance(node, Replica):
+            return None
+        return [Cell(str(at), entry.value) for at, entry in node.log.items()]
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -72,6 +72,7 @@ from concur.messages import Command, Count, Message
 from concur.node import Node, durable, invariant, on, seconds
 from concur.parts.admission import set_retry_timer
 from concur.quorums import majority
+from concur.status import Cell
 from concur.values import Map, Set
 
 __all__ = ["Paxos"]
@@ -513,6 +514,14 @@ class Paxos(Protocol):
 
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         return ()
+
+    def describe_state(self, node: object, /) -> list[Cell] | None:
+        if not isinstance(node, Replica):
+            return None
+        cells = [Cell("promised", node.promised)] if node.promised != NEVER else []
+        if node.vote is not None:
+            cells.append(Cell(f"vote {node.vote.ballot[0]}", node.vote.value, False))
+        return cells if node.chosen is None else [*cells, Cell("chosen", node.chosen, True)]
 
     def roles(self) -> tuple[Role, ...]:
         return (

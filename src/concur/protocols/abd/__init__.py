@@ -76,6 +76,7 @@ from concur.protocols.abd.client import Client
 from concur.protocols.abd.promises import promises
 from concur.protocols.abd.replica import Replica
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
+from concur.status import Cell
 
 __all__ = ["ABD"]
 
@@ -146,6 +147,11 @@ class ABD(Protocol):
 
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         return ()
+
+    def describe_state(self, node: object, /) -> list[Cell] | None:
+        if not isinstance(node, Replica):
+            return None
+        return [Cell(f"tag {each.tag[0]}", each.body) for each in node.registers.values()]
 
     def roles(self) -> tuple[Role, ...]:
         return (

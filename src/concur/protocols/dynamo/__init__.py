@@ -74,6 +74,7 @@ from concur.protocols.dynamo.client import Client
 from concur.protocols.dynamo.replica import Replica
 from concur.protocols.dynamo.ring import preference_lists
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
+from concur.status import Cell
 
 __all__ = ["Dynamo"]
 
@@ -159,6 +160,12 @@ class Dynamo(Protocol):
 
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         return ()
+
+    def describe_state(self, node: object, /) -> list[Cell] | None:
+        if not isinstance(node, Replica):
+            return None
+        versions = [each for held in node.objects.values() for each in held.siblings]
+        return [Cell("{}.{}".format(*each.dot), each.body) for each in versions]
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -81,10 +81,12 @@ from concur.parts import parameters as shared
 from concur.properties import Property
 from concur.protocols.epaxos.audit import audit
 from concur.protocols.epaxos.client import EPaxosClient
+from concur.protocols.epaxos.messages import COMMITTED
 from concur.protocols.epaxos.promises import promises
 from concur.protocols.epaxos.properties import InstanceAgreement, Visibility
 from concur.protocols.epaxos.replica import Replica
 from concur.search_hints import RequestPath
+from concur.status import Cell
 
 __all__ = ["EPaxos"]
 
@@ -148,6 +150,13 @@ class EPaxos(shared.HeartbeatProtocol):
 
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         return ()
+
+    def describe_state(self, node: object, /) -> list[Cell] | None:
+        if not isinstance(node, Replica):
+            return None
+        committed = {id for id, vote in node.votes.items() if vote.phase == COMMITTED}
+        ids = sorted(node.proposals, key=lambda id: id[::-1])
+        return [Cell(f"{id[0]}.{id[1]}", node.proposals[id], id in committed) for id in ids]
 
     def roles(self) -> tuple[Role, ...]:
         return (

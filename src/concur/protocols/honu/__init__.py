@@ -82,9 +82,11 @@ from concur.parts.parameters import RESEND_S, LogProtocol, scaled_timeouts
 from concur.parts.swim import SwimProtocol
 from concur.properties import Property
 from concur.protocols.honu.client import Client
+from concur.protocols.honu.records import current
 from concur.protocols.honu.replica import NoVersionReturns, Replica
 from concur.protocols.honu.versions import NAME_LENGTH_MAX
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
+from concur.status import Cell
 
 __all__ = ["Honu"]
 
@@ -222,6 +224,13 @@ class Honu(SwimProtocol):
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         """A replica that is cut off keeps serving its clients, so their reads never converge."""
         return ("deaf", "mute")
+
+    def describe_state(self, node: object, /) -> list[Cell] | None:
+        if not isinstance(node, Replica):
+            return None
+        keys = [key[1:] for key, _ in node.table.scan(b"d", b"e", 100)]
+        held = [each for key in keys for each in current(node.table, key)]
+        return [Cell("version", each.value) for each in held if not each.version.tombstone]
 
     def roles(self) -> tuple[Role, ...]:
         return (

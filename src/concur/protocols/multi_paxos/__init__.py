@@ -77,6 +77,7 @@ from concur.protocols.multi_paxos.promises import promises
 from concur.protocols.multi_paxos.replica import Replica
 from concur.quorums import QuorumSystem, flexible
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
+from concur.status import Cell
 
 __all__ = ["MultiPaxos"]
 
@@ -185,6 +186,14 @@ class MultiPaxos(shared.PreVoteProtocol):
 
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(self.tags, failover="election=1")
+
+    def describe_state(self, node: object, /) -> list[Cell] | None:
+        if not isinstance(node, Replica):
+            return None
+        return [
+            Cell(str(slot), vote.value, vote.chosen or slot <= node.committed)
+            for slot, vote in node.votes.items()
+        ]
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -121,6 +121,7 @@ from concur.protocols.raft.audit import audit
 from concur.protocols.raft.promises import promises
 from concur.protocols.raft.replica import Replica
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
+from concur.status import Cell
 
 __all__ = ["Raft"]
 
@@ -234,6 +235,12 @@ class Raft(shared.HeartbeatProtocol):
 
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         return () if self.pre_vote and self.check_quorum else None
+
+    def describe_state(self, node: object, /) -> list[Cell] | None:
+        if not isinstance(node, Replica):
+            return None
+        entries = node.log.items()
+        return [Cell(f"{at} term {each.term}", each, at <= node.committed) for at, each in entries]
 
     def roles(self) -> tuple[Role, ...]:
         return (
