@@ -40,7 +40,17 @@ nav:
       - Run a cluster: cluster.md
       - Check a history: check.md
       - Add a protocol: add-a-protocol.md
+  - Lessons:
+      - FLP: lessons/flp.md
+      - CAP: lessons/cap.md
+      - Timestamps: lessons/timestamps.md
+      - Fencing: lessons/fencing.md
+      - Figure 8: lessons/figure-8.md
+      - JIT Paxos: lessons/jit-paxos.md
+      - Split brain: lessons/split-brain.md
+      - Snapshots: lessons/snapshot.md
   - Guides:
+      - Explore a run: guides/explore.md
       - Simulate and replay: guides/simulation.md
       - Draw a run: guides/diagrams.md
       - Compare protocols: guides/compare.md
@@ -89,6 +99,7 @@ nav:
           - reference/api/protocols.md
           - reference/api/machines.md
           - reference/api/simulate.md
+          - reference/api/explorer.md
           - reference/api/faults.md
           - reference/api/workloads.md
           - reference/api/comparison.md

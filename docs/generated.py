@@ -1,6 +1,6 @@
 """An MkDocs hook that replaces each `<!-- generated:NAME -->` with text derived from the code.
 
-It also publishes the files of examples/ that tutorials need.
+It also publishes the files of examples/ that tutorials need, and the players of the lessons.
 """
 
 import re
@@ -14,11 +14,16 @@ from typer.main import get_command
 
 from concur.cli import app
 from concur.cli.list import guarantee, runs_in
+from concur.explorer.lessons import NAMES, lesson
 from concur.protocols import all_protocols, exhibits
 
 DOCS = Path(__file__).parent
 PUBLISHED = ("examples/requests.csv",)
 """Files outside docs/ that the site includes. A page links to their place in the repository."""
+PLAYER = (
+    r'<iframe src="\1-player.html" title="Player" style="width: 100%; height: 900px; border: 0">'
+    r'</iframe><p><a href="\1-player.html">Open the player in the whole window</a></p>'
+)
 EXPLAINED = {
     "explanation/paxos-raft-vr.md": "multi-paxos paxos raft viewstamped-replication "
     "viewstamped-replication-on-disk",
@@ -117,11 +122,16 @@ def on_files(files: Files, config: Any) -> None:
     """Add the published files to the site. MkDocs calls this."""
     for path in PUBLISHED:
         files.append(File.generated(config, path, abs_src_path=str(DOCS.parent / path)))
+    for name in NAMES:
+        files.append(
+            File.generated(config, f"lessons/{name}-player.html", content=lesson(name).html())
+        )
 
 
 def on_page_markdown(markdown: str, **_: Any) -> str:
     """Fill in the markers of a page, and redirect links to published files. MkDocs calls this."""
     for path in PUBLISHED:
         markdown = markdown.replace(f"../{path})", f"{path})")
+    markdown = re.sub(r"<!-- player:([\w-]+) -->", PLAYER, markdown)
     makers = {"protocols": protocols, "cli": commands}
     return re.sub(r"<!-- generated:(\w+) -->", lambda name: "\n".join(makers[name[1]]()), markdown)

@@ -41,6 +41,7 @@ MODULES = {
     "calibrate": "concur.cli.calibrate",
     "simulate": "concur.cli.simulate",
     "replay": "concur.cli.replay",
+    "explore": "concur.cli.explore",
     "verify": "concur.cli.verify",
     "check": "concur.cli.check",
     "up": "concur.cli.cluster.up",

@@ -53,7 +53,7 @@ def replay(
         Path,
         typer.Argument(
             metavar="TRACE",
-            help="A file written by concur simulate --trace or concur verify --save.",
+            help="A file from concur simulate --trace, concur verify --save or concur explore.",
         ),
     ],
     stop_at: Annotated[
@@ -140,6 +140,13 @@ def replay(
     from concur.verify.counterexamples.files import is_counterexample
 
     filters = {"--from": begin, "--to": end, "--nodes": nodes, "--hide": hide}
+    if _is_exploration(trace):
+        others = {"--against": against, "--stop-at": stop_at, "--show": show, "--diagram": diagram}
+        _reject_if_given(
+            others | filters | {"--steps": steps or None},
+            "does not apply to a saved exploration; use concur explore",
+        )
+        return _replay_exploration(trace, _protocol(protocol), json=json)
     if is_counterexample(trace):
         from concur.cli.verify.replay import replay_counterexample
 
@@ -201,6 +208,32 @@ def replay(
         source = "" if done.same else ", drawn from the trace file"
         err().print(f"wrote {diagram}{source}", soft_wrap=True)
     return 0 if done.same or diagram is not None else 1
+
+
+def _is_exploration(path: Path) -> bool:
+    from concur.explorer.files import is_exploration
+
+    return is_exploration(path)
+
+
+def _replay_exploration(path: Path, protocol: "Protocol | None", *, json: bool) -> int:
+    """Run a file of `concur explore` again, and print its operations and violations."""
+    from concur.explorer import Exploration
+
+    run = Exploration.open(path, protocols=[protocol] if protocol else [])
+    results = {title: run.results(side) for side, title in enumerate(run.titles)}
+    if json:
+        found = {"same": not run.notice, "divergence": run.notice}
+        print_json(found | {"operations": results, "violations": run.violations()})
+        return 1 if run.notice else 0
+    for title, rows in results.items():
+        out().print(title, style="bold")
+        for client, command, outcome in rows:
+            out().print(f"  {client}: {command}: {outcome or 'no outcome yet'}", soft_wrap=True)
+    for name, reason in run.violations().items():
+        out().print(f"VIOLATED {name}: {reason}", style="bold red", soft_wrap=True)
+    out().print(f"DIFFERS {run.notice}" if run.notice else "the same run as when it was saved")
+    return 1 if run.notice else 0
 
 
 def _protocol(name: str | None) -> "Protocol | None":

@@ -290,6 +290,17 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
         console.print(f"VIOLATION, seed {violation.seed}: {violation.property}", style="bold red")
         console.print(f"  {violation.reason}", soft_wrap=True)
         console.print(f"  {violation.replay}", soft_wrap=True)
+    if found.violations:
+        from concur._internal.text import shell_command
+        from concur.base import import_name
+
+        name = import_name(case.protocol)
+        own = ["--protocol", name] if ":" in name else []
+        explore = shell_command(
+            "concur", "explore", trace or "failure.trace", *own, "--at", "violation"
+        )
+        first = "" if trace else "add --trace failure.trace to its command, then run "
+        console.print(f"To watch a failure, {first or 'run '}{explore}", soft_wrap=True)
     for needed in found.missing if found.runs >= found.required_from else ():
         console.print(f"NOT COVERED: {needed.key} ({needed.why})", style="bold red")
     if found.unknown:

@@ -191,11 +191,11 @@ class DiagramRecorder(Recorder):
         requesters = [place.id for place in world.places.values() if place.role.place == "client"]
         self._select(tuple(world.places), requesters, world.config.role("client"))
         world.on_transmit, world.on_observe = self._on_transmit, self._on_observe
-        _intercept(world, "crash", self._on_crash)
-        _intercept(world, "break_stream", self._on_stream_break)
-        _intercept(world, "_begin", self._on_fault)
+        intercept(world, "crash", self._on_crash)
+        intercept(world, "break_stream", self._on_stream_break)
+        intercept(world, "_begin", self._on_fault)
         for place in world.places.values():
-            _intercept(place, "arrive", self._on_arrival, before=True)
+            intercept(place, "arrive", self._on_arrival, before=True)
 
     def _select(
         self, ids: tuple[str, ...], requesters: list[str], clients: tuple[str, ...]
@@ -573,7 +573,7 @@ def _s(ns: int) -> str:
     return f"{ns / 1e9:.6f}"
 
 
-def _intercept(owner: Any, method: str, hook: Callable[..., None], *, before: bool = False) -> None:
+def intercept(owner: Any, method: str, hook: Callable[..., None], *, before: bool = False) -> None:
     """Wrap a method of one object so that every call is also passed to `hook`."""
     original = getattr(owner, method)
 

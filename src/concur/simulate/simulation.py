@@ -257,6 +257,7 @@ class Simulation:
         world.crashes = bool(self.schedule_.faults or self.schedule_.core)
         world.tiers = tiers_of(self.protocol, world.config, wiped=True)
         monitor = Monitor(world) if self.schedule_.heal_at_s and self.check_every else None
+        self._monitor = monitor
         self._start(world)
         origin_ns, round_trip_ns = world.now, world.round_trip_max_ns()
         end_ns = origin_ns + round(seconds * SECOND)

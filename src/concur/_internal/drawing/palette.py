@@ -28,10 +28,10 @@ VARIABLES = {
 """The CSS variable for each colour. `palette.css` defines the values for both themes."""
 
 
-def style_of(name: str) -> str:
-    """Return the named style sheet, preceded by the colour definitions of both themes."""
+def style_of(*names: str) -> str:
+    """Return the named style sheets, preceded by the colour definitions of both themes."""
     folder = files("concur._internal.drawing")
-    return "".join((folder / file).read_text("utf-8") for file in ("palette.css", name))
+    return "".join((folder / file).read_text("utf-8") for file in ("palette.css", *names))
 
 
 class Look:

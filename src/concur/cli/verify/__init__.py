@@ -371,6 +371,9 @@ def _explain(report: Report, *, minimise: bool, transcript: bool) -> None:
 
 def _write(report: Report, files: dict[str, Path]) -> None:
     example: Counterexample | None = report.example
+    if example is not None and "counterexample" not in files:
+        explore = _command("explore", example, Path("why.json"))
+        err().print(f"to watch it: add --save why.json, then run {explore}", soft_wrap=True)
     for what, path in files.items():
         if example is None:
             print(f"concur: there is no counterexample, {path} is not written", file=sys.stderr)
@@ -381,19 +384,21 @@ def _write(report: Report, files: dict[str, Path]) -> None:
                 example.diagram(path)
             elif what == "counterexample":
                 example.save(path)
-                again = f": {_replay(example, path)}"
+                again = f": {_command('replay', example, path)}"
             else:
                 write_whole(what, path, example.regression_test())
         except BadInput as error:  # the verdict still stands
             print(f"concur: {error}; {path} is not written", file=sys.stderr)
         else:
+            if what == "counterexample":
+                err().print(f"to watch it: {_command('explore', example, path)}", soft_wrap=True)
             err().print(f"wrote {path}{again}", soft_wrap=True)
 
 
-def _replay(example: "Counterexample", path: Path) -> str:
-    """Return the command that replays a saved counterexample."""
+def _command(verb: str, example: "Counterexample", path: Path) -> str:
+    """Return the command that opens a saved counterexample."""
     from concur.base import import_name
 
     protocol = import_name(example.scenario.protocol)
     own = ["--protocol", protocol] if ":" in protocol else []
-    return shell_command("concur", "replay", path, *own)
+    return shell_command("concur", verb, path, *own)

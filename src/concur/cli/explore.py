@@ -1,0 +1,182 @@
+"""`concur explore`: watch a protocol in a browser, inject faults by hand, and rewind."""
+
+import threading
+import webbrowser
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from concur._internal.output import check_target, write_whole
+from concur.cli.options import OUTPUT, RUN, WORLD, Machine, OneWay, Seed, Settings, with_settings
+from concur.cli.terminal import err
+from concur.errors import BadInput
+
+if TYPE_CHECKING:
+    from concur.explorer import Exploration
+
+EXAMPLES = """Examples:
+
+concur explore raft
+
+concur explore raft epaxos --network wan-3 --replicas 3
+
+concur explore my_protocol.py:MyProtocol
+
+concur explore run.trace --at 1200
+
+concur explore counterexample.json --html why.html
+
+concur explore --lesson figure-8"""
+
+DEMO_S = 3.0
+"""With --html, a protocol starts for so many virtual seconds, and gets as long for a command."""
+
+
+def explore(
+    what: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="[PROTOCOL [PROTOCOL] | FILE]",
+            help="A protocol, as a name or file.py:Class, or two to run side by side. Or a trace, "
+            "a counterexample or a saved exploration.",
+        ),
+    ] = None,
+    lesson: Annotated[
+        str | None,
+        RUN.option(
+            "A scripted run with explanations: flp, cap, timestamps, fencing, figure-8, jit-paxos, "
+            "split-brain or snapshot.",
+            "NAME",
+        ),
+    ] = None,
+    replicas: Annotated[int | None, WORLD.option("Number of replicas. Default: 5.")] = None,
+    network: Annotated[
+        str | None,
+        WORLD.option(
+            "A preset such as wan-3, or a file, as for concur simulate. Default: lan.", "NAME|FILE"
+        ),
+    ] = None,
+    one_way: OneWay = False,
+    machine: Machine = None,
+    settings: Settings = None,
+    seed: Seed = None,
+    protocol: Annotated[
+        list[str] | None,
+        RUN.option(
+            "A file's protocol that is not built in, because a file never imports code.", "PROTOCOL"
+        ),
+    ] = None,
+    at: Annotated[
+        str | None,
+        RUN.option("Open a file at this step, or at its first violation.", "STEP|violation"),
+    ] = None,
+    html: Annotated[
+        Path | None,
+        OUTPUT.option("Write one page that plays the run without a server, and exit.", "FILE"),
+    ] = None,
+    port: Annotated[
+        int | None, OUTPUT.option("The port on 127.0.0.1. Default: a free one.", min=0, max=65535)
+    ] = None,
+    no_browser: Annotated[
+        bool, OUTPUT.option("Only print the page's address.", flag="--no-browser")
+    ] = False,
+) -> int:
+    """Watch a protocol in a browser, send it commands, inject faults by hand, and rewind.
+
+    The page is served on the loopback interface until Ctrl-C.
+    """
+    from concur.explorer.server import Server
+
+    if html is not None:
+        _reject({"--port": port, "--no-browser": no_browser or None}, "a server, not to --html")
+        check_target("page", html)
+        if any(
+            Path(each).exists() and html.exists() and html.samefile(each) for each in what or ()
+        ):
+            raise BadInput(f"--html {html}: that is the file to explore, expected another")
+    setup = {
+        "--replicas": replicas, "--network": network, "--one-way": one_way or None,
+        "--machine": machine, "--param": settings, "--seed": seed,
+    }  # fmt: skip
+    run = _exploration(what or [], lesson, setup, protocol, at, is_page=html is not None)
+    if run.notice:
+        err().print(f"concur: {run.notice}", soft_wrap=True)
+    if html is not None:
+        write_whole("page", html, run.html())
+        err().print(f"wrote {html}", soft_wrap=True)
+        return 0
+    with Server(run, port or 0) as server:
+        print(server.url, flush=True)
+        err().print("Open that address in a browser. Ctrl-C stops the server.")
+        if not no_browser:
+            threading.Thread(target=webbrowser.open, args=(server.url,), daemon=True).start()
+        server.serve_forever()
+    return 0
+
+
+def _reject(options: dict[str, Any], use: str) -> None:
+    for name, value in options.items():
+        if value is not None:
+            raise BadInput(f"{name}: applies to {use}")
+
+
+def _is_file(word: str) -> bool:
+    """Return whether `word` names a file to open, rather than a protocol."""
+    return ":" not in word.replace(":\\", "") and bool(Path(word).suffix or "/" in word)
+
+
+def _step(at: str | None) -> Any:
+    if at is None or at == "violation":
+        return at
+    if not (at.isascii() and at.isdigit() and len(at) < 19):
+        raise BadInput(f"--at {at!r}: expected the number of a step, or violation")
+    return int(at)
+
+
+def _exploration(
+    what: list[str],
+    lesson: str | None,
+    setup: dict[str, Any],
+    protocols: list[str] | None,
+    at: str | None,
+    *,
+    is_page: bool,
+) -> "Exploration":
+    from concur import explorer
+    from concur.protocols import all_protocols, as_protocol, exhibits
+    from concur.simulate.networks import with_one_way
+
+    for_files = {"--protocol": protocols, "--at": at}
+    if (lesson is None) == (not what):
+        raise BadInput("expected a protocol or a file, as in concur explore raft, or --lesson NAME")
+    if lesson is not None:
+        _reject(setup | for_files, "protocols or files, not to a lesson")
+        return explorer.lesson(lesson)
+    names = {kind.name for kind in (*all_protocols(), *exhibits())}
+    files = [w for w in what if _is_file(w) or (w not in names and Path(w).is_file())]
+    if files:
+        if files[0].endswith(".py"):
+            raise BadInput(f"{files[0]}: expected the protocol's class too, as in {files[0]}:Class")
+        if len(what) > 1:
+            raise BadInput(
+                f"{files[0]}: expected one file alone, and its own protocol as --protocol"
+            )
+        _reject(setup, "protocols; a file has its own setting")
+        return explorer.Exploration.open(files[0], protocols=protocols or (), step=_step(at))
+    _reject(for_files, "a file, not to a protocol")
+    chosen = [as_protocol(each) for each in what]
+    with_settings(chosen, setup["--param"])
+    run = explorer.Exploration(
+        *chosen,
+        replicas=5 if setup["--replicas"] is None else setup["--replicas"],
+        network=with_one_way(setup["--network"] or "lan", bool(setup["--one-way"])),
+        machine=setup["--machine"],
+        seed=setup["--seed"] or 0,
+    )
+    if is_page:
+        run.wait(DEMO_S)
+        if setup["--machine"] is None:
+            run.act("send", "c1", text="put x 1")
+            run.wait(DEMO_S)
+    return run

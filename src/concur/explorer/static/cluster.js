@@ -1,0 +1,176 @@
+// The picture of a cluster: nodes on a ring, by region, and the messages between them.
+
+const RING = { width: 440, height: 330, x: 220, y: 165, rx: 160, ry: 122 };
+const LOST_FRAMES = 3; // for how long a lost message stays visible
+const FLIGHTS_MAX = 200;
+
+const onRing = (angle, outset = 0) => ({
+  x: RING.x + (RING.rx + outset) * Math.sin(angle),
+  y: RING.y - (RING.ry + outset) * Math.cos(angle),
+});
+
+class Ring {
+  constructor(side) {
+    [this.places, this.placeOf] = placesOf(side);
+    this.regions = Map.groupBy(this.places, (place) => place.region);
+    const gap = this.regions.size > 1 ? 0.6 : 0;
+    const unit = (2 * Math.PI) / (this.places.length + gap * this.regions.size);
+    this.radius = Math.max(9, Math.min(18, unit * RING.ry * 0.42));
+    this.angles = new Map();
+    let angle = 0;
+    for (const members of this.regions.values()) {
+      for (const place of members) {
+        this.angles.set(place, angle);
+        angle += unit;
+      }
+      angle += gap * unit;
+    }
+    this.fixed = svg("g");
+    this.moving = svg("g");
+    const viewBox = `0 0 ${RING.width} ${RING.height}`;
+    this.element = svg("svg", { class: "ring", viewBox, role: "group", "aria-label": "Cluster" },
+      this.fixed, this.moving);
+  }
+
+  point(id) {
+    return onRing(this.angles.get(this.placeOf(id)));
+  }
+
+  draw(moment, side, page) {
+    this.fixed.replaceChildren(
+      ...(this.regions.size > 1 ? [...this.regions].flatMap((each) => this.region(...each)) : []),
+      ...this.cuts(side),
+      ...this.places.map((place) => this.node(place, moment, side, page)),
+    );
+    this.move(moment, side, page, 0);
+  }
+
+  region(name, members) {
+    const [from, to] = [members[0], members.at(-1)].map((place) => this.angles.get(place));
+    const points = Array.from({ length: 13 }, (_, at) => onRing(from + ((to - from) * at) / 12));
+    const middle = (from + to) / 2;
+    const label = onRing(middle, this.radius + 13);
+    const degrees = (Math.atan2(RING.ry * Math.sin(middle), RING.rx * Math.cos(middle)) * 180) / Math.PI;
+    const upright = Math.abs(degrees) > 90 ? degrees + 180 : degrees;
+    return [
+      svg("polyline", {
+        class: "region", style: `stroke-width: ${2 * this.radius + 10}`,
+        points: points.map(({ x, y }) => `${x},${y}`).join(" "),
+      }),
+      svg("text", { class: "place", transform: `translate(${label.x} ${label.y}) rotate(${upright})` },
+        name.slice(0, 16)),
+    ];
+  }
+
+  cuts(side) {
+    const firstOn = new Map(side.nodes.toReversed().map((node) => [node.host, node.id]));
+    const known = side.cuts.filter((pair) => pair.every((host) => firstOn.has(host)));
+    const cut = new Set(known.map(String));
+    return known.flatMap(([one, other]) => {
+      const isMutual = cut.has(String([other, one]));
+      if (isMutual && one > other) return [];
+      const [a, b] = [one, other].map((host) => this.point(firstOn.get(host)));
+      const line = svg("line", { class: "cut", x1: a.x, y1: a.y, x2: b.x, y2: b.y },
+        svg("title", {}, `${one} ${isMutual ? "↔" : "→"} ${other} is cut`));
+      const degrees = (Math.atan2(b.y - a.y, b.x - a.x) * 180) / Math.PI;
+      const transform = `translate(${(a.x + b.x) / 2} ${(a.y + b.y) / 2}) rotate(${degrees})`;
+      return isMutual ? [line] : [line, svg("text", { class: "sign", transform }, "→✕")];
+    });
+  }
+
+  node(place, moment, side, page) {
+    const { x, y } = this.point(place.id);
+    const view = side.views[place.id];
+    const { frame } = moment;
+    const r = this.radius;
+    const isPaused = view.paused > frame.ns && view.status !== "down";
+    const sign = view.status === "down" ? "✕" : isPaused ? "‖" : view.status === "leader" ? "★" : "";
+    const stepped = frame.side === side.at && frame.node && this.placeOf(frame.node) === place;
+    const text = [place.id, place.role, view.status, isPaused && "paused"].filter(Boolean).join(", ");
+    const name = (place.label ?? place.id).slice(0, 5);
+    const style = `font-size: ${Math.min(11, (3 * r) / Math.max(name.length, 2.8))}px`;
+    return svg("g", {
+      class: classes("node pick", ["leader", "down"].find((s) => s === view.status), stepped && "stepped"),
+      transform: `translate(${x} ${y})`, ...page.picker(side, { node: place.id }, text),
+    },
+      svg("title", {}, text),
+      page.isSelected(side, { node: place.id }) && svg("circle", { class: "halo", r: r + 5 }),
+      place.is_client
+        ? svg("rect", { class: "body", x: -0.8 * r, y: -0.8 * r, width: 1.6 * r, height: 1.6 * r, rx: 3 })
+        : svg("circle", { class: "body", r }),
+      svg("text", { y: sign ? 0.3 * r : 0, style }, name),
+      sign && svg("text", { y: -0.42 * r, style }, sign));
+  }
+
+  // Draws the messages at `phase`, the fraction of the way to the next frame.
+  move(moment, side, page, phase) {
+    const { index } = moment;
+    const taken = [];
+    const visible = side.messages.filter((message) =>
+      this.placeOf(message.from) !== this.placeOf(message.to) &&
+      (isInFlight(message, index) ||
+        (message.lost && message.ended <= index && index < message.ended + LOST_FRAMES)));
+    const isCrowd = crowds(visible);
+    const drawn = visible.slice(-FLIGHTS_MAX).map((message) => {
+      const [a, b] = [this.point(message.from), this.point(message.to)];
+      const age = index + phase - message.sent + 0.5;
+      const isLost = !isInFlight(message, index);
+      let part = message.ended === null ? age / (age + 20) : age / (message.ended - message.sent + 0.5);
+      if (message.lost) part = Math.min(part, 1) / 2;
+      if (isHeld(message, index)) part = 0.5;
+      const { short, style } = lookOf(message.type);
+      const isSelected = page.isSelected(side, { message: message.number });
+      const at = (isSelected || !isCrowd(message)) && this.freePlace(a, b, part, taken);
+      if (!at) {
+        const [from, to] = [this.edge(b, a), this.edge(a, b)];
+        const along = 0.05 + 0.9 * Math.min(part, 1);
+        const [cx, cy] = [from.x2 + (to.x2 - from.x2) * along, from.y2 + (to.y2 - from.y2) * along];
+        return [svg("circle", { class: "speck", style, cx, cy, r: 2 }), ""];
+      }
+      const degrees = (Math.atan2(b.y - a.y, b.x - a.x) * 180) / Math.PI;
+      const state = classes(isLost && "lost", isHeld(message, index) && "held", isSelected && "selected");
+      return [
+        svg("line", { class: "path", style, x1: at.x, y1: at.y, ...this.edge(a, b) }),
+        svg("g", {
+          class: classes("flight pick", state), style, transform: `translate(${at.x} ${at.y})`,
+          pointerdown: () => page.select(side, { message: message.number }),
+        },
+          svg("title", {}, `${message.type} from ${message.from} to ${message.to}`),
+          svg("polygon", { points: "19,0 7,-6 7,6", transform: `rotate(${degrees})` }),
+          svg("rect", { x: -13, y: -7.5, width: 26, height: 15, rx: 7.5 }),
+          svg("text", {}, short),
+          isLost && svg("path", { d: "M-9 -9L9 9M-9 9L9 -9", stroke: "var(--bad)", "stroke-width": 2 })),
+      ];
+    });
+    this.moving.replaceChildren(...drawn.map(([line]) => line), ...drawn.map(([, flight]) => flight));
+  }
+
+  edge(a, b) {
+    const part = 1 - (this.radius + 2) / Math.hypot(b.x - a.x, b.y - a.y);
+    return { x2: a.x + (b.x - a.x) * part, y2: a.y + (b.y - a.y) * part };
+  }
+
+  // Returns the point nearest to `part` of the way from `a` to `b` that overlaps nothing, if any.
+  freePlace(a, b, part, taken) {
+    const length = Math.hypot(b.x - a.x, b.y - a.y);
+    const [dx, dy] = [(b.x - a.x) / length, (b.y - a.y) / length];
+    const inset = Math.min(this.radius + 20, length / 2);
+    const wanted = inset + (length - 2 * inset) * Math.min(part, 1);
+    const nodes = this.places.map((place) => this.point(place.id));
+    const isFree = ({ x, y }) =>
+      Math.hypot((x - RING.x) / RING.rx, (y - RING.y) / RING.ry) < 1.05 &&
+      taken.every((other) => Math.abs(other.x - x) > 34 || Math.abs(other.y - y) > 24) &&
+      nodes.every((node) => Math.hypot(node.x - x, node.y - y) > this.radius + 14);
+    const point = (along, aside) => ({ x: a.x + dx * along - dy * aside, y: a.y + dy * along + dx * aside });
+    for (const aside of [5, 22, -14, 40, -32, 58, -50]) {
+      for (const shift of [0, 16, -16, 32, -32, 48, -48, 64, -64, 96, -96]) {
+        const along = wanted + shift;
+        if (along >= inset && along <= length - inset && isFree(point(along, aside))) {
+          taken.push(point(along, aside));
+          return taken.at(-1);
+        }
+      }
+    }
+    return null;
+  }
+}

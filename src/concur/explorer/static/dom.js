@@ -1,0 +1,41 @@
+// Building elements. Everything from a run enters the page as a text node or an attribute value.
+
+const $ = (id) => document.getElementById(id);
+
+function fill(node, attributes, children) {
+  for (const [name, value] of Object.entries(attributes)) {
+    if (typeof value === "function") node.addEventListener(name, value);
+    else if (value !== false && value != null) node.setAttribute(name, value);
+  }
+  node.append(...children.flat(2).filter((child) => child || child === 0));
+  return node;
+}
+
+const el = (tag, attributes = {}, ...children) =>
+  fill(document.createElement(tag), attributes, children);
+
+const svg = (tag, attributes = {}, ...children) =>
+  fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
+
+const classes = (...names) => names.filter(Boolean).join(" ");
+
+function duration(ns) {
+  const size = Math.abs(ns);
+  const [unit, name] = size >= 1e9 ? [1e9, "s"] : size >= 1e6 ? [1e6, "ms"] : [1e3, "µs"];
+  return `${Number((ns / unit).toPrecision(3))} ${name}`;
+}
+
+// A message type has a short name, so that its colour is never the only sign of it.
+const looks = new Map();
+
+function lookOf(type) {
+  if (!looks.has(type)) {
+    const capitals = type.replace(/[^A-Z0-9]/g, "");
+    const start = capitals.length > 1 ? capitals.slice(0, 3) : type.slice(0, 3);
+    const taken = new Set([...looks.values()].map((look) => look.short));
+    const choices = [start, ...[...type].reverse().map((letter) => start.slice(0, 2) + letter)];
+    const short = choices.find((choice) => !taken.has(choice)) ?? start;
+    looks.set(type, { short, style: `--hue: var(--hue${looks.size % 6})` });
+  }
+  return looks.get(type);
+}

@@ -1,0 +1,143 @@
+// The tables and lists beside the pictures, and the inspector.
+
+const LISTED_MAX = 100, OPERATIONS_MAX = 8, CELL_WIDTH = 62;
+
+function replicas(moment, side, page, width) {
+  const room = Math.max(2, Math.floor((width - 145) / CELL_WIDTH));
+  const rows = side.nodes.filter((node) => !node.is_client).map((node) => {
+    const view = side.views[node.id];
+    const [next] = view.timers.toSorted((a, b) => a[1] - b[1]);
+    const facts = [
+      view.paused > moment.frame.ns && "paused",
+      view.offset && `clock ${view.offset > 0 ? "+" : ""}${duration(view.offset)}`,
+      next && (page.run.timed ? `◇ ${duration(Math.max(next[1] - moment.frame.ns, 0))} ${next[0]}` : `◇ ${next[0]}`),
+    ].filter(Boolean).join(", ");
+    const cells = view.cells.slice(-room).map(([label, text, committed]) =>
+      el("span", {
+        class: classes("cell", committed && "committed", committed === null && "plain"),
+        title: `${label}: ${text}${committed === null ? "" : committed ? ", committed" : ", not committed"}`,
+      }, el("small", {}, committed ? `✓ ${label}` : label), el("span", {}, text)));
+    const status = view.status || (node.role === "replica" ? "" : node.role);
+    return el("tr", { "data-node": node.id },
+      el("th", { scope: "row" },
+        el("b", {}, node.id), " ", el("span", { class: view.status === "down" && "bad" }, status),
+        el("small", { title: facts }, facts || "\u00a0")),
+      el("td", {}, el("div", { class: "cells" }, (view.more || view.cells.length > room) && "…", cells)));
+  });
+  const head = el("tr", {}, el("th", {}, "node, next timer"),
+    el("th", {}, "log or state: ✓ is committed, dashed is not"));
+  return el("table", {}, el("thead", {}, head), el("tbody", {}, rows));
+}
+
+const list = (title, name, items, empty) =>
+  el("section", {}, el("h2", {}, title),
+    el("ul", { class: name }, items.length ? items : el("li", { class: "muted" }, empty)));
+
+function operations(moment, side, page) {
+  const begun = side.operations.filter((op) => op.began <= moment.index);
+  const items = begun.slice(-OPERATIONS_MAX).reverse().map((op) => {
+    const hasEnded = op.ended !== null && op.ended <= moment.index;
+    const outcome = hasEnded
+      ? el("span", { class: op.ok ? "good" : "unknown" }, `${op.ok ? "✓" : "✕"} ${op.outcome}`)
+      : el("span", { class: "muted" }, "… waiting");
+    const took = hasEnded && page.run.timed && el("span", { class: "muted" }, ` in ${duration(op.ns)}`);
+    return el("li", {}, `${op.client}: ${op.text} `, outcome, took);
+  });
+  return list("Operations, latest first", "operations", items, "none yet");
+}
+
+function verdictsOf(moment, side) {
+  const found = side.findings.filter((each) => each[3] <= moment.index);
+  const latest = [...new Map(found.map(([name, ...rest]) => [name, [name, ...rest]])).values()];
+  const order = ["violated", "unknown", "holds"];
+  return latest.sort((a, b) => order.indexOf(a[1]) - order.indexOf(b[1]));
+}
+
+function properties(moment, side) {
+  const looks = { holds: ["good", "✓"], violated: ["bad", "✕"], unknown: ["unknown", "?"] };
+  const verdicts = verdictsOf(moment, side);
+  const minor = verdicts.filter(([name, verdict]) => verdict === "holds" && side.invariants.includes(name));
+  const items = verdicts.filter((each) => !minor.includes(each)).map(([name, verdict, reason]) =>
+    el("li", { class: looks[verdict][0], "data-verdict": verdict },
+      `${looks[verdict][1]} ${name.replaceAll("_", " ")}`,
+      verdict !== "holds" && el("span", { class: "muted" }, `: ${reason}`)));
+  const title = minor.map(([name]) => name.replaceAll("_", " ")).join("\n");
+  if (minor.length) items.push(el("li", { class: "good", title }, `✓ ${minor.length} invariants of nodes`));
+  return list("Properties", "properties", items, "none are checked");
+}
+
+function flights(moment, side, page) {
+  const all = side.messages.filter((message) => isInFlight(message, moment.index));
+  const isCrowd = crowds(all);
+  const tag = (type) => el("span", { class: "tag", style: lookOf(type).style }, lookOf(type).short);
+  const item = (message) =>
+    el("li", {}, el("button", page.picker(side, { message: message.number }),
+      tag(message.type), ` ${message.type} ${message.from} → ${message.to}`,
+      isHeld(message, moment.index) && ", held"));
+  const many = all.filter(isCrowd);
+  const counts = [...Map.groupBy(many, (message) => message.type)].map(([type, { length }]) =>
+    el("li", { class: "muted" }, `${length} ${type}, drawn as dots:`));
+  const items = [all.filter((message) => !isCrowd(message)).map(item), counts, many.slice(0, LISTED_MAX).map(item)];
+  return list("In flight", "flights", items.flat(), "nothing");
+}
+
+function heading(moment, side) {
+  const violated = verdictsOf(moment, side).filter((each) => each[1] === "violated");
+  const count = side.sent ? ` ${side.sent.toLocaleString("en")} messages so far ` : " ";
+  return [side.title, el("span", { class: "muted" }, count),
+    ...violated.map(([name]) => el("span", { class: "bad" }, `✕ ${name.replaceAll("_", " ")} `))];
+}
+
+// --- the inspector -------------------------------------------------------------------------------
+
+const group = (title, items) => items.length ? [el("h3", {}, title), el("ul", { class: "mono" }, items)] : [];
+
+function actionButton(page, side, label, action) {
+  const attributes = { "data-key": `${label} ${action.text ?? ""}`, click: () => page.act({ ...action, side: side.at }) };
+  return page.canAct && el("button", attributes, label);
+}
+
+function inspectNode(moment, side, page, id, ofStep) {
+  const view = side.views[id];
+  const node = side.nodes.find((each) => each.id === id);
+  const changed = Object.entries(view.was).map(([name, was]) =>
+    el("li", {}, el("b", {}, name), " = ", view.fields[name], " ", el("del", {}, was.slice(0, 80))));
+  const others = Object.entries(view.fields).filter(([name]) => !(name in view.was))
+    .map(([name, text]) => el("li", {}, el("b", {}, name), " = ", text));
+  const timers = view.timers.map(([name, due]) =>
+    el("li", { class: "row" }, name + (page.run.timed ? ` in ${duration(Math.max(due - moment.frame.ns, 0))}` : ""),
+      actionButton(page, side, "Fire", { kind: "fire", node: id, text: name })));
+  const lines = ofStep ? moment.frame.lines.map((line) => el("li", {}, line)) : [];
+  return [
+    [id, node.role, node.region, view.status].filter(Boolean).join(" · "),
+    [group("This step", lines), group("Changed by its last step", changed), group("Timers", timers),
+      group("Other fields", others)],
+  ];
+}
+
+function inspectMessage(moment, side, page, message) {
+  const { index } = moment;
+  const held = isHeld(message, index);
+  const state = isInFlight(message, index) ? (held ? "held" : "in flight")
+    : message.sent > index ? "not sent yet" : message.lost ? `lost: ${message.lost}` : "delivered";
+  const button = (label) => actionButton(page, side, label, { kind: label.toLowerCase(), message: message.number });
+  const buttons = isInFlight(message, index) ? [button("Drop"), button(held ? "Release" : "Hold")] : [];
+  return [
+    `${message.type} · ${message.from} → ${message.to} · ${state}`,
+    [el("p", {}, buttons), el("p", { class: "mono" }, message.text)],
+  ];
+}
+
+// Returns the title and contents for the selection, or else for the node of the current frame.
+function inspect(moment, page) {
+  const { frame } = moment;
+  const selected = page.selected ?? { side: frame.side, node: frame.node };
+  const side = moment.sides[selected.side];
+  const message = side.messages.find((each) => each.number === selected.message);
+  const hint = page.selected && el("p", {}, el("button", { "data-key": "follow", click: () => page.select() }, "Follow the steps"));
+  const ofStep = frame.side === side.at && frame.node === selected.node;
+  const [title, contents] = message ? inspectMessage(moment, side, page, message)
+    : selected.node ? inspectNode(moment, side, page, selected.node, ofStep)
+    : ["Inspector", [el("p", { class: "muted" }, "Select a node or a message to see its fields.")]];
+  return [title, [hint, contents].flat(2).filter(Boolean)];
+}

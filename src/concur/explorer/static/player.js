@@ -1,0 +1,252 @@
+// The player: it moves through the frames, draws the page, and sends the user's actions.
+
+const SKIPPED_MAX = 2000; // frames that "Next event" looks through
+const LESSON_SECONDS = 4; // the longest wait for a lesson's next explanation
+
+class Page {
+  constructor(run) {
+    this.token = run.token;
+    this.selected = null;
+    this.playing = null; // { until, rate, phase } while it plays
+    this.turn = 0; // counts moves, so that a late window does not undo a later one
+    this.bind();
+    this.guard(() => this.open(run));
+  }
+
+  async open(run) {
+    this.run = run;
+    this.store = new Store(run, this.token);
+    this.canAct = Boolean(this.token) && !run.fixed;
+    this.index = this.furthest = run.cursor;
+    $("title").textContent = run.title;
+    for (const each of document.querySelectorAll(".served")) each.hidden = !this.token;
+    $("save-file").hidden = $("save-test").hidden = $("controls").hidden = !this.canAct;
+    $("fixed").hidden = !run.fixed;
+    $("fixed").textContent = `Nothing can be done here: ${run.fixed}.`;
+    $("sending").hidden = !run.sends;
+    $("branch").hidden = !(run.branches?.length > 1);
+    $("branch").replaceChildren(...(run.branches ?? []).map((name, at) => el("option", { value: at }, name)));
+    $("branch").value = run.branch;
+    $("lesson").hidden = !run.notes.length;
+    if (!this.panels) this.build();
+    await this.go(run.cursor);
+  }
+
+  build() {
+    this.panels = this.run.sides.map((side) => {
+      const parts = { ring: new Ring(side), title: el("h2"), table: el("div"), diagram: el("div"), lists: el("div", { class: "lists" }) };
+      const top = el("div", { class: "top" }, parts.ring.element, parts.table);
+      $("sides").append(el("section", { class: "side" }, parts.title, top, parts.lists, parts.diagram));
+      return parts;
+    });
+    const nodes = [...new Map(this.run.sides.flatMap((side) => side.nodes).map((n) => [n.id, n])).values()];
+    const regions = new Set(nodes.map((node) => node.region));
+    const options = (chosen, label) => chosen.map((node) => el("option", { value: node.id }, label(node)));
+    const clients = nodes.filter((node) => node.role === "client");
+    $("client").append(...options(clients, (node) => regions.size > 1 ? `${node.id} in ${node.region}` : node.id));
+    $("node").append(...options(nodes, (node) => node.id));
+    $("peer").append(el("option", { value: "" }, "to all"), ...options(nodes, (node) => `to ${node.id}`));
+  }
+
+  bind() {
+    const on = (id, work, event = "click") => $(id).addEventListener(event, () => this.guard(work));
+    const jump = (target) => () => this.stop() || this.go(target());
+    const commands = {
+      first: jump(() => 0), back: jump(() => this.index - 1), forward: jump(() => this.index + 1),
+      play: () => (this.playing ? this.stop() : this.play()), skip: () => this.skip(),
+      "note-next": () => this.playToNote(),
+      "note-back": jump(() => this.run.notes.findLast(([at]) => at < this.index)?.[0] ?? 0),
+    };
+    for (const [id, work] of Object.entries(commands)) on(id, work);
+    on("slider", jump(() => Number($("slider").value)), "input");
+    on("branch", async () => {
+      this.stop();
+      await this.open(await this.store.ask("open", 0, { branch: Number($("branch").value) }));
+    }, "change");
+    on("save-file", () => this.save("file", "run.json"));
+    on("save-test", () => this.save("test", "test_run.py"));
+
+    const node = () => $("node").value;
+    const send = () => this.act({ kind: "send", node: $("client").value, text: $("command").value });
+    on("send", send);
+    for (const kind of ["crash", "wipe", "restart"]) on(kind, () => this.act({ kind, node: node() }));
+    for (const kind of ["pause", "shift"]) {
+      on(kind, () => {
+        if (Number.isNaN($("ms").valueAsNumber)) throw new Error("Enter a number of milliseconds.");
+        return this.act({ kind, node: node(), ms: $("ms").valueAsNumber });
+      });
+    }
+    for (const kind of ["cut", "cut-one-way"]) on(kind, () => this.act({ kind, node: node(), peer: $("peer").value }));
+    on("heal", () => this.act({ kind: "heal" }));
+
+    const keys = { ArrowLeft: "back", ArrowRight: "forward", Home: "first", " ": "play", n: "skip", l: "note-next" };
+    document.addEventListener("keydown", (event) => {
+      const { target, key } = event;
+      if (target === $("command") && key === "Enter") this.guard(send);
+      if (key === "Escape") this.select();
+      const isTaken = target.matches("input, select") || (key === " " && target.matches("button, [role=button]"));
+      if (isTaken || !keys[key] || event.ctrlKey || event.metaKey || event.altKey) return;
+      event.preventDefault();
+      this.guard(commands[keys[key]]);
+    });
+    window.addEventListener("resize", () => this.moment && this.draw());
+  }
+
+  // Runs `work`, and shows its error instead of throwing it.
+  async guard(work) {
+    $("error").hidden = true;
+    const timer = setTimeout(() => document.body.classList.add("busy"), 200);
+    try {
+      await work();
+    } catch (error) {
+      this.stop();
+      $("error").hidden = false;
+      $("error").textContent = error.message;
+    } finally {
+      clearTimeout(timer);
+      document.body.classList.remove("busy");
+    }
+  }
+
+  // --- moving ------------------------------------------------------------------------------------
+
+  async go(index) {
+    const turn = ++this.turn;
+    const moment = await this.store.at(index);
+    if (turn !== this.turn) return;
+    this.moment = moment;
+    this.index = moment.index;
+    this.furthest = Math.max(this.furthest, this.index);
+    this.draw();
+  }
+
+  get isAtEnd() {
+    return this.store.done && this.index >= this.store.count - 1;
+  }
+
+  play(until = Infinity, rate = 0) {
+    const playing = (this.playing = { phase: 0 });
+    let before = performance.now();
+    const tick = async (now) => {
+      if (this.playing !== playing) return;
+      playing.phase += (Math.min(Math.max(now - before, 0), 250) / 1000) * Math.max(rate, $("speed").value);
+      before = now;
+      const steps = Math.floor(playing.phase);
+      playing.phase -= steps;
+      if (steps) await this.go(Math.min(this.index + steps, until));
+      if (this.playing !== playing) return;
+      if (this.index >= until || this.isAtEnd || this.moment.frame.mark === "violation" && steps) return this.stop();
+      this.moment.sides.forEach((side) => this.panels[side.at].ring.move(this.moment, side, this, playing.phase));
+      requestAnimationFrame((time) => tick(time).catch((error) => this.guard(() => Promise.reject(error))));
+    };
+    $("play").textContent = "Pause";
+    return tick(before);
+  }
+
+  stop() {
+    this.playing = null;
+    $("play").textContent = "Play";
+  }
+
+  playToNote() {
+    const [until] = this.run.notes.find(([at]) => at > this.index) ?? [];
+    if (until === undefined) return;
+    if (this.playing) return this.stop() || this.go(until);
+    return this.play(until, (until - this.index) / LESSON_SECONDS);
+  }
+
+  async skip() {
+    this.stop();
+    let index = this.index + 1;
+    for (const last = index + SKIPPED_MAX; index < last && !(this.store.done && index >= this.store.count); index++) {
+      const window = await this.store.window(index);
+      const mark = window.frames[index - window.first]?.mark;
+      if (mark && mark !== "timer") break;
+    }
+    await this.go(index);
+  }
+
+  // --- acting ------------------------------------------------------------------------------------
+
+  // Acts at the current frame. In the past, that starts a branch.
+  act(action) {
+    return this.guard(async () => {
+      if (this.isActing) throw new Error("The last action is still being carried out.");
+      const wasPlaying = this.playing;
+      this.stop();
+      this.turn++;
+      this.isActing = true;
+      try {
+        await this.open(await this.store.ask("act", this.index, { action, fork: this.index < this.furthest }));
+      } finally {
+        this.isActing = false;
+      }
+      if (wasPlaying) await this.play();
+    });
+  }
+
+  async save(op, name) {
+    const { text } = await this.store.ask(op, this.index);
+    const href = URL.createObjectURL(new Blob([text], { type: "application/octet-stream" }));
+    el("a", { href, download: name }).click();
+    setTimeout(() => URL.revokeObjectURL(href), 60000);
+  }
+
+  // --- selecting and drawing ---------------------------------------------------------------------
+
+  select(side, what) {
+    this.selected = side ? { side: side.at, ...what } : null;
+    if (what?.node) $("node").value = what.node;
+    if (what?.message) this.stop();
+    this.draw();
+  }
+
+  isSelected(side, { node, message }) {
+    const { selected } = this;
+    return selected?.side === side.at && selected.node === node && selected.message === message;
+  }
+
+  // Returns the attributes of an element that selects `what`, by pointer or keyboard.
+  picker(side, what, label) {
+    const pick = () => this.select(side, what);
+    return {
+      role: "button", tabindex: 0, "aria-label": label, "data-key": `${side.at} ${what.node ?? what.message}`,
+      pointerdown: pick, // a click would be lost when playing replaces the element
+      keydown: (event) => ["Enter", " "].includes(event.key) && (event.preventDefault(), pick()),
+    };
+  }
+
+  draw() {
+    const { moment, run, store } = this;
+    const { frame, index } = moment;
+    const focused = document.activeElement?.dataset.key;
+    const isLive = this.token && run.sends && !run.notes.length;
+    Object.assign($("slider"), { min: store.first, max: isLive ? this.furthest : store.count - 1, value: index });
+    $("position").textContent = (run.timed ? `${(frame.ns / 1e9).toFixed(6)} s, step ` : "event ") +
+      frame.step.toLocaleString("en") + (this.isAtEnd ? ", the end" : "");
+    $("now").textContent = (run.sides.length > 1 ? `${run.sides[frame.side].title}: ` : "") + frame.title;
+    $("now").className = frame.mark === "violation" ? "bad" : "";
+    const isPart = run.windows && (store.first > 0 || store.total !== store.count);
+    $("notice").textContent = classes(moment.notice, isPart && "This page holds only a part of the run.");
+    $("notice").hidden = !$("notice").textContent;
+    const told = run.notes.findLastIndex(([at]) => at <= index);
+    $("note").textContent = run.notes[Math.max(told, 0)]?.[1] ?? "";
+    $("note-count").textContent = `${Math.max(told, 0) + 1} of ${run.notes.length}`;
+    $("note-next").disabled = told === run.notes.length - 1;
+    for (const side of moment.sides) {
+      const panel = this.panels[side.at];
+      panel.title.replaceChildren(...heading(moment, side));
+      panel.ring.draw(moment, side, this);
+      panel.table.replaceChildren(replicas(moment, side, this, panel.table.clientWidth));
+      panel.lists.replaceChildren(...[operations, properties, flights].map((make) => make(moment, side, this)));
+      panel.diagram.replaceChildren(...diagram(moment, side, this, panel.diagram.clientWidth));
+    }
+    const [title, contents] = inspect(moment, this);
+    $("inspected").textContent = title;
+    $("inspector").replaceChildren(...contents);
+    if (focused) [...document.querySelectorAll("[data-key]")].find((each) => each.dataset.key === focused)?.focus({ preventScroll: true });
+    document.body.dataset.frame = index;
+  }
+}
+
+const page = new Page(JSON.parse($("data").textContent));
