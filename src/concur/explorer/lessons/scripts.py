@@ -235,12 +235,12 @@ def jit_paxos() -> Exploration:
         "right is the specification of 2020, with some of its defects repaired.",
         "Just-In-Time Paxos: ordering by clocks",
     )
-    _ask(run, "c1", "get x")
-    _ask(run, "c2", "get x")
+    _ask(run, "c1", "put a 1")
+    _ask(run, "c2", "put b 1")
     run.wait(6 * DELAY_S)
     _ask(run, "c1", "put x 1")
     run.explain(
-        "After a first read by each client, c1 writes. Both replicas report the same log, so the "
+        "Each client has opened a session. c1 writes x. Both replicas report the same log, so the "
         "write commits in one round trip of 10 ms, without waiting for a message between "
         "replicas."
     )

@@ -43,7 +43,7 @@ function operations(moment, side, page) {
     const took = hasEnded && page.run.timed && el("span", { class: "muted" }, ` in ${duration(op.ns)}`);
     return el("li", {}, `${op.client}: ${op.text} `, outcome, took);
   });
-  return list("Operations, latest first", "operations", items, "none yet");
+  return list("Operations", "operations", items, "none yet");
 }
 
 function verdictsOf(moment, side) {

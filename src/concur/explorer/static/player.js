@@ -135,7 +135,8 @@ class Page {
       playing.phase -= steps;
       if (steps) await this.go(Math.min(this.index + steps, until));
       if (this.playing !== playing) return;
-      if (this.index >= until || this.isAtEnd || this.moment.frame.mark === "violation" && steps) return this.stop();
+      const halts = steps && until === Infinity && this.moment.frame.mark === "violation";
+      if (this.index >= until || this.isAtEnd || halts) return this.stop();
       this.moment.sides.forEach((side) => this.panels[side.at].ring.move(this.moment, side, this, playing.phase));
       requestAnimationFrame((time) => tick(time).catch((error) => this.guard(() => Promise.reject(error))));
     };

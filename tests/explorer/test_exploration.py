@@ -1,0 +1,209 @@
+"""Actions, branches, files and windows, without a browser."""
+
+import json
+import runpy
+from contextlib import suppress
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from concur.errors import BadInput
+from concur.explorer import Exploration, runs, timeline
+from concur.explorer.observer import Action
+from concur.explorer.server import Branches, Request
+from concur.protocols import all_protocols
+from tests.cli.helpers import concur, concur_json, refused
+from tests.scale import scaled
+
+DATA = Path(__file__).parents[1] / "compat" / "data"
+
+
+def started(*protocols, **options):
+    run = Exploration(*protocols, **{"replicas": 3} | options)
+    run.wait(1)
+    return run
+
+
+def titles(run, number=0):
+    return [frame["title"] for frame in run._window(number)["frames"]]
+
+
+@pytest.fixture(scope="module")
+def trace(tmp_path_factory):
+    path = tmp_path_factory.mktemp("trace") / "run.trace"
+    words = "--faults", "leader-crash", "--seconds", "0.02", "--clients", "2", "--trace", str(path)
+    assert concur("simulate", "raft", *words).exit_code in (0, 3)
+    return path
+
+
+@pytest.mark.parametrize("kind", all_protocols(), ids=lambda kind: kind.name)
+def test_every_protocol_runs_a_command_and_can_be_shown(kind):
+    run = Exploration(kind)
+    run.act("send", "c1", text="put x 1")
+    run.wait(5, lambda: run.results()[0][2])
+    assert run.results()[0][2].startswith("ok")
+    assert not run.violations()
+    assert "put x 1" in run.html()
+
+
+def test_a_held_message_arrives_only_when_released_and_a_dropped_one_never():
+    run = started("unreplicated:retry_s=100,deadline_s=200")
+    run.act("send", "c1", text="get x")
+    (request,) = run.in_flight()
+    run.act("hold", message=request.number)
+    run.wait(1)
+    assert run.results()[0][2] == ""
+    run.act("release", message=request.number)
+    run.wait(1)
+    run.act("send", "c1", text="get x")
+    run.act("drop", message=run.in_flight()[0].number)
+    run.wait(1)
+    assert [outcome for _, _, outcome in run.results()] == ["ok None", ""]
+    assert not run.in_flight()
+
+
+@pytest.mark.parametrize(
+    ("action", "error"),
+    [
+        (("restart", "r1"), "it is running"), (("crash", "r9"), "no such node"),
+        (("send", "r1"), "expected a client"), (("send", "c1"), "expected one of get KEY"),
+        (("fire", "r1"), "not set at r1"), (("pause", "r1"), "positive duration"),
+        (("pause", "c1"), "no simulated CPU"), (("heal",), "no such link"),
+        (("cut", "r1", "r1"), "two different hosts"), (("drop",), "already arrived"),
+        (("explode",), "Invalid enum value"),
+    ],
+)  # fmt: skip
+def test_an_impossible_action_is_refused_and_changes_nothing(action, error):
+    run = Exploration("raft", replicas=3)
+    count = run._run.timeline.count
+    with pytest.raises(BadInput, match=error):
+        run.act(*action)
+    assert (run._run.timeline.count, run._run.actions) == (count, [])
+
+
+@pytest.mark.parametrize("seed", range(scaled(1, 20)))
+@pytest.mark.parametrize("protocols", [("raft", "zab"), ("epaxos",)])
+def test_random_actions_violate_nothing_and_reopen_as_the_same_run(protocols, seed, tmp_path):
+    run, rng = Exploration(*protocols, replicas=3, network="wan-3", seed=seed), Random(seed)
+    for number in range(60):
+        kind = rng.choice(
+            ["send", "send", "crash", "restart", "pause", "cut", "heal", "drop", "hold", "release"]
+        )
+        side = rng.randrange(len(protocols))
+        details = {"text": rng.choice(["get x", f"put x {number}"]), "ms": 200}
+        if kind in ("drop", "hold", "release") and run.in_flight(side):
+            details = {"message": rng.choice(run.in_flight(side)).number, "side": side}
+        with suppress(BadInput):
+            run.act(kind, f"{'c' if kind == 'send' else 'r'}{rng.randint(1, 3)}", **details)
+        run.wait(rng.choice([0, 0.01, 0.2]))
+    run.save(tmp_path / "run.json")
+    again = Exploration.open(tmp_path / "run.json")
+    assert len(run._run.actions) > 20
+    assert (again.notice, again.results(), run.violations()) == ("", run.results(), {})
+
+
+def test_showing_a_run_does_not_change_what_follows(tmp_path):
+    for name, shows in (("plain", False), ("shown", True)):
+        run = started("abd")
+        if shows:
+            assert run._repr_html_().startswith("<iframe")
+        run.act("send", "c1", text="put x 1")
+        run.wait(1)
+        run.save(tmp_path / name)
+    assert (tmp_path / "plain").read_text() == (tmp_path / "shown").read_text()
+
+
+def test_acting_in_the_past_keeps_the_earlier_frames_and_the_other_branch():
+    run = started("raft")
+    run.act("crash", "r1")
+    before, branches = titles(run), Branches(run)
+    found = branches.answer(Request("act", 0, 30, Action("crash", "r2")))
+    after = [frame["title"] for frame in branches.answer(Request("window", 1))["frames"]]
+    assert (found["branch"], after[:31], after[found["cursor"]]) == (1, before[:31], "r2 crashes")
+    assert "r1 crashes" not in after
+    assert [f["title"] for f in branches.answer(Request("window", 0))["frames"]] == before
+
+
+def test_frames_that_are_no_longer_kept_are_run_again(monkeypatch, trace):
+    expected = [
+        titles(make(), n)
+        for make in (lambda: started("raft"), lambda: Exploration.open(trace))
+        for n in (0, 1)
+    ]
+    monkeypatch.setattr(timeline, "FRAMES_MAX", 700)
+    monkeypatch.setattr(runs.Run, "ahead", 100)
+    found = []
+    for run in (started("raft"), Exploration.open(trace)):
+        run._window(6)
+        found += [titles(run, 0), titles(run, 1)]
+    assert found == expected
+
+
+def test_a_trace_shows_its_faults_and_verdict_and_takes_a_fault(trace):
+    run = Exploration.open(trace, step=50)
+    assert run._frame(run._cursor).step == 50
+    run._run.reach(0, 10**6)
+    recording = run._run.timeline.recordings[0]
+    assert any(frame.mark == "crash" for frame in run._run.timeline.frames)
+    assert (recording.findings[-1].name, recording.findings[-1].verdict) == (
+        "linearizable",
+        "holds",
+    )
+    branch = run._branch(run._cursor, Action("pause", "r2", ms=1))
+    assert branch._frame(branch._cursor).title == "r2 is paused for 1 ms"
+    assert branch._frame(run._cursor).digest == run._frame(run._cursor).digest
+    assert not Exploration.loads(branch._export(branch._cursor, False)).notice
+    with pytest.raises(BadInput, match="come from its workload"):
+        run._branch(run._cursor, Action("send", "c1", text="get x"))
+
+
+def test_a_trace_whose_run_has_changed_is_shown_from_its_file(trace, tmp_path):
+    changed = tmp_path / "changed.trace"
+    changed.write_bytes(trace.read_bytes().replace(b'"seed":0', b'"seed":1', 1))
+    run = Exploration.open(changed)
+    assert "shown from its file" in run.notice
+    assert any("receives AppendEntries" in title for title in titles(run))
+    assert run._window(0)["sides"][0]["messages"]
+
+
+def test_a_stored_exploration_of_format_1_opens():
+    run = Exploration.open(DATA / "exploration.json")
+    assert [command for _, command, _ in run.results()] == ["put x 1", "get x"]
+
+
+def test_a_saved_test_passes_and_a_changed_run_is_reported(tmp_path):
+    run = started("raft")
+    run.act("send", "c1", text="put x \"'''</script>\"")
+    run.wait(1)
+    (tmp_path / "test_run.py").write_text(run._export(run._last(), True))
+    runpy.run_path(tmp_path / "test_run.py")["test_the_run_violates_nothing"]()
+    assert run.html().count("</script>") == 2
+    run.save(path := tmp_path / "run.json")
+    assert concur_json("replay", str(path))["operations"]["raft"][0][2] == "ok None"
+    path.write_text(path.read_text().replace('"seed": 0', '"seed": 1'))
+    assert not concur_json("replay", str(path), status=1)["same"]
+
+
+def test_a_file_never_imports(tmp_path):
+    started("raft").save(path := tmp_path / "run.json")
+    saved = json.loads(path.read_text())
+    for field in ("protocol", "machine"):
+        side = saved["live"]["protocols"][0] | {field: "this:Class"}
+        path.write_text(json.dumps(saved | {"live": saved["live"] | {"protocols": [side]}}))
+        with pytest.raises(BadInput, match="expected --protocol|built-in machine"):
+            Exploration.open(path)
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        ("", "expected a protocol or a file"), ("raft --lesson cap", "or --lesson"),
+        ("--lesson cap --replicas 3", "not to a lesson"), ("raft --at 3", "applies to a file"),
+        ("raft zab abd", "two side by side"), ("mine.py", "mine.py:Class"),
+        ("missing.trace", "No such file"), ("missing.trace --seed 1", "its own setting"),
+        ("raft --html a.html --port 1", "not to --html"), ("nopaxos --network wan-3", "sequencer"),
+    ],
+)  # fmt: skip
+def test_options_that_do_not_fit_are_refused(words, error):
+    assert error in refused("explore", *words.split())

@@ -1,0 +1,150 @@
+"""The page, in a real browser."""
+
+import pytest
+
+from concur.explorer import Exploration, lesson
+from concur.protocols import all_protocols
+from tests.cli.helpers import concur
+from tests.explorer.browser import CHROMIUM, FLAGS, serving
+from tests.scale import LONG
+
+playwright = pytest.importorskip("playwright.sync_api")
+expect = playwright.expect
+pytestmark = [
+    pytest.mark.skipif(CHROMIUM is None, reason="there is no chromium here"),
+    pytest.mark.xdist_group("explorer"),
+]
+GENEROUS_MS = 60_000
+
+
+@pytest.fixture(scope="module")
+def tab():
+    expect.set_options(timeout=GENEROUS_MS)
+    with playwright.sync_playwright() as driver:
+        browser = driver.chromium.launch(executable_path=CHROMIUM, args=FLAGS)
+        yield browser.new_page(viewport={"width": 1366, "height": 768})
+        browser.close()
+
+
+@pytest.fixture
+def page(tab):
+    """Yield the tab, and fail if the page logs or shows an error."""
+    errors = []
+
+    def note(error):
+        errors.append(str(error))
+
+    for event in ("console", "pageerror"):
+        tab.on(event, note)
+    yield tab
+    for event in ("console", "pageerror"):
+        tab.remove_listener(event, note)
+    assert (errors, tab.is_visible("#error")) == ([], False)
+
+
+def load(page, url):
+    page.goto(url)
+    page.wait_for_selector("body[data-frame]")
+
+
+def press(page, button):
+    """Press a button that moves to another frame, and wait for that."""
+    before = page.get_attribute("body", "data-frame")
+    page.click(button)
+    page.wait_for_selector(f'body:not([data-frame="{before}"])')
+
+
+def skip_until(page, selector, text):
+    for _ in range(60):
+        if text in page.inner_text(selector):
+            return
+        press(page, "#skip")
+    raise AssertionError(page.inner_text("main"))
+
+
+def test_elect_write_crash_rewind_branch_save_and_reopen(page, tmp_path):
+    with serving(Exploration("raft", replicas=3)) as server:
+        load(page, server.url)
+        skip_until(page, "#now", "r1 receives Vote")
+        press(page, "#send")
+        skip_until(page, ".operations", "✓ ok")
+        written = page.get_attribute("body", "data-frame")
+        page.click(".node.leader")
+        press(page, "#crash")
+        skip_until(page, "#now", "becomes the leader")
+        assert page.inner_text("tr[data-node=r1] th").startswith("r1 down")
+        assert "r1" not in page.text_content(".node.leader")
+
+        page.fill("#slider", written)
+        expect(page.locator("tr[data-node=r1] th")).to_contain_text("leader")
+        page.select_option("#node", "r2")
+        press(page, "#wipe")
+        expect(page.locator("#branch option")).to_have_count(2)
+        page.keyboard.press("Escape")
+        shown = page.inner_text("main"), page.inner_text("#position")
+        with page.expect_download() as download:
+            page.click("#save-file")
+        download.value.save_as(tmp_path / "run.json")
+        page.select_option("#branch", "0")
+        expect(page.locator("tr[data-node=r1] th")).to_contain_text("down")
+    with serving(Exploration.open(tmp_path / "run.json")) as server:
+        load(page, server.url)
+        assert (page.inner_text("main"), page.inner_text("#position")) == shown
+        assert "r2 crashes and loses its disk" in page.inner_text("#now")
+
+
+SHORT = ("epaxos", "honu", "mu", "two-phase-commit", "virtual-log")
+
+
+@pytest.mark.parametrize("name", [k.name for k in all_protocols() if LONG or k.name in SHORT])
+def test_every_protocol_opens_and_runs_a_command(page, name):
+    with serving(Exploration(name)) as server:
+        load(page, server.url)
+        press(page, "#send")
+        page.evaluate("""async () => {
+            for (let left = 500; left && !document.querySelector(".operations .good"); left--) await page.skip();
+        }""")
+        assert "✓ ok" in page.inner_text(".operations")
+
+
+def test_a_message_is_held_and_a_timer_fired_by_keyboard(page):
+    with serving(Exploration("raft", replicas=3)) as server:
+        load(page, server.url)
+        skip_until(page, "#now", "becomes the leader")
+        page.press(".flights button >> nth=-1", "Enter")
+        page.press("#inspector button:text('Hold')", "Enter")
+        expect(page.locator(".flights")).to_contain_text("held")
+        page.press(".node.leader", "Enter")
+        page.press("#inspector button:text('Fire') >> nth=0", "Enter")
+        expect(page.locator("#now")).to_contain_text("is fired early")
+
+
+def test_a_counterexample_opens_where_its_property_turns_red(page, tmp_path):
+    mutant, saved, html = (
+        "tests.mutants.raft:R3Term",
+        str(tmp_path / "why.json"),
+        tmp_path / "a.html",
+    )
+    done = concur("verify", mutant, "--max-states", "700", "--budget-s", "1000", "--save", saved)
+    assert f"concur explore {saved} --protocol {mutant}" in done.stderr
+    assert concur("explore", saved, "--protocol", mutant, "--html", str(html)).exit_code == 0
+    load(page, html.as_uri())
+    red = page.locator("[data-verdict=violated]")
+    expect(red).to_contain_text("terms never decrease along the log")
+    page.keyboard.press("ArrowLeft")
+    expect(red).to_have_count(0)
+
+
+def test_a_lesson_plays_without_a_server_and_text_stays_text(page, tmp_path):
+    run = lesson("timestamps")
+    run.act("send", "c1", text='put x "<img/src=x>"', side=1)
+    run.explain("</script><b>done</b>", "<i>title</i>")
+    (tmp_path / "a.html").write_text(run.html())
+    load(page, (tmp_path / "a.html").as_uri())
+    page.select_option("#speed", "150")
+    for number in range(2, 6):
+        page.click("#note-next")
+        expect(page.locator("#note-count")).to_have_text(f"{number} of 5")
+    assert page.inner_text("#note") == "</script><b>done</b>"
+    assert "<img/src=x>" in page.inner_text("header")
+    assert page.locator("img, i").count() == 0
