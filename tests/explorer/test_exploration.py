@@ -17,6 +17,7 @@ from tests.cli.helpers import concur, concur_json, refused
 from tests.scale import scaled
 
 DATA = Path(__file__).parents[1] / "compat" / "data"
+KINDS = "send", "send", "crash", "restart", "pause", "cut", "heal", "drop", "hold", "release"
 
 
 def started(*protocols, **options):
@@ -87,9 +88,7 @@ def test_an_impossible_action_is_refused_and_changes_nothing(action, error):
 def test_random_actions_violate_nothing_and_reopen_as_the_same_run(protocols, seed, tmp_path):
     run, rng = Exploration(*protocols, replicas=3, network="wan-3", seed=seed), Random(seed)
     for number in range(60):
-        kind = rng.choice(
-            ["send", "send", "crash", "restart", "pause", "cut", "heal", "drop", "hold", "release"]
-        )
+        kind = rng.choice(KINDS)
         side = rng.randrange(len(protocols))
         details = {"text": rng.choice(["get x", f"put x {number}"]), "ms": 200}
         if kind in ("drop", "hold", "release") and run.in_flight(side):
@@ -191,7 +190,7 @@ def test_a_file_never_imports(tmp_path):
     for field in ("protocol", "machine"):
         side = saved["live"]["protocols"][0] | {field: "this:Class"}
         path.write_text(json.dumps(saved | {"live": saved["live"] | {"protocols": [side]}}))
-        with pytest.raises(BadInput, match="expected --protocol|built-in machine"):
+        with pytest.raises(BadInput, match=r"expected --protocol|built-in machine"):
             Exploration.open(path)
 
 

@@ -29,6 +29,7 @@ def outcomes(run, side):
 def test_flp_stays_undecided_through_four_ballots_and_then_decides():
     run = run_of("flp")
     held, free = cells_at(run, 4), cells_at(run, 5)
+    assert [cells_at(run, note)["r3"][0][1] for note in (1, 2)] == ["(1, r2)", "(2, r1)"]
     assert not any(label == "chosen" for cells in held.values() for label, _, _ in cells)
     assert max(int(c[0].split()[1]) for cs in held.values() for c in cs if "vote" in c[0]) >= 3
     assert {free[node][-1][0] for node in ("r1", "r2", "r3")} == {"chosen"}

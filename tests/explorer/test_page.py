@@ -102,7 +102,8 @@ def test_every_protocol_opens_and_runs_a_command(page, name):
         load(page, server.url)
         press(page, "#send")
         page.evaluate("""async () => {
-            for (let left = 500; left && !document.querySelector(".operations .good"); left--) await page.skip();
+            const isDone = () => document.querySelector(".operations .good");
+            for (let left = 500; left && !isDone(); left--) await page.skip();
         }""")
         assert "✓ ok" in page.inner_text(".operations")
 

@@ -36,7 +36,7 @@ def flp() -> Exploration:
 
     for number, text in enumerate((
         "r2 has promises from a majority, and asks for votes. The scheduler holds those requests.",
-        "Meanwhile r3 has begun a higher ballot, and the acceptors have promised it. The scheduler "
+        "Meanwhile r1 has begun a higher ballot, and the acceptors have promised it. The scheduler "
         "holds its requests too, and releases those of r2, which are now refused.",
         "A proposer tries a still higher ballot. The scheduler lets its first phase through, "
         "holds its second, and releases the requests that this has made useless.",

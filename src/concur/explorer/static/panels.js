@@ -4,7 +4,8 @@ const LISTED_MAX = 100, OPERATIONS_MAX = 8, CELL_WIDTH = 62;
 
 function replicas(moment, side, page, width) {
   const room = Math.max(2, Math.floor((width - 145) / CELL_WIDTH));
-  const rows = side.nodes.filter((node) => !node.is_client).map((node) => {
+  const byRole = Map.groupBy(side.nodes.filter((node) => !node.is_client), (node) => node.role);
+  const rows = [...byRole.values()].flat().map((node) => {
     const view = side.views[node.id];
     const [next] = view.timers.toSorted((a, b) => a[1] - b[1]);
     const facts = [
