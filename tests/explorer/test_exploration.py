@@ -8,11 +8,15 @@ from random import Random
 
 import pytest
 
+from concur.effects import Definite, Ok
 from concur.errors import BadInput
-from concur.explorer import Exploration, runs, timeline
+from concur.explorer import Exploration, exploration, runs, timeline
 from concur.explorer.observer import Action
 from concur.explorer.server import Branches, Request
+from concur.messages import encode
 from concur.protocols import all_protocols
+from concur.protocols.raft import Raft
+from concur.simulate.networks import Network
 from tests.cli.helpers import concur, concur_json, refused
 from tests.scale import scaled
 
@@ -71,7 +75,7 @@ def test_a_held_message_arrives_only_when_released_and_a_dropped_one_never():
         (("send", "r1"), "expected a client"), (("send", "c1"), "expected one of get KEY"),
         (("fire", "r1"), "not set at r1"), (("pause", "r1"), "positive duration"),
         (("pause", "c1"), "no simulated CPU"), (("heal",), "no such link"),
-        (("cut", "r1", "r1"), "two different hosts"), (("drop",), "already arrived"),
+        (("cut", "r1", "r1"), "two different hosts"), (("drop",), "is lost by now"),
         (("explode",), "Invalid enum value"),
     ],
 )  # fmt: skip
@@ -100,6 +104,60 @@ def test_random_actions_violate_nothing_and_reopen_as_the_same_run(protocols, se
     again = Exploration.open(tmp_path / "run.json")
     assert len(run._run.actions) > 20
     assert (again.notice, again.results(), run.violations()) == ("", run.results(), {})
+
+
+class Suspicious(Raft):
+    def audit(self, nodes, memory, /):
+        if nodes["r1"].committed >= 3:
+            yield "three entries"
+
+
+def test_a_violation_that_does_not_halt_the_run_is_shown_when_it_occurs(tmp_path):
+    run = started(Suspicious)
+    run.act("send", "c1", text="put x 1")
+    run.wait(1)
+    assert run._frame(run._run.locate_violation()).time_ns < 1.01e9
+    run.save(tmp_path / "run.json")
+    assert not Exploration.open(tmp_path / "run.json", protocols=[Suspicious]).notice
+
+
+def test_a_write_that_was_read_cannot_fail():
+    run = started("raft")
+    run.act("cut-one-way", "r1,r2,r3", "c1")
+    world = run._run.observers[0].world
+    run.act("send", "c1", text="put x 1")
+    run.act("send", "c2", text="put x 2")
+    world.completions("c2", 2, Definite("refused"), world.now)
+    world.completions, complete = lambda *_: None, world.completions
+    run.act("send", "c2", text="get x")
+    complete("c2", 3, Ok(encode(1)), world.now)
+    assert not run.violations()
+    complete("c1", 1, Definite("refused"), world.now)
+    run.act("heal")
+    assert list(run.violations()) == ["linearizable"]
+
+
+def test_a_duplicate_is_a_message_of_its_own():
+    twice = Network(name="twice", regions=("a",), one_way_ns=((10**6,),), duplicate=0.99)
+    run = started("unreplicated", network=twice)
+    run.act("send", "c1", text="get x")
+    for flight in run.in_flight():
+        run.act("drop", message=flight.number)
+    run.wait(0.5)
+    assert run.results() == [("c1", "get x", "")]
+
+
+def test_a_long_script_keeps_its_operations_and_its_end(monkeypatch):
+    monkeypatch.setattr(timeline, "FRAMES_MAX", 700)
+    monkeypatch.setattr(exploration, "PAGE_WINDOWS_MAX", 1)
+    run = started("raft")
+    run.act("send", "c1", text="put x 1")
+    run.wait(30)
+    run.act("crash", "r3")
+    run.html()
+    run.act("restart", "r3")
+    assert [action.at_ns / 1e9 for action in run._run.actions] == [1, 31, 31]
+    assert run.results() == [("c1", "put x 1", "ok None")]
 
 
 def test_showing_a_run_does_not_change_what_follows(tmp_path):
@@ -180,7 +238,7 @@ def test_a_saved_test_passes_and_a_changed_run_is_reported(tmp_path):
     assert run.html().count("</script>") == 2
     run.save(path := tmp_path / "run.json")
     assert concur_json("replay", str(path))["operations"]["raft"][0][2] == "ok None"
-    path.write_text(path.read_text().replace('"seed": 0', '"seed": 1'))
+    path.write_text(path.read_text().replace("put x", "put y"))
     assert not concur_json("replay", str(path), status=1)["same"]
 
 

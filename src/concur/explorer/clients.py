@@ -23,6 +23,7 @@ class Clients:
     def __init__(self, world: World) -> None:
         self._world, self._machine = world, world.machine
         self.observer = Observer(world, self._send)
+        self.observer.recording.keeps_operations = True
         self._model = world.protocol.tags.consistency
         self._is_checked = self._model != "eventual"  # a finite history cannot violate it
         self.observer.recording.expect([self._model] * self._is_checked)
@@ -37,7 +38,7 @@ class Clients:
         machine = KeyValue() if is_transactional else self._machine
         try:
             ((command,),) = parse_scripts(text, machine)
-        except (BadInput, ValueError):
+        except (BadInput, ValueError, OverflowError):
             command = None
         if command is None or (is_transactional and type(command) not in (Put, Get)):
             syntax = "get KEY, put KEY VALUE" if is_transactional else syntax_of(machine)
@@ -83,7 +84,7 @@ class Clients:
         self._history.complete(number, kind, value, self._world.now, error)
         if kind != "info":
             self._idle[client].append(process)
-        if self._is_checked and isinstance(outcome, Ok):
+        if self._is_checked and kind != "info":
             self._check(client)
 
     def _check(self, client: str) -> None:

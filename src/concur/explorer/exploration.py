@@ -9,6 +9,7 @@ import msgspec
 
 from concur._internal.inputs import OUTPUT_BYTES_MAX, decode_text, read_bytes
 from concur._internal.output import write_whole
+from concur._internal.text import plain
 from concur.base import REPLICAS_MAX, Protocol, import_name
 from concur.errors import BadInput, between, whole
 from concur.explorer import files, page
@@ -105,13 +106,15 @@ class Exploration:
         self._run, self._cursor, self.notice = run, cursor, notice
         self._title = ""
         self._notes: list[tuple[int, str]] = []
-        self._end = self._end_ns = 0  # where the script has got to; a page looks further ahead
+        # The frames, time and actions of the script so far. A page looks ahead, or goes back.
+        self._end = self._end_ns = self._end_actions = 0
         if isinstance(run, LiveRun):
             self._stop_at(cursor)
         return self
 
     def _stop_at(self, index: int) -> None:
         self._end, self._end_ns = index + 1, self._frame(index).time_ns
+        self._end_actions = self._actions_until(index)
 
     # --- opening ----------------------------------------------------------------------------------
 
@@ -190,7 +193,9 @@ class Exploration:
         run.reach(saved.frame, saved.frame + 1)
         self = cls.__new__(cls)._begin(run, min(saved.frame, run.timeline.count - 1))
         if self._cursor != saved.frame or self._frame(self._cursor).digest != saved.digest:
-            self.notice = f"The run differs from the one that concur {saved.concur} saved."
+            self.notice = (
+                f"The run differs from the one that concur {plain(saved.concur)[:20]} saved."
+            )
         return self
 
     def _checked(self, use: Callable[[Run], Any]) -> Any:
@@ -219,18 +224,15 @@ class Exploration:
         run = self._run
         if not isinstance(run, LiveRun):
             raise BadInput("only a run that began from protocols can be scripted")
-        if run.now_ns > self._end_ns:
-            self._frame(self._end - 1)
-            run = self._run = self._run.with_actions(
-                run.actions[: self._actions_until(self._end - 1)]
-            )
-            assert isinstance(run, LiveRun)
+        if (run.now_ns, len(run.actions)) != (self._end_ns, self._end_actions):
+            run = self._run = run.with_actions(run.actions[: self._end_actions])
             self._advance(run, self._end_ns)
         return run
 
     def _advance(self, run: LiveRun, time_ns: int) -> None:
         run.wait_until(time_ns)
         self._end, self._end_ns, run.timeline.done = run.timeline.count, run.now_ns, False
+        self._end_actions = len(run.applied)
 
     def _actions_until(self, index: int) -> int:
         """Return how many actions have been tried up to the frame `index`."""
@@ -301,6 +303,7 @@ class Exploration:
         self._advance(run, run.now_ns)
         if isinstance(problem := run.applied[-1], str):
             run.actions, run.applied = run.actions[:-1], run.applied[:-1]
+            self._end_actions -= 1
             raise BadInput(problem)
 
     def explain(self, text: str, title: str = "") -> None:
@@ -317,28 +320,34 @@ class Exploration:
         return self._live().observers[side].recording.in_flight()
 
     def _last(self) -> int:
-        """Return the index of the last frame of the script, or the last known of a file's run."""
-        return (self._end or self._run.timeline.count) - 1
+        """Run to the end of the script, or of a trace, and return the index of that frame."""
+        end = self._end or 1 << 60
+        self._checked(lambda run: run.reach(end - 1, end))
+        return min(end, self._run.timeline.count) - 1
 
     def results(self, side: int = 0) -> list[tuple[str, str, str]]:
         """Return (client, command, outcome) for each operation so far; "" if it has not ended."""
-        recording, last = self._run.timeline.recordings[side], self._last()
+        last, recording = self._last(), self._run.timeline.recordings[side]
         renderer = Abridged(recording.machine)
         return [
             (op.client, renderer.body(op.body), renderer.outcome(op.outcome) if ended else "")
             for op in recording.operations
-            if op.began.index <= last
+            if 0 <= op.began.index <= last
             for ended in [op.ended is not None and op.ended.index <= last]
         ]
 
     def violations(self, side: int | None = None) -> dict[str, str]:
-        """Return the reason for each property that is violated so far, by default on any side."""
+        """Return the reason for each property that is violated so far, by default on any side.
+
+        A trace is first run to its end.
+        """
+        last = self._last()
         return {
             each.name: each.reason
             for at, recording in enumerate(self._run.timeline.recordings)
             for each in recording.findings
             if side in (None, at) and each.verdict == "violated"
-            if each.frame is not None and each.frame.index <= self._last()
+            if each.frame is not None and 0 <= each.frame.index <= last
         }
 
     # --- output -----------------------------------------------------------------------------------
@@ -417,7 +426,8 @@ class Exploration:
         if not as_test:
             return text
         run = self._run
-        self._stop_at(index)
+        if isinstance(run, LiveRun):
+            self._stop_at(index)
         chosen = (
             run.setup.protocols if isinstance(run, LiveRun) else [getattr(run, "protocol", None)]
         )

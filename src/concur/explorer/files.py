@@ -30,7 +30,7 @@ from concur.simulate.trace import Header, parameters_of, protocol_of
 FORMAT, VERSION = "concur exploration", 1
 HEAD_BYTES = 200
 """The format's name must appear within this many bytes."""
-SIDES_MAX, ACTIONS_MAX, FRAME_MAX = 2, 100_000, 10**8
+SIDES_MAX, ACTIONS_MAX, FRAME_MAX = 2, 100_000, 10**7
 
 
 class Side(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

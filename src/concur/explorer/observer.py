@@ -66,10 +66,11 @@ class Observer:
             if send is None or slot.role.name != OPERATOR.name
         ]
         self.recording = Recording(title_of(world.protocol), places, world.machine, world.config)
-        self.recording.expect([each.name for each in world.protocol.properties()], world.protocol)
+        names = [each.name for each in world.protocol.properties()]
+        self.recording.expect(names, world.protocol if world.check_every else None)
         self._blocked: Counter[tuple[str, str]] = Counter()
         self._cut: dict[tuple[str, str], None] = {}  # by the user
-        self._dropped = 0
+        self._dropped = self._duplicated = 0
         self._waiting: dict[object, list[tuple[Flight | None, Envelope]]] = {}
         self._arrive = {id: slot.arrive for id, slot in world.places.items()}
         world.on_transmit = self._on_transmit
@@ -105,6 +106,11 @@ class Observer:
             if self._dropped > before:
                 is_cut = self._blocked[self._hosts(flight)] > 0
                 self.recording.end(flight, "the link is cut" if is_cut else "lost in the network")
+        before, self._duplicated = self._duplicated, self.world.count["duplicated"]
+        if flight is not None and self._duplicated > before:
+            self.note(slot.id, f"the network duplicates {type(effect.message).__name__} to {to}")
+            if copy := self.recording.send(flight.source, to, effect.message):
+                copy.stage = "sent"
 
     def _on_arrival(self, envelope: Envelope) -> None:
         slot, message, _, source, path = envelope
@@ -270,10 +276,14 @@ class Observer:
         kind, number = action.kind, action.message
         flight = next((one for one in self.recording.in_flight() if one.number == number), None)
         if flight is None or flight.stage == "arrived":
-            raise BadInput(f"{kind} message {number}: it has already arrived, or is lost")
+            raise BadInput(
+                f"{kind} message {number}: it arrives or is lost by now; go back a little"
+            )
         ends = self._hosts(flight)
         if ends[0] == ends[1]:
             raise BadInput(f"{kind} message {number}: messages within a host are never delayed")
+        if kind == "drop" and flight.stage == "unsent" and self._is_stream(flight):
+            raise BadInput(f"drop message {number}: it waits for a disk; step on until it has left")
         is_held = flight.held is not None and flight.released is None
         if (kind == "release" and not is_held) or (kind == "hold" and flight.held):
             raise BadInput(

@@ -11,9 +11,11 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from concur.base import Protocol
 from concur.diagrams.recorded import read_steps
+from concur.diagrams.recorder import intercept
 from concur.effects import Effect
 from concur.errors import BadInput
 from concur.explorer.clients import Clients
@@ -148,7 +150,7 @@ class LiveRun(Run):
     def _restart(self) -> None:
         setup, self.now_ns, self.applied = self.setup, 0, []
         regions = setup.network.client_regions or setup.network.regions
-        self.observers, self._monitors = list[Observer](), list[Monitor]()
+        self.observers = list[Observer]()
         for protocol, name in zip(setup.protocols, setup.machines, strict=True):
             protocol.require_served(name)
             world = World(
@@ -157,7 +159,7 @@ class LiveRun(Run):
             )  # fmt: skip
             observer = world.recorder = Clients(world).observer  # type: ignore[assignment]
             self.observers.append(observer)
-            self._monitors.append(Monitor(world))
+            follow(observer, Monitor(world))
             world.start()
         self.timeline = Timeline([observer.recording for observer in self.observers])
         self._run_to(0)
@@ -174,10 +176,10 @@ class LiveRun(Run):
 
     def _run_to(self, time_ns: int) -> None:
         self.now_ns = max(self.now_ns, time_ns)
-        for observer, monitor in zip(self.observers, self._monitors, strict=True):
+        for observer in self.observers:
             if not observer.world.violations:
                 observer.world.run(self.now_ns)
-            report(observer, [*monitor.violations.values(), *observer.world.violations])
+            report(observer, observer.world.violations)
         self.timeline.collect()
 
     def _extend(self, enough: Enough) -> None:
@@ -196,6 +198,11 @@ def report(observer: Observer, violations: Sequence[Violation]) -> None:
         time_ns = max(each.time_ns, observer.recording.last.time_ns)
         node = each.node if each.node in observer.recording.places else ""
         observer.recording.find_out(time_ns, node, each.property, each.reason)
+
+
+def follow(observer: Observer, monitor: Monitor) -> None:
+    """Report the violations of `monitor` as they occur, since they do not halt the world."""
+    intercept(monitor, "_report", lambda *_: report(observer, list(monitor.violations.values())))
 
 
 class TraceChanged(Exception):
@@ -242,6 +249,10 @@ class TracedRun(Run):
             [v for v in simulation.violations_ if v.property != LIVENESS or not self.actions],
         )
         recording, now_ns = observer.recording, observer.world.now
+        if verdict.valid is False and verdict.consistency == "eventual" and self.actions:
+            verdict = replace(
+                verdict, valid="unknown", reason="a fault by hand may still be in force"
+            )
         if verdict.valid is False:
             recording.find_out(now_ns, "", verdict.consistency, verdict.reason)
         else:
@@ -275,8 +286,8 @@ class _TraceRecorder(trace.Recorder):
         self.observer = self._run.watch(simulation.world_)
 
     def step(self, world: World, place: Any, event: Any, effects: list[Effect]) -> None:
-        if monitor := self._simulation._monitor:
-            report(self.observer, list(monitor.violations.values()))
+        if world.steps == 1 and (monitor := self._simulation._monitor):
+            follow(self.observer, monitor)
         if not world.steps % 64:  # before the step, when the messages of the last have left
             self._run.timeline.collect()
             if self._enough():

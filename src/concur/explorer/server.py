@@ -9,7 +9,7 @@ import secrets
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Annotated, Any, Literal
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import parse_qs
 
 import msgspec
 
@@ -102,8 +102,8 @@ class _Handler(BaseHTTPRequestHandler):
     timeout = 30
 
     def do_GET(self) -> None:
-        url = urlsplit(self.path)
-        if self._admits(url.path == "/", parse_qs(url.query).get("token", [""])[0]):
+        path, _, query = self.path.partition("?")
+        if self._admits(path == "/", parse_qs(query).get("token", [""])[0]):
             with self.server.lock:
                 text = page.html(self.server.branches.describe() | {"token": self.server.token})
             self._reply(200, text.encode(), "text/html; charset=utf-8")

@@ -125,6 +125,7 @@ class Recording:
         self.frames: list[Frame] = []
         self.flights: list[Flight] = []
         self.operations: list[Operation] = []
+        self.keeps_operations = False  # even those whose frames are no longer kept
         self.findings: list[Finding] = []
         self.invariants: frozenset[str] = frozenset()
         """The properties that are invariants of single nodes."""
@@ -276,8 +277,7 @@ class Timeline:
             recording.frames = []
         for frame in sorted(new, key=attrgetter("time_ns")):
             self._scenes[frame.side] = frame.scene
-            summary = f"{frame.time_ns} {frame.node} {frame.mark} {frame.scene.sent}"
-            frame.digest = self._digest = crc32(summary.encode(), self._digest)
+            frame.digest = self._digest = crc32(_summary(frame).encode(), self._digest)
             frame.index, frame.scenes = self.count, tuple(self._scenes)
             self.frames.append(frame)
             self.count += 1
@@ -285,14 +285,22 @@ class Timeline:
             self._trimmed = first = self.first
             for each in self.recordings:
                 each.flights = [f for f in each.flights if not f.ended or f.ended.index >= first]
-                each.operations = [
-                    op for op in each.operations if not op.ended or op.ended.index >= first
-                ]
+                if not each.keeps_operations:
+                    ops = each.operations
+                    each.operations = [op for op in ops if not op.ended or op.ended.index >= first]
 
 
 def node_of(address: str) -> str:
     """Return the id of the root node in an address."""
     return address.partition("/")[0]
+
+
+def _summary(frame: Frame) -> str:
+    """Return what a saved file's digest covers of `frame`. This is part of that format."""
+    commands = [each.body.hex() for each in (frame.event,) if type(each) is effects.Invoke]
+    outcomes = [each.outcome for each in frame.effects if type(each) is effects.Complete]
+    results = [each.result.hex() if type(each) is effects.Ok else "-" for each in outcomes]
+    return f"{frame.time_ns} {frame.node} {frame.mark} {frame.scene.sent} {commands} {results}"
 
 
 def _status(node: Node[Any]) -> str:

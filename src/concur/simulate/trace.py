@@ -220,6 +220,8 @@ def protocol_of(where: str, parameters: dict[str, Any], given: Protocol | str | 
     values: dict[str, Any] = {}
     for name, value in parameters.items():
         if isinstance(value, dict) and value.keys() == {"protocol", "parameters"}:
+            if not isinstance(value["parameters"], dict):
+                raise BadInput(f"parameter {name!r}: expected the parameters of a protocol")
             known = getattr(given, name, None)
             same = isinstance(known, Protocol) and import_name(known) == value["protocol"]
             below = str(value["protocol"]), dict(value["parameters"])
