@@ -25,8 +25,11 @@ def _script(words: list[str], machine: Machine[Any, Any]) -> Iterator[Any]:
             raise BadInput(f"--commands: an empty command, expected {syntax_of(machine)}")
         arguments = [parse_value(word, "--commands") for word in command[1:]]
         try:
-            yield machine.decode(encode([command[0], *arguments]))
-        except BadInput:
+            decoded = machine.decode(encode([command[0], *arguments]))
+            if len(arguments) > len(getattr(decoded, "__struct_fields__", arguments)):
+                raise BadInput(typed)  # decoding ignores the extra words
+            yield decoded
+        except (BadInput, OverflowError):
             raise BadInput(
                 f"--commands: {typed!r} is not a command of {machine.name}, expected a number, or "
                 f"{syntax_of(machine)}"
