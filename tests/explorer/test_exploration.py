@@ -11,6 +11,7 @@ import pytest
 from concur.effects import Definite, Ok
 from concur.errors import BadInput
 from concur.explorer import Exploration, exploration, runs, timeline
+from concur.explorer.lessons.models import LastWriterWins
 from concur.explorer.observer import Action
 from concur.explorer.server import Branches, Request
 from concur.messages import encode
@@ -49,6 +50,9 @@ def test_every_protocol_runs_a_command_and_can_be_shown(kind):
     run.wait(5, lambda: run.results()[0][2])
     assert run.results()[0][2].startswith("ok")
     assert not run.violations()
+    for node in run._run.timeline.recordings[0].places:
+        with suppress(BadInput):  # its host is already down
+            run.act("crash", node)
     assert "put x 1" in run.html()
 
 
@@ -135,6 +139,22 @@ def test_a_write_that_was_read_cannot_fail():
     complete("c1", 1, Definite("refused"), world.now)
     run.act("heal")
     assert list(run.violations()) == ["linearizable"]
+
+
+def test_a_command_that_is_sent_at_the_time_of_a_result_follows_it():
+    run = Exploration(LastWriterWins(), replicas=3)
+    run.act("shift", "r1", ms=5000)
+    for client, text in (("c1", "put x old"), ("c2", "put x new"), ("c2", "get x")):
+        run = run._branch(run._run.timeline.count - 1, Action("send", client, text=text))
+        run._run.reach(0, 1000)
+    run.wait(1)
+    assert list(run.violations()) == ["linearizable"]
+
+
+@pytest.mark.parametrize("text", ["put x hello world", "get x y", "put x " + "9" * 30])
+def test_no_part_of_a_command_is_ignored(text):
+    with pytest.raises(BadInput, match="expected one of get KEY"):
+        Exploration("abd").act("send", "c1", text=text)
 
 
 def test_a_duplicate_is_a_message_of_its_own():
@@ -255,7 +275,7 @@ def test_a_file_never_imports(tmp_path):
 @pytest.mark.parametrize(
     ("words", "error"),
     [
-        ("", "expected a protocol or a file"), ("raft --lesson cap", "or --lesson"),
+        ("", "expected a protocol or a file"), ("raft --lesson cap", "one of them"),
         ("--lesson cap --replicas 3", "not to a lesson"), ("raft --at 3", "applies to a file"),
         ("raft zab abd", "two side by side"), ("mine.py", "mine.py:Class"),
         ("missing.trace", "No such file"), ("missing.trace --seed 1", "its own setting"),

@@ -62,6 +62,7 @@ def test_an_entry_on_a_majority_is_overwritten():
     run = run_of("figure-8")
     before, after = cells_at(run, 3), cells_at(run, 4)
     assert [before[node][3] for node in ("r1", "r2", "r3")] == [["4 term 1", "put x 1", False]] * 3
+    assert before["r5"][3] == ["4 term 2", "no-op", None]  # on the disk of a replica that is down
     assert before["r1"][4][0] == "5 term 3"
     assert [after[node][3] for node in ("r2", "r3", "r4")] == [["4 term 2", "no-op", True]] * 3
     assert (outcomes(run, 0)[-1], run.violations()) == ("", {})
@@ -72,6 +73,8 @@ def test_jit_paxos_takes_one_round_trip_then_more_and_the_2020_one_loses_a_write
     for recording in run._run.timeline.recordings:
         ms = [(op.ended.time_ns - op.began.time_ns) / 1e6 for op in recording.operations]
         assert ms[2] < 12 < 18 < max(ms[3:5])
+    for side in (0, 1):
+        assert [text for _, text, _ in cells_at(run, 2, side)["r1"][-2:]] == ["put y 2", "put y 1"]
     assert outcomes(run, 1)[-2:] == ["ok None"] * 2
     assert sum("put z" in text for _, text, _ in cells_at(run, -1, 1)["r1"]) == 1
     assert (run.violations(0), list(run.violations(1))) == ({}, ["agreement"])
@@ -84,6 +87,7 @@ def test_shrinking_quorums_fork_the_ledger():
         ["2", "put coin bob"],
         ["2", "put coin ann"],
     )
+    assert "decided put coin bob, but put coin ann was" in run.html()
     assert (len(whole["r1"]), outcomes(run, 1)[-1], run.violations(1)) == (2, "", {})
 
 

@@ -86,7 +86,8 @@ def test_elect_write_crash_rewind_branch_save_and_reopen(page, tmp_path):
             page.click("#save-file")
         download.value.save_as(tmp_path / "run.json")
         page.select_option("#branch", "0")
-        expect(page.locator("tr[data-node=r1] th")).to_contain_text("down")
+        expect(page.locator("tr[data-node=r2] th")).not_to_contain_text("down")
+        skip_until(page, "tr[data-node=r1] th", "down")
     with serving(Exploration.open(tmp_path / "run.json")) as server:
         load(page, server.url)
         assert (page.inner_text("main"), page.inner_text("#position")) == shown

@@ -89,7 +89,7 @@ def explore(
     from concur.explorer.server import Server
 
     if html is not None:
-        _reject({"--port": port, "--no-browser": no_browser or None}, "a server, not to --html")
+        _reject({"--port": port}, "a server, not to --html")
         check_target("page", html)
         if any(
             Path(each).exists() and html.exists() and html.samefile(each) for each in what or ()
@@ -148,7 +148,9 @@ def _exploration(
     from concur.simulate.networks import with_one_way
 
     for_files = {"--protocol": protocols, "--at": at}
-    if (lesson is None) == (not what):
+    if lesson is not None and what:
+        raise BadInput(f"{what[0]} and --lesson {lesson}: expected one of them")
+    if lesson is None and not what:
         raise BadInput("expected a protocol or a file, as in concur explore raft, or --lesson NAME")
     if lesson is not None:
         _reject(setup | for_files, "protocols or files, not to a lesson")
@@ -179,4 +181,6 @@ def _exploration(
         if setup["--machine"] is None:
             run.act("send", "c1", text="put x 1")
             run.wait(DEMO_S)
+        else:
+            err().print("concur: with --machine, the page shows the start and no command")
     return run

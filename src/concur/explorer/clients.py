@@ -7,7 +7,6 @@ from concur.errors import BadInput
 from concur.explorer.observer import Observer
 from concur.explorer.timeline import Finding
 from concur.histories import History
-from concur.histories.declared import check_declared
 from concur.machines import KeyValue
 from concur.machines.kv import Get, Put
 from concur.machines.transactions import Transactions, transaction
@@ -28,17 +27,22 @@ class Clients:
         self._is_checked = self._model != "eventual"  # a finite history cannot violate it
         self.observer.recording.expect([self._model] * self._is_checked)
         self._history = History(self._machine.name)
-        self._sent = 0
+        self._sent = self._time_ns = 0
         self._idle: dict[str, list[int]] = {}  # each client's processes in the history
         self._open: dict[tuple[str, int], tuple[Any, int, int]] = {}
         world.completions, world.on_client = self._on_complete, self._on_host
+
+    def _tick(self) -> int:
+        """Return a time for the history. Events at one time would count as concurrent."""
+        self._time_ns = max(self._world.now, self._time_ns + 1)
+        return self._time_ns
 
     def _parse(self, text: str) -> Any:
         is_transactional = isinstance(self._machine, Transactions)
         machine = KeyValue() if is_transactional else self._machine
         try:
             ((command,),) = parse_scripts(text, machine)
-        except (BadInput, ValueError, OverflowError):
+        except (BadInput, ValueError):
             command = None
         if command is None or (is_transactional and type(command) not in (Put, Get)):
             syntax = "get KEY, put KEY VALUE" if is_transactional else syntax_of(machine)
@@ -57,7 +61,7 @@ class Clients:
         idle = self._idle.setdefault(client, [])
         process = idle.pop() if idle else self._sent
         f, key, value = self._machine.event(command)
-        number = self._history.invoke(process, f, key, value, world.now)
+        number = self._history.invoke(process, f, key, value, self._tick())
         self._open[client, self._sent] = command, process, number
         self.observer.note(client, f"{client} is given the command {text}", "action")
         world.invoke(client, self._sent, self._machine.encode(command))
@@ -81,13 +85,15 @@ class Clients:
                 None,
                 outcome.error,
             )
-        self._history.complete(number, kind, value, self._world.now, error)
+        self._history.complete(number, kind, value, self._tick(), error)
         if kind != "info":
             self._idle[client].append(process)
         if self._is_checked and kind != "info":
             self._check(client)
 
     def _check(self, client: str) -> None:
+        from concur.histories.declared import check_declared  # slow to import
+
         recording, model = self.observer.recording, self._model
         if model == "linearizable" and isinstance(self._machine, Transactions):
             model = "strict-serializable"

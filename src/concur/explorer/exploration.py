@@ -15,7 +15,6 @@ from concur.errors import BadInput, between, whole
 from concur.explorer import files, page
 from concur.explorer.observer import Action, Kind
 from concur.explorer.runs import (
-    CounterexampleRun,
     FileRun,
     LiveRun,
     Run,
@@ -28,9 +27,6 @@ from concur.explorer.windows import WINDOW, Abridged, Json, window
 from concur.node import SECOND
 from concur.protocols import as_protocol
 from concur.simulate import networks, trace
-from concur.verify.counterexamples.counterexample import Counterexample
-from concur.verify.counterexamples.files import is_counterexample
-from concur.verify.counterexamples.replay import ReplayMismatch
 from concur.workloads import default_machine
 
 Given = Protocol | type[Protocol] | str
@@ -150,17 +146,8 @@ class Exploration:
             self = cls._loads(text, where, given)
         elif len(given) > 1:
             raise BadInput(f"{path} has one protocol, expected at most one --protocol")
-        elif is_counterexample(path):
-            try:
-                example = Counterexample.load(path, *given)
-                if not example.happens():
-                    raise ReplayMismatch(f"{example.property} is not violated")
-                run: Run = CounterexampleRun(example)
-            except ReplayMismatch as error:
-                raise BadInput(f"counterexample {path} no longer replays: {error}") from None
-            self = cls.__new__(cls)._begin(run, run.timeline.count - 1)
         else:
-            self = cls._open_trace(Path(path), *given)
+            self = cls._open_recorded(Path(path), *given)
         if step == "violation":
             self._cursor = self._checked(lambda run: run.locate_violation())
         elif step is not None:
@@ -169,7 +156,13 @@ class Exploration:
         return self
 
     @classmethod
-    def _open_trace(cls, path: Path, given: Protocol | None = None) -> Self:
+    def _open_recorded(cls, path: Path, given: Protocol | None = None) -> Self:
+        from concur.explorer.counterexamples import read_run  # the model checker is slow to import
+        from concur.verify.counterexamples.files import is_counterexample
+
+        if is_counterexample(path):
+            run = read_run(path, given)
+            return cls.__new__(cls)._begin(run, run.timeline.count - 1)
         header, self = trace.read_header(path), cls.__new__(cls)
         for _ in trace.lines(path):
             pass  # reject a damaged trace before anything runs

@@ -163,7 +163,8 @@ class Observer:
     def _on_crash(self, host: str, *, torn: bool = False, wiped: bool = False) -> None:
         views = self.recording.scene.views
         if any(views[slot.id].status != "down" for slot in self._shown_on(host)):
-            self.recording.crash(self.world.now, host, wiped)
+            slots = self.world.places
+            self.recording.crash(self.world.now, host, wiped, lambda id: dict(slots[id].stored))
 
     def _shown_on(self, host: str) -> list[NodeSlot]:
         return [s for s in self.world.hosts[host].places if s.id in self.recording.places]

@@ -1,4 +1,4 @@
-"""The runs that can be explored: live simulations, traces and counterexamples.
+"""The runs that can be explored: live simulations and traces.
 
 A run is a function of its inputs and its actions. To go back beyond the frames that are kept, or to
 act in the past, it is run again from the start.
@@ -8,7 +8,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from operator import attrgetter
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec.structs import replace
@@ -19,7 +19,7 @@ from concur.diagrams.recorder import intercept
 from concur.effects import Effect
 from concur.errors import BadInput
 from concur.explorer.clients import Clients
-from concur.explorer.observer import Action, Observer, title_of
+from concur.explorer.observer import Action, Observer
 from concur.explorer.timeline import Finding, Flight, Frame, Place, Recording, Timeline
 from concur.faults.schedule import Schedule
 from concur.machines import machine
@@ -30,11 +30,10 @@ from concur.simulate.costs import Costs
 from concur.simulate.liveness import PROPERTY as LIVENESS
 from concur.simulate.monitor import Monitor
 from concur.simulate.networks import Network
-from concur.simulate.simulation import Simulation
 from concur.simulate.world import World
-from concur.stepping.cluster import Cluster, NodeSlot
-from concur.verify.counterexamples.counterexample import Counterexample
-from concur.verify.counterexamples.manual_replay import ReplayCluster, step_through
+
+if TYPE_CHECKING:
+    from concur.simulate.simulation import Simulation
 
 AHEAD = 20_000
 """The frames that a run which cannot be resumed records beyond those that are asked for."""
@@ -281,7 +280,7 @@ class _TraceRecorder(trace.Recorder):
         self._run, self._enough = run, enough
         self._expected = None if run.path is None else trace.lines(run.path)
 
-    def begin(self, simulation: Simulation, *given: Any) -> None:
+    def begin(self, simulation: "Simulation", *given: Any) -> None:
         self._simulation = simulation
         self.observer = self._run.watch(simulation.world_)
 
@@ -296,7 +295,7 @@ class _TraceRecorder(trace.Recorder):
             super().step(world, place, event, effects)
         self.observer.step(world, place, event, effects)
 
-    def end(self, simulation: Simulation) -> None:
+    def end(self, simulation: "Simulation") -> None:
         if self._expected is not None and next(self._expected, None) is not None:
             raise TraceChanged(self.steps + 1)
 
@@ -345,72 +344,3 @@ class FileRun(Run):
             if enough():
                 return
         self.timeline.done = True
-
-
-class CounterexampleRun(Run):
-    """A counterexample of the model checker, replayed on real nodes."""
-
-    why_fixed = "a counterexample has an order of events but no times, so it cannot be continued"
-    is_timed = False
-
-    def __init__(self, example: Counterexample) -> None:
-        super().__init__()
-        self._example = example
-        self._restart()
-
-    def _restart(self) -> None:
-        example, scenario = self._example, self._example.scenario
-        shape = ReplayCluster(scenario)
-        places = [
-            Place(id, slot.role.name, slot.host, "", slot.role.place == "client")
-            for id, slot in shape.slots.items()
-        ]
-        recording = Recording(title_of(shape.protocol), places, scenario.replicated, shape.config)
-        recording.expect(
-            [*(each.name for each in scenario.properties), example.property], shape.protocol
-        )
-        number = 0
-
-        def on_step(
-            cluster: Cluster, slot: NodeSlot, event: Any, out: list[Effect], _: Any
-        ) -> None:
-            assert slot.node is not None
-            recording.step(0, max(number, 1), slot.node, event, out)
-            for flight in recording.in_flight():
-                flight.stage = "arrived"
-
-        def on_event(cluster: ReplayCluster, state: object) -> None:
-            nonlocal number
-            _note_faults(recording, cluster)
-            number += 1
-
-        step_through(example, watchers=(on_step,), on_state=on_event)
-        recording.find_out(0, recording.last.node, example.property, example.reason)
-        self.timeline = Timeline([recording])
-        self.timeline.collect()
-        self.timeline.done = True
-
-
-def _note_faults(recording: Recording, cluster: ReplayCluster) -> None:
-    """Record the crashes, losses and duplicates of the cluster's last event."""
-    for flight in recording.in_flight():
-        flight.stage = "sent"  # a crash alone does not end it
-    for slot in cluster.slots.values():
-        if slot.node is None and recording.scene.views[slot.id].status != "down":
-            recording.crash(0, slot.host, cluster.command.startswith("wipe"))
-    if cluster.command.startswith(("drop", "duplicate")):
-        recording.add(0, "", cluster.command, "fault")
-    copies = [(id(each.message), each.source, each.to) for each in cluster.in_flight]
-    for flight in recording.in_flight():
-        flight.stage = "arrived"
-        route = id(flight.message), flight.source, flight.to
-        hosts = {recording.places[end.partition("/")[0]].host for end in route[1:]}
-        if route in copies:
-            copies.remove(route)
-        elif len(hosts) > 1:
-            recording.end(flight, "lost")
-    for each in cluster.in_flight:
-        if (route := (id(each.message), each.source, each.to)) in copies:
-            copies.remove(route)
-            if copy := recording.send(each.source, each.to, each.message):
-                copy.stage = "arrived"

@@ -140,7 +140,7 @@ class _Handler(BaseHTTPRequestHandler):
         return False
 
     def _refuse(self, status: int, why: str) -> None:
-        self._reply(status, msgspec.json.encode({"error": why}))
+        self._reply(status, why.encode(errors="replace"), "text/plain; charset=utf-8")
 
     def _reply(self, status: int, body: bytes, kind: str = "application/json") -> None:
         self.send_response(status)

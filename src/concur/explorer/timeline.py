@@ -7,7 +7,7 @@ them by time, and keeps the latest `FRAMES_MAX` frames.
 """
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 from typing import Any
 from zlib import crc32
@@ -193,11 +193,18 @@ class Recording:
         if operation := self._open.pop((client, op), None):
             operation.ended, operation.outcome = self.last, outcome
 
-    def crash(self, time_ns: int, host: str, wiped: bool) -> None:
-        """Record the crash of `host`, which loses what it has not sent or not handled."""
+    def crash(self, time_ns: int, host: str, wiped: bool, disk_of: Callable[[str], Any]) -> None:
+        """Record the crash of `host`, which loses what it has not sent or not handled.
+
+        `disk_of` returns a node's durable fields, which are shown while it is down.
+        """
         ids = [place.id for place in self.places.values() if place.host == host]
         for id in ids:
-            self.change(id, status="down", state=None, before=None, timers={}, decided=())
+            state = None
+            if (twin := self.twins.get(id)) and (durable := disk_of(id)):
+                node = type(twin)(id, twin.params, twin.config, twin.machine, durable=durable)
+                state = node.snapshot()
+            self.change(id, status="down", state=state, before=None, timers={}, decided=())
         title = f"{host} crashes" + " and loses its disk" * wiped
         self.add(time_ns, ids[0] if ids else "", title, "crash")
         for flight in self.in_flight():

@@ -4,6 +4,8 @@ A window is complete in itself. It begins `TRAIL` frames early, for the space-ti
 first frame has the whole view of every node, and each later one only what has changed.
 """
 
+import re
+from ast import literal_eval
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any
@@ -26,6 +28,9 @@ LOOKAHEAD = 200
 """The frames that are recorded beyond a window, so that its messages have mostly ended."""
 TEXT_MAX, ITEMS_MAX, CELLS_MAX, OPERATIONS_MAX = 600, 8, 8, 8
 _LISTED_MAX = 2000  # a larger collection is not even iterated
+_COMMAND = re.compile(
+    r"Command\(session='[^']*', seq=-?\d+, body=(b'(?:[ -&(-\[\]-~]|\\[\\'nrt]|\\x[0-9a-f]{2})*')\)"
+)
 
 Json = dict[str, Any]
 
@@ -47,6 +52,10 @@ class Abridged(Renderer):
 
     def text(self, value: Any) -> str:
         return _cut(self.value(value))
+
+    def reason(self, text: str) -> str:
+        """Return the text of a violation, with its commands decoded."""
+        return _cut(_COMMAND.sub(lambda found: self.body(literal_eval(found[1])), text[:10_000]))
 
     def summary(self, value: Any) -> str:
         """Return the commands within `value`, or else `value` itself, in a few words."""
@@ -117,7 +126,9 @@ class _Side:
             return found
         twin = self.recording.twins[id]
         fields = found["fields"] = self._fields(type(twin), view.state)
-        if view.before is not None:
+        if view.status == "down":
+            found["fields"] = {name: fields[name] for name in twin.durable_}
+        elif view.before is not None:
             before = self._fields(type(twin), view.before)
             found["was"] = {k: before.get(k, "") for k in fields if before.get(k) != fields[k]}
         if not self.recording.places[id].is_client:
@@ -125,7 +136,7 @@ class _Side:
             cells = cells_of(twin, view)
             found["more"] = len(cells) > CELLS_MAX
             found["cells"] = [
-                [label, self.renderer.summary(value), committed]
+                [label, self.renderer.summary(value), None if view.status == "down" else committed]
                 for label, value, committed in cells[-CELLS_MAX:]
             ]
         return found
@@ -150,7 +161,7 @@ class _Side:
         event, node, renderer = frame.event, frame.node, self.renderer
         if event is None:
             lines = [_cut(line) for line in frame.effects[:40]]
-            return {"title": _cut(frame.title), "mark": frame.mark, "lines": lines}
+            return {"title": renderer.reason(frame.title), "mark": frame.mark, "lines": lines}
         mark = "timer" if type(event) is effects.Timer else ""
         if isinstance(event, effects.Deliver):
             title = f"{node} receives {type(event.message).__name__} from {event.source}"
@@ -233,7 +244,12 @@ def _lists(side: _Side, low: int, high: int) -> Json:
         if 0 <= flight.sent.index < high and (flight.ended is None or flight.ended.index >= low)
     ]
     findings: list[list[Any]] = [
-        [each.name, each.verdict, _cut(each.reason), each.frame.index if each.frame else 0]
+        [
+            each.name,
+            each.verdict,
+            side.renderer.reason(each.reason),
+            each.frame.index if each.frame else 0,
+        ]
         for each in recording.findings
     ]
     return {

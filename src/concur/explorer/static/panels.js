@@ -4,11 +4,14 @@ const LISTED_MAX = 100, OPERATIONS_MAX = 8, CELL_WIDTH = 62;
 
 function replicas(moment, side, page, width) {
   const room = Math.max(2, Math.floor((width - 145) / CELL_WIDTH));
-  const byRole = Map.groupBy(side.nodes.filter((node) => !node.is_client), (node) => node.role);
+  const isListed = ({ id, is_client }) =>
+    !is_client || side.views[id].offset || side.views[id].paused > moment.frame.ns;
+  const byRole = Map.groupBy(side.nodes.filter(isListed), (node) => node.role);
   const rows = [...byRole.values()].flat().map((node) => {
     const view = side.views[node.id];
     const [next] = view.timers.toSorted((a, b) => a[1] - b[1]);
     const facts = [
+      view.status === "down" && view.cells.length && "on its disk:",
       view.paused > moment.frame.ns && "paused",
       view.offset && `clock ${view.offset > 0 ? "+" : ""}${duration(view.offset)}`,
       next && (page.run.timed ? `◇ ${duration(Math.max(next[1] - moment.frame.ns, 0))} ${next[0]}` : `◇ ${next[0]}`),
@@ -19,7 +22,7 @@ function replicas(moment, side, page, width) {
         title: `${label}: ${text}${committed === null ? "" : committed ? ", committed" : ", not committed"}`,
       }, el("small", {}, committed ? `✓ ${label}` : label), el("span", {}, text)));
     const status = view.status || (node.role === "replica" ? "" : node.role);
-    return el("tr", { "data-node": node.id },
+    return el("tr", { "data-node": node.id, class: view.status === "down" && "stopped" },
       el("th", { scope: "row" },
         el("b", {}, node.id), " ", el("span", { class: view.status === "down" && "bad" }, status),
         el("small", { title: facts }, facts || "\u00a0")),
@@ -39,7 +42,7 @@ function operations(moment, side, page) {
   const items = begun.slice(-OPERATIONS_MAX).reverse().map((op) => {
     const hasEnded = op.ended !== null && op.ended <= moment.index;
     const outcome = hasEnded
-      ? el("span", { class: op.ok ? "good" : "unknown" }, `${op.ok ? "✓" : "✕"} ${op.outcome}`)
+      ? el("span", { class: op.ok ? "good" : "unknown" }, `${op.ok ? "✓" : "✕"} ${op.outcome.replace(/^ok None$/, "ok")}`)
       : el("span", { class: "muted" }, "… waiting");
     const took = hasEnded && page.run.timed && el("span", { class: "muted" }, ` in ${duration(op.ns)}`);
     return el("li", {}, `${op.client}: ${op.text} `, outcome, took);
@@ -112,7 +115,7 @@ function inspectNode(moment, side, page, id, ofStep) {
   return [
     [id, node.role, node.region, view.status].filter(Boolean).join(" · "),
     [group("This step", lines), group("Changed by its last step", changed), group("Timers", timers),
-      group("Other fields", others)],
+      group(view.status === "down" ? "On its disk" : "Other fields", others)],
   ];
 }
 

@@ -9,15 +9,18 @@ class Page {
     this.selected = null;
     this.playing = null; // { until, rate, phase } while it plays
     this.turn = 0; // counts moves, so that a late window does not undo a later one
+    this.acting = Promise.resolve(); // actions are sent one after another
     this.bind();
     this.guard(() => this.open(run));
   }
 
-  async open(run) {
+  // Shows a branch at `index`, by default where this tab left it, also before a reload.
+  async open(run, index = history.state?.[run.branch] ?? run.cursor) {
     this.run = run;
     this.store = new Store(run, this.token);
     this.canAct = Boolean(this.token) && !run.fixed;
-    this.index = this.furthest = run.cursor;
+    this.index = index;
+    this.furthest = Math.max(index, run.cursor);
     $("title").textContent = run.title;
     for (const each of document.querySelectorAll(".served")) each.hidden = !this.token;
     $("save-file").hidden = $("save-test").hidden = $("controls").hidden = !this.canAct;
@@ -29,7 +32,7 @@ class Page {
     $("branch").value = run.branch;
     $("lesson").hidden = !run.notes.length;
     if (!this.panels) this.build();
-    await this.go(run.cursor);
+    await this.go(index);
   }
 
   build() {
@@ -45,7 +48,6 @@ class Page {
     const clients = nodes.filter((node) => node.role === "client");
     $("client").append(...options(clients, (node) => regions.size > 1 ? `${node.id} in ${node.region}` : node.id));
     $("node").append(...options(nodes, (node) => node.id));
-    $("peer").append(el("option", { value: "" }, "to all"), ...options(nodes, (node) => `to ${node.id}`));
   }
 
   bind() {
@@ -72,23 +74,30 @@ class Page {
     for (const kind of ["crash", "wipe", "restart"]) on(kind, () => this.act({ kind, node: node() }));
     for (const kind of ["pause", "shift"]) {
       on(kind, () => {
-        if (Number.isNaN($("ms").valueAsNumber)) throw new Error("Enter a number of milliseconds.");
+        if (!(Math.abs($("ms").valueAsNumber) <= 1e9)) throw new Error("Enter up to a billion milliseconds.");
         return this.act({ kind, node: node(), ms: $("ms").valueAsNumber });
       });
     }
-    for (const kind of ["cut", "cut-one-way"]) on(kind, () => this.act({ kind, node: node(), peer: $("peer").value }));
+    for (const kind of ["cut", "cut-one-way"]) {
+      on(kind, () => this.act({ kind, node: $("end").value, peer: $("peer").value }));
+    }
     on("heal", () => this.act({ kind: "heal" }));
 
     const keys = { ArrowLeft: "back", ArrowRight: "forward", Home: "first", " ": "play", n: "skip", l: "note-next" };
     document.addEventListener("keydown", (event) => {
       const { target, key } = event;
       if (target === $("command") && key === "Enter") this.guard(send);
-      if (key === "Escape") this.select();
+      if (key === "Escape") {
+        if (target.matches("input, select")) target.blur();
+        this.select();
+      }
       const isTaken = target.matches("input, select") || (key === " " && target.matches("button, [role=button]"));
       if (isTaken || !keys[key] || event.ctrlKey || event.metaKey || event.altKey) return;
       event.preventDefault();
       this.guard(commands[keys[key]]);
     });
+    // After a click with the pointer, the space bar plays, and does not press the button again.
+    document.addEventListener("click", (event) => event.detail && event.target.closest("button")?.blur());
     window.addEventListener("resize", () => this.moment && this.draw());
   }
 
@@ -118,6 +127,14 @@ class Page {
     this.index = moment.index;
     this.furthest = Math.max(this.furthest, this.index);
     this.draw();
+    if (!this.playing) this.remember();
+  }
+
+  remember() {
+    clearTimeout(this.remembering); // browsers limit how often the history may change
+    const place = { [this.run.branch]: this.index };
+    const write = () => history.replaceState({ ...history.state, ...place }, "");
+    if (this.token) this.remembering = setTimeout(write, 100);
   }
 
   get isAtEnd() {
@@ -145,6 +162,7 @@ class Page {
   }
 
   stop() {
+    if (this.playing) this.remember();
     this.playing = null;
     $("play").textContent = "Play";
   }
@@ -171,19 +189,14 @@ class Page {
 
   // Acts at the current frame. In the past, that starts a branch.
   act(action) {
-    return this.guard(async () => {
-      if (this.isActing) throw new Error("The last action is still being carried out.");
+    this.acting = this.acting.then(() => this.guard(async () => {
       const wasPlaying = this.playing;
       this.stop();
       this.turn++;
-      this.isActing = true;
-      try {
-        await this.open(await this.store.ask("act", this.index, { action, fork: this.index < this.furthest }));
-      } finally {
-        this.isActing = false;
-      }
+      const run = await this.store.ask("act", this.index, { action, fork: this.index < this.furthest });
+      await this.open(run, run.cursor);
       if (wasPlaying) await this.play();
-    });
+    }));
   }
 
   async save(op, name) {
@@ -197,7 +210,7 @@ class Page {
 
   select(side, what) {
     this.selected = side ? { side: side.at, ...what } : null;
-    if (what?.node) $("node").value = what.node;
+    if (what?.node) $("node").value = $("end").value = what.node;
     if (what?.message) this.stop();
     this.draw();
   }
@@ -213,7 +226,12 @@ class Page {
     return {
       role: "button", tabindex: 0, "aria-label": label, "data-key": `${side.at} ${what.node ?? what.message}`,
       pointerdown: pick, // a click would be lost when playing replaces the element
-      keydown: (event) => ["Enter", " "].includes(event.key) && (event.preventDefault(), pick()),
+      keydown: (event) => {
+        if (!["Enter", " "].includes(event.key)) return;
+        event.preventDefault();
+        pick();
+        $("inspector").querySelector("button")?.focus();
+      },
     };
   }
 
@@ -223,8 +241,9 @@ class Page {
     const focused = document.activeElement?.dataset.key;
     const isLive = this.token && run.sends && !run.notes.length;
     Object.assign($("slider"), { min: store.first, max: isLive ? this.furthest : store.count - 1, value: index });
-    $("position").textContent = (run.timed ? `${(frame.ns / 1e9).toFixed(6)} s, step ` : "event ") +
-      frame.step.toLocaleString("en") + (this.isAtEnd ? ", the end" : "");
+    const step = run.sides.length === 1 && `${run.timed ? "step" : "event"} ${frame.step.toLocaleString("en")}`;
+    $("position").textContent =
+      [run.timed && `${(frame.ns / 1e9).toFixed(6)} s`, step, this.isAtEnd && "the end"].filter(Boolean).join(", ");
     $("now").textContent = (run.sides.length > 1 ? `${run.sides[frame.side].title}: ` : "") + frame.title;
     $("now").className = frame.mark === "violation" ? "bad" : "";
     const isPart = run.windows && (store.first > 0 || store.total !== store.count);

@@ -32,9 +32,8 @@ class Store {
     } catch {
       throw new Error("The server has stopped. Run concur explore again.");
     }
-    const reply = await response.json();
-    if (!response.ok) throw new Error(reply.error);
-    return reply;
+    if (!response.ok) throw new Error(await response.text());
+    return response.json();
   }
 
   async window(index) {
