@@ -14,7 +14,9 @@ from concur.explorer import Exploration, exploration, runs, timeline
 from concur.explorer.lessons.models import LastWriterWins
 from concur.explorer.observer import Action
 from concur.explorer.server import Branches, Request
-from concur.messages import encode
+from concur.explorer.windows import Abridged
+from concur.machines.kv import KeyValue, Put
+from concur.messages import Command, encode
 from concur.protocols import all_protocols
 from concur.protocols.raft import Raft
 from concur.simulate.networks import Network
@@ -155,6 +157,19 @@ def test_a_command_that_is_sent_at_the_time_of_a_result_follows_it():
 def test_no_part_of_a_command_is_ignored(text):
     with pytest.raises(BadInput, match="expected one of get KEY"):
         Exploration("abd").act("send", "c1", text=text)
+
+
+def test_a_node_that_is_down_shows_what_its_children_stored():
+    run = started("virtual-log")
+    run.act("crash", "r1")
+    frames = run._window(run._last() // 200, run._last() + 1)["frames"]
+    assert "raft-1/log" in frames[-1]["scenes"][0]["views"]["r1"]["fields"]
+
+
+@pytest.mark.parametrize("value", [1, 39, "'\""])
+def test_the_commands_in_a_violation_are_decoded(value):
+    command = Command("c1", 1, encode(Put("x", value)))
+    assert Abridged(KeyValue()).reason(f"{command} twice") == f"put x {value!r} twice"
 
 
 def test_a_duplicate_is_a_message_of_its_own():

@@ -221,7 +221,11 @@ def _replay_exploration(path: Path, protocol: "Protocol | None", *, json: bool) 
     from concur.explorer import Exploration
 
     run = Exploration.open(path, protocols=[protocol] if protocol else [])
-    results = {title: run.results(side) for side, title in enumerate(run.titles)}
+    try:
+        results = {title: run.results(side) for side, title in enumerate(run.titles)}
+    except BadInput as error:  # the verdict still stands
+        err().print(f"concur: {error}", soft_wrap=True)
+        results = {}
     if json:
         found = {"same": not run.notice, "divergence": run.notice}
         print_json(found | {"operations": results, "violations": run.violations()})

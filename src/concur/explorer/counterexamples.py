@@ -8,7 +8,7 @@ from concur.effects import Effect
 from concur.errors import BadInput
 from concur.explorer.observer import title_of
 from concur.explorer.runs import Run
-from concur.explorer.timeline import Place, Recording, Timeline
+from concur.explorer.timeline import Place, Recording, Timeline, node_of
 from concur.stepping.cluster import Cluster, NodeSlot
 from concur.verify.counterexamples.counterexample import Counterexample
 from concur.verify.counterexamples.manual_replay import ReplayCluster, step_through
@@ -60,6 +60,8 @@ class CounterexampleRun(Run):
 
         def on_event(cluster: ReplayCluster, state: object) -> None:
             nonlocal number
+            if cluster.failed and recording.last.step < number:  # the step raised
+                _note_raising(recording, cluster, number)
             _note_faults(recording, cluster)
             number += 1
 
@@ -68,6 +70,19 @@ class CounterexampleRun(Run):
         self.timeline = Timeline([recording])
         self.timeline.collect()
         self.timeline.done = True
+
+
+def _note_raising(recording: Recording, cluster: ReplayCluster, number: int) -> None:
+    """Record an event whose step raised an exception, and so was not seen."""
+    kind, *words = cluster.command.split()
+    node = node_of(words[1 if kind == "deliver" else 0])
+    recording.add(0, node if node in recording.places else "", cluster.command, step=number)
+    left = [(id(each.message), each.source, each.to) for each in cluster.in_flight]
+    for flight in recording.in_flight()[::-1] if kind == "deliver" else ():
+        if (route := (id(flight.message), flight.source, flight.to)) in left:
+            left.remove(route)
+        elif node_of(flight.to) == node:
+            recording.end(flight)
 
 
 def _note_faults(recording: Recording, cluster: ReplayCluster) -> None:

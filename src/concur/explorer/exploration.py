@@ -319,8 +319,13 @@ class Exploration:
         return min(end, self._run.timeline.count) - 1
 
     def results(self, side: int = 0) -> list[tuple[str, str, str]]:
-        """Return (client, command, outcome) for each operation so far; "" if it has not ended."""
+        """Return (client, command, outcome) for each operation so far; "" if it has not ended.
+
+        Raises BadInput for a trace that is too long to be kept whole.
+        """
         last, recording = self._last(), self._run.timeline.recordings[side]
+        if self._run.timeline.first and not recording.keeps_operations:
+            raise BadInput("the trace is too long to list its operations")
         renderer = Abridged(recording.machine)
         return [
             (op.client, renderer.body(op.body), renderer.outcome(op.outcome) if ended else "")
@@ -336,7 +341,7 @@ class Exploration:
         """
         last = self._last()
         return {
-            each.name: each.reason
+            each.name: Abridged(recording.machine).reason(each.reason)
             for at, recording in enumerate(self._run.timeline.recordings)
             for each in recording.findings
             if side in (None, at) and each.verdict == "violated"

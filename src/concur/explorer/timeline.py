@@ -48,6 +48,7 @@ class View(msgspec.Struct, frozen=True, gc=False):
     before: Any = None
     timers: dict[TimerKey, int] = {}  # deadlines
     decided: tuple[effects.Decide, ...] = ()
+    disk: dict[tuple[str, str], Any] = {}  # the durable fields by path and name, while it is down
     paused_until_ns: int = 0
     offset_ns: int = 0
 
@@ -200,11 +201,13 @@ class Recording:
         """
         ids = [place.id for place in self.places.values() if place.host == host]
         for id in ids:
-            state = None
-            if (twin := self.twins.get(id)) and (durable := disk_of(id)):
+            state, durable = None, disk_of(id)
+            if (twin := self.twins.get(id)) and durable:
                 node = type(twin)(id, twin.params, twin.config, twin.machine, durable=durable)
                 state = node.snapshot()
-            self.change(id, status="down", state=state, before=None, timers={}, decided=())
+            self.change(
+                id, status="down", state=state, before=None, timers={}, decided=(), disk=durable
+            )
         title = f"{host} crashes" + " and loses its disk" * wiped
         self.add(time_ns, ids[0] if ids else "", title, "crash")
         for flight in self.in_flight():

@@ -28,9 +28,9 @@ LOOKAHEAD = 200
 """The frames that are recorded beyond a window, so that its messages have mostly ended."""
 TEXT_MAX, ITEMS_MAX, CELLS_MAX, OPERATIONS_MAX = 600, 8, 8, 8
 _LISTED_MAX = 2000  # a larger collection is not even iterated
-_COMMAND = re.compile(
-    r"Command\(session='[^']*', seq=-?\d+, body=(b'(?:[ -&(-\[\]-~]|\\[\\'nrt]|\\x[0-9a-f]{2})*')\)"
-)
+_ESCAPE = r"\\[\\'nrt]|\\x[0-9a-f]{2}"
+_BYTES = rf"""b'(?:[ -&(-\[\]-~]|{_ESCAPE})*'|b"(?:[ !#-\[\]-~]|{_ESCAPE})*\""""
+_COMMAND = re.compile(rf"Command\(session='[^']*', seq=-?\d+, body=({_BYTES})\)")
 
 Json = dict[str, Any]
 
@@ -127,7 +127,10 @@ class _Side:
         twin = self.recording.twins[id]
         fields = found["fields"] = self._fields(type(twin), view.state)
         if view.status == "down":
-            found["fields"] = {name: fields[name] for name in twin.durable_}
+            found["fields"] = {
+                f"{path}/{name}".lstrip("/"): self._text(value)
+                for (path, name), value in view.disk.items()
+            }
         elif view.before is not None:
             before = self._fields(type(twin), view.before)
             found["was"] = {k: before.get(k, "") for k in fields if before.get(k) != fields[k]}

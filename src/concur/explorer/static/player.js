@@ -102,8 +102,8 @@ class Page {
   }
 
   // Runs `work`, and shows its error instead of throwing it.
-  async guard(work) {
-    $("error").hidden = true;
+  async guard(work, keepsError = false) {
+    if (!keepsError) $("error").hidden = true;
     const timer = setTimeout(() => document.body.classList.add("busy"), 200);
     try {
       await work();
@@ -189,6 +189,7 @@ class Page {
 
   // Acts at the current frame. In the past, that starts a branch.
   act(action) {
+    $("error").hidden = true;
     this.acting = this.acting.then(() => this.guard(async () => {
       const wasPlaying = this.playing;
       this.stop();
@@ -196,7 +197,7 @@ class Page {
       const run = await this.store.ask("act", this.index, { action, fork: this.index < this.furthest });
       await this.open(run, run.cursor);
       if (wasPlaying) await this.play();
-    }));
+    }, true));
   }
 
   async save(op, name) {
