@@ -56,8 +56,11 @@ DATABASES = 16
 SCRIPTS = DATABASES
 """The database that holds the script cache: sources by their SHA-1. FLUSHALL leaves it alone."""
 
-MESSAGE_LENGTH_MAX, LEVEL_2_MESSAGE_LENGTH_MAX = LENGTH_MAX, 1 << 20
-"""Maximum bytes in a published message, and in one that feature level 2 can decode."""
+MESSAGE_LENGTH_MAX = LENGTH_MAX
+"""Maximum bytes in a published message."""
+
+LEVEL_2_MESSAGE_LENGTH_MAX = 1 << 20
+"""Maximum bytes in a message that feature level 2 can decode."""
 
 MESSAGES_MAX, MESSAGES_BYTES_MAX = 1 << 14, 16 << 20
 """Number and total bytes of the latest messages, which are kept for the gateways to deliver."""
