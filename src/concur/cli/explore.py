@@ -1,5 +1,6 @@
 """`concur explore`: watch a protocol in a browser, inject faults by hand, and rewind."""
 
+import gc
 import threading
 import webbrowser
 from pathlib import Path
@@ -107,6 +108,7 @@ def explore(
         err().print(f"wrote {html}", soft_wrap=True)
         return 0
     with Server(run, port or 0) as server:
+        gc.set_threshold(20_000, 20, 100)  # a full collection of a long run would delay a jump
         print(server.url, flush=True)
         err().print("Open that address in a browser. Ctrl-C stops the server.")
         if not no_browser:
@@ -123,7 +125,11 @@ def _reject(options: dict[str, Any], use: str) -> None:
 
 def _is_file(word: str) -> bool:
     """Return whether `word` names a file to open, rather than a protocol."""
-    return ":" not in word.replace(":\\", "") and bool(Path(word).suffix or "/" in word)
+    from concur.protocols import all_protocols, exhibits
+
+    if ":" not in word and (Path(word).suffix or "/" in word):
+        return True
+    return Path(word).is_file() and all(k.name != word for k in (*all_protocols(), *exhibits()))
 
 
 def _step(at: str | None) -> Any:
@@ -144,7 +150,7 @@ def _exploration(
     is_page: bool,
 ) -> "Exploration":
     from concur import explorer
-    from concur.protocols import all_protocols, as_protocol, exhibits
+    from concur.protocols import as_protocol
     from concur.simulate.networks import with_one_way
 
     for_files = {"--protocol": protocols, "--at": at}
@@ -155,8 +161,7 @@ def _exploration(
     if lesson is not None:
         _reject(setup | for_files, "protocols or files, not to a lesson")
         return explorer.lesson(lesson)
-    names = {kind.name for kind in (*all_protocols(), *exhibits())}
-    files = [w for w in what if _is_file(w) or (w not in names and Path(w).is_file())]
+    files = [word for word in what if _is_file(word)]
     if files:
         if files[0].endswith(".py"):
             raise BadInput(f"{files[0]}: expected the protocol's class too, as in {files[0]}:Class")
