@@ -2,8 +2,10 @@
 
 import shutil
 import threading
+from collections.abc import Iterator
 from contextlib import contextmanager
 
+from concur.explorer import Exploration
 from concur.explorer.server import Server
 
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
@@ -14,7 +16,7 @@ FLAGS = [
 
 
 @contextmanager
-def serving(run):
+def serving(run: Exploration) -> Iterator[Server]:
     with Server(run) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
