@@ -277,6 +277,18 @@ def test_a_saved_test_passes_and_a_changed_run_is_reported(tmp_path):
     assert not concur_json("replay", str(path), status=1)["same"]
 
 
+def test_a_saved_test_fails_if_an_action_cannot_be_repeated(tmp_path):
+    run = started("raft")
+    run.act("crash", "r3")
+    run.wait(1)
+    source = run._export(run._last(), True)
+    (tmp_path / "test_run.py").write_text(source.replace('"crash"', '"restart"'))
+    found = runpy.run_path(tmp_path / "test_run.py")
+    assert "cannot be repeated: restart r3" in Exploration.loads(found["SAVED"]).notice
+    with pytest.raises(AssertionError):
+        found["test_the_run_violates_nothing"]()
+
+
 def test_a_file_never_imports(tmp_path):
     started("raft").save(path := tmp_path / "run.json")
     saved = json.loads(path.read_text())

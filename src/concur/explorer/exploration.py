@@ -189,6 +189,8 @@ class Exploration:
             self.notice = (
                 f"The run differs from the one that concur {plain(saved.concur)[:20]} saved."
             )
+        if failed := [each for each in run.applied if isinstance(each, str)]:
+            self.notice = f"{self.notice} An action cannot be repeated: {plain(failed[0])}.".strip()
         return self
 
     def _checked(self, use: Callable[[Run], Any]) -> Any:
@@ -333,6 +335,11 @@ class Exploration:
             if 0 <= op.began.index <= last
             for ended in [op.ended is not None and op.ended.index <= last]
         ]
+
+    def failed_actions(self) -> list[str]:
+        """Return why each action so far could not be repeated, as after a change of protocol."""
+        self._last()
+        return [each for each in self._run.applied if isinstance(each, str)]
 
     def violations(self, side: int | None = None) -> dict[str, str]:
         """Return the reason for each property that is violated so far, by default on any side.

@@ -142,5 +142,6 @@ def as_test(text: str, own: Sequence[str], results: list[list[tuple[str, str, st
         "from concur.explorer import Exploration\n\n\n"
         "def test_the_run_violates_nothing():\n"
         f"    run = Exploration.loads(SAVED{protocols})\n"
+        "    assert run.failed_actions() == []\n"
         f"    assert run.violations() == {{}}\n{expected}\n\nSAVED = (\n{lines})\n"
     )
