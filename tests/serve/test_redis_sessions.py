@@ -8,6 +8,8 @@ import pytest
 from concur.effects import Definite
 from concur.machines import redis as m
 from concur.serve.redis import MACHINE, Limits
+from concur.serve.redis.commands import CommandError
+from concur.serve.redis.local import publish_command
 from concur.serve.redis.ticks import is_timed
 from tests.serve.gateways import Rig, request
 from tests.serve.test_redis_clients import RealRedis, real  # noqa: F401
@@ -96,6 +98,8 @@ def test_subscriptions_and_messages_are_limited() -> None:
     assert b"channel is longer" in client.ask("publish", "c" * 1025, "")
     assert b"too large" in client.ask("publish", "c", bytes(m.MESSAGE_LENGTH_MAX + 1))
     assert client.ask("publish", "c", bytes(m.MESSAGE_LENGTH_MAX)) == b":0\r\n"
+    with pytest.raises(CommandError, match="message is longer"):  # only a script gets this far
+        publish_command([b"publish", b"c", bytes(m.MESSAGE_LENGTH_MAX + 1)])
     assert b"field is longer" in client.ask("hset", "h", bytes(65537), "")
 
 

@@ -71,7 +71,7 @@ class Observer:
         self._blocked: Counter[tuple[str, str]] = Counter()
         self._cut: dict[tuple[str, str], None] = {}  # by the user
         self._dropped = self._duplicated = 0
-        self._waiting: dict[object, list[tuple[Flight | None, Envelope]]] = {}
+        self._waiting: dict[object, list[tuple[Flight, Envelope]]] = {}
         self._arrive = {id: slot.arrive for id, slot in world.places.items()}
         world.on_transmit = self._on_transmit
         for slot in world.places.values():
@@ -131,7 +131,6 @@ class Observer:
         """Deliver the waiting messages of `queue`, up to the first that is held."""
         while waiting := self._waiting.get(queue):
             flight, envelope = waiting[0]
-            assert flight is not None
             if flight.held and not (flight.released or flight.ended):
                 return
             del waiting[0]

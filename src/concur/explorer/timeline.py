@@ -1,7 +1,7 @@
 """The record of a run that the page plays: frames, messages and operations.
 
 A frame is one step of a node, or one fault. It holds references to the immutable state of every
-node, so recording is cheap, and only the frames that somebody looks at are turned into text
+node, so recording is cheap, and only the frames that the page asks for are turned into text
 (`concur.explorer.windows`). A driver fills one `Recording` for each protocol. A `Timeline` merges
 them by time, and keeps the latest `FRAMES_MAX` frames.
 """

@@ -33,7 +33,7 @@ function lookOf(type) {
     const capitals = type.replace(/[^A-Z0-9]/g, "");
     const start = capitals.length > 1 ? capitals.slice(0, 3) : type.slice(0, 3);
     const taken = new Set([...looks.values()].map((look) => look.short));
-    const choices = [start, ...[...type].reverse().map((letter) => start.slice(0, 2) + letter)];
+    const choices = [start, ...[...type].reverse().map((last) => start.slice(0, 2) + last)];
     const short = choices.find((choice) => !taken.has(choice)) ?? start;
     looks.set(type, { short, style: `--hue: var(--hue${looks.size % 6})` });
   }
