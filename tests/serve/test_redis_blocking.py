@@ -315,3 +315,50 @@ def test_an_attempt_that_evicts_another_waiter_stalls_nobody(monkeypatch, waits,
     assert first.received().startswith(b"*")
     assert last.received().startswith(b"*")
     assert not node.gateway.waiters._queues
+
+
+# --- on a spare -----------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def spare(monkeypatch):
+    node = Node(monkeypatch, gets_log=lambda: False)
+    node.lagging = MACHINE.initial()
+    return node
+
+
+def test_a_spare_serves_a_client_that_is_first_for_only_one_of_its_keys(spare):
+    first, second = spare.blocked("blpop", "a", 0), spare.blocked("blpop", "a", "b", 0)
+    spare.remote(push(b"b", b"x"))
+    spare.pause(100)
+    assert (first.received(), second.received()) == (b"", request("b", "x"))
+
+
+def test_a_spare_serves_a_backlog_in_order_after_one_poll(spare):
+    deaf, other, *clients = [
+        spare.blocked(c, "q", 0) for c in ("blpop", "bzpopmin", *3 * ["blpop"])
+    ]
+    deaf.connection.pause_writing()
+    spare.remote(push(b"q", b"0", b"1", b"2"))
+    spare.pause(100)
+    assert [each.received() for each in clients] == [request("q", n) for n in range(3)]
+    assert (deaf.received(), other.received(), spare.writes) == (b"", b"", 3)
+
+
+def test_a_spare_spreads_its_reads_over_several_polls(spare, monkeypatch):
+    monkeypatch.setattr(waiters, "POLL_READS_MAX", 2)
+    clients = [spare.blocked("blpop", n, 0) for n in range(3)]
+    clients += [spare.blocked("xread", "block", 0, "streams", "s", 0) for _ in range(2)]
+    spare.remote(*[push(b"%d" % n, b"x") for n in range(3)])
+    spare.client().ask("xadd", "s", "1-1", "f", "v")
+    served = []
+    for _ in range(3):
+        spare.pause(100)
+        served.append(sum(bool(each.received()) for each in clients))
+    assert served == [2, 2, 1]
+
+
+def test_a_spare_reports_no_counts_of_its_stale_replica(spare):
+    reply = spare.client().ask("info")
+    assert b"# Server" in reply
+    assert b"Keyspace" not in reply

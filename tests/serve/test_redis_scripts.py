@@ -240,6 +240,40 @@ def test_scripts_are_right_even_if_the_local_replica_never_catches_up() -> None:
     assert replies(rig, evaluating(rig, 1, "eval", looping, 0)) == [b":1\r\n"]
 
 
+def spare() -> Rig:
+    return Rig(state=MACHINE.initial, gets_log=lambda: False, follow=lambda: True)
+
+
+def test_a_spare_remembers_what_earlier_scripts_have_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    def retries_after_another() -> int:
+        assert replies(rig, evaluating(rig, 1, "eval", INCREMENT, 1, "n"))[0][:1] == b":"
+        return rig.gateway.counters["script_retries"]
+
+    monkeypatch.setattr(scripts, "CATCH_UP_S", 2 * DEADLINE_S)  # waiting for its replica fails
+    rig = spare()
+    rig.client().ask("set", "n", 10)
+    assert [retries_after_another() for _ in range(3)] == [1, 1, 1]
+    rig.client().ask("incrby", "n", 100)
+    assert retries_after_another() == 2
+    monkeypatch.setattr(scripts, "LEARNED_BYTES_MAX", 0)
+    assert retries_after_another() > 2
+    assert rig.client().ask("get", "n") == b"$3\r\n115\r\n"
+
+
+def test_a_spare_refuses_a_script_whose_values_it_cannot_fetch() -> None:
+    rig = spare()
+    rig.client().ask("rpush", "long", *range(2000))
+    for n in range(5):
+        rig.client().ask("set", n, b"x" * 200_000)  # a commit returns one of these at a time
+    clients = [*evaluating(rig, 1, "eval", "return redis.call('rpop', 'long')", 0)]
+    for n in range(5):
+        clients += evaluating(rig, 1, "eval", "return redis.call('strlen', KEYS[1])", 1, n)
+    refused, *others = replies(rig, clients)
+    assert refused.endswith(b"send it to a voter\r\n")
+    assert others == 5 * [b":200000\r\n"]
+    assert rig.client().ask("llen", "long") == b":2000\r\n"
+
+
 def test_scripts_of_one_gateway_do_not_conflict() -> None:
     rig = Rig()
     found = replies(rig, evaluating(rig, 50, "eval", INCREMENT, 1, "n"))

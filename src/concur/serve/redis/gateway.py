@@ -161,6 +161,11 @@ class Gateway:
         self._caller = _Caller()
         self._own = RespConnection(self, self._caller)
 
+    @property
+    def is_spare(self) -> bool:
+        """Whether the replica gets no log at present, so that `state` stays behind."""
+        return self.gets_log is not None and not self.gets_log()
+
     # --- connections -----------------------------------------------------------------------------
 
     def admit(self, connection: RespConnection) -> bool:

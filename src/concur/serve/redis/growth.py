@@ -2,7 +2,7 @@
 
 Feature level 2 refuses a 65,537th element, and a command must have the same result in every
 release. `LiftLimits` needs level 3, after which a cluster cannot go back to level 2. It is
-therefore sent only when a collection is on its way to that size.
+therefore sent only when a collection is on its way to that size, unless the node cannot tell.
 """
 
 from collections.abc import Callable
@@ -32,9 +32,14 @@ _RELEVANT = _GROWING | _NESTING
 
 
 def submit_lifting(
-    submit: Submit, gate: Gate, state: Callable[[], Keyspace], batch: bytes, done: Done
+    submit: Submit,
+    gate: Gate,
+    state: Callable[[], Keyspace],
+    batch: bytes,
+    done: Done,
+    near: int = NEAR,
 ) -> None:
-    """Submit `batch`, after a `LiftLimits` if it makes a collection of `state()` large."""
+    """Submit `batch`, after a `LiftLimits` if it grows a collection of `state()` beyond `near`."""
 
     def on_outcome(outcome: Outcome) -> None:
         try:
@@ -44,13 +49,13 @@ def submit_lifting(
             pass  # the whole batch was refused, which the caller reports
         done(outcome)
 
-    if gate.level >= ANNOUNCED and not state().lifted and _grows_large(gate, state(), batch):
+    if gate.level >= ANNOUNCED and not state().lifted and _exceeds(near, gate, state(), batch):
         submit(prepended([encode(m.LiftLimits())], batch), on_outcome)
     else:
         submit(batch, done)
 
 
-def _grows_large(gate: Gate, state: Keyspace, batch: bytes) -> bool:
+def _exceeds(near: int, gate: Gate, state: Keyspace, batch: bytes) -> bool:
     commands, added = gate.machine.recall(batch), 0
     if _RELEVANT.isdisjoint(map(type, commands)):
         return False
@@ -63,6 +68,6 @@ def _grows_large(gate: Gate, state: Keyspace, batch: bytes) -> bool:
             if type(c) in _GROWING:
                 added += len(getattr(c, "items", "1"))
                 key = c.keys[1] if type(c) is m.ListMove else c.key
-                if length_at(database(state, number), key) + added > NEAR:
+                if length_at(database(state, number), key) + added > near:
                     return True
     return False

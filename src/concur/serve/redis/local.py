@@ -413,7 +413,7 @@ def _subscribe(patterns: bool, conn: "RespConnection", args: list[bytes]) -> byt
     if not conn.gateway.has_replica:
         raise CommandError("ERR this gateway has no replica to take messages from")
     pubsub = conn.gateway.pubsub
-    if not pubsub.gets_messages():
+    if conn.gateway.is_spare:
         raise CommandError("ERR this node is no voter and gets no messages; subscribe at a voter")
     table = pubsub.patterns if patterns else pubsub.channels
 
@@ -489,6 +489,8 @@ def _info(conn: "RespConnection", args: list[bytes]) -> bytes:
             for number, (keys, expiring) in enumerate(counts) if keys
         },
     }  # fmt: skip
+    if gateway.is_spare:  # its own counts would be wrong; DBSIZE asks the cluster
+        del sections["keyspace"], sections["memory"]["number_of_cached_scripts"]
     selected = {_printable(word).lower() for word in args[1:]} - {"all", "default", "everything"}
     lines = []
     for name, fields in sections.items():

@@ -106,11 +106,8 @@ class PubSub:
             self._globs[pattern] = Glob(pattern)
         return self._globs[pattern].matches(channel)
 
-    def gets_messages(self) -> bool:
-        return self._gateway.gets_log is None or self._gateway.gets_log()
-
     def _poll(self) -> None:
-        if not self.gets_messages():
+        if self._gateway.is_spare:
             self._drop_subscribers(math.inf, "is no longer a voter")
         self.polling = self.channels.count + self.patterns.count > 0
         if self.polling:

@@ -6,6 +6,8 @@ conflict. One `Commit` then carries the commands of them all (`concur.machines.r
 Scripts that read something stale are evaluated again in the next round, with the current values
 that the commit returned. No client sees a script's result before the cluster has confirmed
 what the script read.
+
+The replica of a spare gets no log. Its runner continues from the results of earlier rounds instead.
 """
 
 import asyncio
@@ -74,6 +76,14 @@ to commit again anyway, because only a commit removes the claim of a dead gatewa
 CATCH_UP_S, CATCH_UP_POLL_S = 0.05, 0.001
 """How long a round waits for the replica to execute the last commit, and how often it looks."""
 
+LEARNED_BYTES_MAX = 32 << 20
+"""A spare forgets what earlier rounds have taught it after this many bytes of calls and values."""
+
+REPEATS_MAX = 2
+"""On a spare, a script fails if so many retries in a row had the same stale results: it reads more
+than a failed commit returns.
+"""
+
 CALLS_MAX, KEYS_MAX = 8_200, 12_500
 """Commands that a script may call, and keys, fields and elements that they may name.
 
@@ -99,13 +109,17 @@ _SHEBANG = re.compile(rb"#!lua(?: +flags=([a-z,-]*))? *(?=\r?\n)")
 class Job:
     """One script, or with `multi` a transaction that contains scripts, waiting for its reply."""
 
-    __slots__ = ("blocked", "connection", "deadline", "losses", "multi", "transaction")
+    __slots__ = (
+        "blocked", "connection", "deadline", "failed", "losses", "multi", "repeats", "transaction",
+    )  # fmt: skip
 
     def __init__(self, connection: "RespConnection", transaction: Transaction, multi: bool) -> None:
         self.connection, self.transaction, self.multi = connection, transaction, multi
         self.deadline: float | None = None  # set by its first conflict
         self.losses = 0
         self.blocked: Attempt | None = None  # sent again as it is until this gateway's turn comes
+        self.failed: list[Call] = []  # on a spare: the calls of its last attempt, and
+        self.repeats = 0  # how many attempts before that had the same
 
 
 class Attempt:
@@ -245,6 +259,8 @@ class ScriptRunner:
         self._waiting: deque[Job] = deque()
         self._task: asyncio.Task[None] | None = None
         self._fresh: Sequence[bytes] = ()  # the values that the last commit returned
+        self._learned: Keyspace | None = None  # a spare's best guess at the state
+        self._learned_bytes = 0
         self._commit_s = 0.0
         self._written_ms = 0  # at most the time of the tick before the last commit that wrote
         self._round_s = 0.0  # a maximum of recent durations, which decays
@@ -267,15 +283,22 @@ class ScriptRunner:
             while self._waiting:
                 began = env.monotonic()
                 await self._catch_up(began + CATCH_UP_S)
-                state = advance(self._gateway.state(), max(self._gateway.clock_ms(), 0))
-                attempts = await self._evaluate(refresh(state, self._fresh), began)
+                state = advance(self._best_state(), max(self._gateway.clock_ms(), 0))
+                state = refresh(state, self._fresh)
+                attempts = await self._evaluate(state, began)
                 self._round_s = max(env.monotonic() - began, self._round_s)
-                self._fresh = await self._commit(attempts, state.now_ms) if attempts else ()
+                self._fresh = await self._commit(attempts, state) if attempts else ()
                 self._round_s = max(env.monotonic() - began, 0.95 * self._round_s)
                 if self._all_blocked():
                     await self._wait_for_turn()
         finally:
             self._task, self._fresh = None, ()
+
+    def _best_state(self) -> Keyspace:
+        """Return the state to evaluate on. Any is safe, since the commit checks every result."""
+        if not self._gateway.is_spare or self._learned_bytes > LEARNED_BYTES_MAX:
+            self._learned, self._learned_bytes = None, 0
+        return self._gateway.state() if self._learned is None else self._learned
 
     def _all_blocked(self) -> bool:
         return bool(self._waiting) and all(job.blocked for job in self._waiting)
@@ -303,7 +326,7 @@ class ScriptRunner:
         """Let the replica execute the last commit, which returned no large values."""
         gateway = self._gateway
         while gateway.follow() and gateway.state().now_ms < self._written_ms:
-            if env.monotonic() > deadline:
+            if env.monotonic() > deadline or gateway.is_spare:
                 break
             await asyncio.sleep(CATCH_UP_POLL_S)
         self._written_ms = 0
@@ -330,8 +353,8 @@ class ScriptRunner:
                 break
         return attempts
 
-    async def _commit(self, attempts: list[Attempt], now_ms: int) -> Sequence[bytes]:
-        """Commit `attempts`, answer or requeue their jobs, and return the fresh values."""
+    async def _commit(self, attempts: list[Attempt], state: Keyspace) -> Sequence[bytes]:
+        """Commit `attempts` on `state`, answer or requeue their jobs, and return fresh values."""
         # A first attempt that only reads needs no log entry. A retry needs a claim and a tick.
         writes = any(
             each.job.deadline is not None
@@ -340,7 +363,7 @@ class ScriptRunner:
         )
         claim_s = min(max(CLAIM_ROUNDS * self._round_s, CLAIM_S_MIN), CLAIM_S_MAX) if writes else 0
         calls = tuple((tuple(each.job.transaction.guards), tuple(each.calls)) for each in attempts)
-        command = m.Commit(calls, now_ms, self._owner, int(claim_s * 1000))
+        command = m.Commit(calls, state.now_ms, self._owner, int(claim_s * 1000))
         done: asyncio.Future[tuple[bool, bytes]] = asyncio.get_running_loop().create_future()
         self._written_ms = self._gateway.clock_ms() if writes else 0
         self._gateway.execute(encode(command), writes, partial(_resolve, done))
@@ -353,6 +376,16 @@ class ScriptRunner:
                 attempt.job.connection.finish_job(data if result is None else error_reply(result))
             return ()
         outcomes, fresh = result
+        if self._gateway.is_spare:
+            pairs = list(zip(attempts, outcomes, strict=True))
+            is_clean = all(type(outcome) is tuple for outcome in outcomes)
+            self._learned = attempts[-1].state if is_clean else state
+            self._learned_bytes += sum(each.size for each in attempts) + sum(map(len, fresh))
+            # The values of later attempts may merely have found no room in `fresh`.
+            for first in [attempt for attempt, outcome in pairs if outcome is False][:1]:
+                job = first.job
+                job.repeats = job.repeats + 1 if job.failed == first.calls else 0
+                job.failed = first.calls
         retries = [a for a, outcome in zip(attempts, outcomes, strict=True) if _settle(a, outcome)]
         self._gateway.counters["script_retries"] += len(retries)
         # Retries go first, but a slow one would fill every round.
@@ -371,6 +404,11 @@ def _settle(attempt: Attempt, outcome: Any) -> bool:
     job = attempt.job
     if outcome is None:
         reply = NIL_ARRAY[job.connection.protocol]
+    elif outcome is False and job.repeats >= REPEATS_MAX:
+        reply = error(
+            "ERR the script was not executed: it reads more than this node can fetch, which is no "
+            "voter; send it to a voter"
+        )
     elif type(outcome) is bool:
         job.deadline = job.deadline or env.monotonic() + RETRY_S_MAX
         job.losses += not (outcome or attempt.waited)

@@ -15,7 +15,7 @@ from concur.machines.redis import Tick
 from concur.machines.redis.keyspace import Keyspace, due, has_ttls
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.redis.gateway import Gateway
-from concur.serve.redis.growth import submit_lifting
+from concur.serve.redis.growth import NEAR, submit_lifting
 from concur.serve.redis.limits import Limits
 from concur.serve.redis.server import RedisServer
 from concur.serve.redis.ticks import Timekeeper, expires_keys
@@ -58,7 +58,9 @@ async def serve_redis(
     clock_ms = server.clock.now_ms
     submit = server.upgrades.submitter()
     if expires_keys(server.protocol, batch):
-        submit = partial(submit_lifting, submit, server.upgrades, state)
+        # Any node may lose its vote, and then knows no lengths. Level 2 had no such protocol.
+        near = 0 if server.protocol.moves_members else NEAR
+        submit = partial(submit_lifting, submit, server.upgrades, state, near=near)
         submit = Timekeeper(submit, server.protocol, server.upgrades, clock_ms).submit
         submit = server.clock.guard(submit, lambda body: type(batch.recall(body)[0]) is Tick)
     gateway = Gateway(

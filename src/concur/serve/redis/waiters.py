@@ -10,6 +10,7 @@ log, the gateway asks the cluster periodically instead.
 import heapq
 import math
 from collections.abc import Iterator
+from functools import partial
 from itertools import count, islice
 from typing import TYPE_CHECKING, Any
 
@@ -33,8 +34,8 @@ TURN_KEYS, PAUSE_S = 1000, 0.002
 """Keys to look up in one iteration of the event loop, and the pause before the next ones."""
 TIMER_S_MAX = 1.0
 """The longest timer. Timers cannot be cancelled, so a longer one would outlive its waiter."""
-POLL_S = 0.1
-"""Interval at which a spare asks the cluster for the first waiter of each key."""
+POLL_S, POLL_READS_MAX = 0.1, 500
+"""Interval at which a spare asks the cluster about keys, and its most reads each time."""
 RECOUNT_S = 2.0
 """When to count an unchanged value again: RENAME can take it away and bring it back unseen."""
 BYTES_PER_KEY = 1024
@@ -67,6 +68,10 @@ class Waiter:
         self.seen_empty = False  # the cluster has had nothing for it, so it may time out
 
 
+def _kind_of(taker: Waiter) -> str:
+    return _KINDS[getattr(taker.command, "end", "left")]
+
+
 class Attempt:
     """The reply function of a waiter's command, which also learns when its batch has failed."""
 
@@ -88,12 +93,13 @@ class Attempt:
 class _Queue:
     """The waiters of one key, in order of arrival, and what they know of its local value."""
 
-    __slots__ = ("attempts", "left", "readers", "recount_s", "takers", "value")
+    __slots__ = ("asking", "attempts", "left", "readers", "recount_s", "takers", "value")
 
     def __init__(self) -> None:
         self.takers: dict[Waiter, None] = {}
         self.readers: dict[Waiter, Any] = {}  # each with the value that it last looked at
         self.attempts = 0  # of takers, in flight
+        self.asking = False  # a spare's read of the key is in flight
         self.value: Any = None
         self.left = 0  # elements of `value` that no attempt has been sent for
         self.recount_s = 0.0
@@ -111,6 +117,7 @@ class Waiters:
         self._numbers = count()
         self._timer_s = math.inf
         self._scan: Iterator[tuple[int, bytes]] | None = None
+        self._polls: Iterator[None] = iter(())
         self._scheduled = self._changed = self._polling = False
 
     def resume(self, waiter: Waiter) -> None:
@@ -178,20 +185,6 @@ class Waiters:
         queues = [self._queues[waiter.db, key] for key in waiter.keys]
         return all(next(iter(queue.takers)) is waiter for queue in queues)
 
-    def _schedule_poll(self) -> None:
-        if self.count and not self._polling and self._gateway.gets_log is not None:
-            self._polling = True
-            self._gateway.later(POLL_S, self._poll)
-
-    def _poll(self) -> None:
-        self._polling, gets_log = False, self._gateway.gets_log
-        for queue in () if gets_log is None or gets_log() else list(self._queues.values()):
-            for waiter in (*islice(queue.takers, 1), *queue.readers):
-                if waiter.queued and not (waiter.pending or waiter.connection.blocked):
-                    is_reader = waiter in queue.readers
-                    self._send(waiter, waiter.command if is_reader else m.AnyExists(waiter.keys))
-        self._schedule_poll()
-
     def _look(self) -> None:
         if self._scan is None:
             self._scan, self._changed = iter(list(self._queues)), False
@@ -228,7 +221,7 @@ class Waiters:
                 continue
             if len(chosen) >= queue.left or waiter.pending:
                 break
-            if _KINDS[getattr(waiter.command, "end", "left")] == value.kind:
+            if _kind_of(waiter) == value.kind:
                 chosen.append(waiter)
         queue.left -= len(chosen)
         for waiter in chosen:
@@ -236,6 +229,46 @@ class Waiters:
                 self._attempt(waiter)
             else:  # an earlier attempt exceeded the memory limit, which evicted this client
                 queue.left += 1
+
+    # --- on a spare -------------------------------------------------------------------------------
+
+    def _schedule_poll(self) -> None:
+        if self.count and not self._polling and self._gateway.gets_log is not None:
+            self._polling = True
+            self._gateway.later(POLL_S, self._poll)
+
+    def _poll(self) -> None:
+        self._polling = False
+        if self._gateway.is_spare and not list(islice(self._polls, POLL_READS_MAX)):
+            self._polls = self._poll_all()  # the last pass has ended
+            list(islice(self._polls, POLL_READS_MAX))
+        self._schedule_poll()
+
+    def _poll_all(self) -> Iterator[None]:
+        """Send one read in each step: for each key that has takers, and for each reader."""
+        for db, key in list(self._queues):
+            queue = self._queues.get((db, key), _Queue())
+            if queue.takers:
+                self._ask(db, key)
+                yield
+            for reader in list(queue.readers):
+                if reader.queued and not (reader.pending or reader.connection.blocked):
+                    self._attempt(reader)
+                    yield
+
+    def _ask(self, db: int, key: bytes) -> None:
+        """Read the type of `key`, and send an attempt for its first taker of that type."""
+
+        def done(queue: _Queue, executed: bool, data: bytes) -> None:
+            queue.asking, kind = False, executed and _decode(data)
+            able = (w for w in queue.takers if _kind_of(w) == kind and not w.connection.blocked)
+            if not queue.attempts and (waiter := next(able, None)) and not waiter.pending:
+                self._attempt(waiter)
+
+        queue = self._queues.get((db, key))
+        if queue is not None and queue.takers and not queue.asking:
+            queue.asking = True
+            self._gateway.execute(in_database(db, m.TypeOf(key)), False, partial(done, queue))
 
     # --- commands ---------------------------------------------------------------------------------
 
@@ -274,6 +307,8 @@ class Waiters:
         if type(found) is not MachineError and self._goes_on(waiter, command, found):
             return b""
         self.forget(waiter.connection)
+        for key in waiter.keys if self._gateway.is_spare else ():  # there may be more to take
+            self._ask(waiter.db, key)
         return error_reply(found) if type(found) is MachineError else waiter.reply(result)
 
     def _goes_on(self, waiter: Waiter, command: Any, found: Any) -> bool:
