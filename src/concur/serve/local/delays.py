@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from concur.errors import BadInput
 from concur.serve.config import NodeConfig
-from concur.serve.local.ports import free_ports
+from concur.serve.local.ports import free_ports, usual_port
 from concur.serve.net.addresses import cannot_listen, is_loopback, split_address
 from concur.serve.net.frames import CONTROL_BYTES_MAX, Hello, Reader, decode_control
 
@@ -83,8 +83,11 @@ class Delays:
             await self._listen(address, partial(self._relay_peer, node))
 
     async def redis_address(self, region: str) -> str:
-        """Return a new address for Redis clients in `region`. It leads to the nearest live node."""
-        address = f"127.0.0.1:{free_ports(1)[0]}"
+        """Listen for Redis clients in `region`, and relay them to the nearest live node.
+
+        Returns the address, which is the same in the next run if it is still free.
+        """
+        address = f"127.0.0.1:{usual_port(' '.join((region, *self._gateways.values())))}"
         await self._listen(address, partial(self._relay_redis, region))
         return address
 

@@ -6,6 +6,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
+from zlib import crc32
 
 from concur.errors import BadInput
 from concur.serve.config import NodeConfig
@@ -30,6 +31,14 @@ def free_ports(count: int) -> list[int]:
         with suppress(OSError), socket.create_server(("127.0.0.1", port)):
             ports.append(port)
     raise BadInput(f"127.0.0.1: {len(ports)} free ports above {PORTS.start}, expected {count}")
+
+
+def usual_port(name: str) -> int:
+    """Return an unused port, which is the same for the same `name` unless that one is in use."""
+    port = PORTS[crc32(name.encode()) % len(PORTS)]
+    with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+        return port
+    return free_ports(1)[0]
 
 
 def check_ports_free(config: NodeConfig) -> None:
