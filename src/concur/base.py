@@ -15,7 +15,7 @@ import inspect
 import math
 import sys
 import typing
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from types import UnionType
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self, Union, dataclass_transform
 
@@ -520,6 +520,10 @@ class Protocol(_Described):
     def moves_members(self) -> bool:
         """Whether the protocol changes its members without an operator."""
         return False
+
+    def objection_to(self, members: Sequence[str]) -> str:
+        """Return why the parameters rule out `members` as the voters, or "" if they do not."""
+        return ""
 
     def validate(self, replicas: int) -> Self:
         """Return self, or raise BadInput if a parameter or the number of `replicas` is invalid."""

@@ -105,11 +105,23 @@ def test_local_reads_need_the_operators_consent(leases, loglet):
 
 
 @pytest.mark.parametrize(
-    ("members", "survives"), [(("r1", "r2"), False), (("r1", "r2", "r4"), True)]
+    ("members", "is_allowed"),
+    [(("r1", "r2"), False), (("r1", "r4", "r5"), False), (("r1", "r2", "r4"), True)],
 )
-def test_status_says_if_an_operator_has_broken_the_rule(members, survives):
-    run, _ = simulate(seconds=3, faults=(MembershipChange(at_s=0.5, members=members),))
-    assert run.world_.places["r1"].node.learner_status()["survives"] is survives
+def test_an_order_that_breaks_the_rule_is_rejected(members, is_allowed):
+    order = MembershipChange(at_s=0.5, members=members)
+    _, segments = simulate((*AMERICA, "tokyo", "tokyo"), seconds=3, faults=(order,))
+    assert segments[-1].members == (members if is_allowed else ("r1", "r2", "r3"))
+
+
+def test_status_shows_no_choice_that_an_order_has_outdated():
+    def text(seconds):
+        switch = ProtocolSwitch(at_s=5, protocol="zab")
+        run, _ = simulate(survive=None, seconds=seconds, faults=(switch,))
+        return run.world_.places["r1"].node.learner_status()["text"]
+
+    assert text(5.6).startswith("none yet")
+    assert text(10).startswith("keep zab")
 
 
 def test_nothing_moves_while_a_member_is_down():
@@ -135,7 +147,7 @@ def test_an_operators_switch_stands_until_it_is_released():
     ("params", "why"),
     [
         ({"survive": "zone"}, "expected region, or a number"),
-        ({"survive": 2}, "3 voters tolerate only 1"),
+        ({"survive": 2}, "3 voters survive the loss of only 1"),
         ({"survive": -1}, "at least 0"),
         ({"survive": "region"}, "only in lan, expected at least three regions"),
         ({"survive": "region", "regions": ("r1=a", "r2=b")}, "needs the region of r3"),

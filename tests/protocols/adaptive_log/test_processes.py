@@ -92,6 +92,17 @@ def test_a_node_that_loses_its_vote_tells_subscribers_and_keeps_serving_pops(tmp
             await subscriber.get_message(timeout=None)
             pop = asyncio.create_task(old.blpop(["jobs"]))
             await command(root, "admin", "members", "r1,r2,r4")
+            for words, why in (
+                (("remove", "r4"), "would not meet survive=region; first replace it"),
+                (("add", "r7", "127.0.0.1:1"), "needs the region of r7"),
+                (("switch", "atuo"), "native-loglet, craq, auto"),
+            ):
+                done = await asyncio.to_thread(concur, "admin", *words, "--dir", str(root))
+                assert done.exit_code
+                assert why in " ".join(done.output.split())
+            for _ in range(8):
+                length = await old.rpush("long", *range(9000))
+            assert length == 72_000
             await new.rpush("jobs", "one")
             assert tuple(await pop) == (b"jobs", b"one")
             with pytest.raises(redis.RedisError, match=r"no voter|closed|reset"):

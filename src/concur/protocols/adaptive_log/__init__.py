@@ -60,7 +60,7 @@ arithmetic, so most arms never have to be tried.
 The number of voters is the operator's. Learning starts afresh when the nodes to choose from change.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import ClassVar, Self
 
 from msgspec.structs import replace
@@ -70,7 +70,7 @@ from concur.errors import BadInput
 from concur.node import Node
 from concur.protocols.adaptive_log.epochs import OBJECTIVES
 from concur.protocols.adaptive_log.measuring import MeasuringClient
-from concur.protocols.adaptive_log.placement import NODES_MAX
+from concur.protocols.adaptive_log.placement import NODES_MAX, survives
 from concur.protocols.adaptive_log.replica import AUTO, AdaptiveReplica
 from concur.protocols.virtual_log import VirtualLog
 
@@ -168,7 +168,7 @@ class AdaptiveLog(VirtualLog):
         if missing := [node for node in regions if node not in known]:
             raise BadInput(
                 f"regions: survive=region needs the region of {', '.join(missing)}, as in "
-                f'regions=["{missing[0]}=paris", ...]'
+                f'regions=["{missing[0]}=paris", ...]; concur up also takes them from --network'
             )
         if len(found := {known[node] for node in regions}) < 3:
             raise BadInput(
@@ -176,6 +176,15 @@ class AdaptiveLog(VirtualLog):
                 "least three regions"
             )
         return self.clone().set_params(regions=tuple([f"{n}={at}" for n, at in known.items()]))
+
+    def objection_to(self, members: Sequence[str]) -> str:
+        regions, rule = self.region_of_nodes(), f"survive={self.survive}"
+        if self.survive == "region" and (missing := [m for m in members if m not in regions]):
+            return f"{rule} needs the region of {missing[0]}; name it in every node's regions"
+        tolerance = self.crash_tolerance(len(members))
+        if self.survive is None or survives(tuple(members), self.survive, regions, tolerance):
+            return ""
+        return f"the voters {', '.join(members)} would not meet {rule}"
 
     def problems(self, replicas: int) -> Iterable[str]:
         yield from super().problems(replicas)
@@ -192,7 +201,7 @@ class AdaptiveLog(VirtualLog):
         if isinstance(needed, str):
             yield f"survive: {needed[:60]!r}, expected region, or a number of nodes"
         elif needed > (tolerance := self.crash_tolerance(replicas)):
-            yield f"survive={self.survive}: {replicas} voters tolerate only {tolerance} crashes"
+            yield f"survive={self.survive}: {replicas} voters survive the loss of only {tolerance}"
         named = self.region_of_nodes()
         if len(named) != len(self.regions) or not all(named) or not all(named.values()):
             yield 'regions: expected each node once, with its region, as in "r1=paris"'

@@ -28,7 +28,7 @@ from concur.protocols.adaptive_log.learner import POOLED_MAX, Choice, Learner, l
 from concur.protocols.adaptive_log.measuring import Echo, Measurement, RoundTrips
 from concur.protocols.adaptive_log.standby import CaughtUp, Standby
 from concur.protocols.virtual_log.chain import Pairs, Segment
-from concur.protocols.virtual_log.replica import Peer
+from concur.protocols.virtual_log.replica import ORDERED, Peer
 from concur.values import Map, Set
 
 if TYPE_CHECKING:
@@ -124,7 +124,21 @@ class AdaptiveReplica(Standby, RoundTrips):
     # --- operators --------------------------------------------------------------------------------
 
     def plan(self, loglet: str, members: tuple[str, ...], leader: str, reason: str) -> Segment:
-        return super().plan("" if loglet == AUTO else loglet, members, leader, reason)
+        """Also reject a change that breaks the rule `survive`."""
+        last, name = self.latest, loglet.partition(":")[0]
+        if loglet not in ("", AUTO) and name not in self.params.tags.loglets:
+            known = ", ".join(self.params.tags.loglets)
+            raise BadInput(f"{name[:60]!r} cannot be a loglet, expected one of {known}")
+        new = super().plan("" if loglet == AUTO else loglet, members, leader, reason)
+        if set(new.members) != set(last.members) and (why := self.params.objection_to(new.members)):
+            raise BadInput(why)
+        if self.meets_rule(last) and not self.meets_rule(new):
+            raise BadInput(f"{new.loglet} would not meet survive={self.params.survive}")
+        return new
+
+    def meets_rule(self, segment: Segment) -> bool:
+        arms = Arms(self.params, segment.members, self.config.universe)
+        return arms.survives(segment.loglet, segment.members)
 
     def record_of(self, operator: str, m: Switch) -> Pairs:
         """Hold or release the learner. Only a node's own process names what an order `replaces`."""
@@ -262,7 +276,7 @@ class AdaptiveReplica(Standby, RoundTrips):
         is_measured = learner.outcomes and learner.outcomes[-1].epochs in (1, POOLED_MAX)
         if (
             old is None
-            or old.arm != new.arm
+            or (old.segment, old.arm) != (new.segment, new.arm)
             # A switch is requested again until it has happened. Advice is given once for each arm.
             or (old.running != new.running if self.params.advise else new.arm != new.running)
             or (is_measured and learner.outcomes != agreed.outcomes)
@@ -335,6 +349,8 @@ class AdaptiveReplica(Standby, RoundTrips):
         """Return the last agreed choice and the recent switches, for `concur status`."""
         learner = load(self.memo)
         choice = learner.choice
+        if choice and choice.segment != self.latest.number and self.latest.reason == ORDERED:
+            choice = None
         moving = f"waiting for {', '.join(self.newcomers)} to catch up" if self.newcomers else ""
         return {
             "objective": self.params.objective,
@@ -345,7 +361,7 @@ class AdaptiveReplica(Standby, RoundTrips):
             "members": choice and (choice.arm.members or self.latest.members),
             "text": str(choice or "none yet, it needs more requests"),
             "held": self.is_held,
-            "survives": self.all_arms().survives(self.current.loglet, self.current.members),
+            "survives": self.meets_rule(self.current),
             "waiting": "" if self.params.advise else self.why_hold_still() or moving,
             "recent": [
                 {

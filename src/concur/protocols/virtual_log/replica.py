@@ -88,6 +88,8 @@ NEW_DISK, PROBATION_TIMEOUTS = " has a new disk", 2
 again. Otherwise one that keeps losing its disk would leave no time for commands.
 """
 
+ORDERED = "an operator ordered it"
+
 READER_CHARS_MAX = 256 - len(LOGGED_READ)
 
 
@@ -605,7 +607,7 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
         """Carry out an order, at most once: the chain records the orders that have taken effect."""
         done = dict(self.latest.orders).get(source, -1)
         if m.number > done:
-            reason, order = "an operator ordered it", self.record_of(source, m)
+            reason, order = ORDERED, self.record_of(source, m)
             try:
                 why = self.obstacle(self.plan(m.protocol, m.members, m.leader, reason))
             except BadInput as error:

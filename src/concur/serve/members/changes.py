@@ -95,6 +95,10 @@ class Changes:
             raise DefiniteError(f"{name} is already a node, at {server.nodes[name]}; move it")
         elif entry.state == State.JOINED and name not in server.members and self._is_up(name):
             raise DefiniteError(f"{name} is already a node; concur admin members makes it a voter")
+        if name not in server.members and (
+            why := server.protocol.objection_to((*server.members, name))
+        ):
+            raise DefiniteError(f"cannot add {name}: {why}")
         self.directory.update({name: replace(entry or Entry(address), state=State.JOINING)})
 
     async def move(self, name: str, address: str, *, timeout_s: float = TIMEOUT_S) -> None:
@@ -128,6 +132,10 @@ class Changes:
             rest = [member for member in server.members if member not in leaving]
             if not rest:
                 raise DefiniteError(f"{name} is the last voter; add another node first")
+            if name in server.members and (why := server.protocol.objection_to(rest)):
+                raise DefiniteError(
+                    f"cannot remove {name}: {why}; first replace it with concur admin members"
+                )
             if not (self._most_are_up(rest) and self._most_are_up(server.members)):
                 down = ", ".join(member for member in server.members if not self._is_up(member))
                 raise DefiniteError(f"cannot remove {name}: no majority without {down}")
