@@ -104,6 +104,12 @@ def check_protocol(protocol: Protocol) -> None:
 
 def _with_defaults(given: Protocol | type[Protocol] | str) -> Protocol:
     protocol = as_protocol(given)
+    for role in protocol.for_cluster(()).roles():
+        if role.is_end_host and not role.beside:
+            raise BadInput(
+                f"protocol {protocol.label}: its {role.name} needs a process of its own, but every "
+                "embedded node is a replica; use concur serve, or a protocol such as raft"
+            )
     runs_on_tcp(protocol.for_cluster(split_settings(given)[1] if isinstance(given, str) else ()))
     if isinstance(given, Protocol):
         return protocol
