@@ -4,13 +4,18 @@ import pytest
 from msgspec.structs import replace
 
 from concur import Simulation
+from concur.comparison.measurement import Measurement
 from concur.errors import BadInput
 from concur.faults.catalogue import Crash, MembershipChange, ProtocolSwitch
 from concur.faults.schedule import Schedule
+from concur.features import ANNOUNCED, COLLECTIONS
+from concur.parts.switching import Switch
 from concur.protocols.adaptive_log import AdaptiveLog
+from concur.protocols.adaptive_log.arms import Arms
 from concur.protocols.adaptive_log.learner import Choice, load
-from concur.protocols.adaptive_log.replica import PREPARING, AdaptiveReplica
+from concur.protocols.adaptive_log.replica import HELD, PREPARING, AdaptiveReplica
 from concur.protocols.virtual_log import VirtualLog
+from concur.protocols.virtual_log.replica import ORDERED
 from concur.serve.config import check
 from concur.serve.local import make
 from concur.simulate.campaign import campaign
@@ -141,6 +146,25 @@ def test_an_operators_switch_stands_until_it_is_released():
     segments = simulate(seconds=22, faults=switches)[1]
     assert [(s.loglet, s.reason) for s in segments[1:3]] == 2 * [("zab", "an operator ordered it")]
     assert segments[-1].leader == "r4"
+
+
+@pytest.mark.parametrize(("level", "is_held"), [(COLLECTIONS, False), (ANNOUNCED, True)])
+def test_the_hand_over_of_a_leader_of_an_earlier_release_holds_nothing(level, is_held):
+    replica = simulate(seconds=0.5)[0].world_.places["r1"].node
+    replica.config = replace(replica.config, feature_level=level)
+    assert ((HELD, 1) in replica.record_of("o1", Switch(1, "", (), "r2"))) is is_held
+
+
+def test_the_comparisons_return_of_the_leader_holds_nothing():
+    run = Measurement(AdaptiveLog(arms=("raft",), gain_min=1.0), network="wan-3")
+    run.run(WRITES, seconds=12, preload=False, faults="leader-crash")
+    replica = run.world_.places["r1"].node
+    assert (replica.latest.reason, replica.is_held) == (ORDERED, False)
+
+
+def test_the_order_of_a_chain_does_not_change_the_order_of_the_context():
+    nodes = "r1", "r2", "r3", "r4"
+    assert Arms(AdaptiveLog(), ("r3", "r1", "r2"), nodes).nodes == nodes[:3]
 
 
 @pytest.mark.parametrize(
