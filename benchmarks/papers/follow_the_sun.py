@@ -45,7 +45,7 @@ VOTERS, HOURS, SEARCHED_S = 3, 24, 48.0
 ORACLE_ARMS = "raft:reads=lease", "craq:reads=lease", "epaxos"
 ORACLE_SLACK = 1.15
 """The oracle simulates the arms that the arithmetic puts within this factor of the best."""
-TUNING, HELD_OUT = (1, 2), (101, 102, 103, 104, 105)
+TUNING, HELD_OUT = (1, 2), (201, 202, 203, 204, 205)
 
 
 class Request(NamedTuple):
