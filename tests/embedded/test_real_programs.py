@@ -1,8 +1,16 @@
 """A `Program` behaves alike in the simulator and on real processes."""
 
 import asyncio
+import logging
 import multiprocessing
 import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from contextlib import ExitStack
 
 import pytest
 
@@ -32,6 +40,20 @@ def real(program):
 
 
 both = pytest.mark.parametrize("run", [simulated, pytest.param(real, marks=pytest.mark.long)])
+
+
+def places_at_the_limit(run, *programs):
+    """Return the lines of `ProgramStuck`, under a limit that leaves the instances time to start."""
+    for timeout_s in (4, 16, 64):
+        with pytest.raises(ProgramStuck) as caught:
+            run(concur.Program(*programs, timeout_s=timeout_s))
+        if "is starting" not in str(caught.value):
+            break
+    return [line.strip() for line in str(caught.value).splitlines()[1:]]
+
+
+def first_line(function):
+    return f"{__file__}:{function.__code__.co_firstlineno + 1} in {function.__name__}"
 
 
 async def dies_twice(node):
@@ -99,8 +121,7 @@ def test_the_first_exception_ends_the_run(run):
 
 @both
 def test_the_time_limit_ends_the_run(run):
-    with pytest.raises(ProgramStuck):
-        run(concur.Program(waits, timeout_s=1))
+    assert places_at_the_limit(run, waits) == [f"instance 0 waits at {first_line(waits)}"]
 
 
 @pytest.mark.long
@@ -133,3 +154,120 @@ def test_an_exception_that_does_not_unpickle_is_still_reported():
 def test_a_crash_that_comes_too_late_draws_a_warning():
     with pytest.warns(concur.errors.InputWarning, match="no replica was killed"):
         concur.Program(dies_for_good).run_real(replicas=1, crash_leader_at_s=100)
+
+
+async def blocks(node):
+    threading.Event().wait()
+
+
+async def is_paused_while_it_returns(node):
+    def send_half(channel, data):
+        channel.send(data[:50_000])
+        os.kill(os.getpid(), signal.SIGSTOP)
+
+    socket.socket.sendall = send_half
+    return bytes(10_000_000)
+
+
+async def pauses_for_good(node):
+    await node.pause(1000)
+
+
+@pytest.mark.long
+def test_the_time_limit_holds_whatever_the_instances_do():
+    assert places_at_the_limit(real, blocks, is_paused_while_it_returns, pauses_for_good) == [
+        f"instance 0 is busy at {first_line(blocks)}",
+        "instance 1 does not answer",
+        "instance 2 is paused",
+    ]
+
+
+async def is_paused_twice(node):
+    if node.instance == 0:
+        started = node.time()
+        await node.pause(3)
+        return node.time() - started
+    await asyncio.sleep(1)
+    await node.pause(0.1, 0)
+
+
+@both
+def test_a_short_pause_does_not_end_a_longer_one(run):
+    assert run(concur.Program(is_paused_twice, instances=2))[0] >= 2.99
+
+
+async def outlives_the_replica(node):
+    await asyncio.sleep(1)
+    return await node.counter("n").add()
+
+
+@pytest.mark.long
+def test_a_requested_crash_is_no_warning(caplog):
+    caplog.set_level(logging.INFO, "concur.embed")
+    assert concur.Program(outlives_the_replica).run_real(replicas=1, crash_leader_at_s=0) == [1]
+    assert [r.levelname for r in caplog.records if "signal 9" in r.getMessage()] == ["INFO"]
+
+
+SCRIPT = """
+import asyncio, functools, os, concur
+
+async def program(data, node):
+    if node.instance == 1:
+        await node.pause(1000, 0)
+        print("paused", flush=True)
+    await asyncio.Event().wait()
+
+def main():
+    concur.Program(functools.partial(program, bytes(5_000_000)), instances=2).run_real(replicas=1)
+
+"""
+
+
+@pytest.fixture
+def script(tmp_path):
+    """Start `SCRIPT` with the given ending. Its temporary files go to `tmp_path / "tmp"`."""
+
+    def start(ending):
+        (tmp_path / "tmp").mkdir()
+        (tmp_path / "script.py").write_text(SCRIPT + ending)
+        process = subprocess.Popen(
+            [sys.executable, tmp_path / "script.py"],
+            env=os.environ | {"TMPDIR": str(tmp_path / "tmp")},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        stack.enter_context(process)
+        stack.callback(process.kill)
+        return process
+
+    with ExitStack() as stack:
+        yield start
+
+
+@pytest.mark.long
+def test_large_arguments_do_not_hide_a_death_at_the_start(script):
+    _, errors = script("main() if __name__ == '__main__' else os._exit(3)").communicate(timeout=60)
+    assert errors.endswith("exited with status 3\n")
+
+
+@pytest.mark.long
+def test_a_missing_main_guard_is_named_once(script):
+    _, errors = script("main()").communicate(timeout=60)
+    assert errors.endswith('put that call under `if __name__ == "__main__":`\n')
+    assert errors.count("Traceback") == 1
+    assert "asyncio" not in errors
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+def test_nothing_outlives_a_killed_supervisor(script, tmp_path, number):
+    process = script("if __name__ == '__main__': main()")
+    assert process.stdout.readline() == "paused\n"
+    assert list((tmp_path / "tmp").iterdir())
+    process.send_signal(number)
+    assert process.communicate(timeout=60) == ("", ""), "each instance holds these pipes open"
+    deadline = time.monotonic() + 60
+    while list((tmp_path / "tmp").iterdir()):
+        assert time.monotonic() < deadline
+        time.sleep(0.05)

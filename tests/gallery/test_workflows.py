@@ -16,8 +16,7 @@ example = SimpleNamespace(**runpy.run_path(str(ROOT / "examples/gallery/workflow
 @pytest.mark.long
 def test_the_claim_holds_on_real_processes(tmp_path):
     done = run(tmp_path, "workflows", "--real")
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "killed by signal 9" in done.stderr, "no replica crashed"
+    assert (done.returncode, done.stderr) == (0, ""), done.stdout  # it warns if no replica crashed
 
 
 Event = example.Event

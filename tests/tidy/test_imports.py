@@ -54,7 +54,8 @@ PICKLES = CHECKS_MACHINES | {"concur.testing.checks.static", "concur.testing.che
 PICKLES.add("concur._internal.children")  # the jobs of those checks
 PICKLES.add("concur.backends.shipping")  # tasks, for workers that the user started or trusts
 PICKLES.add("concur.embedded.objects.shipping")  # classes, from a program to its own child
-PICKLES.add("concur.embedded.real_run")  # programs and results, to and from its own children
+PICKLES.add("concur.embedded.real_run")  # programs, to its own children
+PICKLES.add("concur.embedded.real_instance")  # and their results
 PICKLES.add("concur.embedded.objects.evaluation")  # only writes pickles, to compare them
 
 # The simplest core modules: they know nothing of nodes and protocols.

@@ -333,6 +333,9 @@ class AsyncEmbeddedNode(AsyncClusterNode):
         assert self._process is not None
         return await self._process.call(method, *arguments)
 
+    def _crash_replica(self) -> bool:
+        return self._process is not None and self._process.crash()
+
     def _replica_name(self) -> str:
         return self.name
 

@@ -27,4 +27,4 @@ class LeaseLost(ConcurError):
 
 
 class ProgramStuck(ConcurError):
-    """A simulated program deadlocked or reached its time limit. The message says where it waits."""
+    """A `Program` deadlocked or reached its time limit. The message says where it waits."""

@@ -7,6 +7,7 @@ delay heartbeats. The child is a new interpreter, not a fork, and exits as soon 
 
 import asyncio
 import itertools
+import logging
 import os
 import socket
 import subprocess
@@ -54,6 +55,7 @@ class ReplicaProcess:
         self.why_not_ready = "it is starting"
         self.started: asyncio.Future[Description] = asyncio.get_running_loop().create_future()
         self._process: subprocess.Popen[bytes] | None = None
+        self._crashed: subprocess.Popen[bytes] | None = None
         self._writer: asyncio.StreamWriter | None = None
         self._calls: dict[int, asyncio.Future[Any]] = {}
         self._numbers = itertools.count(1)
@@ -62,6 +64,14 @@ class ReplicaProcess:
     @property
     def pid(self) -> int | None:
         return self._process.pid if self._process and self._process.poll() is None else None
+
+    def crash(self) -> bool:
+        """Kill the replica as a test; it restarts without a warning. Return whether it ran."""
+        if self._process is None or self.pid is None:
+            return False
+        self._crashed = self._process
+        self._process.kill()
+        return True
 
     async def call(self, method: str, *arguments: Any) -> Any:
         """Call a method of `concur.embedded.child.Operations`, and return its result."""
@@ -107,7 +117,8 @@ class ReplicaProcess:
                 self._on_lost(stopped.failure.error())
                 return
             delay_s = RESTART_AFTER_S if was_ready else min(2 * delay_s, RESTART_AFTER_S_MAX)
-            log.warning(
+            log.log(
+                logging.INFO if self._process is self._crashed else logging.WARNING,
                 "the replica of %s has stopped, and restarts in %g s: %s",
                 name, delay_s, stopped.failure.message,
             )  # fmt: skip

@@ -1,7 +1,9 @@
 """Run the instances of a `Program` as processes, against a temporary cluster on loopback.
 
-The caller's process embeds the replicas and supervises the instances. An instance asks it over a
-pipe to pause or kill a process, so only the parent of a process ever sends it a signal.
+The caller's process embeds the replicas and supervises the instances. An instance asks it to pause
+or kill a process, so only the parent of a process ever sends it a signal. The supervisor never
+blocks on an instance, which may be paused or dead at any moment: programs go through files, and
+messages through non-blocking sockets. If the supervisor is killed, a janitor process cleans up.
 """
 
 import asyncio
@@ -9,117 +11,147 @@ import multiprocessing
 import os
 import pickle
 import signal
-import threading
-import traceback
+import socket
+import subprocess
 import warnings
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
-from multiprocessing.connection import Connection as Pipe
-from multiprocessing.process import BaseProcess
+from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 from concur.base import Protocol
-from concur.embedded.cluster import AsyncConnectedNode, AsyncEmbeddedNode
-from concur.embedded.entry import connect, embed
+from concur.embedded import real_instance
+from concur.embedded.cluster import AsyncEmbeddedNode
+from concur.embedded.entry import embed
 from concur.embedded.errors import ProgramStuck
-from concur.embedded.instances import ProgramNode
-from concur.errors import BadInput, ConcurError, InputWarning, between, whole
+from concur.embedded.real_instance import Launch, receive
+from concur.errors import BadInput, ConcurError, InputWarning
 from concur.serve.local import free_ports
-from concur.simulate.simulation import SECONDS_MAX
 
-POLL_S = 0.01
-Main = Callable[[Any], Awaitable[Any]]
-Objects = Mapping[str, type] | None
-
-
-class _Node(ProgramNode):
-    def __init__(self, node: AsyncConnectedNode, objects: Objects, pipe: Pipe) -> None:
-        super().__init__(node.connection, objects)
-        self._pipe = pipe
-        self.instance, self._instances = self._ask("ready")
-
-    def _ask(self, *request: Any) -> Any:
-        """Block until the supervisor has acted, so a task that pauses itself continues first."""
-        self._pipe.send(request)
-        return self._pipe.recv()
-
-    def _target(self, instance: int | None) -> int:
-        instance = self.instance if instance is None else instance
-        whole("instance", instance, 0, self._instances - 1)
-        return instance
-
-    async def pause(self, for_s: float, instance: int | None = None) -> None:
-        between("for_s", for_s, 0, SECONDS_MAX)
-        self._ask("pause", self._target(instance), for_s)
-
-    async def kill(self, instance: int | None = None, *, restart: bool = False) -> None:
-        self._ask("kill", self._target(instance), restart)
-
-
-def _instance(main: Main, objects: Objects, addresses: list[str], pipe: Pipe) -> None:
-    async def run() -> Any:
-        client = connect(addresses, start_timeout_s=None)  # the run has its own time limit
-        async with client, _Node(client, objects, pipe) as node:
-            return await main(node)
-
-    def exit_with_parent() -> None:
-        if parent := multiprocessing.parent_process():
-            parent.join()
-        os._exit(1)
-
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # after Ctrl-C, the supervisor ends the run
-    threading.Thread(target=exit_with_parent, daemon=True).start()
-    try:
-        pipe.send(("return", _portable(asyncio.run(run()), "its result")))
-    except Exception as error:
-        error.add_note(traceback.format_exc())  # a pickle has no traceback
-        try:
-            pipe.send(("raise", _portable(error, f"its exception {error!r}")))
-        except ConcurError as instead:
-            instead.add_note(error.__notes__[-1])
-            pipe.send(("raise", instead))
-
-
-def _portable(value: Any, what: str) -> Any:
-    """Return `value` if the supervisor will be able to unpickle it. Raises ConcurError."""
-    try:
-        pickle.loads(pickle.dumps(value))
-    except Exception as error:
-        raise ConcurError(f"an instance cannot pass on {what}: {error}") from None
-    return value
+POLL_S, PROBE_S = 0.01, 2.0
+PROCESS_NAME = "concur-instance"
+EXIT_UNGUARDED = 78
+JANITOR = """
+trap '' HUP INT TERM
+read _
+kill -s CONT 0
+for pause in 1 4; do sleep $pause; rm -rf -- "$1"; done
+kill -s KILL 0
+"""
+"""Waits for the end of its input. Instances and replicas exit with the supervisor, but a paused one
+must be woken to do so, and a replica that was just starting may create its directory again."""
 
 
 def run_real(
-    programs: Sequence[Main],
-    objects: Objects,
+    programs: Sequence[Callable[[Any], Awaitable[Any]]],
+    objects: Mapping[str, type] | None,
     protocol: Protocol | type[Protocol] | str,
     replicas: int,
     timeout_s: float,
     crash_leader_at_s: float | None,
 ) -> list[Any]:
     """Do the work of `Program.run_real`."""
-    try:
-        pickle.dumps((programs, objects))
-    except (pickle.PicklingError, AttributeError, TypeError) as error:
-        raise BadInput(f"run_real: {error}; define it at the top level of a module") from None
+    # A new process has its name while it imports the main script, and its parent only afterwards.
+    name, parent = multiprocessing.current_process().name, multiprocessing.parent_process()
+    if name == PROCESS_NAME and parent is None:
+        os._exit(EXIT_UNGUARDED)
     nodes = {f"r{n}": f"127.0.0.1:{port}" for n, port in enumerate(free_ports(replicas), 1)}
-    with TemporaryDirectory(prefix="concur-") as folder:
+    with TemporaryDirectory(prefix="concur-") as folder, _janitor(folder) as group:
+        files = [Path(folder, f"program-{n}") for n in range(len(programs))]
+        for file, program in zip(files, programs, strict=True):
+            try:
+                file.write_bytes(pickle.dumps((program, objects)))
+            except (pickle.PicklingError, AttributeError, TypeError) as error:
+                problem = f"run_real: {error}; define it at the top level of a module"
+                raise BadInput(problem) from None
         member = partial(embed, nodes=nodes, objects=objects, protocol=protocol, linger_s=0)
-        run = _Run(programs, objects, [member(n, directory=f"{folder}/{n}") for n in nodes])
-        asyncio.run(run.execute(timeout_s, crash_leader_at_s))
+        run = _Run(files, [member(n, directory=f"{folder}/{n}") for n in nodes], group)
+        try:
+            asyncio.run(run.execute(timeout_s, crash_leader_at_s))
+        except ConcurError as error:
+            raise error.with_traceback(None) from error.__cause__  # drop the supervisor's frames
     return [run.results[instance] for instance in range(len(programs))]
 
 
+@contextmanager
+def _janitor(folder: str) -> Iterator[int]:
+    """Yield a process group. It ends, and `folder` is removed, even if this process is killed."""
+    command, null = ["/bin/sh", "-c", JANITOR, "concur-janitor", folder], subprocess.DEVNULL
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=null, stderr=null, process_group=0
+    ) as janitor:
+        try:
+            yield janitor.pid
+        finally:
+            with suppress(OSError):
+                os.killpg(janitor.pid, signal.SIGKILL)
+
+
+class _Process:
+    """One life of an instance. `launch` takes the child's ends of the two sockets."""
+
+    def __init__(self, launch: Callable[[socket.socket, socket.socket], Launch]) -> None:
+        (self.requests, requests), (self._probe, probe) = socket.socketpair(), socket.socketpair()
+        self.requests.setblocking(False)
+        self._probe.setblocking(False)
+        self.ready = False
+        self._resume: asyncio.TimerHandle | None = None
+        with requests, probe:
+            self.child = multiprocessing.get_context("spawn").Process(
+                target=real_instance.main, args=[launch(requests, probe)], name=PROCESS_NAME
+            )
+            self.child.start()
+
+    def pause(self, for_s: float) -> None:
+        """Stop the process until its last pause ends; if it is starting, from when it is ready."""
+        loop = asyncio.get_running_loop()
+        until = max(loop.time() + for_s, self._resume.when() if self._resume else 0)
+        if self._resume:
+            self._resume.cancel()
+        self._resume = loop.call_at(until, self._end_pause)
+        self._signal(signal.SIGSTOP)
+
+    def on_ready(self) -> None:
+        self.ready = True
+        if self._resume:
+            self._signal(signal.SIGSTOP)
+
+    def _end_pause(self) -> None:
+        self._resume = None
+        self._signal(signal.SIGCONT)
+
+    def _signal(self, number: int) -> None:
+        if self.ready and self.child.pid and self.child.is_alive():  # the janitor can wake it
+            os.kill(self.child.pid, number)
+
+    async def describe(self) -> Sequence[str]:
+        """Return what the process is doing, as phrases that follow the instance's name."""
+        if not self.ready:
+            return ["is starting"]
+        if self._resume:
+            return ["is paused"]
+        with suppress(OSError):  # which includes TimeoutError
+            self._probe.send(b"?")
+            return await asyncio.wait_for(receive(self._probe), PROBE_S) or ["is ending"]
+        return ["does not answer"]
+
+    def close(self) -> None:
+        self.child.kill()
+        self.child.join()
+        self.requests.close()
+        self._probe.close()
+
+
 class _Run:
-    """One run of `programs`, each in a process of its own, against `replicas`."""
+    """One run of the pickled `programs`, each in a process of `group`, against `replicas`."""
 
     def __init__(
-        self, programs: Sequence[Main], objects: Objects, replicas: Sequence[AsyncEmbeddedNode]
+        self, programs: Sequence[Path], replicas: Sequence[AsyncEmbeddedNode], group: int
     ) -> None:
-        self._programs, self._objects, self._replicas = programs, objects, replicas
-        self._processes: dict[int, BaseProcess] = {}
+        self._programs, self._replicas, self._group = programs, replicas, group
+        self._processes: dict[int, _Process] = {}
         self._ready: set[int] = set()
         self._all_ready = asyncio.Event()
         self._restart: dict[int, bool] = {}  # for each instance that is being killed
@@ -141,54 +173,52 @@ class _Run:
             if tasks != instances and not (left or (tasks[-1].done() and tasks[-1].result())):
                 warnings.warn("crash_leader_at_s: no replica was killed", InputWarning, 2)
             if left:
-                stuck = sorted(map(instances.index, left))
-                raise ProgramStuck(f"instances {stuck} did not end in {timeout_s:g} s (timeout_s)")
+                raise await self._stuck(sorted(map(instances.index, left)), timeout_s)
         finally:
             for task in tasks:
                 task.cancel()
-            await asyncio.wait(tasks)
+            await asyncio.gather(*tasks, return_exceptions=True)
             await asyncio.gather(*(replica.close() for replica in self._replicas))
+
+    async def _stuck(self, instances: list[int], timeout_s: float) -> ProgramStuck:
+        lines = [f"the programs did not end within {timeout_s:g} s (timeout_s)"]
+        answers = await asyncio.gather(*(self._processes[n].describe() for n in instances))
+        for instance, phrases in zip(instances, answers, strict=True):
+            lines += [f"  instance {instance} {phrase}" for phrase in phrases]
+        return ProgramStuck("\n".join(lines))
 
     async def _crash_leader(self, after_s: float) -> bool:
         await self._all_ready.wait()
         await asyncio.sleep(after_s)
         leader = (await self._replicas[0].status()).leader
         victim = next((node for node in self._replicas if node.name == leader), self._replicas[0])
-        if pid := victim.replica_pid:
-            os.kill(pid, signal.SIGKILL)
-        return bool(pid)
+        return victim._crash_replica()
 
     async def _supervise(self, instance: int) -> None:
-        context = multiprocessing.get_context("spawn")
+        addresses = [replica.address for replica in self._replicas]
+        count, program = len(self._programs), self._programs[instance]
+        launch = partial(Launch, instance, count, program, addresses, self._group)
         while instance not in self.results:
-            pipe, theirs = context.Pipe()
-            addresses = [replica.address for replica in self._replicas]
-            arguments = self._programs[instance], self._objects, addresses, theirs
-            process = self._processes[instance] = context.Process(target=_instance, args=arguments)
-            process.start()
-            theirs.close()
+            process = self._processes[instance] = _Process(launch)
             try:
-                await self._serve(instance, pipe)
-                while process.is_alive():
+                await self._serve(instance, process)
+                while process.child.is_alive():
                     await asyncio.sleep(POLL_S)
             finally:
-                process.kill()
-                process.join()
-                pipe.close()
+                process.close()
+            if (status := process.child.exitcode) == EXIT_UNGUARDED and not process.ready:
+                raise BadInput(
+                    "run_real: each instance imports the main script, which calls run_real again; "
+                    'put that call under `if __name__ == "__main__":`'
+                )
             if instance not in self._restart and instance not in self.results:
-                raise ConcurError(f"instance {instance} exited with status {process.exitcode}")
+                raise ConcurError(f"instance {instance} exited with status {status}")
             if not self._restart.pop(instance, False):
                 self.results.setdefault(instance, None)
 
-    async def _serve(self, instance: int, pipe: Pipe) -> None:
+    async def _serve(self, instance: int, process: _Process) -> None:
         """Carry out the requests of an instance until it returns or dies."""
-        while True:
-            while not pipe.poll():
-                await asyncio.sleep(POLL_S)
-            try:
-                request = pipe.recv()
-            except (EOFError, OSError):
-                return
+        while request := await receive(process.requests):
             match request:
                 case "return", result:
                     self.results[instance] = result
@@ -197,21 +227,15 @@ class _Run:
                     error.add_note(f"Raised by instance {instance}.")
                     raise error
                 case "pause", target, for_s:
-                    process = self._processes[target]
-                    _signal(process, signal.SIGSTOP)
-                    asyncio.get_running_loop().call_later(for_s, _signal, process, signal.SIGCONT)
+                    self._processes[target].pause(for_s)
                 case "kill", target, restart:
                     self._restart[target] = restart and self._restart.get(target, True)
-                    self._processes[target].kill()
+                    self._processes[target].child.kill()
                 case ("ready",):
+                    process.on_ready()
                     self._ready.add(instance)
                     if len(self._ready) == len(self._programs):
                         self._all_ready.set()
                     await self._all_ready.wait()
             with suppress(OSError):  # it may have killed itself
-                pipe.send((instance, len(self._programs)))
-
-
-def _signal(process: BaseProcess, number: int) -> None:
-    if process.pid and process.is_alive():
-        os.kill(process.pid, number)
+                process.requests.send(b".")

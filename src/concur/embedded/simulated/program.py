@@ -10,13 +10,12 @@ import inspect
 import random
 import warnings
 from collections.abc import Awaitable, Callable, Mapping
-from pathlib import Path
 from typing import Any
 
 from concur._internal.gc_pause import gc_paused
 from concur.base import Protocol
 from concur.embedded.errors import ProgramStuck
-from concur.embedded.instances import ProgramNode
+from concur.embedded.instances import ProgramNode, waiting_places
 from concur.embedded.leases import RETRY_S, expire_leases
 from concur.embedded.machine import Embedded
 from concur.embedded.objects.execution import CodeMismatch
@@ -37,7 +36,6 @@ from concur.simulate.world import World
 INSTANCES_MAX = 1000
 REAL_REPLICAS_MAX = 9
 RESTART_S = 0.1
-_LIBRARIES = Path(__file__).parents[1], Path(asyncio.__file__).parent
 
 
 class Program(Scenario):
@@ -325,18 +323,6 @@ class _Run:
             else f"the programs did not end within {self.program.timeout_s:g} virtual s (timeout_s)"
         ]
         for client, loop in loops.items():
-            places = dict.fromkeys(filter(None, map(_waits_at, loop.tasks)))
-            lines += [f"  instance {self.clients.index(client)} waits at {at}" for at in places]
+            instance = self.clients.index(client)
+            lines += [f"  instance {instance} {place}" for place in waiting_places(loop.tasks)]
         return ProgramStuck("\n".join(lines))
-
-
-def _waits_at(task: "asyncio.Task[Any]") -> str:
-    """Return the innermost line of the user's code in which `task` waits, or ""."""
-    place = ""
-    awaited: Any = task.get_coro()
-    while (frame := getattr(awaited, "cr_frame", None)) is not None:
-        path = Path(frame.f_code.co_filename)
-        if not any(map(path.is_relative_to, _LIBRARIES)):
-            place = f"{path}:{frame.f_lineno} in {frame.f_code.co_name}"
-        awaited = getattr(awaited, "cr_await", None)
-    return place
