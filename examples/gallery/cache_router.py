@@ -57,9 +57,12 @@ class Server:
     corrupts: bool = False
     values: dict[str, int] = field(default_factory=dict)
     held_until: dict[str, float] = field(default_factory=dict)
+    missed: set[str] = field(default_factory=set)  # deletes that have yet to arrive, for the check
 
     async def call(self, verb: str, key: str, value: int = 0) -> int | None:
         await asyncio.sleep(random.uniform(0.001, 0.004))
+        if verb == "delete":
+            self.missed.discard(key) if self.reachable else self.missed.add(key)
         if not self.reachable:
             raise ConnectionError
         if verb == "get":
@@ -194,6 +197,7 @@ async def operate(site: Site, route: Any, node: SimulatedNode) -> tuple[float, l
     await node.dict("mcrouter").put("config", {"pools": POOLS, "route": ROUTE})
     await asyncio.sleep(OUTAGE_S - now())
     site.servers["a"].reachable = False
+    await node.queue("deletes").put("user:900")  # it belongs to "a", and no client repeats it
     await asyncio.sleep(RETURN_S - now())
     site.servers["a"].reachable = True
     await asyncio.sleep(STEP_S)
@@ -233,9 +237,14 @@ def main(argv: list[str] | None = None) -> int:
                 print(f"FAILED: a read of {key} at {at_s:.2f} s returned a stale or wrong value")
                 return 1
         for name, server in site.servers.items():
-            if lost := [key for key, v in server.values.items() if v < site.acknowledged[key]]:
-                print(f"FAILED: server {name} still holds a deleted value of {lost[0]}")
+            stale = {key for key, v in server.values.items() if v < site.acknowledged[key]}
+            if lost := stale | server.missed:
+                print(f"FAILED: server {name} lost a delete of {min(lost)}")
                 return 1
+        held = {pool: sum(len(site.servers[s].values) for s in POOLS[pool]) for pool in POOLS}
+        if not held["gutter"] or held["new"] < len(KEYS) / 2:
+            print(f"FAILED: the spare or the new pool was not filled; the pools hold {held}")
+            return 1
     cold, warmed = map(sum, misses)
     if warmed >= 0.75 * cold:
         print(f"FAILED: {warmed} misses with warm-up, and {cold} without")

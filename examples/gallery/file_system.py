@@ -38,7 +38,8 @@ from concur.machines.kv import Cas, Get, Put, Scan
 GROUPS = 4
 BLOCK_BYTES = 64
 PAGE = 100
-FAULTS = ("crash", "stall during one sweep", "stall during all sweeps", "stall while a rival runs")
+SWEEPS = "stall during one sweep", "stall during all sweeps", "stall during a slow sweep"
+FAULTS = "crash", *SWEEPS, "stall while a rival runs"
 
 
 class Conflict(Exception):
@@ -80,8 +81,11 @@ class FileSystem:
         self.chunks: dict[str, bytes] = {}  # the storage nodes
         self.place, self.tokens, self.load = place, itertools.count(1), Counter[int]()
         self.before_step: Callable[[concur.Simulation], None] = lambda group: None
+        self.delayed: list[Put | Cas] | None = None  # the fault: writes are held back here
 
     def call(self, command: Get | Put | Cas) -> Any:
+        if self.delayed is not None and not isinstance(command, Get):
+            return self.delayed.append(command)
         number = self.place(command.key.split(":")[1])
         self.before_step(self.groups[number])
         self.load[number] += 1
@@ -171,6 +175,12 @@ def trial(fs: FileSystem, operation: str, step: int, fault: str, data: bytes) ->
     source, target, other = paths = [f"/{top}{data[:3].hex()}/part" for top in ("a", "m", "z")]
     acknowledged: list[dict[str, bytes]] = []  # the files that each successful client expects
     steps, calm, outcome = itertools.count(1), fs.before_step, "acknowledged"
+    late, reused = list[Put | Cas](), dict[str, bytes]()
+
+    def reuse_source() -> None:
+        with suppress(Conflict):
+            fs.create(source, b"new")
+            reused[source] = b"new"
 
     def interrupt(group: concur.Simulation) -> None:
         if next(steps) != step:
@@ -185,7 +195,10 @@ def trial(fs: FileSystem, operation: str, step: int, fault: str, data: bytes) ->
                 fs.move(source, other) if operation == "move" else fs.create(target, b"rival")
                 acknowledged.append({other: data} if operation == "move" else {target: b"rival"})
         else:
+            fs.delayed = late if fault == "stall during a slow sweep" else None
             fs.sweep_names() if fault == "stall during one sweep" else fs.sweep_all()
+            fs.delayed = None
+            reuse_source()
 
     if before := {source: data} if operation == "move" else {}:
         fs.create(source, data)
@@ -198,6 +211,9 @@ def trial(fs: FileSystem, operation: str, step: int, fault: str, data: bytes) ->
     except Crash:
         outcome = "unknown"
     fs.before_step = calm
+    reuse_source()
+    for command in late:
+        fs.call(command)
 
     where = f"{operation}, {fault} before step {step}"
     if len(acknowledged) > 1:
@@ -210,7 +226,7 @@ def trial(fs: FileSystem, operation: str, step: int, fault: str, data: bytes) ->
         for path in paths:
             with suppress(Conflict):
                 found[path] = fs.read(path)
-        if found not in allowed:
+        if found not in [files | reused for files in allowed]:
             raise ClaimFailed(f"{where}: {outcome}, but the file is at {list(found) or 'no path'}")
     for path in found:
         fs.delete(path)

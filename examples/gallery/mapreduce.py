@@ -35,7 +35,7 @@ from concur.machines.coordination import Add, Append, Compare, Put, Txn
 WORKERS, SPLITS, PARTITIONS = 5, 15, 5
 BACKUP_AT = 3  # unfinished tasks
 TASK_S, SLOW_TASK_S, TTL_S = 0.2, 6.0, 2.0
-SLOW_WORKER, FATAL_SPLIT = 1, 7
+SLOW_WORKER, DIES_BEFORE_COMMIT, DIES_IN_COMMIT = 1, 7, 3  # a worker, and two splits
 STATIONS = ["Accra", "Bergen", "Cusco", "Darwin", "Erbil", "Fargo", "Goa", "Hanoi"]
 
 
@@ -138,10 +138,13 @@ class Report:
 
 
 async def inject_faults(node: ProgramNode, task: Task) -> None:
-    """Make one worker slow, and in each job kill a worker that is about to commit."""
+    """Make one worker slow, and in each job kill one before its commit and one during it."""
     await asyncio.sleep(SLOW_TASK_S if node.instance == SLOW_WORKER else TASK_S)
-    if task == Task(task.job, "map", FATAL_SPLIT) and await node.set("killed").add(task.job):
-        await node.kill(restart=True)
+    fatal = task.phase == "map" and task.number in (DIES_BEFORE_COMMIT, DIES_IN_COMMIT)
+    if fatal and await node.set("killed").add((task.job, task.number)):
+        if task.number == DIES_BEFORE_COMMIT:
+            await node.kill(restart=True)
+        asyncio.get_running_loop().call_later(0.0005, asyncio.create_task, node.kill(restart=True))
 
 
 async def master(splits: list[list[str]], node: ProgramNode) -> dict[str, Report]:

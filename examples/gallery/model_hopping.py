@@ -114,12 +114,15 @@ async def work(
 ) -> None:
     """Train the models that visit this worker. After a crash, this starts from the top."""
     scheduler, checkpoints = node.object("scheduler", Scheduler), node.dict("checkpoints")
+    report: tuple[int, int, int, float] | None = None
     while True:
         if (assignment := await scheduler.call(Scheduler.assign, worker)) is None:
             if await scheduler.call(Scheduler.results):
                 return
             await asyncio.sleep(POLL_S)
             continue
+        if report:  # the fault: a duplicate of the previous report arrives late
+            await scheduler.call(Scheduler.finish, *report)
         model, hop = assignment
         weights = await checkpoints.get(checkpoint_key(model, hop), UNTRAINED)
         meter.update(hops=1, bytes=len(weights))
@@ -128,7 +131,8 @@ async def work(
         meter.update(bytes=len(weights))
         await checkpoints.put(checkpoint_key(model, hop + 1), weights)
         await asyncio.sleep(EVALUATE_S)
-        await scheduler.call(Scheduler.finish, worker, model, hop, loss(weights, validation))
+        report = worker, model, hop, loss(weights, validation)
+        await scheduler.call(Scheduler.finish, *report)
 
 
 async def collect(node: AsyncNode) -> list[tuple[list[int], float, bytes]]:

@@ -22,6 +22,7 @@ import sys
 from collections import Counter
 from contextlib import suppress
 from functools import partial
+from importlib.util import find_spec
 
 import concur
 from concur.embedded import AsyncHold, AsyncNode, ProgramNode
@@ -134,7 +135,7 @@ def problem(target: Shares, logs: list[list[tuple[int, int, str | None]]]) -> st
             return f"a job ran on two workers in round {rounds}"
         got = delivered(logs, rounds)
         for cell, share in target.items():
-            if abs(got[cell] - share * rounds) > 2:  # so the share is within 2 / rounds
+            if abs(got[cell] - share * rounds) > (2 if share else 0):  # within 2 / rounds
                 return f"{cell} got {got[cell]} of {rounds} rounds, expected {share * rounds:.1f}"
     return None
 
@@ -144,6 +145,8 @@ def main(argv: list[str] | None = None) -> int:
     parser.add_argument("--seed", type=int, default=0, help="the simulation's seed (default 0)")
     parser.add_argument("--real", action="store_true", help="run on real processes")
     args = parser.parse_args(argv)
+    if find_spec("scipy") is None:
+        sys.exit("error: scipy is missing; install Concur's extra: pip install '.[examples]'")
     workers = [partial(worker, name) for name in WORKERS]
     program = concur.Program(*workers, *[scheduler] * SCHEDULERS)
     if args.real:

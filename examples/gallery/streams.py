@@ -9,8 +9,8 @@ Batches commit in order. A replay keeps its transaction id but may hold other po
 also stores its previous value, from which the replay starts again. Beside this, a wave estimates
 how many of the last 1,000 posts have one tag, in logarithmic space.
 
-Claim: every report of the window is exact despite crashes, and the wave's relative error is at
-most epsilon after every post.
+Claim: every report of the window is exact despite crashes and late writes, and the wave's relative
+error is at most epsilon after every post.
 
 Source: Apache Storm, "Guaranteeing Message Processing" and "Trident State"; Gibbons and
 Tirthapura, "Distributed Streams Algorithms for Sliding Windows", SPAA 2002.
@@ -33,23 +33,23 @@ from typing import Any
 
 import concur
 from concur.aio import AsyncNode
-from concur.embedded import SimulatedNode
+from concur.embedded import ProgramNode
 from concur.faults import ClientCrash, Crash, Fault, Schedule
 from concur.machines.coordination import Compare
 
 POSTS, MINUTES, WINDOW_MINUTES = 2400, 12, 3
 TAGS = ["#cats", "#news", "#music", "#rain", "#chess", "#tea", "#jazz", "#moss", "#eclipse"]
 SPLITTERS, COUNTERS = ["split-0", "split-1"], ["count-0", "count-1"]
-WORK_S, TIMEOUT_S = 0.04, 0.5
+WORK_S, TIMEOUT_S, LATE_S = 0.04, 0.5, 1.5
 WAVE_TAG, WAVE_POSTS, EPSILON = "#cats", 1000, 0.1
 
 Post = tuple[int, str]  # minute and text
 Task = tuple[str, str, Any]  # the bolt that gets a tuple, and the tuple's kind and payload
 
 
-async def fence(node: AsyncNode, name: str) -> Compare:
-    """Return a guard that fails once `name` restarts, so that its late writes are refused."""
-    return Compare(name.encode(), "mod", "==", await node.store.put(name.encode(), b""))
+async def write(node: AsyncNode, table: str, rows: dict[Any, Any], epoch: int) -> None:
+    """Store `rows`, unless the table's writer has restarted, which begins a new epoch."""
+    await node.dict(table).update(rows, guard=Compare(table.encode(), "mod", "==", epoch))
 
 
 async def emit(node: AsyncNode, attempt: str, tasks: list[Task]) -> int:
@@ -64,22 +64,22 @@ async def ack(node: AsyncNode, attempt: str, ids: int) -> None:
     await node.dict("wire").put("acker", (attempt, ids))
 
 
-async def run_tree(node: AsyncNode, attempt: str, tasks: list[Task]) -> None:
+async def run_tree(node: AsyncNode, attempt: str, tasks: list[Task], timeout_s: float) -> None:
     """Emit `tasks`, and wait for them and all their descendants, or raise TimeoutError."""
-    async with node.dict("wire").watch("acker") as acks, asyncio.timeout(TIMEOUT_S):
+    async with node.dict("wire").watch("acker") as acks, asyncio.timeout(timeout_s):
         pending = await emit(node, attempt, tasks)
         while pending:
             acked, ids = (await anext(acks)).value
             pending ^= ids if acked == attempt else 0
 
 
-async def spout(node: AsyncNode) -> None:
+async def spout(node: ProgramNode) -> None:
     """Process and commit one batch after the other, and report the window after each."""
-    guard, reports = await fence(node, "spout"), node.dict("reports")
-    txid, (offset, _) = max(await reports.items(), default=(0, (0, None)))
+    epoch, timeout_s, limit = await node.store.put("reports", b""), TIMEOUT_S, 50
+    txid, (offset, _) = max(await node.dict("reports").items(), default=(0, (0, None)))
     while offset < POSTS:
         # The source is opaque: a replay does not get the same posts as the failed attempt.
-        records = await node.topic("posts").read(0, offset, limit=random.randint(80, 240))
+        records = await node.topic("posts").read(0, offset, limit=limit)
         if not (posts := [record.value for record in records]):
             await asyncio.sleep(WORK_S)
             continue
@@ -87,16 +87,20 @@ async def spout(node: AsyncNode) -> None:
         await node.counter("attempts").add()
         tasks: list[Task] = [(bolt, "begin", None) for bolt in COUNTERS]
         tasks += [(bolt, "posts", posts[i :: len(SPLITTERS)]) for i, bolt in enumerate(SPLITTERS)]
-        with suppress(TimeoutError):
-            await run_tree(node, attempt, tasks)
-            await run_tree(node, attempt, [(c, "commit", (txid + 1, oldest)) for c in COUNTERS])
-            window = {
-                tag: sum(n for minute, n in slots.items() if minute >= oldest)
-                for bolt in COUNTERS
-                for tag, (_, slots, _) in await node.dict(bolt).items()
-            }
-            txid, offset = txid + 1, offset + len(posts)
-            await reports.put(txid, (offset, window), guard=guard)
+        try:
+            for phase in tasks, [(bolt, "commit", (txid + 1, oldest)) for bolt in COUNTERS]:
+                await run_tree(node, attempt, phase, timeout_s)
+        except TimeoutError:
+            timeout_s *= 2  # or a slow bolt would fail every attempt
+            continue
+        window = {
+            tag: sum(n for minute, n in slots.items() if minute >= oldest)
+            for bolt in COUNTERS
+            for tag, (_, slots, _) in await node.dict(bolt).items()
+        }
+        txid, offset, timeout_s = txid + 1, offset + len(posts), max(TIMEOUT_S, timeout_s / 2)
+        await write_or_crash(node, "reports", {txid: (offset, window)}, epoch)
+        limit = random.randint(150, 300)  # only the first batch after a start is small
 
 
 async def splitter(name: str, node: AsyncNode) -> None:
@@ -113,10 +117,9 @@ async def splitter(name: str, node: AsyncNode) -> None:
         await ack(node, attempt, id ^ children)  # one message, or the XOR is zero in between
 
 
-async def counter(name: str, node: AsyncNode) -> None:
+async def counter(name: str, node: ProgramNode) -> None:
     """Count an attempt's tags in memory, and add them to the stored rows when it commits."""
-    guard, table = await fence(node, name), node.dict(name)
-    current = None
+    epoch, current = await node.store.put(name, b""), None
     async for message in node.dict("wire").watch(name):
         attempt, id, kind, payload = message.value
         if kind == "begin":
@@ -127,14 +130,14 @@ async def counter(name: str, node: AsyncNode) -> None:
             for minute, tag in payload:
                 counts.setdefault(tag, Counter())[minute] += 1
         else:
-            (txid, oldest), rows = payload, dict(await table.items())
+            (txid, oldest), rows = payload, dict(await node.dict(name).items())
             failed = [tag for tag, row in rows.items() if row[0] == txid]
             for tag in dict.fromkeys([*counts, *failed]):  # undo what only a failed attempt wrote
                 stored_txid, slots, previous = rows.get(tag, (0, {}, {}))
                 base = previous if stored_txid == txid else slots
                 total = Counter(base) + counts.get(tag, Counter())
                 rows[tag] = txid, {m: n for m, n in total.items() if m >= oldest}, base
-            await table.update(rows, guard=guard)
+            await write_or_crash(node, name, rows, epoch)
             await asyncio.sleep(WORK_S)
         await ack(node, attempt, id)
 
@@ -177,7 +180,22 @@ async def estimator(node: AsyncNode) -> None:
             await batch.commit()
 
 
-async def publish(posts: list[Post], node: SimulatedNode) -> tuple[list[Any], list[float], int]:
+async def write_or_crash(node: ProgramNode, table: str, rows: dict[Any, Any], epoch: int) -> None:
+    """The fault: at every fifth write to a table, the writer dies and the write is delayed."""
+    if await node.counter(table).add() % 5 == 0:
+        await node.dict("late").put(table, (rows, epoch))
+        await node.kill(restart=True)
+    await write(node, table, rows, epoch)
+
+
+async def deliver_late(node: AsyncNode) -> None:
+    async for delayed in node.dict("late").watch():
+        await asyncio.sleep(LATE_S)
+        with suppress(concur.DefiniteError):
+            await write(node, delayed.key, *delayed.value)
+
+
+async def publish(posts: list[Post], node: ProgramNode) -> tuple[list[Any], list[float], int]:
     """Publish the posts, and return the reports, the estimates and the number of attempts."""
     async with node.topic("posts").producer("site") as producer:
         for start in range(0, POSTS, 300):
@@ -195,7 +213,8 @@ async def publish(posts: list[Post], node: SimulatedNode) -> tuple[list[Any], li
 
 def make_post(rng: random.Random, minute: int) -> Post:
     weights = [1 / rank**2 for rank in range(1, len(TAGS))] + [(minute / MINUTES) ** 6 * 3]
-    return minute, " ".join(["look", *dict.fromkeys(rng.choices(TAGS, weights, k=2))])
+    tags = rng.choices(TAGS, weights, k=2) if rng.random() > 0.03 else [f"#{rng.randrange(40)}"]
+    return minute, " ".join(["look", *dict.fromkeys(tags)])
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -205,7 +224,7 @@ def main(argv: list[str] | None = None) -> int:
     rng = random.Random(seed)
     posts = [make_post(rng, i * MINUTES // POSTS) for i in range(POSTS)]
     bolts = [partial(splitter, s) for s in SPLITTERS] + [partial(counter, c) for c in COUNTERS]
-    program = concur.Program(spout, *bolts, estimator, partial(publish, posts))
+    program = concur.Program(spout, *bolts, estimator, deliver_late, partial(publish, posts))
     faults: list[Fault] = [Crash("leader", at_s=rng.uniform(1, 2), for_s=1)]
     for turn, host in enumerate(["c4", "c6", "c2", "c5", "c1", "c3", "c4", "c5", "c1", "c4"]):
         faults.append(ClientCrash(host, at_s=0.5 * turn + rng.uniform(0.2, 0.6), for_s=0.05))
@@ -220,7 +239,7 @@ def main(argv: list[str] | None = None) -> int:
         now = posts[offset - 1][0]
         recent = [text for minute, text in posts[:offset] if minute > now - WINDOW_MINUTES]
         exact = Counter(tag for text in recent for tag in text.split()[1:])
-        if wrong := [tag for tag in TAGS if window.get(tag, 0) != exact[tag]]:
+        if wrong := [tag for tag in [*exact, *window] if window.get(tag, 0) != exact[tag]]:
             print(f"FAILED: after {offset} posts, the count of {wrong[0]} is not exact")
             return 1
         trending[now] = "  ".join(f"{tag:>8} {n:3}" for tag, n in Counter(window).most_common(3))

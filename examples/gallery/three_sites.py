@@ -42,7 +42,11 @@ def run(folder: Path, seed: int) -> int:
         # Lima knows only Paris. The ticket makes its read wait for Tokyo's write.
         with open_site(folder, "lima", paris) as lima:
             ticket = tokyo.put("users/ann", b"admin")
-            print("lima reads users/ann:", lima.get("users/ann", ticket=ticket, timeout_s=30))
+            read = lima.get("users/ann", ticket=ticket, timeout_s=30)
+            print("lima reads users/ann:", read)
+            if read != b"admin":
+                print("FAILED: a read with a ticket missed that write", file=sys.stderr)
+                return 1
 
         # Without `listen`, Lima is offline. It keeps writing, and so do the others.
         with honu.open(folder / "lima") as lima:

@@ -152,7 +152,6 @@ class Organisation:
                 self.db = candidate
                 self.repairs.append((height, tried, height - start))
                 return
-            del self.checkpoints[start]
         raise ClaimFailed(f"no checkpoint of the {self.name} leads to the hash of block {height}")
 
 

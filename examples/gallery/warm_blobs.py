@@ -33,9 +33,13 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import msgspec
-from pyeclib.ec_iface import ECDriver
 
 from concur import honu
+
+try:
+    from pyeclib.ec_iface import ECDriver
+except ModuleNotFoundError:
+    sys.exit("error: pyeclib is missing; install Concur's extra: pip install '.[examples]'")
 
 REGIONS = ("east", "west", "north")
 DATA, PARITY, RACKS = 10, 4, 14
@@ -82,6 +86,7 @@ class BlobStore:
                 prefixes=["hot/", "index/", f"{region}/"],
                 retention="one",  # a deleted hot copy leaves no old version behind
                 listen="127.0.0.1:0",
+                interval_s=600,  # the fault: nothing replicates unless `replicate` asks
                 peers=[other.address for other in self.sites.values()],
             )
             self.sites[region] = stack.enter_context(site)
@@ -183,6 +188,9 @@ def demonstrate(seed: int, folder: Path, stack: ExitStack) -> list[str]:
             if len(done := list(itertools.islice(store.cool(pair), steps))) < steps:
                 break
             crashes += 1
+            # Replication keeps no order between keys, so let the deletes overtake all other writes.
+            for site in store.sites.values():
+                site.batch({key: None for key, _ in site.iter("hot/") if not store.home.get(key)})
             for region in REGIONS:
                 when = f"without {region}, after a crash that follows {done[-1]}"
                 check(when, [f"{region}/"], (2 * pair, 2 * pair + 1))

@@ -27,6 +27,7 @@ from concur.embedded import AsyncNode, SimulatedNode
 
 NUMBERS = list(range(1000, 1060))
 WORKERS, KILLED = 8, 6
+ADDRESS = "127.0.0.1:7101"
 
 
 def factors(number: int) -> list[int]:
@@ -118,14 +119,20 @@ async def play(role: str, address: str, numbers: list[int]) -> None:
 def main(argv: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(description="A replicated worker pool.")
     parser.add_argument("role", nargs="?", choices=["serve", "work", "submit"])
-    parser.add_argument("numbers", type=int, nargs="*", default=[91])
-    parser.add_argument("--address", default="127.0.0.1:7101")
-    parser.add_argument("--seed", type=int, default=0, help="of the simulation, without a role")
+    parser.add_argument("numbers", type=int, nargs="*", help="to submit (default 91)")
+    parser.add_argument("--address", help=f"of the cluster, with a role (default {ADDRESS})")
+    parser.add_argument("--seed", type=int, help="of the simulation, without a role (default 0)")
     args = parser.parse_intermixed_args(argv)
+    if args.role and args.seed is not None:
+        parser.error(f"--seed is for the simulation, not for {args.role}")
+    if args.numbers and args.role != "submit":
+        parser.error("only submit takes numbers")
     if args.role is None:
-        return simulate(args.seed)
+        if args.address:
+            parser.error("--address needs a role: serve, work or submit")
+        return simulate(args.seed or 0)
     with suppress(KeyboardInterrupt):
-        asyncio.run(play(args.role, args.address, args.numbers))
+        asyncio.run(play(args.role, args.address or ADDRESS, args.numbers or [91]))
     return 0
 
 

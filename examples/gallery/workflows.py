@@ -7,7 +7,7 @@ worker resumes it by running the function again from the top, against that histo
 appended only to the history that its writer has read, which also fences a stale worker.
 
 Claim: with its worker killed or paused before every event, a workflow still records one result for
-each activity, and loses no signal. Changed code is detected.
+each activity, waits for its signal and its timer, and loses no signal. Changed code is detected.
 
 Source: Cadence (github.com/cadence-workflow/cadence). Left out: failing activities and their retry
 policies, separate activity workers, child workflows, version markers, continue-as-new, and the
@@ -25,7 +25,7 @@ from typing import Any
 import concur
 from concur.embedded import AsyncNode, ProgramNode
 
-WORKERS, TTL_S = 2, 0.6
+WORKERS, TTL_S, COOL_OFF_S = 2, 0.6, 0.5
 Command = tuple[str, Any]  # an activity's name, "timer" or "complete", and its argument
 
 
@@ -169,7 +169,7 @@ async def order(flow: Flow, item: str) -> list[Any]:
     reserving, quoting = flow.activity("reserve", item), flow.activity("quote", item)
     reservation, quote = await reserving, await quoting
     await flow.signal(0)
-    await flow.timer(0.5)
+    await flow.timer(COOL_OFF_S)
     receipt = await flow.activity("charge", quote)
     return [reservation, quote, receipt, *flow.signals.values()]
 
@@ -221,6 +221,11 @@ def problem(name: str, history: list[Event]) -> str | None:
     expected += ["approved", "gift-wrap"] if name == "signalled" else ["approved"]
     if output(history) != [expected]:
         return f"it completed with {output(history)}, expected {[expected]}"
+    issued = {command: at for at, event in enumerate(history) for command, _ in event.commands}
+    if not any(event.value == "approved" for event in history[: issued["timer"]]):
+        return "it did not wait for the approval"
+    if (waited_s := history[issued["charge"]].value - history[issued["timer"]].value) < COOL_OFF_S:
+        return f"its timer of {COOL_OFF_S} s fired after {waited_s:.3f} s"
     with suppress(Nondeterminism):
         replay(changed_order, history)
         return "changed code was not detected"

@@ -90,6 +90,27 @@ def test_the_example_catches_its_mutant(name, mutant, tmp_path):
     assert "FAILED: " in done.stdout + done.stderr, "its own check did not fail"
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(("name", "library"), [("scheduler", "scipy"), ("warm_blobs", "pyeclib")])
+def test_a_missing_library_is_one_line_that_names_the_extra(name, library, tmp_path):
+    hide = f"import sys; sys.modules[{library!r}] = None\n"
+    done = run(tmp_path, name, source=hide + SOURCES[name])
+    (line,) = done.stderr.splitlines()
+    assert (done.returncode, library in line, "[examples]" in line) == (1, True, True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("arguments", ["work --seed 0", "serve 91", "--address 127.0.0.1:1"])
+def test_the_worker_pool_refuses_what_it_would_ignore(arguments, tmp_path):
+    assert run(tmp_path, "worker_pool", *arguments.split()).returncode == 2
+
+
+def test_the_manual_lists_the_examples_that_run_on_real_processes():
+    (line,) = [s for s in text(ROOT / "docs/gallery.md").splitlines() if "have `--real`" in s]
+    listed = [name for name in SOURCES if f"`{name}.py`" in line]
+    assert listed == [name for name, source in SOURCES.items() if '"--real"' in source]
+
+
 def test_every_example_has_mutants_that_apply():
     assert MUTANTS.keys() == SOURCES.keys()
     for name, mutants in MUTANTS.items():
