@@ -342,7 +342,7 @@ def test_a_spare_serves_a_backlog_in_order_after_one_poll(spare):
     spare.remote(push(b"q", b"0", b"1", b"2"))
     spare.pause(100)
     assert [each.received() for each in clients] == [request("q", n) for n in range(3)]
-    assert (deaf.received(), other.received(), spare.writes) == (b"", b"", 3)
+    assert (deaf.received(), other.received(), spare.writes) == (b"", b"", 2)
 
 
 def test_a_spare_spreads_its_reads_over_several_polls(spare, monkeypatch):

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import itertools
 import re
 from collections.abc import Awaitable, Callable
 from hashlib import sha1
@@ -260,12 +261,14 @@ def test_a_spare_remembers_what_earlier_scripts_have_read(monkeypatch: pytest.Mo
     assert rig.client().ask("get", "n") == b"$3\r\n115\r\n"
 
 
-def test_a_spare_refuses_a_script_whose_values_it_cannot_fetch() -> None:
+@pytest.mark.parametrize("call", ["'rpop', 'long'", "'rpush', 'long', redis.call('time')[2]"])
+def test_a_spare_refuses_a_script_whose_values_it_cannot_fetch(call: str) -> None:
     rig = spare()
+    rig.gateway.clock_ms = itertools.count(rig.now_ms).__next__
     rig.client().ask("rpush", "long", *range(2000))
     for n in range(5):
         rig.client().ask("set", n, b"x" * 200_000)  # a commit returns one of these at a time
-    clients = [*evaluating(rig, 1, "eval", "return redis.call('rpop', 'long')", 0)]
+    clients = [*evaluating(rig, 1, "eval", f"return redis.call({call})", 0)]
     for n in range(5):
         clients += evaluating(rig, 1, "eval", "return redis.call('strlen', KEYS[1])", 1, n)
     refused, *others = replies(rig, clients)

@@ -25,8 +25,10 @@ from concur.machines.redis.keyspace import Keyspace, advance, database, key_coun
 from concur.machines.redis.transactions import (
     MOVABLE,
     Budget,
+    accessed,
     digest,
     is_read_only,
+    key_of_fresh,
     member,
     refresh,
 )
@@ -80,7 +82,7 @@ LEARNED_BYTES_MAX = 32 << 20
 """A spare forgets what earlier rounds have taught it after this many bytes of calls and values."""
 
 REPEATS_MAX = 2
-"""On a spare, a script fails if so many retries in a row had the same stale results: it reads more
+"""On a spare, a script fails if so many retries in a row have learned nothing: it touches more
 than a failed commit returns.
 """
 
@@ -118,8 +120,15 @@ class Job:
         self.deadline: float | None = None  # set by its first conflict
         self.losses = 0
         self.blocked: Attempt | None = None  # sent again as it is until this gateway's turn comes
-        self.failed: list[Call] = []  # on a spare: the calls of its last attempt, and
-        self.repeats = 0  # how many attempts before that had the same
+        self.failed: tuple[list[Call], dict[Any, bytes | None]] = [], {}  # its calls and values
+        self.repeats = 0
+
+    def count_repeat(self, calls: list[Call], fresh: Sequence[bytes]) -> None:
+        """Count a failure on a spare if it has taught nothing that the one before did not."""
+        returned = {key_of_fresh(data): data for data in fresh}
+        values = {key: returned.get(key) for key in accessed(_MACHINE, calls)}
+        is_same = calls == self.failed[0] or (values == self.failed[1] and None in values.values())
+        self.failed, self.repeats = (calls, values), self.repeats + 1 if is_same else 0
 
 
 class Attempt:
@@ -383,9 +392,7 @@ class ScriptRunner:
             self._learned_bytes += sum(each.size for each in attempts) + sum(map(len, fresh))
             # The values of later attempts may merely have found no room in `fresh`.
             for first in [attempt for attempt, outcome in pairs if outcome is False][:1]:
-                job = first.job
-                job.repeats = job.repeats + 1 if job.failed == first.calls else 0
-                job.failed = first.calls
+                first.job.count_repeat(first.calls, fresh)
         retries = [a for a, outcome in zip(attempts, outcomes, strict=True) if _settle(a, outcome)]
         self._gateway.counters["script_retries"] += len(retries)
         # Retries go first, but a slow one would fill every round.

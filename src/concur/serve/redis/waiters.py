@@ -11,7 +11,7 @@ import heapq
 import math
 from collections.abc import Iterator
 from functools import partial
-from itertools import count, islice
+from itertools import count, islice, takewhile
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -257,13 +257,18 @@ class Waiters:
                     yield
 
     def _ask(self, db: int, key: bytes) -> None:
-        """Read the type of `key`, and send an attempt for its first taker of that type."""
+        """Read the type of `key`, and send attempts for its first takers, doubling each time."""
 
         def done(queue: _Queue, executed: bool, data: bytes) -> None:
             queue.asking, kind = False, executed and _decode(data)
             able = (w for w in queue.takers if _kind_of(w) == kind and not w.connection.blocked)
-            if not queue.attempts and (waiter := next(able, None)) and not waiter.pending:
-                self._attempt(waiter)
+            if not queue.attempts:
+                idle = takewhile(lambda waiter: not waiter.pending, able)
+                chosen = list(islice(idle, max(2 * queue.left, 1)))
+                queue.left = len(chosen)  # until an attempt finds nothing
+                for waiter in chosen:
+                    if waiter.queued:
+                        self._attempt(waiter)
 
         queue = self._queues.get((db, key))
         if queue is not None and queue.takers and not queue.asking:
