@@ -521,6 +521,11 @@ class Protocol(_Described):
         """Whether the protocol changes its members without an operator."""
         return False
 
+    @property
+    def moves_leader(self) -> bool:
+        """Whether the protocol replaces a healthy leader without an operator."""
+        return False
+
     def objection_to(self, members: Sequence[str]) -> str:
         """Return why the parameters rule out `members` as the voters, or "" if they do not."""
         return ""

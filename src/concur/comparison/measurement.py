@@ -9,7 +9,6 @@ from concur.faults.catalogue import LeadershipTransfer, MembershipChange
 from concur.node import SECOND
 from concur.parts.client import Client
 from concur.parts.membership import ClaimLeadership, Order, leader_candidates
-from concur.parts.switching import SwitchOrder
 from concur.simulate.load import Load
 from concur.simulate.simulation import Simulation
 from concur.simulate.world import World
@@ -126,6 +125,7 @@ class Measurement(Simulation):
         faults = self.schedule_.faults
         commanded = any(isinstance(f, MembershipChange | LeadershipTransfer) for f in faults)
         movable = self.world_.leader in leader_candidates(self.protocol, self.world_.config)
+        movable = movable and not self.protocol.moves_leader
         return bool(faults and self.leader_ and movable and not commanded)
 
     def _return_leader(self, home: str) -> None:
@@ -134,10 +134,7 @@ class Measurement(Simulation):
         healed = not any(start <= now_s < end + RETURN_AFTER_S for start, end in self._windows)
         moved = healed and self.leader_region() != self.leader_ and world.is_up(home)
         slot = world.places[home]
-        if moved and self.protocol.tags.loglets:  # this is no operator's choice, which would stand
-            members = slot.node.replica_status().members
-            world.order(SwitchOrder(leader=home, replaces=members))
-        elif moved and not slot.role.node.has_handler(ClaimLeadership):
+        if moved and not slot.role.node.has_handler(ClaimLeadership):
             world.order(Order(leader=home))
         elif moved:
             slot.arrive((slot, ClaimLeadership(), 0, home, ""))

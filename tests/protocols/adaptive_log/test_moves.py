@@ -15,7 +15,6 @@ from concur.protocols.adaptive_log.arms import Arms
 from concur.protocols.adaptive_log.learner import Choice, load
 from concur.protocols.adaptive_log.replica import HELD, PREPARING, AdaptiveReplica
 from concur.protocols.virtual_log import VirtualLog
-from concur.protocols.virtual_log.replica import ORDERED
 from concur.serve.config import check
 from concur.serve.local import make
 from concur.simulate.campaign import campaign
@@ -155,11 +154,12 @@ def test_the_hand_over_of_a_leader_of_an_earlier_release_holds_nothing(level, is
     assert ((HELD, 1) in replica.record_of("o1", Switch(1, "", (), "r2"))) is is_held
 
 
-def test_the_comparisons_return_of_the_leader_holds_nothing():
+def test_a_comparison_leaves_the_leader_to_the_learner():
     run = Measurement(AdaptiveLog(arms=("raft",), gain_min=1.0), network="wan-3")
-    run.run(WRITES, seconds=12, preload=False, faults="leader-crash")
+    faults = Schedule((Crash(at_s=1, for_s=3, host="r1"),), heal_at_s=4)
+    run.run(WRITES, seconds=12, preload=False, faults=faults)
     replica = run.world_.places["r1"].node
-    assert (replica.latest.reason, replica.is_held) == (ORDERED, False)
+    assert (replica.latest.number, replica.current_leader != "r1") == (1, True)
 
 
 def test_the_order_of_a_chain_does_not_change_the_order_of_the_context():

@@ -7,6 +7,7 @@ from itertools import count
 
 import pytest
 import redis.asyncio as redis
+from msgspec.structs import replace
 
 from concur.cli.cluster.up import _delays, _placed
 from concur.histories import History, check
@@ -16,6 +17,7 @@ from concur.protocols.adaptive_log import AdaptiveLog
 from concur.serve import local
 from concur.serve.client import AsyncClient
 from concur.serve.local.delays import client_name
+from concur.serve.server import Server
 from tests.cli.helpers import concur
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("processes")]
@@ -109,3 +111,31 @@ def test_a_node_that_loses_its_vote_tells_subscribers_and_keeps_serving_pops(tmp
                 await subscriber.get_message(timeout=None)
 
     on_cluster(root, "redis", scenario)
+
+
+def test_a_voter_is_replaced_by_a_new_node_in_its_region(tmp_path):
+    root, regions = tmp_path / "data", ("r1=a", "r2=b", "r3=c", "r4=c")
+    protocol = AdaptiveLog(survive="region", arms=("raft",), regions=regions)
+    nodes = local.make(root, protocol, 3, "kv", 0, 0, [], False, False)
+    address = f"127.0.0.1:{local.free_ports(1)[0]}"
+    new = replace(
+        nodes[0], node="r4", nodes={"r4": address}, base=str(tmp_path / "r4"), members=None,
+        join=(nodes[0].nodes["r1"],), bootstrap=False, listen=type(nodes[0].listen)(),
+    )  # fmt: skip
+
+    async def run():
+        cluster, server = local.Cluster(nodes, print), Server(new)
+        try:
+            await cluster.start()
+            await cluster.ready()
+            assert "added as a spare" in await command(root, "admin", "add", "r4", address)
+            await server.start()
+            while server.status()["joining"]:
+                await asyncio.sleep(0.1)
+            await command(root, "admin", "members", "r1,r2,r4")
+            assert "r3 is removed" in await command(root, "admin", "remove", "r3")
+        finally:
+            await server.stop()
+            await cluster.stop()
+
+    asyncio.run(asyncio.wait_for(run(), 180))

@@ -156,8 +156,15 @@ def add(
     """Add a node. It votes once it runs with --join and has caught up."""
     nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
     row = post_to_any(nodes, "/add?" + urlencode({"node": name, "address": peer}))
-    later = f"{name} is added, and will vote once it has joined"
-    return _report([row], json, lambda row: later if name in row["joining"] else f"{name} votes")
+
+    def describe(row: dict[str, Any]) -> str:
+        if why := row.get("spare"):
+            return f"{name} is added as a spare, as {why}; concur admin members gives it a vote"
+        if name in row["joining"]:
+            return f"{name} is added, and will vote once it has joined"
+        return f"{name} votes"
+
+    return _report([row], json, describe)
 
 
 def move(

@@ -152,6 +152,10 @@ class AdaptiveLog(VirtualLog):
         return self.survive is not None
 
     @property
+    def moves_leader(self) -> bool:
+        return not self.advise
+
+    @property
     def all_arms(self) -> tuple[str, ...]:
         return tuple(dict.fromkeys((*self.arms, *(LEASE_ARMS if self.leases else ()))))
 
@@ -178,13 +182,10 @@ class AdaptiveLog(VirtualLog):
         return self.clone().set_params(regions=tuple([f"{n}={at}" for n, at in known.items()]))
 
     def objection_to(self, members: Sequence[str]) -> str:
-        regions, rule = self.region_of_nodes(), f"survive={self.survive}"
-        if self.survive == "region" and (missing := [m for m in members if m not in regions]):
-            return f"{rule} needs the region of {missing[0]}; name it in every node's regions"
-        tolerance = self.crash_tolerance(len(members))
+        regions, tolerance = self.region_of_nodes(), self.crash_tolerance(len(members))
         if self.survive is None or survives(tuple(members), self.survive, regions, tolerance):
             return ""
-        return f"the voters {', '.join(members)} would not meet {rule}"
+        return f"the voters {', '.join(members)} would not meet survive={self.survive}"
 
     def problems(self, replicas: int) -> Iterable[str]:
         yield from super().problems(replicas)

@@ -138,7 +138,7 @@ class AdaptiveReplica(Standby, RoundTrips):
 
     def meets_rule(self, segment: Segment) -> bool:
         arms = Arms(self.params, segment.members, self.config.universe)
-        return arms.survives(segment.loglet, segment.members)
+        return not segment.number or arms.survives(segment.loglet, segment.members)
 
     def record_of(self, operator: str, m: Switch) -> Pairs:
         """Hold or release the learner. Only a node's own process names what an order `replaces`."""
@@ -361,7 +361,7 @@ class AdaptiveReplica(Standby, RoundTrips):
             "members": choice and (choice.arm.members or self.latest.members),
             "text": str(choice or "none yet, it needs more requests"),
             "held": self.is_held,
-            "survives": self.meets_rule(self.current),
+            "survives": self.meets_rule(self.latest),
             "waiting": "" if self.params.advise else self.why_hold_still() or moving,
             "recent": [
                 {

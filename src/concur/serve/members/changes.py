@@ -66,8 +66,11 @@ class Changes:
     def directory(self) -> "Directory":
         return self.server.directory
 
-    async def add(self, name: str, address: str, *, timeout_s: float = TIMEOUT_S) -> None:
-        """Add a node, and wait until it votes. One that is not running votes once it has joined."""
+    async def add(self, name: str, address: str, *, timeout_s: float = TIMEOUT_S) -> str:
+        """Add a node, and wait until it votes. One that is not running votes once it has joined.
+
+        Returns the protocol's objection to it as one more voter, if any. It is then a spare.
+        """
         self.begin_add(name, address)
         until_s = self.server.host.loop.time() + timeout_s
         await self._await_majority(name, until_s)
@@ -77,6 +80,8 @@ class Changes:
         if self._is_up(name):
             why = f"{name} is added, but does not vote yet"
             await self._wait(lambda: self._entry(name).state > State.JOINING, until_s, why)
+        members = self.server.members
+        return "" if name in members else self.server.protocol.objection_to((*members, name))
 
     def begin_add(self, name: str, address: str) -> None:
         """Record that `name` is joining."""
@@ -87,6 +92,7 @@ class Changes:
         check_replica(name, server.protocol, book.entries)
         if entry is None:
             self._check_free(name, address)
+            server.protocol.located(dict.fromkeys((*server.nodes, name), ""))
             if len(book.nodes) >= NODES_MAX or len(book.entries) >= ENTRIES_MAX:
                 raise DefiniteError("the cluster cannot have more nodes")
         elif entry.state >= State.LEAVING:
@@ -95,10 +101,6 @@ class Changes:
             raise DefiniteError(f"{name} is already a node, at {server.nodes[name]}; move it")
         elif entry.state == State.JOINED and name not in server.members and self._is_up(name):
             raise DefiniteError(f"{name} is already a node; concur admin members makes it a voter")
-        if name not in server.members and (
-            why := server.protocol.objection_to((*server.members, name))
-        ):
-            raise DefiniteError(f"cannot add {name}: {why}")
         self.directory.update({name: replace(entry or Entry(address), state=State.JOINING)})
 
     async def move(self, name: str, address: str, *, timeout_s: float = TIMEOUT_S) -> None:
@@ -242,6 +244,12 @@ class Changes:
         if not joining and not leaving and len(staying) == len(server.members):
             return
         voters = tuple(dict.fromkeys((*staying, *joining)))
+        if (new := [name for name in joining if name not in staying]) and (
+            why := server.protocol.objection_to(voters)
+        ):
+            log.warning("%s: %s joined without a vote: %s", node, ", ".join(new), why)
+            self._advance(new, State.JOINED)
+            return
         if not self._most_are_up(voters):
             return
         successor = next(filter(self._is_up, staying), "")

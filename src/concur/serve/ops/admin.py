@@ -305,12 +305,12 @@ class Admin:
         return Response.json(200, {"outcome": "ok", **limits})
 
     async def _change(
-        self, request: Request, change: Callable[..., Awaitable[None]], *arguments: str
+        self, request: Request, change: Callable[..., Awaitable[str | None]], *arguments: str
     ) -> Response:
         """Call `change` with the named query arguments, and respond with the resulting nodes."""
         server = self.server
         try:
-            await change(*(request.query.get(name, "") for name in arguments))
+            objection = await change(*(request.query.get(name, "") for name in arguments))
         except BadInput as error:
             return Response.error(501 if isinstance(error, Unsupported) else 400, str(error))
         except DefiniteError as error:
@@ -318,7 +318,8 @@ class Admin:
         except IndefiniteError as error:
             return _indefinite(str(error))
         joining = server.directory.book.named(State.JOINING)
-        return Response.json(200, {"outcome": "ok", "nodes": server.nodes, "joining": joining})
+        result = {"outcome": "ok", "nodes": server.nodes, "joining": joining}
+        return Response.json(200, result | ({"spare": objection} if objection else {}))
 
     async def _order(self, order: Order, result: dict[str, Any]) -> Response:
         """Submit `order` and translate its outcome into a response, with `result` on success."""
