@@ -20,7 +20,7 @@ help:
 	@echo "make test         run the tests"
 	@echo "make test-long    run the tests with more seeds and larger bounds"
 	@echo "make test-lowest  run the main commands with the lowest versions of the dependencies"
-	@echo "make test-python  run the main commands on another Python: PYTHON=/path/to/python3"
+	@echo "make test-python  run the main commands and the gallery on another Python: PYTHON=/path/to/python3"
 	@echo "make dist         build an sdist and a wheel in dist/, and run the main commands from each"
 	@echo "make docs         build the manual and the API reference in site/"
 	@echo "make verify       ruff, mypy, the docs and the tests; changes no file of yours"
@@ -54,7 +54,7 @@ $(SMOKE)/bin/python -m pip install -qq --disable-pip-version-check $(2)
 $(SMOKE)/bin/python tests/smoke.py run $(3)
 endef
 SMOKE_EXTRAS := plots,etcd,testing
-WHEEL_EXTRAS := $(SMOKE_EXTRAS),examples
+GALLERY_EXTRAS := $(SMOKE_EXTRAS),examples
 SMOKE_PINS = $(call pins,$(SMOKE)/bin/python)
 COMPILED := $(if $(filter 1,$(CONCUR_PURE)),,--compiled)
 
@@ -69,13 +69,13 @@ test-lowest:
 
 test-python:
 	rm -rf build
-	$(call smoke,$(or $(PYTHON),python3),'.[$(SMOKE_EXTRAS)]' $(SMOKE_PINS),$(COMPILED))
+	$(call smoke,$(or $(PYTHON),python3),'.[$(GALLERY_EXTRAS)]' $(SMOKE_PINS),$(COMPILED) --gallery)
 
 # The wheel is built from the sdist, so it has nothing that the sdist lacks.
 dist: env-dev
 	rm -rf dist
 	$(BIN)/python -m build --quiet
-	$(call smoke,$(BIN)/python,"$$(echo dist/*.whl)[$(WHEEL_EXTRAS)]" $(SMOKE_PINS),$(COMPILED) --gallery)
+	$(call smoke,$(BIN)/python,"$$(echo dist/*.whl)[$(GALLERY_EXTRAS)]" $(SMOKE_PINS),$(COMPILED) --gallery)
 	$(call smoke,$(BIN)/python,"$$(echo dist/*.tar.gz)[$(SMOKE_EXTRAS)]" $(SMOKE_PINS),$(COMPILED))
 
 docs: env-dev
