@@ -148,5 +148,5 @@ SLIP_MUTANTS = (
     SwarmMutant(VolatileChainSeal(), 3, (PROMISES,), 0, chain_replication.ChainReplication()),
     SwarmMutant(EqualTags(), 3, (PROMISES,), 11, abd.ABD()),
     SwarmMutant(CopyWithoutLocks(), 3, ATOMIC, 4, u2pc.U2PC()),
-    SwarmMutant(IgnoresEpochs(), 3, ATOMIC, 21, u2pc.U2PC()),
+    SwarmMutant(IgnoresEpochs(), 3, ATOMIC, 84, u2pc.U2PC()),
 )
