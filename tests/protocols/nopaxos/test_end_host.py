@@ -8,6 +8,7 @@ from concur.comparison.setting import setting
 from concur.machines.kv import Get, Put
 from concur.parts.client import Request
 from concur.parts.ordered import WAITING_MAX, EndSession, Stamped
+from concur.protocols.nopaxos import replica
 from concur.runtime.committed import committed_of
 from concur.simulate.campaign import campaign
 from tests.protocols.harness import KV, Table, apart
@@ -66,6 +67,22 @@ def test_the_committed_state_of_a_leader_lacks_what_it_may_undo():
     assert KV.apply(committed_of(leader).machine_state, Get("x"))[1] == 1
     table.run(1.0)
     assert committed_of(leader) is leader
+
+
+@each
+def test_a_follower_that_missed_a_sync_catches_up_under_steady_load(kind, monkeypatch):
+    def load(rounds, cut=lambda source, to: False):
+        for value in range(rounds):
+            table.ask(Put("x", value))
+            table.run(0.005, cut=cut)
+
+    monkeypatch.setattr(replica, "ENTRIES_MAX", 2)  # one lookup for each timeout would fall behind
+    table = Table(kind().for_cluster(()), 3, 2)
+    load(30)
+    load(24, cut=lambda source, to: (source, to) == ("r1", "r3"))
+    load(80)
+    assert table.nodes["r1"].leads()
+    assert table.nodes["r3"].synced == table.nodes["r2"].synced > 100
 
 
 def test_a_process_costs_a_hop_and_unicast_copies():

@@ -100,7 +100,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
     # Detecting dropped messages.
     known_last: int = 0  # the highest slot that a peer is known to have
     drop_timer_set: bool = False
-    stalled_at: int = 0  # where the log ended when the wait began
+    stalled_at: int = 0  # `usable_last` when the wait began
     lookups: int = 0  # requests sent since then
 
     # View change.
@@ -208,7 +208,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
     def is_dropped(self) -> None:
         """Start the drop timer. The network may reorder, so the message may only be late."""
         if not self.drop_timer_set:
-            self.drop_timer_set, self.stalled_at, self.lookups = True, self.log.last_index, 0
+            self.drop_timer_set, self.stalled_at, self.lookups = True, self.usable_last(), 0
             self.set_timer("drop", seconds(self.params.drop_after_s))
 
     def expect_slots_to(self, upto: int) -> None:
@@ -227,12 +227,12 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         self.drop_timer_set = False
         if not self.is_missing_slots():
             return
-        if self.stalled_at == self.log.last_index:
+        if self.stalled_at == self.usable_last():
             self.lookups += 1
             self.observe("drop_notification")
             self.request_missing()
         else:  # the log has advanced, so restart the wait for the slot that is missing now
-            self.stalled_at, self.lookups = self.log.last_index, 0
+            self.stalled_at, self.lookups = self.usable_last(), 0
         self.drop_timer_set = True
         wait_s = self.params.drop_after_s * (1 << min(self.lookups, DOUBLINGS_MAX))
         self.set_timer("drop", seconds(min(wait_s, self.params.resend_s)))
@@ -255,6 +255,13 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
 
     def lookup_after(self) -> int:
         """Return the slot after which a follower requests the leader's entries."""
+        return self.usable_last()
+
+    def usable_last(self) -> int:
+        """Return where the log ends, or where it is known to match if a synchronization was missed.
+
+        A follower then needs the leader's entries, although its own log keeps growing.
+        """
         behind = self.pending_sync is not None and self.matched < self.pending_sync.synced
         return self.matched if behind else self.log.last_index
 
@@ -297,7 +304,10 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
                 if entry.client:
                     self.process_stamped(entry)
         elif source == self.leader_of(self.view) and m.after >= self.log.base.index:
+            before = self.matched
             self.adopt_leader_entries(m.after, m.entries)
+            if len(m.entries) == ENTRIES_MAX and before < self.matched:  # the leader has more
+                self.send(source, SlotLookup(self.view, self.lookup_after()))
 
     def adopt_leader_entries(self, after: int, entries: tuple[Stamped, ...]) -> None:
         """Replace the entries after slot `after` with the leader's."""
