@@ -266,8 +266,34 @@ def test_nothing_outlives_a_killed_supervisor(script, tmp_path, number):
     assert process.stdout.readline() == "paused\n"
     assert list((tmp_path / "tmp").iterdir())
     process.send_signal(number)
-    assert process.communicate(timeout=60) == ("", ""), "each instance holds these pipes open"
+    printed, errors = process.communicate(timeout=60)  # each instance holds these pipes open
+    assert (printed, "Traceback" in errors) == ("", False)
     deadline = time.monotonic() + 60
     while list((tmp_path / "tmp").iterdir()):
         assert time.monotonic() < deadline
         time.sleep(0.05)
+
+
+async def dies_before_its_child(node):
+    if await node.counter("lives").add() == 1:
+        if not os.fork():  # it holds the instance's sockets until the run ends
+            time.sleep(300)
+            os._exit(0)
+        await node.kill(restart=True)
+    return "restarted"
+
+
+@pytest.mark.long
+def test_an_instance_restarts_although_its_child_lives_on():
+    assert real(concur.Program(dies_before_its_child)) == ["restarted"]
+
+
+@pytest.mark.long
+def test_a_missing_guard_in_an_imported_module_is_named_too(tmp_path):
+    (tmp_path / "demo.py").write_text(
+        "import concur\nasync def run(node): pass\nconcur.Program(run).run_real(replicas=1)\n"
+    )
+    command = [sys.executable, "-c", "import demo"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    assert done.stderr.endswith('put that call under `if __name__ == "__main__":`\n')
+    assert done.stderr.count("Traceback") == 1

@@ -26,6 +26,9 @@ from concur.simulate.simulation import SECONDS_MAX
 
 LENGTH_BYTES = 8
 
+is_loaded = False
+"""Whether this process has imported its program. Until then, a `run_real` lacks a main guard."""
+
 
 class Launch(NamedTuple):
     """What a process needs to start. It must be small: `multiprocessing` blocks to send it."""
@@ -68,10 +71,18 @@ class _Node(ProgramNode):
 
 def main(launch: Launch) -> None:
     """Run the program, and send its result or its exception."""
+    global is_loaded
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # after Ctrl-C, the supervisor ends the run
     try:
         os.setpgid(0, launch.process_group)
-        outcome = "return", _portable(asyncio.run(_run(launch)), "its result")
+        runner = asyncio.Runner()
+        watched = launch.probe, runner.get_loop()
+        threading.Thread(target=_answer_probes, args=watched, daemon=True).start()
+        program, objects = pickle.loads(launch.program.read_bytes())  # imports may run a loop
+        is_loaded = True
+        with runner:
+            result = runner.run(_run(launch, program, objects))
+        outcome = "return", _portable(result, "its result")
     except Exception as error:
         where = traceback.format_exc()  # a pickle has no traceback
         try:
@@ -82,10 +93,7 @@ def main(launch: Launch) -> None:
     _send(launch.requests, *outcome)
 
 
-async def _run(launch: Launch) -> Any:
-    watched = launch.probe, asyncio.get_running_loop()
-    threading.Thread(target=_answer_probes, args=watched, daemon=True).start()
-    program, objects = pickle.loads(launch.program.read_bytes())
+async def _run(launch: Launch, program: Any, objects: Mapping[str, type] | None) -> Any:
     client = connect(launch.addresses, start_timeout_s=None)  # the run has its own time limit
     async with client, _Node(client, objects, launch) as node:
         return await program(node)

@@ -53,9 +53,8 @@ def run_real(
     crash_leader_at_s: float | None,
 ) -> list[Any]:
     """Do the work of `Program.run_real`."""
-    # A new process has its name while it imports the main script, and its parent only afterwards.
-    name, parent = multiprocessing.current_process().name, multiprocessing.parent_process()
-    if name == PROCESS_NAME and parent is None:
+    # A new process has its name already while it imports the main script and the program.
+    if multiprocessing.current_process().name == PROCESS_NAME and not real_instance.is_loaded:
         os._exit(EXIT_UNGUARDED)
     nodes = {f"r{n}": f"127.0.0.1:{port}" for n, port in enumerate(free_ports(replicas), 1)}
     with TemporaryDirectory(prefix="concur-") as folder, _janitor(folder) as group:
@@ -126,16 +125,25 @@ class _Process:
         if self.ready and self.child.pid and self.child.is_alive():  # the janitor can wake it
             os.kill(self.child.pid, number)
 
-    async def describe(self) -> Sequence[str]:
+    async def describe(self, all_ready: bool) -> Sequence[str]:
         """Return what the process is doing, as phrases that follow the instance's name."""
         if not self.ready:
             return ["is starting"]
         if self._resume:
             return ["is paused"]
+        if not all_ready:
+            return ["waits for the others to start"]
         with suppress(OSError):  # which includes TimeoutError
             self._probe.send(b"?")
             return await asyncio.wait_for(receive(self._probe), PROBE_S) or ["is ending"]
         return ["does not answer"]
+
+    async def await_exit(self) -> None:
+        """Wait for the process to end, and end its requests, whose socket its children may hold."""
+        while self.child.is_alive():
+            await asyncio.sleep(POLL_S)
+        with suppress(OSError):
+            self.requests.shutdown(socket.SHUT_RD)
 
     def close(self) -> None:
         self.child.kill()
@@ -182,7 +190,8 @@ class _Run:
 
     async def _stuck(self, instances: list[int], timeout_s: float) -> ProgramStuck:
         lines = [f"the programs did not end within {timeout_s:g} s (timeout_s)"]
-        answers = await asyncio.gather(*(self._processes[n].describe() for n in instances))
+        all_ready = self._all_ready.is_set()
+        answers = await asyncio.gather(*(self._processes[n].describe(all_ready) for n in instances))
         for instance, phrases in zip(instances, answers, strict=True):
             lines += [f"  instance {instance} {phrase}" for phrase in phrases]
         return ProgramStuck("\n".join(lines))
@@ -200,15 +209,16 @@ class _Run:
         launch = partial(Launch, instance, count, program, addresses, self._group)
         while instance not in self.results:
             process = self._processes[instance] = _Process(launch)
+            ended = asyncio.create_task(process.await_exit())
             try:
                 await self._serve(instance, process)
-                while process.child.is_alive():
-                    await asyncio.sleep(POLL_S)
+                await ended
             finally:
+                ended.cancel()
                 process.close()
             if (status := process.child.exitcode) == EXIT_UNGUARDED and not process.ready:
                 raise BadInput(
-                    "run_real: each instance imports the main script, which calls run_real again; "
+                    "run_real: each instance imports the program, whose file calls run_real again; "
                     'put that call under `if __name__ == "__main__":`'
                 )
             if instance not in self._restart and instance not in self.results:

@@ -238,7 +238,7 @@ def commit(machine: _Redis, state: Keyspace, c: commands.Commit) -> Applied:
             pass  # the budget is spent; a later commit has its own
         outcomes.append(blocked if results is None else results)
         if results is None:
-            wanted.update(dict.fromkeys(accessed(machine, calls), not blocked))
+            wanted.update(dict.fromkeys(_accessed(machine, calls), not blocked))
     if c.claim_ms:
         keys = tuple([_checksum(*key) for key in wanted if key[0] != SCRIPTS][:CLAIMED_KEYS_MAX])
         old = claims[place] if place < len(claims) else Claim(c.owner, (), now_ms, c.claim_ms)
@@ -247,8 +247,7 @@ def commit(machine: _Redis, state: Keyspace, c: commands.Commit) -> Applied:
     return state, (tuple(outcomes), _fresh(state, [key for key, ran in wanted.items() if ran]))
 
 
-def accessed(machine: _Redis, calls: Iterable[Call]) -> Iterator[tuple[int, bytes]]:
-    """Yield the database and the key for each key that `calls` name."""
+def _accessed(machine: _Redis, calls: Iterable[Call]) -> Iterator[tuple[int, bytes]]:
     for body, _ in calls:
         number, command = member(machine, body)
         for key in keys_of(command):
@@ -257,7 +256,7 @@ def accessed(machine: _Redis, calls: Iterable[Call]) -> Iterator[tuple[int, byte
 
 def _writes_to(machine: _Redis, calls: Iterable[Call], taken: set[int]) -> bool:
     writes = [call for call in calls if not is_read_only(machine, call[:1])]
-    return any(_checksum(*key) in taken for key in accessed(machine, writes))
+    return any(_checksum(*key) in taken for key in _accessed(machine, writes))
 
 
 def _checksum(number: int, key: bytes) -> int:
@@ -285,12 +284,6 @@ def _fresh(state: Keyspace, keys: Iterable[tuple[int, bytes]]) -> tuple[bytes, .
         if left <= 0:
             break
     return tuple(found)
-
-
-def key_of_fresh(data: bytes) -> tuple[int, bytes]:
-    """Return the database and the key of a value that a failed commit returned."""
-    number, key, _, _ = decode(data, tuple[int, bytes, Any, Any])
-    return number, key
 
 
 def refresh(state: Keyspace, fresh: Iterable[bytes]) -> Keyspace:
