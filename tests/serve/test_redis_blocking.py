@@ -362,3 +362,15 @@ def test_a_spare_reports_no_counts_of_its_stale_replica(spare):
     reply = spare.client().ask("info")
     assert b"# Server" in reply
     assert b"Keyspace" not in reply
+
+
+def test_elements_that_are_given_back_keep_their_order(node):
+    clients = [node.blocked("blpop", "q", 0) for _ in range(2)]
+    node.remote(push(b"q", b"0", b"1", b"2"))
+    while not node.submitted:
+        node.turn()
+    for each in clients:
+        each.hang_up()
+    node.run()
+    assert node.gateway.counters["returned_elements"] == 2
+    assert node.client().ask("lrange", "q", 0, -1) == request(0, 1, 2)

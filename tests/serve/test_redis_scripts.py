@@ -261,14 +261,21 @@ def test_a_spare_remembers_what_earlier_scripts_have_read(monkeypatch: pytest.Mo
     assert rig.client().ask("get", "n") == b"$3\r\n115\r\n"
 
 
-@pytest.mark.parametrize("call", ["'rpop', 'long'", "'rpush', 'long', redis.call('time')[2]"])
+@pytest.mark.parametrize(
+    "call",
+    [
+        "redis.call('rpop', 'long')",
+        "redis.call('rpush', 'long', redis.call('time')[2])",
+        "redis.call('set', redis.call('time')[2], 1) return redis.call('dbsize')",
+    ],
+)
 def test_a_spare_refuses_a_script_whose_values_it_cannot_fetch(call: str) -> None:
     rig = spare()
     rig.gateway.clock_ms = itertools.count(rig.now_ms).__next__
     rig.client().ask("rpush", "long", *range(2000))
     for n in range(5):
         rig.client().ask("set", n, b"x" * 200_000)  # a commit returns one of these at a time
-    clients = [*evaluating(rig, 1, "eval", f"return redis.call({call})", 0)]
+    clients = [*evaluating(rig, 1, "eval", call, 0)]
     for n in range(5):
         clients += evaluating(rig, 1, "eval", "return redis.call('strlen', KEYS[1])", 1, n)
     refused, *others = replies(rig, clients)

@@ -25,12 +25,11 @@ from concur.machines.redis.keyspace import Keyspace, advance, database, key_coun
 from concur.machines.redis.transactions import (
     MOVABLE,
     Budget,
-    accessed,
     digest,
     is_read_only,
-    key_of_fresh,
     member,
     refresh,
+    run_calls,
 )
 from concur.messages import encode
 from concur.serve.redis.commands import (
@@ -81,8 +80,8 @@ CATCH_UP_S, CATCH_UP_POLL_S = 0.05, 0.001
 LEARNED_BYTES_MAX = 32 << 20
 """A spare forgets what earlier rounds have taught it after this many bytes of calls and values."""
 
-REPEATS_MAX = 2
-"""On a spare, a script fails if so many retries in a row have learned nothing: it touches more
+REPEATS_MAX = 3
+"""On a spare, a script fails if so many attempts in a row have learned nothing: it touches more
 than a failed commit returns.
 """
 
@@ -111,31 +110,21 @@ _SHEBANG = re.compile(rb"#!lua(?: +flags=([a-z,-]*))? *(?=\r?\n)")
 class Job:
     """One script, or with `multi` a transaction that contains scripts, waiting for its reply."""
 
-    __slots__ = (
-        "blocked", "connection", "deadline", "failed", "losses", "multi", "repeats", "transaction",
-    )  # fmt: skip
+    __slots__ = ("blocked", "connection", "deadline", "losses", "multi", "repeats", "transaction")
 
     def __init__(self, connection: "RespConnection", transaction: Transaction, multi: bool) -> None:
         self.connection, self.transaction, self.multi = connection, transaction, multi
         self.deadline: float | None = None  # set by its first conflict
         self.losses = 0
         self.blocked: Attempt | None = None  # sent again as it is until this gateway's turn comes
-        self.failed: tuple[list[Call], dict[Any, bytes | None]] = [], {}  # its calls and values
-        self.repeats = 0
-
-    def count_repeat(self, calls: list[Call], fresh: Sequence[bytes]) -> None:
-        """Count a failure on a spare if it has taught nothing that the one before did not."""
-        returned = {key_of_fresh(data): data for data in fresh}
-        values = {key: returned.get(key) for key in accessed(_MACHINE, calls)}
-        is_same = calls == self.failed[0] or (values == self.failed[1] and None in values.values())
-        self.failed, self.repeats = (calls, values), self.repeats + 1 if is_same else 0
+        self.repeats = 0  # on a spare: failures in a row that the returned values do not explain
 
 
 class Attempt:
     """One evaluation of a job: the state that it produces, and the calls that lead there."""
 
     def __init__(self, job: Job, state: Keyspace) -> None:
-        self.job, self.state = job, state
+        self.job, self.before, self.state = job, state, state
         self.calls: list[Call] = []
         self.parts: list[Part] = []
         self.budget = Budget(_MACHINE, keys_max=KEYS_MAX)
@@ -155,6 +144,14 @@ class Attempt:
             self.parts.append(part)
             if callable(part):  # its reply comes from the commit, so it cannot conflict
                 self._call(next(bodies), checked=False)
+
+    def fails_with(self, fresh: Sequence[bytes]) -> bool:
+        """Return whether the values `fresh` change the result of a call, as a retry needs."""
+        try:
+            state = refresh(self.before, fresh)
+            return run_calls(_MACHINE, state, self.calls, Budget(_MACHINE, 2))[1] is None
+        except Refused:
+            return True
 
     async def _run(self, lua: Interpreter, script: Script) -> bytes:
         cache = database(self.state, m.SCRIPTS)
@@ -392,7 +389,8 @@ class ScriptRunner:
             self._learned_bytes += sum(each.size for each in attempts) + sum(map(len, fresh))
             # The values of later attempts may merely have found no room in `fresh`.
             for first in [attempt for attempt, outcome in pairs if outcome is False][:1]:
-                first.job.count_repeat(first.calls, fresh)
+                is_explained = first.fails_with(fresh)
+                first.job.repeats = 0 if is_explained else first.job.repeats + 1
         retries = [a for a, outcome in zip(attempts, outcomes, strict=True) if _settle(a, outcome)]
         self._gateway.counters["script_retries"] += len(retries)
         # Retries go first, but a slow one would fill every round.

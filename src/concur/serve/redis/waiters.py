@@ -9,7 +9,7 @@ log, the gateway asks the cluster periodically instead.
 
 import heapq
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import count, islice, takewhile
 from typing import TYPE_CHECKING, Any
@@ -117,6 +117,7 @@ class Waiters:
         self._numbers = count()
         self._timer_s = math.inf
         self._scan: Iterator[tuple[int, bytes]] | None = None
+        self._returns: list[tuple[bytes, Callable[[bool, bytes], None]]] = []
         self._polls: Iterator[None] = iter(())
         self._scheduled = self._changed = self._polling = False
 
@@ -344,7 +345,15 @@ class Waiters:
             else:
                 self.report_loss((key,), "its client has left, and putting it back failed")
 
-        self._gateway.execute(in_database(waiter.db, command), True, done)
+        if not self._returns:
+            self._gateway.soon(self._send_returns)
+        self._returns.append((in_database(waiter.db, command), done))
+
+    def _send_returns(self) -> None:
+        """Undo the pops of one batch, last first, so that the elements keep their order."""
+        while self._returns:
+            body, done = self._returns.pop()
+            self._gateway.execute(body, True, done)
 
     def report_loss(self, keys: tuple[bytes, ...], why: str) -> None:
         """Count and log an element of one of `keys` that may have reached no client."""
