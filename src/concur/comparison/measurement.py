@@ -24,8 +24,8 @@ class Measurement(Simulation):
     """A `Simulation` that elects a leader and opens all sessions before the load starts.
 
     If the protocol can move leadership, the leader returns to its first region after each fault,
-    as a cluster's preferred leader does. With `whole_trace`, the window covers a finite workload
-    and ends with its last answer.
+    as a cluster's preferred leader does, unless the protocol chooses its leader itself.
+    With `whole_trace`, the window covers a finite workload and ends with its last answer.
     With `visibility`, the run also follows each write from replica to replica.
 
     Attributes

@@ -153,7 +153,7 @@ def add(
     authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
-    """Add a node. It votes once it runs with --join and has caught up."""
+    """Add a node. It votes once it runs with --join and has caught up, if survive allows that."""
     nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
     row = post_to_any(nodes, "/add?" + urlencode({"node": name, "address": peer}))
 

@@ -61,6 +61,7 @@ class Changes:
 
     def __init__(self, server: "Server") -> None:
         self.server = server
+        self._unlocated: set[str] = set()
 
     @property
     def directory(self) -> "Directory":
@@ -92,7 +93,7 @@ class Changes:
         check_replica(name, server.protocol, book.entries)
         if entry is None:
             self._check_free(name, address)
-            server.protocol.located(dict.fromkeys((*server.nodes, name), ""))
+            self._check_located(name)
             if len(book.nodes) >= NODES_MAX or len(book.entries) >= ENTRIES_MAX:
                 raise DefiniteError("the cluster cannot have more nodes")
         elif entry.state >= State.LEAVING:
@@ -154,6 +155,9 @@ class Changes:
                 f"{server.protocol.label} never changes its members; a node can only be moved"
             )
         server.upgrades.require(COLLECTIONS)
+
+    def _check_located(self, name: str) -> None:
+        self.server.protocol.located(dict.fromkeys((*self.server.nodes, name), ""))
 
     def _check_known(self, name: str, known: Iterable[str]) -> None:
         if name not in tuple(known):
@@ -235,9 +239,20 @@ class Changes:
         able = [name for name in in_order(status.members) if self._is_up(name)]
         return min(able, key=leaving.__contains__, default="") == self.server.config.node
 
+    def _can_join(self, name: str) -> bool:
+        """Return whether `name` is up, and the parameters here know enough to decide on it."""
+        try:
+            self._check_located(name)
+        except BadInput as error:  # the node that accepted it has newer parameters
+            if name not in self._unlocated:
+                log.warning("%s: %s cannot join yet: %s", self.server.config.node, name, error)
+            self._unlocated.add(name)
+            return False
+        return self._is_up(name)
+
     async def _step(self) -> None:
         server, book, node = self.server, self.directory.book, self.server.config.node
-        joining = tuple(filter(self._is_up, book.named(State.JOINING)))
+        joining = tuple(filter(self._can_join, book.named(State.JOINING)))
         leaving = book.named(State.LEAVING)
         gone = (*leaving, *book.named(State.REMOVED))
         staying = [member for member in server.members if member not in gone]
