@@ -45,7 +45,7 @@ def check(
     files: Annotated[
         list[str],
         typer.Argument(
-            metavar="FILE...",
+            metavar="FILE",
             help="Histories, each plain or gzip, or a folder of Cobra's logs; - is standard input.",
         ),
     ],

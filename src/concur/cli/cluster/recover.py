@@ -38,7 +38,7 @@ def recover(
     paths: Annotated[
         list[Path],
         typer.Argument(
-            metavar="SURVIVOR...",
+            metavar="SURVIVOR",
             help="The directory, storage or configuration of each stopped survivor; or the "
             "directory of concur up.",
         ),
