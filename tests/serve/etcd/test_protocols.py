@@ -115,8 +115,9 @@ class Partition:
         self.unreachable = {}
         send, reaches = Transport.send, Transport.reaches
 
-        def cut_send(transport, group, source, to, *rest):
-            return cut_reaches(transport, to) and send(transport, group, source, to, *rest)
+        def cut_send(transport, group, source, to, *rest, **named):
+            is_open = cut_reaches(transport, to)
+            return is_open and send(transport, group, source, to, *rest, **named)
 
         def cut_reaches(transport, id):
             return id not in self.unreachable.get(transport, ()) and reaches(transport, id)
