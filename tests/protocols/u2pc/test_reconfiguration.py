@@ -290,3 +290,8 @@ def test_two_replicas_survive_one_that_is_sick_for_good(kind):
     protocol = OneFailure()
     for fault in matrix(protocol, 2, kind):
         assert pause_s(protocol, 2, fault) < PAUSE_MAX_S, fault
+
+
+def test_a_replica_that_keeps_restarting_is_removed_although_it_answers_pings():
+    fault = next(each for each in matrix(U2PC(), 3, "crash-looping") if each.gap_s == 0.05)
+    assert pause_s(U2PC(), 3, fault) < PAUSE_MAX_S

@@ -14,9 +14,10 @@ So every voter of an epoch descends from a member of each earlier one, which had
 for good. `Unanimity` derives atomicity from that, and `Client` the freshness of reads.
 
 **Progress.** Once per period, each replica pings its peers until they answer, and a member removes
-those that did not. It does so only if `members_min` members with the state did answer. Each change
-pauses the shard, so a replica that keeps failing waits longer each time until it is readmitted,
-unless the shard cannot go on without it.
+those that did not. A peer that keeps restarting counts as silent: it may answer a ping in every
+period and yet miss most requests. A member removes peers only if `members_min` members with the
+state remain. Each change pauses the shard, so a replica that keeps failing waits longer each time
+until it is readmitted, unless the shard cannot go on without it.
 """
 
 from typing import TYPE_CHECKING
@@ -35,6 +36,9 @@ if TYPE_CHECKING:
 
 PROBATION_DOUBLINGS_MAX = 4
 
+RESTART_PERIODS = 2
+"""A peer that restarts again within this many periods counts as silent for one."""
+
 
 class Member(Participant["U2PC"], Rejoining["U2PC"], Unanimity, Proposer):
     """A replica's view of its shard's membership, and its failure detector."""
@@ -47,6 +51,9 @@ class Member(Participant["U2PC"], Rejoining["U2PC"], Unanimity, Proposer):
     period: Serial = (0, 0)
     heard: Set[str] = Set()  # the peers that have answered in this period as working members
     barred: Set[str] = Set()  # the peers that are on probation, and not admitted again yet
+    lives: Map[str, int] = Map()  # the incarnation of each peer, by its pings
+    restarted: Map[str, int] = Map()  # the periods for which a peer's last restart is still recent
+    looping: Set[str] = Set()  # the peers that have restarted again in this period
 
     def start(self, event: Start) -> None:
         super().start(event)
@@ -120,7 +127,17 @@ class Member(Participant["U2PC"], Rejoining["U2PC"], Unanimity, Proposer):
     def handle_ping(self, source: str, m: Ping) -> None:
         if source in self.peers:
             self.adopt(m.configuration)
+            self.note_life(source, m.period[0])
             self.send(source, Pong(m.period, self.current, self.recovering))
+
+    def note_life(self, peer: str, incarnation: int) -> None:
+        known = self.lives.get(peer)
+        if known is None or incarnation > known:
+            self.lives = self.lives.put(peer, incarnation)
+        if known is not None and incarnation > known:
+            if peer in self.restarted:
+                self.looping = self.looping.add(peer)
+            self.restarted = self.restarted.put(peer, RESTART_PERIODS)
 
     @on(Pong)
     def handle_pong(self, source: str, m: Pong) -> None:
@@ -132,9 +149,12 @@ class Member(Participant["U2PC"], Rejoining["U2PC"], Unanimity, Proposer):
     @on(Timer("suspect"))
     def end_period(self) -> None:
         """Propose to remove the members that have not answered, if enough others have."""
-        silent = [p for p in self.peers if is_member(self.epoch, p) and p not in self.heard]
+        steady = [peer for peer in self.heard if peer not in self.looping]
+        silent = [p for p in self.peers if is_member(self.epoch, p) and p not in steady]
         removes = bool(silent) and not self.recovering
-        has_enough = self.may_shrink_to(1 + len(self.heard))
+        has_enough = self.may_shrink_to(1 + len(steady))
+        self.looping = Set()
+        self.restarted = Map({peer: n - 1 for peer, n in self.restarted.items() if n > 1})
         self.begin_period()
         if removes and has_enough:
             epoch = self.epoch.update({peer: self.epoch.get(peer, 0) + 1 for peer in silent})
