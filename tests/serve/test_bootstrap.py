@@ -28,6 +28,7 @@ def on_tcp():
     for kind in all_protocols():
         try:
             runs_on_tcp(kind())
+            kind().require_served("kv")  # test_shards.py starts the sharded stores
         except BadInput:
             continue
         short = kind.name in ("raft", "chain-replication", "abd", "unreplicated")
