@@ -150,6 +150,8 @@ class Member(Participant["U2PC"], Rejoining["U2PC"], Unanimity, Proposer):
     def end_period(self) -> None:
         """Propose to remove the members that have not answered, if enough others have."""
         steady = [peer for peer in self.heard if peer not in self.looping]
+        if not self.may_shrink_to(1 + len(steady)):  # a looping peer is better than a dead one
+            steady = list(self.heard)
         silent = [p for p in self.peers if is_member(self.epoch, p) and p not in steady]
         removes = bool(silent) and not self.recovering
         has_enough = self.may_shrink_to(1 + len(steady))
