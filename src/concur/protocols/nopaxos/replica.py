@@ -306,7 +306,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         elif source == self.leader_of(self.view) and m.after >= self.log.base.index:
             before = self.matched
             self.adopt_leader_entries(m.after, m.entries)
-            if len(m.entries) == ENTRIES_MAX and before < self.matched:  # the leader has more
+            if before < self.matched < m.synced:  # the reply was full
                 self.send(source, SlotLookup(self.view, self.lookup_after()))
 
     def adopt_leader_entries(self, after: int, entries: tuple[Stamped, ...]) -> None:
