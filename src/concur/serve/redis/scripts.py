@@ -389,7 +389,8 @@ class ScriptRunner:
             self._learned_bytes += sum(each.size for each in attempts) + sum(map(len, fresh))
             # The values of later attempts may merely have found no room in `fresh`.
             for first in [attempt for attempt, outcome in pairs if outcome is False][:1]:
-                is_explained = first.fails_with(fresh)
+                # A blocked attempt keeps the values of its keys out of `fresh`.
+                is_explained = any(each is True for each in outcomes) or first.fails_with(fresh)
                 first.job.repeats = 0 if is_explained else first.job.repeats + 1
         retries = [a for a, outcome in zip(attempts, outcomes, strict=True) if _settle(a, outcome)]
         self._gateway.counters["script_retries"] += len(retries)
