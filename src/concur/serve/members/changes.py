@@ -157,7 +157,10 @@ class Changes:
         server.upgrades.require(COLLECTIONS)
 
     def _check_located(self, name: str) -> None:
-        self.server.protocol.located(dict.fromkeys((*self.server.nodes, name), ""))
+        server = self.server
+        waiting = set(self.directory.book.named(State.JOINING)) - set(server.members)
+        nodes = [node for node in server.nodes if node not in waiting]
+        server.protocol.located(dict.fromkeys((*nodes, name), ""))
 
     def _check_known(self, name: str, known: Iterable[str]) -> None:
         if name not in tuple(known):
