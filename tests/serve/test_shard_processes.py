@@ -79,7 +79,7 @@ def test_ten_rounds_of_kills_keep_the_history_and_the_total(tmp_path):
         async with running(tmp_path) as cluster, await AsyncClient.connect(tmp_path) as client:
             await client.transact(fill)
             options = "--keys", "40", "--connections", "8", "--kill-clients-s", "1"
-            load = await bench(tmp_path, *options, "--seconds", "60", "--check-s-max", "300")
+            load = await bench(tmp_path, *options, "--seconds", "120", "--check-s-max", "300")
             rounds = 0
             while rounds < ROUNDS:
                 victim = await spawn("-c", VICTIM, tmp_path)

@@ -57,8 +57,8 @@ def test_writes_survive_every_loglet_a_blackout_and_a_lost_disk(tmp_path: Path) 
             server = cluster.servers["r2"]
             await until(lambda: len(server.status()["chain"]) == 1)
             [segment] = server.status()["chain"]
-            assert segment["loglet"] == "native-loglet:batch_max=8"
-            own = f"native-loglet-{segment['number']}"
+            assert segment["loglet"] == f"{loglet}:batch_max=8"
+            own = f"{loglet}-{segment['number']}"
             assert {path for path, _ in server.replica.persisted()} == {"", own}
             directory = server.config.path(server.config.directory)
             await until(lambda: all(own in file.name for file in directory.glob("snapshot-*%2F*")))
