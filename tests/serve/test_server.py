@@ -148,6 +148,8 @@ def test_every_node_takes_writes_and_reports_the_leader(tmp_path: Path) -> None:
                 client = Redis(host=host, port=int(port), retry=None)
                 await client.set(name, "written here")
                 assert (await client.role())[0] == b"master"
+                while not server.leader:  # its client may find the leader before its replica does
+                    await asyncio.sleep(0.01)
                 reported = await client.info()
                 assert (reported["role"], reported["node"], reported["leader"]) == (
                     "master",
