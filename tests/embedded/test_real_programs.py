@@ -267,7 +267,8 @@ def test_nothing_outlives_a_killed_supervisor(script, tmp_path, number):
     assert list((tmp_path / "tmp").iterdir())
     process.send_signal(number)
     printed, errors = process.communicate(timeout=60)  # each instance holds these pipes open
-    assert (printed, "Traceback" in errors) == ("", False)
+    unexpected = [line for line in errors.splitlines() if "is not ready yet" not in line]
+    assert (printed, unexpected) == ("", [])
     deadline = time.monotonic() + 60
     while list((tmp_path / "tmp").iterdir()):
         assert time.monotonic() < deadline
