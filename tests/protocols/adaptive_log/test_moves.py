@@ -118,6 +118,12 @@ def test_an_order_that_breaks_the_rule_is_rejected(members, is_allowed):
     assert segments[-1].members == (members if is_allowed else ("r1", "r2", "r3"))
 
 
+@pytest.mark.parametrize(("third", "survives"), [("tokyo", False), ("ohio", True)])
+def test_status_says_if_the_first_voters_break_the_rule(third, survives):
+    run, _ = simulate(("tokyo", "seoul", third, "ireland"), seconds=0.5)
+    assert run.world_.places["r1"].node.learner_status()["survives"] is survives
+
+
 def test_status_shows_no_choice_that_an_order_has_outdated():
     def text(seconds):
         switch = ProtocolSwitch(at_s=5, protocol="zab")
