@@ -153,7 +153,10 @@ def add(
     authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
-    """Add a node. It votes once it runs with --join and has caught up, if survive allows that."""
+    """Add a node. It votes once it runs with --join and has caught up.
+
+    With adaptive-log, it joins as a spare if its vote would break the parameter survive.
+    """
     nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
     row = post_to_any(nodes, "/add?" + urlencode({"node": name, "address": peer}))
 
