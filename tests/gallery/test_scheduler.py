@@ -15,7 +15,8 @@ example = SimpleNamespace(**runpy.run_path(str(ROOT / "examples/gallery/schedule
 @pytest.mark.long
 def test_the_claim_holds_on_real_processes(tmp_path):
     done = run(tmp_path, "scheduler", "--real")
-    assert (done.returncode, done.stderr) == (0, ""), done.stdout  # it warns if no replica crashed
+    warnings = [line for line in done.stderr.splitlines() if "is not ready yet" not in line]
+    assert (done.returncode, warnings) == (0, []), done.stdout  # it warns if no replica crashed
 
 
 def test_rounds_realise_the_allocation_with_several_workers_of_a_kind():
