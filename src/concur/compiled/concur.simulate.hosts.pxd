@@ -29,7 +29,7 @@ cdef class Host:
     cdef public long long clock, free_at, cpu_ns, started_at, slow, disk_slow
     cdef public long long epoch, inbox_max, dirty, dirty_bytes, wake_ns, sync_cpu_ns
     cdef public object drift_ppm  # times a time it may need more than 64 bits
-    cdef public long long drifted_ns, drifted_at_start
+    cdef public long long drifted_ns, drifted_at_start, disk_ns, written_bytes
     cdef public bint up, faulty, waking, syncing, tear, always_queues, sync_blocks
 
     cpdef arrive(self, tuple envelope)

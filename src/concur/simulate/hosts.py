@@ -135,7 +135,7 @@ class NodeSlot:
         self.special = self.memory or bool(self.unsafe)
         self.turn_end = False
         self.newest_fields: tuple[Any, ...] | None = None
-        self._jitter = Stream(world.seed, "jitter", id)
+        self.jitters: Any = Stream(world.seed, "jitter", id)
         self._choices = Stream(world.seed, "choose", id)
 
     def wipe(self) -> None:
@@ -268,7 +268,7 @@ class NodeSlot:
         return now - error, now + error
 
     def jitter(self, low_ns: int, high_ns: int) -> int:
-        return self._jitter.between(low_ns, high_ns)
+        return self.jitters.between(low_ns, high_ns)
 
     def choose(self, options: int) -> int:
         return self._choices.below(options)
@@ -330,6 +330,8 @@ class Host:
         self.cpu_ns = 0
         self.slow = 1
         self.disk_slow = 1
+        self.disk_ns = 0
+        self.written_bytes = 0
         self.syncing = False
         self.buffer: list[Buffered] = []
         self.in_sync: list[Buffered] = []
@@ -680,6 +682,8 @@ class Host:
         self.in_sync, self.buffer = self.buffer, []
         size, self.dirty_bytes = self.dirty_bytes, 0
         duration_ns = self._writing_ns(size)
+        self.disk_ns += duration_ns
+        self.written_bytes += size
         self.syncing = True
         self.world.count["syncs"] += 1
         begins = max(self.in_sync[-1][4], self.world.now)

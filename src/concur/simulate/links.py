@@ -41,6 +41,7 @@ class Link:
         "loss",
         "plain",
         "reorder",
+        "sent_bytes",
         "source",
         "stream",
         "table",
@@ -63,6 +64,7 @@ class Link:
         bandwidth = network.bandwidth_bytes_per_s
         self.byte_ps = 10**12 // bandwidth if bandwidth else 0
         self.free_at = 0
+        self.sent_bytes = 0
         self.last = 0
         self.epoch = 0
         self.extra_ns = 0

@@ -146,6 +146,7 @@ class Samples:
         A latency without samples is 0.
         """
         ordered = sorted(self.latencies)
+        reads, writes = self._sorted(read=True), self._sorted(read=False)
         count = len(self.ends)
         span_s = (self.to_ns - self.from_ns) / 1e9
         messages, size, cpu_ns = (
@@ -161,8 +162,10 @@ class Samples:
             "latency_ms_p50": percentile_ns(ordered, 0.5) / 1e6,
             "latency_ms_p99": percentile_ns(ordered, 0.99) / 1e6,
             "latency_ms_p999": percentile_ns(ordered, 0.999) / 1e6,
-            "read_latency_ms_p50": percentile_ns(self._sorted(read=True), 0.5) / 1e6,
-            "write_latency_ms_p50": percentile_ns(self._sorted(read=False), 0.5) / 1e6,
+            "read_latency_ms_p50": percentile_ns(reads, 0.5) / 1e6,
+            "write_latency_ms_p50": percentile_ns(writes, 0.5) / 1e6,
+            "read_latency_ms_p99": percentile_ns(reads, 0.99) / 1e6,
+            "write_latency_ms_p99": percentile_ns(writes, 0.99) / 1e6,
             "messages_per_command": messages / each,
             "bytes_per_command": size / each,
             "cpu_us_per_command": cpu_ns / each / 1e3,

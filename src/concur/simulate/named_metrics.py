@@ -43,6 +43,8 @@ METRICS: dict[str, Metric] = {
         Metric("latency_ms_p999", "p99.9 ms", "ms", "lower", "99.9th percentile of latency"),
         Metric("read_latency_ms_p50", "read ms", "ms", "lower", "median latency of reads"),
         Metric("write_latency_ms_p50", "write ms", "ms", "lower", "median latency of writes"),
+        Metric("read_latency_ms_p99", "read p99 ms", "ms", "lower", "p99 latency of reads"),
+        Metric("write_latency_ms_p99", "write p99 ms", "ms", "lower", "p99 latency of writes"),
         Metric(
             "messages_per_command", "msg/cmd", "messages", "lower",
             "messages sent by all nodes, clients included, per answered command",

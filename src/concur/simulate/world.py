@@ -346,7 +346,9 @@ class World:
         envelope = (target, effect.message, size, source, below)
         if link is None:  # within a host: reliable, ordered and instant (rule 15)
             self.at(at, target.arrive, envelope)
-        elif link.plain:
+            return
+        link.sent_bytes += size
+        if link.plain:
             byte_ps = link.byte_ps
             if byte_ps:  # Link.queue, inlined
                 free_at = link.free_at
@@ -771,6 +773,10 @@ class World:
     def deliveries(self) -> int:
         """The number of messages delivered to nodes."""
         return self.steps - self.other_steps
+
+    def links(self) -> list[Link]:
+        """Return the links that have been used."""
+        return list(self._links.values())
 
     def cpu_ns(self) -> int:
         """Return the CPU time used by all hosts except clients."""
