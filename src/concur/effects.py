@@ -258,6 +258,7 @@ CATCH_UP = "catch-up"
 class Inputs(typing.Protocol):
     """Everything that a step may read besides its state and its event. Each driver implements
     it. One that queues messages also has `is_congested(node, topic)`, for `Node.is_congested`.
+    One that accounts for CPU time has `count_work(units)`, for `Node.count_work`.
     """
 
     def now(self) -> int:

@@ -604,6 +604,16 @@ class Node(Steppable, Generic[P]):
         """End the client operation `op` with `outcome`: `Ok`, `Definite` or `Indefinite`."""
         self._report(Complete(op, outcome))
 
+    def count_work(self, units: int) -> None:
+        """Report CPU work of this step beyond handling messages and executing commands (rule 15).
+
+        A unit is about the work of looking up one key or dependency. The simulator charges
+        `Cpu.work_ns` for each, and a server counts them. The count is neither state nor an effect.
+        """
+        count = getattr(self._inputs, "count_work", None)  # only drivers with a CPU have it
+        if count is not None:
+            count(units)
+
     def _report(self, effect: Decide | Observe | Complete) -> None:
         if self._parent is None:
             self._out.append(effect)

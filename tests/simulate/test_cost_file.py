@@ -39,14 +39,14 @@ def test_what_is_written_is_read_back(costs: Costs, tmp_path: Path) -> None:
 
 def test_an_omitted_key_keeps_its_default(tmp_path: Path) -> None:
     path = written(tmp_path, "format = 1\n[disk]\nsync_ms = 2\n[gateway]\n")
-    assert read_costs(path) == Costs(disk=Disk(sync_ns=2_000_000), gateway=Gateway())
+    assert read_costs(path) == Costs(Cpu(), disk=Disk(sync_ns=2_000_000), gateway=Gateway())
 
 
 @pytest.mark.parametrize(
     ("text", "error"),
     [
         ("", "no format line"),
-        ("format = 2", "format 2, expected format = 1"),
+        ("format = 3", "format 3, expected format = 2"),
         ("format = true", "format True"),
         ("format = 1\nsend_us = 1", r"unexpected 'send_us', expected the tables \[cpu\]"),
         ("format = 1\ncpu = 1", "unexpected 'cpu'"),
@@ -66,7 +66,8 @@ def test_a_wrong_file_is_rejected(text: str, error: str, tmp_path: Path) -> None
 
 def test_a_load_generator_without_a_gateway_is_reported(tmp_path: Path) -> None:
     with pytest.warns(InputWarning, match="client_us is left out"):
-        assert read_costs(written(tmp_path, "format = 1\n[one_machine]\nclient_us = 3")) == Costs()
+        costs = read_costs(written(tmp_path, "format = 1\n[one_machine]\nclient_us = 3"))
+    assert costs == Costs(Cpu())
 
 
 def test_shared_cores_do_not_apply_across_regions() -> None:

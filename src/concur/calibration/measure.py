@@ -180,6 +180,7 @@ def _usage(before: Metrics, after: Metrics, commands: int) -> Usage:
         requests=grown("gateway_events commands"),
         syncs=grown("syncs"),
         sync_s=grown("sync_seconds_sum"),
+        work=grown("protocol_work"),
     )
 
 

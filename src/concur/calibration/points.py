@@ -46,6 +46,8 @@ class Usage(msgspec.Struct, frozen=True):
     """Commands that came through its gateway."""
     syncs: float
     sync_s: float
+    work: float = 0.0
+    """The units that its nodes reported with `Node.count_work`."""
 
 
 class Measured(msgspec.Struct, frozen=True):

@@ -90,8 +90,8 @@ Machine = Annotated[
 CostsFile = Annotated[
     str | None,
     WORLD.option(
-        "CPU and disk costs that concur calibrate measured. Default: "
-        "those of a fast native server.",
+        "CPU and disk costs: a file from concur calibrate, or 'server' for those measured on "
+        "Concur's own server. Default: those of a fast native server.",
         "FILE",
         flag="--costs",
     ),

@@ -11,7 +11,7 @@ cdef class NodeSlot:
     cdef public object id, address, role, arrive, unsafe, newest_fields, thrifty, gateway, connection
     cdef public dict routes, timers
     cdef public list deltas
-    cdef public long long receive_ns, send_ns, byte_ps, command_ns
+    cdef public long long receive_ns, send_ns, byte_ps, command_ns, work_ns
     cdef public bint special, memory, turn_end
 
     @cython.locals(drifted=cython.longlong)

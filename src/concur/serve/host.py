@@ -180,6 +180,9 @@ class NodeSlot:
     def choose(self, options: int) -> int:
         return self._choices.below(options)
 
+    def count_work(self, units: int) -> None:
+        self.host.counters["work"] += units
+
     def is_congested(self, node: str, topic: str) -> bool:
         return self.host.network.is_congested(node, topic and f"{self.host.group}/{topic}")
 

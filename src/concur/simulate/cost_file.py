@@ -2,6 +2,7 @@
 
 import os
 import warnings
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -9,10 +10,11 @@ from msgspec.structs import replace
 from concur._internal.inputs import read_toml
 from concur._internal.text import toml_comment, toml_text
 from concur.errors import BadInput, InputWarning
-from concur.simulate.costs import Costs, Cpu, Disk, Gateway
+from concur.simulate.costs import SERVER, Costs, Cpu, Disk, Gateway
 from concur.simulate.networks import Network
 
-FORMAT = 1
+FORMAT = 2
+"""Format 1 has no `work_us`."""
 NS_MAX = 10**10
 CORES_MAX = 100_000
 
@@ -35,6 +37,7 @@ KEYS = {
         "send_us": Key("server", "send_ns", 1000, "CPU time to send one message"),
         "byte_ns": Key("server", "byte_ps", 1000, "CPU time for each byte sent or received"),
         "command_us": Key("server", "command_ns", 1000, "CPU time to execute one command"),
+        "work_us": Key("server", "work_ns", 1000, "CPU time for a unit of protocol work"),
         "wake_us": Key("server", "wake_ns", 1000, "delay before an idle process handles an event"),
     },
     "disk": {
@@ -68,7 +71,9 @@ def read_costs(
     Parameters
     ----------
     path : str or path
-        The TOML file. A key that it omits keeps the simulator's default.
+        The TOML file. A key that it omits keeps the default of `Cpu`, `Disk` or `Gateway`.
+        The string "server" selects the measured costs of Concur's server, unless a file has that
+        name.
     network : Network, optional
         The network to simulate. If it has several regions, the table `[one_machine]` is left out.
     notes : bool, default True
@@ -83,10 +88,12 @@ def read_costs(
     --------
     >>> Simulation("raft", costs=read_costs("costs.toml")).run("ycsb-a")  # doctest: +SKIP
     """
+    if path == "server" and not Path(path).is_file():
+        return SERVER
     where = f"costs file {os.fspath(path)}"
     tables = read_toml(os.fspath(path), where)
     version = tables.pop("format", None)
-    if type(version) is not int or version != FORMAT:
+    if type(version) is not int or not 1 <= version <= FORMAT:
         found = "no format line" if version is None else f"format {version!r:.40}"
         raise BadInput(f"{where}: {found}, expected format = {FORMAT} as concur calibrate writes")
     values = {name: _values(where, name, table) for name, table in tables.items()}

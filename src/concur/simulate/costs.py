@@ -26,7 +26,8 @@ class Cpu(msgspec.Struct, frozen=True):
     """Nanoseconds of CPU for each message received and sent, and picoseconds for each byte.
 
     `command_ns` is the CPU time to execute one command, also within a batch. `wake_ns` is the delay
-    before an idle process handles an event; it uses no CPU.
+    before an idle process handles an event; it uses no CPU. `work_ns` is the CPU time for each unit
+    that a protocol reports with `Node.count_work`.
     """
 
     receive_ns: int = 2_000
@@ -34,9 +35,10 @@ class Cpu(msgspec.Struct, frozen=True):
     byte_ps: int = 500
     command_ns: int = 0
     wake_ns: int = 0
+    work_ns: int = 0
 
     def __post_init__(self) -> None:
-        _check_fields(self, "receive_ns", "send_ns", "byte_ps", "command_ns", "wake_ns")
+        _check_fields(self, *self.__struct_fields__)
 
 
 class Disk(msgspec.Struct, frozen=True):
@@ -83,7 +85,7 @@ class Costs(msgspec.Struct, frozen=True):
     applies only to protocols that allow it (`Protocol.allows_thrifty`).
     """
 
-    server: Cpu = Cpu()
+    server: Cpu = Cpu(work_ns=100)
     client: Cpu = Cpu(0, 0, 0)
     switch: Cpu = Cpu(50, 50, 0)
     memory: Cpu = Cpu(300, 0, 80)
@@ -109,3 +111,10 @@ class Costs(msgspec.Struct, frozen=True):
 
 FREE = Costs(Cpu(0, 0, 0), Cpu(0, 0, 0), Cpu(0, 0, 0), Cpu(0, 0, 0), Disk(0, 0))
 """A model in which nothing takes time, for tests of ordering rather than speed."""
+
+SERVER = Costs(
+    server=Cpu(40_000, 40_000, 1000, command_ns=4000, wake_ns=30_000, work_ns=2000),
+    disk=Disk(200_000, 1000, cpu_ns=80_000, blocking=True),
+    gateway=Gateway(15_000),
+)
+"""The measured costs of `concur serve`, with a machine for each server: `--costs server`."""

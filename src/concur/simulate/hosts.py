@@ -111,7 +111,7 @@ class NodeSlot:
         self.id = self.address = id
         self.role = role
         self.receive_ns, self.send_ns, self.byte_ps = cpu.receive_ns, cpu.send_ns, cpu.byte_ps
-        self.command_ns = cpu.command_ns
+        self.command_ns, self.work_ns = cpu.command_ns, cpu.work_ns
         self.thrifty: Any = None
         self.gateway: Any = None
         self.connection: Any = None
@@ -276,6 +276,9 @@ class NodeSlot:
     def spend(self, cpu_ns: int) -> None:
         """Charge the current step for work that is only modelled, such as a signature."""
         self.host.clock += cpu_ns * self.host.slow
+
+    def count_work(self, units: int) -> None:
+        self.host.clock += units * self.work_ns * self.host.slow
 
     def is_congested(self, node: str, topic: str) -> bool:
         world = self.host.world

@@ -14,6 +14,9 @@ from concur.values import Map
 KEYS_MAX = 32
 """The most keys and sessions of a footprint that are indexed one by one."""
 
+ENTRY_WORK = 3
+"""The units of work (`Node.count_work`) for one entry of the index."""
+
 _WIDE, _READ, _WRITE, _SESSION = b"", b"r", b"w", b"s"
 
 
@@ -45,10 +48,18 @@ class Index(msgspec.Struct, frozen=True, array_like=True):
         return Index(Map([item for item in self.latest.items() if not covers(floor, item[1])]))
 
 
+def work_of(footprint: Footprint) -> int:
+    """Return the units of work to compute a footprint, and to add, find and drop its entries."""
+    return _size(footprint) * (1 if _is_wide(footprint) else 1 + ENTRY_WORK)
+
+
+def _size(footprint: Footprint) -> int:
+    return len(footprint.reads) + len(footprint.writes) + len(footprint.sessions)
+
+
 def _is_wide(footprint: Footprint) -> bool:
-    reads, writes = footprint.reads, footprint.writes
-    many = len(reads) + len(writes) + len(footprint.sessions) > KEYS_MAX
-    return many or EVERYTHING in writes or EVERYTHING in reads
+    many = _size(footprint) > KEYS_MAX
+    return many or EVERYTHING in footprint.writes or EVERYTHING in footprint.reads
 
 
 def _entries(footprint: Footprint) -> list[bytes]:

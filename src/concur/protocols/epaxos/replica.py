@@ -31,7 +31,7 @@ from concur.parts.rejoin import UNBORN, Rejoining
 from concur.parts.routing import Backlog, EnqueueRequest
 from concur.parts.transfer import Snapshots, TakeSnapshot
 from concur.protocols.epaxos.graph import components
-from concur.protocols.epaxos.index import Index
+from concur.protocols.epaxos.index import Index, work_of
 from concur.protocols.epaxos.instances import (
     Executed,
     Id,
@@ -91,6 +91,9 @@ DISTURBED = 5
 """A checkpoint delays the instances in flight. With more than this many, checkpoints are spaced out
 in proportion, so that the share of delayed commands stays the same.
 """
+
+INSTANCE_WORK = 40
+"""The units of work (`Node.count_work`) for an instance's votes, vectors and place in the graph."""
 
 NO_VOTE = Vote()
 
@@ -228,6 +231,7 @@ class Replica(
 
     def conflict(self, one: Id, other: Id) -> bool:
         """Return whether the proposals of two instances conflict. Both must be known here."""
+        self.count_work(1)
         ours, theirs = self.footprints[one], self.footprints[other]
         if ours.sessions & theirs.sessions:
             return True
@@ -271,6 +275,7 @@ class Replica(
         footprint = self.footprints.get(id) or footprint_of(self.machine, proposal.commands)
         self.footprints = self.footprints.put(id, footprint)
         self.index = self.index.add(id, footprint)
+        self.count_work(INSTANCE_WORK + work_of(footprint))
         self.note_ids((id, *proposal.deps))
         if proposal.commands == CHECKPOINT:
             self.next_checkpoint = id
@@ -772,6 +777,7 @@ class Replica(
         proposal does not conflict is no dependency, whichever way it ends.
         """
         deps = self.votes[id].deps or ()
+        self.count_work(len(deps))
         for lane, last in deps:  # a gap ends the search at once
             gap = lane, self.committed.get(lane, 0) + 1
             if gap[1] <= last and gap not in self.footprints and gap not in self.done:

@@ -24,6 +24,7 @@ DROPPED = "dropped: "
 COUNTED = {
     "turns": ("turns", "Event-loop turns in which nodes took steps."),
     "steps": ("steps", "Events that nodes handled."),
+    "work": ("protocol_work", "Units of work that nodes counted, such as dependencies."),
     "syncs": ("syncs", "Syncs of the journal."),
     "slow syncs": ("slow_syncs", "Syncs that took 100 ms or longer."),
     "snapshots": ("snapshots", "Snapshots started."),
