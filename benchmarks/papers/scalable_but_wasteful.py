@@ -5,8 +5,8 @@ Matte, Charapko and Aghayev, "Scalable but Wasteful: Current State of Replicatio
 dedicated machines, but Multi-Paxos had twice its throughput with a fixed amount of resources.
 
 The paper packs several clusters onto the same machines; here the replicas of one share the cores.
-Batching is off, and 2 % of the commands conflict. The simulator charges for messages and bytes, but
-nothing for computing dependencies or executing the graph.
+Batching is off, and 2 % of the commands conflict. The simulator charges for messages, bytes and the
+work on dependencies. The price of that work comes from Concur's own cluster, not from the paper.
 """
 
 from benchmarks.common import Table

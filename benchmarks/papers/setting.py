@@ -5,7 +5,7 @@ measurement. Each benchmark prints them.
 
 * A server spends 2 µs of CPU time on each message that it receives or sends, as in the default cost
   model. An unreplicated server thus executes 250,000 commands per second, close to the 260,000 that
-  FrankenPaxos recorded for its own.
+  FrankenPaxos recorded for its own. Protocol work has the default model's price too.
 * A message takes 1 µs ± 10 % from one network card through a switch to another, which is half of an
   RDMA round trip of about 2 µs.
 * A switch works at line rate, and a network card serves a remote memory request in 0.3 µs.
@@ -21,11 +21,11 @@ from benchmarks.common import Parser, print_calibration
 from concur import Simulation
 from concur.base import Protocol
 from concur.faults.schedule import Schedule
-from concur.simulate.costs import Costs, Cpu, Disk
+from concur.simulate.costs import DEFAULT, Costs, Cpu, Disk
 from concur.simulate.networks import network
 
 COSTS = Costs(
-    server=Cpu(receive_ns=2_000, send_ns=2_000, byte_ps=500),
+    server=Cpu(receive_ns=2_000, send_ns=2_000, byte_ps=500, work_ns=DEFAULT.server.work_ns),
     client=Cpu(0, 0, 0),
     switch=Cpu(50, 50, 0),
     memory=Cpu(300, 0, 80),
@@ -95,5 +95,6 @@ def show() -> None:
             f"{kind}: {cpu.receive_ns / 1e3:g} µs per message received, {cpu.send_ns / 1e3:g} µs "
             f"sent, {cpu.byte_ps / 1e3:g} ns per byte"
         )
+    print(f"protocol work: {COSTS.server.work_ns} ns per unit")
     print("clients cost nothing; disk writes are free")
     print_calibration()

@@ -1,11 +1,12 @@
 """Compare the calibrated simulator with the real cluster, at points that the fit did not use.
 
-The costs are fitted as `concur calibrate` fits them: to Raft and Multi-Paxos at other numbers of
-clients. Any other protocol is predicted without having been measured for the fit. Each round runs
-all points, those of the fit included, so that a slow spell of the machine affects them alike.
+The costs are fitted as `concur calibrate` fits them: to Raft, Multi-Paxos and EPaxos at other
+numbers of clients. Any other protocol is predicted without having been measured for the fit. Each
+round runs all points, those of the fit too, so that a slow spell of the machine affects them alike.
 
 A real difference between two protocols counts as above the noise if their rounds do not overlap.
-The target is a median error under 20 %, and the same ranking wherever there is such a difference.
+The target is an error in throughput of at most 30 % at every point, and the same ranking wherever
+there is such a difference.
 """
 
 from collections.abc import Sequence
@@ -23,7 +24,6 @@ from concur.calibration.predict import predict
 from concur.calibration.run import PROTOCOLS, REPLICAS, local_protocol
 from concur.simulate.cost_file import costs_text
 
-COMPARED = ("raft", "multi-paxos", "epaxos")
 CLIENTS = (1, 16, 64, 256)
 LENGTH = 3
 """A prediction is simulated for this many times as long as a step of the fit."""
@@ -101,12 +101,12 @@ def print_ranking(metric: str, matches: list[Match], measured: list[Measured]) -
 
 def main() -> None:
     parser = Parser(__doc__)
-    parser.add_argument("protocols", nargs="*", help=f"default: {', '.join(COMPARED)}")
+    parser.add_argument("protocols", nargs="*", help=f"default: {', '.join(PROTOCOLS)}")
     parser.number("--rounds", 5, "how often each point is measured", minimum=1)
     parser.number("--seconds", 0.8, "length of one measurement", minimum=0.1)
     options = parser.parse_args()
     print_calibration()
-    chosen = points(options.protocols or COMPARED)
+    chosen = points(options.protocols or PROTOCOLS)
     report(measure(chosen, rounds=options.rounds, seconds=options.seconds))
     print_calibration()
 

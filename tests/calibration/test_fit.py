@@ -7,6 +7,7 @@ from concur.calibration.fit import EVALUATIONS, fit, regress
 from concur.calibration.points import KEY_BYTES, Match, Measured, Point, Usage, medians
 from concur.calibration.predict import predict
 from concur.calibration.run import local_protocol
+from concur.simulate import SERVER
 
 RAFT = local_protocol("raft", 3)
 LOADS = ((2, 128), (12, 128), (4, 4096), (20, 128, True))
@@ -41,6 +42,18 @@ def test_the_regression_tells_the_costs_apart() -> None:
     )
     assert (disk.sync_ns, disk.byte_ps, disk.cpu_ns, disk.blocking) == (200_000, 1000, 80_000, True)
     assert (gateway.request_ns, gateway.client_ns, costs.cores) == (15_000, 12_000, 4)
+
+
+def test_work_is_priced_by_the_protocols_that_count_it_or_else_by_a_message() -> None:
+    plain = measured_with_known_costs()
+    working = [
+        replace(one, servers=tuple(replace(s, work=1e5, cpu_s=s.cpu_s + 0.7) for s in one.servers))
+        for one in plain
+    ]
+    cpu = regress(plain + working, cores=4).server
+    assert (cpu.work_ns, cpu.receive_ns, cpu.command_ns) == (7000, 30_000, 4000)
+    share = SERVER.server.work_ns / SERVER.server.receive_ns
+    assert regress(plain, cores=4).server.work_ns == pytest.approx(30_000 * share, abs=1)
 
 
 def test_the_second_stage_finds_time_that_the_counters_miss(

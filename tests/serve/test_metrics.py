@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from concur.protocols.epaxos import EPaxos
+from concur.protocols.epaxos.replica import INSTANCE_WORK
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Unreplicated
@@ -54,6 +56,7 @@ def test_metrics_reflect_the_activity_of_a_node(tmp_path: Path, protocol: Any) -
         assert value(leader, "sync_seconds_count") == value(leader, "syncs_total")
         assert value(leader, "sync_seconds_bucket", le="+Inf") == value(leader, "syncs_total")
         assert value(leader, "sync_seconds_sum") > 0
+        assert value(leader, "protocol_work_total") == 0
         assert value(leader, "inbox_length") >= 0
         assert value(leader, "journal_bytes") == 2_000_000
         assert value(leader, "journal_segments") == 2
@@ -68,6 +71,17 @@ def test_metrics_reflect_the_activity_of_a_node(tmp_path: Path, protocol: Any) -
         assert any(name.startswith("python_gc_") for name, _ in leader)
         assert value(leader, "node_info", cluster="orders", machine="kv", node=_who(leader),
                      protocol=protocol.name) == 1  # fmt: skip
+        await servers.close()
+
+    asyncio.run(main())
+
+
+def test_a_server_counts_the_work_of_its_protocol(tmp_path: Path) -> None:
+    async def main() -> None:
+        servers = InMemoryServers(EPaxos(**QUICK), tmp_path)
+        _, admin = await servers.open(0)
+        await servers.put("x", 1)
+        assert value(await scraped(admin), "protocol_work_total") > INSTANCE_WORK
         await servers.close()
 
     asyncio.run(main())

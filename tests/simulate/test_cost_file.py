@@ -9,7 +9,7 @@ from concur.comparison.setting import setting
 from concur.errors import BadInput, InputWarning
 from concur.simulate.case import Case
 from concur.simulate.cost_file import costs_text, read_costs
-from concur.simulate.costs import Costs, Cpu, Disk, Gateway
+from concur.simulate.costs import SERVER, Costs, Cpu, Disk, Gateway
 from tests.cli.helpers import TINY, concur, concur_json, refused
 
 FILE = Path(__file__).parent / "data" / "costs-format-1.toml"
@@ -30,16 +30,33 @@ def written(tmp_path: Path, text: str) -> Path:
 
 def test_the_stored_format_is_read() -> None:
     assert read_costs(FILE) == STORED
+    priced = replace(STORED, server=replace(STORED.server, work_ns=1500))
+    assert read_costs(FILE.with_name("costs-format-2.toml")) == priced
 
 
-@pytest.mark.parametrize("costs", [STORED, Costs(), Costs(server=Cpu(1, 123_456_789, 7))])
+def test_server_names_the_shipped_costs_unless_it_is_a_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert setting(costs="server", network="wan-3").costs == SERVER
+    assert (SERVER.cores, SERVER.thrifty_ns, SERVER.gateway.client_ns) == (None, 0, 0)
+    found = concur_json("simulate", "raft", "--costs", "server", *TINY)
+    assert found["coverage"]["gateway batches"] > 0
+    Path("server").mkdir()
+    assert read_costs("server") == SERVER
+    Path("server").rmdir()
+    Path("server").write_text(FILE.read_text())
+    assert read_costs("server") == STORED
+
+
+@pytest.mark.parametrize("costs", [STORED, SERVER, Costs(), Costs(server=Cpu(1, 123_456_789, 7))])
 def test_what_is_written_is_read_back(costs: Costs, tmp_path: Path) -> None:
     assert read_costs(written(tmp_path, costs_text(costs, "two\nlines"))) == costs
 
 
 def test_an_omitted_key_keeps_its_default(tmp_path: Path) -> None:
     path = written(tmp_path, "format = 1\n[disk]\nsync_ms = 2\n[gateway]\n")
-    assert read_costs(path) == Costs(Cpu(), disk=Disk(sync_ns=2_000_000), gateway=Gateway())
+    assert read_costs(path) == Costs(disk=Disk(sync_ns=2_000_000), gateway=Gateway())
 
 
 @pytest.mark.parametrize(
@@ -66,8 +83,7 @@ def test_a_wrong_file_is_rejected(text: str, error: str, tmp_path: Path) -> None
 
 def test_a_load_generator_without_a_gateway_is_reported(tmp_path: Path) -> None:
     with pytest.warns(InputWarning, match="client_us is left out"):
-        costs = read_costs(written(tmp_path, "format = 1\n[one_machine]\nclient_us = 3"))
-    assert costs == Costs(Cpu())
+        assert read_costs(written(tmp_path, "format = 1\n[one_machine]\nclient_us = 3")) == Costs()
 
 
 def test_shared_cores_do_not_apply_across_regions() -> None:

@@ -1,7 +1,7 @@
 """Fit the cost model to measurements, in two stages.
 
-1. Regress each server's CPU time on what it did: messages, bytes, commands, requests and syncs.
-   This divides the time among its causes, which throughput and latency alone could not do.
+1. Regress each server's CPU time on what it did: messages, bytes, commands, requests, syncs and
+   protocol work. This divides the time among its causes, which throughput and latency could not do.
 2. Scale four groups of costs until the simulated throughput and latency match the measured ones.
    This covers what the counters miss, such as scheduling delays. The method is Gauss-Newton on
    logarithms, with Broyden's update of the Jacobian, because each evaluation simulates every point.
@@ -19,7 +19,7 @@ from concur.calibration.points import KEY_BYTES, Match, Measured, medians
 from concur.calibration.predict import predict
 from concur.node import seconds
 from concur.serve.local import THRIFTY_S
-from concur.simulate.costs import Costs, Cpu, Disk, Gateway
+from concur.simulate.costs import SERVER, Costs, Cpu, Disk, Gateway
 
 WAKE_NS = 30_000
 """The first guess at `Cpu.wake_ns`, which no counter measures."""
@@ -66,28 +66,30 @@ def fit(
 
 def regress(measured: Sequence[Measured], cores: int) -> Costs:
     """Return the costs that explain the servers' CPU time and the duration of their syncs."""
-    work, cpu_s, written, sync_s = [], [], [], []
+    counts, cpu_s, written, sync_s = [], [], [], []
     for one in measured:
         size = KEY_BYTES + one.point.value_bytes
         for server in one.servers:
             if server.cpu_s > 0:
                 # A request's bytes are handled twice: by the gateway and by its client node.
                 total_bytes = server.bytes + 2 * size * server.requests
-                work.append(
-                    (server.messages, total_bytes, server.executed, server.requests, server.syncs)
-                )
+                commands = server.executed, server.requests
+                counts.append((server.messages, total_bytes, *commands, server.syncs, server.work))
                 cpu_s.append(server.cpu_s)
             if server.syncs:
                 written.append((1.0, size * server.executed / server.syncs))
                 sync_s.append(server.sync_s / server.syncs)
-    message_ns, byte_ns, command_ns, request_ns, journal_ns = _coefficients_ns(work, cpu_s, 5)
+    prices_ns = _coefficients_ns(counts, cpu_s, 6)
+    message_ns, byte_ns, command_ns, request_ns, journal_ns, work_ns = prices_ns
+    if not any(row[-1] for row in counts):  # a price of 0 would flatter protocols that count work
+        work_ns = message_ns * SERVER.server.work_ns / SERVER.server.receive_ns
     sync_ns, disk_byte_ns = _coefficients_ns(written, sync_s, 2)
     # With few clients, the generator's time goes into waking up, which is not a cost per request.
     busiest = max(one.point.clients for one in measured)
     client_s = median(one.client_cpu_s for one in measured if one.point.clients == busiest)
     return Costs(
         server=Cpu(
-            round(message_ns), round(message_ns), round(byte_ns * 1e3), round(command_ns), WAKE_NS
+            *map(round, (message_ns, message_ns, byte_ns * 1e3, command_ns, WAKE_NS, work_ns))
         ),
         disk=Disk(round(sync_ns), round(disk_byte_ns * 1e3), round(journal_ns), blocking=True),
         cores=cores,
@@ -119,6 +121,7 @@ def _scaled(costs: Costs, message: float, command: float, sync: float, wake: flo
             send_ns=round(cpu.send_ns * message),
             command_ns=round(cpu.command_ns * command),
             wake_ns=round(cpu.wake_ns * wake),
+            work_ns=round(cpu.work_ns * command),
         ),
         disk=replace(disk, sync_ns=round(disk.sync_ns * sync), cpu_ns=round(disk.cpu_ns * message)),
         gateway=Gateway(round(gateway.request_ns * command), round(gateway.client_ns * command)),

@@ -21,9 +21,9 @@ from concur.protocols import as_protocol, split_settings
 from concur.simulate.cost_file import costs_text
 from concur.simulate.costs import Costs
 
-PROTOCOLS = ("raft", "multi-paxos")
+PROTOCOLS = ("raft", "multi-paxos", "epaxos")
 REPLICAS, REPLICAS_MAX = 3, 15
-SECONDS = 20.0
+SECONDS = 30.0
 ROUNDS = 3
 REQUIRED = ("numpy", "scipy", "h11", "prometheus_client")
 
@@ -68,7 +68,7 @@ class Calibration(msgspec.Struct, frozen=True):
             f"Fitted to {names} with {self.matches[0].point.replicas} replicas on one machine.\n"
             f"Median error of the fit: {self.throughput_error:.0%} in throughput, "
             f"{self.latency_error:.0%} in latency.\n"
-            "You may edit the values. A key that you delete gets the simulator's default."
+            "You may edit the values. A key that you delete gets its default, for work_us 0."
         )
         write_whole("costs file", os.fspath(path), costs_text(self.costs, heading))
 
@@ -105,12 +105,13 @@ def calibrate(
 
     Parameters
     ----------
-    protocols : str, Protocol, class, or a list of these, default ("raft", "multi-paxos")
+    protocols : str, Protocol, class, or a list of these, default ("raft", "multi-paxos", "epaxos")
         The protocols to measure, with the parameters that `concur up` gives them. One model is
-        fitted to all of them.
+        fitted to all of them. If none of them counts work, as EPaxos does, a unit of work costs the
+        same share of a message as in `concur.simulate.SERVER`.
     replicas : int, default 3
         The number of replicas.
-    seconds : float, default 20
+    seconds : float, default 30
         The total length of the measurements. Warming up, starting clusters and fitting come on top.
     rounds : int, default 3
         How often each load is measured. The fit uses the median.

@@ -28,14 +28,14 @@ def calibrate(
         list[str] | None,
         typer.Argument(
             metavar="PROTOCOL",
-            help="The protocols to measure; one model is fitted to all. Default: raft and "
-            "multi-paxos.",
+            help="The protocols to measure; one model is fitted to all. Default: raft, "
+            "multi-paxos and epaxos.",
         ),
     ] = None,
     replicas: Replicas = 3,
     seconds: Annotated[
         float, RUN.option("Total seconds of measurement. Warm-ups and the fit come on top.")
-    ] = 20.0,
+    ] = 30.0,
     rounds: Annotated[int, RUN.option("How often each load is measured.")] = 3,
     directory: Annotated[
         Path | None,
@@ -110,6 +110,7 @@ def _print(found: "Calibration") -> None:
         f"throughput, {found.latency_error:.0%} in latency.\n"
         f"CPU: {figure(cpu.receive_ns / 1e3)} µs per message, {figure(cpu.command_ns / 1e3)} µs "
         f"per executed command, {figure(request_ns / 1e3)} µs per request at a gateway, "
+        f"{figure(cpu.work_ns / 1e3)} µs per unit of protocol work, "
         f"{figure(cpu.byte_ps / 1e3)} ns per byte. A sync takes "
         f"{figure(costs.disk.sync_ns / 1e6)} ms. All processes shared "
         f"{counted(costs.cores or 1, 'core')}."

@@ -13,7 +13,7 @@ from concur.faults.schedule import Schedule, read_schedule
 from concur.machines import Machine, machine
 from concur.protocols import as_protocol
 from concur.simulate.cost_file import read_costs
-from concur.simulate.costs import Costs
+from concur.simulate.costs import DEFAULT, Costs
 from concur.simulate.networks import PRESETS, Network, network
 from concur.simulate.simulation import Simulation
 from concur.workloads import Workload, default_machine, workload
@@ -43,7 +43,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
     faults: str | Schedule = "none"
     seconds: float = 10.0
     seed: int = 0
-    costs: str | Costs = Costs()
+    costs: str | Costs = DEFAULT
     liveness_s: float = 15.0
     check_s_max: float = 60.0
     check_every: int = 1

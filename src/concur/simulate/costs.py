@@ -85,7 +85,7 @@ class Costs(msgspec.Struct, frozen=True):
     applies only to protocols that allow it (`Protocol.allows_thrifty`).
     """
 
-    server: Cpu = Cpu(work_ns=100)
+    server: Cpu = Cpu()
     client: Cpu = Cpu(0, 0, 0)
     switch: Cpu = Cpu(50, 50, 0)
     memory: Cpu = Cpu(300, 0, 80)
@@ -118,3 +118,10 @@ SERVER = Costs(
     gateway=Gateway(15_000),
 )
 """The measured costs of `concur serve`, with a machine for each server: `--costs server`."""
+
+DEFAULT = Costs(Cpu(work_ns=100))
+"""The model of a run that is given no costs: `Costs()`, and a price for protocol work.
+
+A unit costs about the same share of a message as in `SERVER`. `Cpu.work_ns` itself defaults to 0,
+so that a trace, a file or a call that names no price has none.
+"""

@@ -27,7 +27,7 @@ from concur.protocols import as_protocol
 from concur.runtime.tolerance import tiers_of
 from concur.simulate.anarchy import Anarchy
 from concur.simulate.convergence import check_convergence
-from concur.simulate.costs import Costs
+from concur.simulate.costs import DEFAULT, Costs
 from concur.simulate.downtime import Downtime, shortest_outage_ns, shortest_outages_ns
 from concur.simulate.liveness import PROPERTY, Liveness
 from concur.simulate.load import Load
@@ -87,7 +87,7 @@ class Simulation:
     seed : int, default 0
         Determines every random draw.
     costs : Costs, optional
-        The simulated cost of CPU and disk work.
+        The simulated cost of CPU and disk work. Default: `concur.simulate.DEFAULT`.
     properties : tuple of Property, optional
         The global properties to check; by default, those that the protocol declares.
     liveness_s : float, default 15
@@ -150,7 +150,7 @@ class Simulation:
         network: "str | Network | Frame" = "lan",
         machine: "str | Machine[Any, Any] | None" = None,
         seed: int = 0,
-        costs: Costs = Costs(),  # noqa: B008 - frozen
+        costs: Costs = DEFAULT,
         properties: tuple[Property, ...] = STANDARD,
         liveness_s: float = LIVENESS_S,
         check_s_max: float = 60.0,

@@ -66,6 +66,7 @@ class AntiEntropy(Rejoining["Dynamo"]):
 
     def keep(self, key: bytes, new: Object) -> None:
         old = self.objects.get(key, EMPTY)
+        self.count_work(len(new.siblings) + len(new.replaced))
         if new == old:
             return
         assert new.descends_from(old), "a replica never loses a version that no write replaced"

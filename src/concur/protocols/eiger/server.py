@@ -242,6 +242,7 @@ class Server(Participant["Eiger"], Coordinated["Eiger"], LogicalClock["Eiger"]):
 
     def has_dependencies(self, peer: str, update: Update) -> bool:
         """Return whether all that an update of `peer` depends on is visible in this datacenter."""
+        self.count_work(len(update.dependencies))
         return all(
             origin == peer  # its updates are applied in order
             or origin in self.datacenter
