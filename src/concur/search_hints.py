@@ -79,7 +79,7 @@ def latencies(
     """Return the latency of `path` from each of `clients`, in the unit of the round `trips`."""
 
     def quorum(home: str) -> float:
-        return path.rounds * sorted([trips[home][r] for r in regions])[: path.quorum][-1]
+        return path.rounds * sorted(map(trips[home].__getitem__, regions))[: path.quorum][-1]
 
     if path.via == "client":
         return list(map(quorum, clients))
@@ -88,6 +88,8 @@ def latencies(
         return [(trips[c][regions[0]] + hops + trips[regions[-1]][c]) / 2 for c in clients]
     homes = {"leader": regions[:1], "tail": regions[-1:]}.get(path.via) or sorted(set(regions))
     waits = {home: quorum(home) if path.quorum > 1 else 0.0 for home in homes}
+    if len(homes) == 1:
+        return [trips[c][homes[0]] + waits[homes[0]] for c in clients]
     return [trips[c][home := min(homes, key=trips[c].__getitem__)] + waits[home] for c in clients]
 
 

@@ -102,6 +102,7 @@ def compare(
         bool, OUTPUT.option("Print only the table of metrics, and that of --lose.", flag="--table")
     ] = False,
     json: options.Json = False,
+    details: options.Details = False,
 ) -> int:
     """Simulate protocols side by side, check every history, and rank the results.
 
@@ -113,8 +114,10 @@ def compare(
     from concur.comparison.compare import Stopped, execute, prepare
     from concur.simulate.networks import with_one_way, with_transport
 
-    if table and json:
-        raise BadInput("--table and --json: both given, expected only one")
+    if table and (json or details):
+        raise BadInput(
+            f"--table and --{'json' if json else 'details'}: both given, expected only one"
+        )
     if html is not None:
         from concur.comparison.report.page import require_matplotlib
 
@@ -153,8 +156,10 @@ def compare(
         found = stopped.comparison
     if json:
         print_json(found.as_json())
+    elif found.rows and table:
+        print_table(found)
     elif found.rows:
-        (print_table if table else print_comparison)(found)
+        print_comparison(found, details)
     if not found.complete:
         done = sum(len(row.all_runs) for row in found.rows)
         when = f"after {done} of {plan.runs} runs" if done < plan.runs else "during the sweep"

@@ -11,7 +11,7 @@ from concur.cli.terminal import out, printable
 from concur.comparison import conditions
 from concur.comparison.candidates import EXHIBIT, NO_LOG, WEAKER
 from concur.comparison.failure_tables import Table, failure_tables
-from concur.comparison.findings import findings
+from concur.comparison.findings import findings, opening, violations
 from concur.comparison.formatting import figure, numbered, spread, violation
 from concur.comparison.results import Results, Row
 from concur.simulate.named_metrics import FRESHNESS, METRICS, TRANSACTIONAL
@@ -33,6 +33,7 @@ BY_IMPORTANCE = (
     "latency_ms_p999", "cpu_us_per_command", "unanswered", "bytes_per_command",
 )  # fmt: skip
 """A narrow terminal shows as many of these as fit."""
+MORE = "--details adds placements, regions, phases, bottlenecks and the spread over the seeds."
 TEXT_WIDTH_MAX = 100
 SKIPPED = {
     "needs": "single site only",
@@ -46,12 +47,16 @@ ONLY_TRANSACTIONS = "machine, only transactions"
 """How the reason ends for a protocol that serves nothing else."""
 
 
-def print_comparison(found: Results) -> None:
-    """Print the findings, the metrics, latency by region, the sweep and the conditions."""
+def print_comparison(found: Results, details: bool = True) -> None:
+    """Print the answer, the findings and the metrics; with `details`, all tables and conditions."""
     found, legend = numbered(found)
     console, given, seeds = out(), found.setting, found.seeds
-    for line in findings(found):
-        _paragraph(console, f"- {line}")
+    for line in (first := [*violations(found), *opening(found)]):
+        _paragraph(console, line)
+    console.print(end="\n" * bool(first))
+    for line in findings(found, details):
+        if line not in first:
+            _paragraph(console, f"- {line}")
     numbers = f"seed {seeds[0]}" if len(seeds) == 1 else f"seeds {seeds[0]} to {seeds[-1]}"
     console.print()
     _paragraph(
@@ -60,20 +65,23 @@ def print_comparison(found: Results) -> None:
         f"{conditions.measured(found)}; {numbers}",
         "bold",
     )
-    for line in (*conditions.round_trips(given.network), *conditions.placements(found)):
+    for line in (*conditions.round_trips(given.network), *conditions.placements(found) * details):
         _paragraph(console, line)
-    console.print()
-    _metrics(console, found)
+    console.print(end="\n" * details)
+    _metrics(console, found, spreads=details)
     (_transactions if found.is_transactional else _freshness)(console, found)
-    _regions(console, found)
-    for table in failure_tables(found):
-        print_failures(console, table)
+    if details:
+        _regions(console, found)
+        for table in failure_tables(found):
+            print_failures(console, table)
+    elif any(row.losses for row in found.rows):
+        print_failures(console, failure_tables(found)[-1])
     _sweeps(console, found)
     console.print()
     notes = [f"{name}: {changed}" for name, changed in legend.items()]
-    if len(seeds) > 1:
+    if len(seeds) > 1 and details:
         notes.append("Each metric is the median over the seeds; below it is their spread.")
-    notes += [conditions.modelled(found), *given.workload.notes()]
+    notes += [conditions.modelled(found) if details else MORE, *given.workload.notes()]
     notes += [f"Not injected: {line}" for line in found.left_out]
     for line in notes:
         _paragraph(console, line, "dim")
@@ -128,13 +136,15 @@ def _skipped(skipped: dict[str, str], width: int) -> str:
     return line
 
 
-def _metrics(console: Console, found: Results) -> None:
+def _metrics(console: Console, found: Results, spreads: bool = True) -> None:
     rows = found.rows
 
     def two_lines(heading: str, cells: Sequence[tuple[Cell, str]]) -> Column:
         column = [(heading, "bold")]
         for row, (first, second) in zip(rows, cells, strict=True):
-            column += [first, (second, "dim")] if row.spread or row.baseline else [first]
+            column += (
+                [first, (second, "dim")] if spreads and (row.spread or row.baseline) else [first]
+            )
         return column
 
     def metric(name: str) -> Column:

@@ -174,6 +174,7 @@ Jobs = Annotated[
     RUN.option("Parallel runs. Default: one for each core, or for each worker at --address."),
 ]
 CheckSMax = Annotated[float, RUN.option("Seconds of real time for checking one history.")]
+Details = Annotated[bool, OUTPUT.option("Print all tables and conditions.", flag="--details")]
 Html = Annotated[Path | None, OUTPUT.option("Write a report with charts.", "FILE")]
 
 

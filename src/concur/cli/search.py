@@ -30,7 +30,7 @@ concur search --network rtt.csv --workload ops.csv --survive region --require 'u
 
 concur search raft epaxos --maximize throughput --vary batch_max=1,16,256 --html report.html
 
-Exit status: 0 with a recommendation, 1 if nothing meets the requirements, a candidate violated its guarantee or the rehearsed cluster did not recover, 2 for bad input, 3 if a budget ran out before there was a recommendation."""  # noqa: E501
+Exit status: 0 with a recommendation, 1 if nothing meets the requirements, a candidate violated its guarantee or the rehearsed cluster did not recover, 2 for bad input, 3 if a budget ran out before there was a recommendation, or a bound of --require is not confirmed."""  # noqa: E501
 
 
 def search(
@@ -63,7 +63,7 @@ def search(
         str,
         GOAL.option(
             "Stay available after the loss of any region, or N machines. These losses are "
-            "simulated for the finalists.",
+            "simulated for the winner.",
             "region|N",
         ),
     ] = "1",
@@ -118,7 +118,9 @@ def search(
             "NAME=A,B,...",
         ),
     ] = None,
-    strategy: Annotated[str, SPACE.option("halving, grid, random or optuna.", "NAME")] = "halving",
+    strategy: Annotated[
+        str, SPACE.option("auto, halving, grid, random or optuna.", "NAME")
+    ] = "auto",
     trials: Annotated[
         int | None, SPACE.option("Candidates that random and optuna try. Default: 30.")
     ] = None,
@@ -170,6 +172,7 @@ def search(
     ] = False,
     html: options.Html = None,
     json: options.Json = False,
+    details: options.Details = False,
 ) -> int:
     """Find the best protocol, settings and placement for your network, load and faults.
 
@@ -218,7 +221,7 @@ def search(
             warnings.warn(str(error), InputWarning, stacklevel=1)
     output = found.as_json() | ({"sweep": knee} if knee else {})
     if not json:
-        _print(found, knee)
+        _print(found, knee, details)
     if not found.complete:
         why = "stopped" if stopped else f"--budget-s {budget_s:g} ran out"
         resume = "; the same command resumes" if searcher.store else ""
@@ -239,7 +242,8 @@ def search(
         if json:
             print_json(output)
     if found.best is not None or found.violations:
-        return 1 if found.violations else 0
+        met = all(found.verdicts.get(str(one)) == "met" for one in found.objective.requirements)
+        return 1 if found.violations else 0 if met else 3
     return 1 if found.complete and any(trial.misses for trial in found.trials) else 3
 
 
@@ -279,13 +283,14 @@ def _store(given: str | None) -> Path | None:
 def _progress(
     searcher: "ProtocolSearch", stage: str, done: int, total: int, best: "Trial | None"
 ) -> str:
-    from concur.comparison.formatting import figure
+    from concur.search.objective import shown
 
     text = f"{stage}: {done:,} of {total:,} runs"
     if best is None:
         return text
     metric = searcher.minimize or searcher.maximize or "latency_ms_p99"
-    return f"{text}; best so far {best.row.protocol}, {metric} {figure(abs(best.loss))}"
+    where = ", ".join(dict.fromkeys(best.deployment.regions))
+    return f"{text}; best so far {best.row.protocol} in {where}: {shown(metric, abs(best.loss))}"
 
 
 def _sweep(best: "Trial", conditions: dict[str, Any], most: float | None) -> Any:
@@ -316,11 +321,11 @@ def _rehearse(searcher: "ProtocolSearch", quiet: bool) -> dict[str, Any]:
     return found.as_json()
 
 
-def _print(found: "SearchResult", sweep: Any) -> None:
+def _print(found: "SearchResult", sweep: Any, details: bool) -> None:
     from concur.comparison.formatting import figure
     from concur.search.recommendation import recommendation
 
-    console, lines = out(), recommendation(found)
+    console, lines = out(), recommendation(found, details)
     if sweep and sweep["beyond_knee"]:
         low, high = figure(sweep["knee"] or 0), figure(sweep["beyond_knee"])
         lines.append(f"The winner's knee is between {low} and {high} commands/s.")
@@ -329,7 +334,11 @@ def _print(found: "SearchResult", sweep: Any) -> None:
     for line in (printable(line, console.encoding) for line in lines):
         if not line.startswith(" "):
             line = textwrap.fill(
-                line, min(console.width, 100), break_on_hyphens=False, break_long_words=False
+                line,
+                min(console.width, 100),
+                subsequent_indent="  ",
+                break_on_hyphens=False,
+                break_long_words=False,
             )
         console.print(line, soft_wrap=True)
 

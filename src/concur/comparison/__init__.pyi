@@ -1,5 +1,6 @@
 """The public names of `concur.comparison`, which `concur._internal.exports` loads on first use."""
 
+from concur.comparison.capacity import Bottleneck as Bottleneck
 from concur.comparison.compare import Stopped as Stopped, compare as compare
 from concur.comparison.comparison import Comparison as Comparison
 from concur.comparison.losses import Loss as Loss

@@ -244,6 +244,7 @@ class Plan(msgspec.Struct, frozen=True):
         given = self.setting
         weak = any(protocol.tags.consistency != "linearizable" for protocol in self.protocols)
         for seed in self.seeds:
+            audited = seed == self.seeds[0]
             for index, protocol in enumerate(self.protocols):
                 placement = self.placements[index]
                 replicas = len(placement.replicas)
@@ -255,15 +256,19 @@ class Plan(msgspec.Struct, frozen=True):
                     spares=given.spares,
                 )
                 yield Task(
-                    index, protocol, seed, faults, given, placement.replicas, visibility=weak
+                    index, protocol, seed, faults, given, placement.replicas, weak, audited=audited
                 )
-            yield from (msgspec.structs.replace(task, seed=seed) for task in self.losses)
+            for first in self.losses:
+                task = loss_task(first.protocol, given, first.placement, first.lost or "", seed)
+                yield msgspec.structs.replace(task, index=first.index, audited=audited)
 
     def sweep_task(self, index: int, rate: float) -> Task:
         """Return one step of a protocol's sweep; it keeps the placement of the replicas."""
         given = at_rate(self.setting, rate)
         regions = self.placements[index].replicas
-        return Task(index, self.protocols[index], self.seeds[0], Schedule(), given, regions)
+        return Task(
+            index, self.protocols[index], self.seeds[0], Schedule(), given, regions, audited=False
+        )
 
 
 def prepare(

@@ -10,6 +10,7 @@ from concur._internal.extras import install
 from concur.comparison.findings import findings
 from concur.comparison.formatting import counted
 from concur.comparison.losses import OUTAGES
+from concur.comparison.phases import LATENCIES
 from concur.comparison.report.notebook import summary
 from concur.comparison.results import ROW_METRICS, Results
 from concur.errors import BadInput
@@ -96,6 +97,9 @@ class Comparison(Results, frozen=True):
         for row in self.rows:
             record = {k: v for k, v in row.as_json().items() if not isinstance(v, dict | list)}
             record.pop("sweep", None)
+            busiest = row.bottleneck
+            record["bottleneck"] = busiest and f"{busiest.resource} {busiest.node}"
+            record["headroom"] = busiest and busiest.headroom
             record["valid"] = None if row.valid == "unknown" else row.valid
             for name in ROW_METRICS:
                 value = row.figures.get(name)
@@ -108,7 +112,7 @@ class Comparison(Results, frozen=True):
                 loss = next((one for one in row.losses if one.region == region), None)
                 for name in ("survived", *OUTAGES):
                     record[f"lose_{region}_{name}"] = getattr(loss, name, None)
-                for name in ("p50", "p99", "p999", "read_p50", "write_p50"):
+                for name in LATENCIES.values():
                     record[f"lose_{region}_latency_ms_{name}"] = loss and loss.latency_ms.get(name)
             if any(row.sweep for row in self.rows):
                 record["knee"] = row.sweep and row.sweep.as_json()["knee"]

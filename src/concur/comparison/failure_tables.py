@@ -34,9 +34,13 @@ class Table(NamedTuple):
 
 
 def failure_tables(found: Results) -> list[Table]:
-    """Return those tables of downtime, phases and losses that have something to show."""
+    """Return those tables of headroom, downtime, phases and losses that have something to show."""
     losses = loss_table({row.protocol: row.losses for row in found.rows})
-    return [table for table in (_downtime(found), _phases(found), losses) if table.lines]
+    return [
+        table
+        for table in (_headroom(found), _downtime(found), _phases(found), losses)
+        if table.lines
+    ]
 
 
 def loss_table(losses: Mapping[str, Sequence[Loss]]) -> Table:
@@ -46,16 +50,30 @@ def loss_table(losses: Mapping[str, Sequence[Loss]]) -> Table:
     for label, each in losses.items():
         for loss in each:
             leaders = "/".join(sorted(set(filter(None, loss.leaders)))) if loss.survived else ""
-            outages = loss.read_outage_s, loss.write_outage_s
-            down = "/".join(map(figure, outages)) if loss.survived else loss.status
+            kinds = "read_unavailable_s", "write_unavailable_s"
+            usual, high = (
+                "/".join(figure(f(k)) for k in kinds) for f in (loss.median_s, loss.high_s)
+            )
+            down = [usual, f"{high} (p{loss.percentile})"] if loss.survived else [loss.status, ""]
+            down.append(str(len(loss.trials)))
             latencies = (_pair(loss.latency_ms_by_region.get(r, {}), "_p50") for r in regions)
-            lines.append([f"{label} - {loss.region}", down, leaders or figure(None), *latencies])
+            lines.append([f"{label} - {loss.region}", *down, leaders or figure(None), *latencies])
     caption = (
-        "The worst seed's outage, then the settled median ms by client region, as reads/writes. "
-        "A lost region's clients keep running."
+        "The median outage and a high percentile, then the settled median ms by client region, "
+        "as reads/writes. A lost region's clients keep running."
     )
-    headings = ["protocol - lost", "down s", "leader", *regions]
+    headings = ["protocol - lost", "down s", "at most", "trials", "leader", *regions]
     return Table("Loss of a region", caption, headings, lines)
+
+
+def _headroom(found: Results) -> Table:
+    busiest = {}
+    for row in found.rows:
+        busiest[row.protocol] = row.bottleneck
+        busiest |= {f"{row.protocol} - {loss.region}": loss.bottleneck for loss in row.losses}
+    lines = [[name, str(one), figure(one.headroom)] for name, one in busiest.items() if one]
+    caption = "The busiest resource, and the multiple of the load that would fill it."
+    return Table("Headroom", caption, ["protocol", "bottleneck", "headroom"], lines)
 
 
 def _downtime(found: Results) -> Table:

@@ -6,6 +6,8 @@ from collections import Counter
 
 from concur._internal.plural import listed
 from concur._internal.text import shell_command
+from concur.comparison import summary
+from concur.comparison.capacity import FULL
 from concur.comparison.formatting import counted, figure, names, satisfies, undecided_advice
 from concur.comparison.losses import TOO_FEW_REQUESTS
 from concur.comparison.phases import FAILED_SHARE_MAX
@@ -26,6 +28,7 @@ RANKED = (
     ("unavailable_s", "Least downtime", "Downtime", "s"),
     ("cpu_us_per_command", "Least CPU per command (modelled)", "Modelled CPU per command", "µs"),
 )
+BRIEFLY_RANKED = ("throughput", "latency_ms_p99", "unavailable_s")
 P99_COMMANDS_MIN = 100
 """With fewer commands in a run, its p99 is just its slowest command."""
 READS_DIFFER = 1.2
@@ -36,13 +39,17 @@ QUEUED_SHARE_MIN = 0.01
 WINDOW = f"{IN_FLIGHT_MAX} requests in flight per client"
 
 
-def findings(found: Results) -> list[str]:
-    """Return the findings: violations first, then the ranking, explanations and the verdict."""
+def findings(found: Results, details: bool = True) -> list[str]:
+    """Return the findings: violations first, then the ranking, explanations and the verdict.
+
+    Without `details`, leave out what a table shows or what merely explains.
+    """
     measured = [row for row in found.rows if row.valid is not False]
     contenders = [row for row in measured if not row.baseline]
     ranked, *weaker = rank_groups(contenders or measured) or [[]]
+    explained = contenders if details else []
     return [
-        *_violations(found),
+        *violations(found) * details,
         *_stalls(found.rows),
         *_nothing_answered(measured),
         *_failing_regions(measured),
@@ -50,16 +57,36 @@ def findings(found: Results) -> list[str]:
         *_losses(measured),
         *_saturation(found, measured),
         *_knees(measured),
-        *_ranking(found, ranked),
+        *_ranking(found, ranked, details),
         *(line for rows in weaker for line in _weaker(found, rows)),
-        *_short_gaps(measured),
+        *_short_gaps(measured) * details,
         *_staleness(measured),
         *_machines(found, contenders),
         *_leaders(measured),
-        *(line for rows in rank_groups(contenders) for line in _fast_paths(rows)),
+        *(line for rows in rank_groups(explained) for line in _fast_paths(rows)),
         *_limits(measured),
-        *_against_baseline(found, [row for row in contenders if row.accepted]),
+        *_against_baseline(found, [row for row in explained if row.accepted]),
         *_verdict(found),
+    ]
+
+
+def opening(found: Results) -> list[str]:
+    """Return five lines on the row with the lowest median latency; none if no row has one."""
+    name = "latency_ms_p50"
+    rows = [row for row in found.rows if row.valid is True and has_rank(row, name)]
+    rows = [row for row in rows if not row.baseline or len(found.rows) == 1]
+    if not (groups := rank_groups(rows)):
+        return []
+    best, *rest = sorted(groups[0], key=lambda row: (bool(row.saturated_at), _value(row, name)))
+    first = f"{best.protocol} on {summary.placement(best)}"
+    if tied := [row for row in rest if not found.separated(best, row, name)]:
+        first += f"; not clearly ahead of {names(tied)}"
+    return [
+        f"{'Lowest median latency' if rest else 'Measured'}: {first}.",
+        summary.latency(best),
+        summary.failure(best, "--faults or --lose"),
+        f"Headroom: {summary.headroom(best)}.",
+        summary.assumed(found.setting),
     ]
 
 
@@ -96,7 +123,8 @@ def has_rank(row: Row, name: str) -> bool:
 # --- correctness ----------------------------------------------------------------------------------
 
 
-def _violations(found: Results) -> list[str]:
+def violations(found: Results) -> list[str]:
+    """Return a sentence for each violation, and for the histories that are undecided."""
     lines = []
     for row in found.rows:
         if row.valid is False:
@@ -173,14 +201,13 @@ def _losses(rows: list[Row]) -> list[str]:
                 f"{row.protocol}: the loss of {which} is not measured, as {TOO_FEW_REQUESTS}."
             )
         elif row.losses:
-            worst = max(row.losses, key=lambda loss: loss.outage_s or 0.0)
+            worst = max(row.losses, key=lambda loss: loss.high_s() or 0.0)
             which = listed([loss.region for loss in row.losses])
             shortest_s = shortest_outage_s(run for loss in row.losses for run in loss.runs)
             cost = f"no outage of {figure(shortest_s)} s or more"
             if worst.outage_s:
-                cost = f"an outage of {figure(worst.outage_s)} s"
-                cost += " at worst" * (len(row.losses) > 1 or len(worst.runs) > 1)
-                cost += f" ({worst.region})" * (len(row.losses) > 1)
+                cost = f"an outage of {summary.outage(worst.outages_s())}"
+                cost += f" for {worst.region}" * (len(row.losses) > 1)
             each = "each of " * (len(row.losses) > 1)
             which += ", one at a time" * (len(row.losses) > 1)
             lines.append(f"{row.protocol} survives the loss of {each}{which}, with {cost}.")
@@ -226,6 +253,10 @@ def _saturation(found: Results, rows: list[Row]) -> list[str]:
             )
             if all(run.limited_by_clients for run in row.runs):
                 line += f" The limit is {WINDOW}, not the servers: add --clients."
+            elif row.bottleneck and row.bottleneck.utilization >= FULL:
+                line += f" The limit is {row.bottleneck}."
+            if "--clients" not in line and any(run.more_clients_may_help for run in row.runs):
+                line += f" Requests also queued ({WINDOW}), so more --clients may serve more."
             lines.append(line)
     return lines
 
@@ -289,14 +320,14 @@ def _knees(rows: list[Row]) -> list[str]:
 # --- ranking --------------------------------------------------------------------------------------
 
 
-def _ranking(found: Results, rows: list[Row]) -> list[str]:
+def _ranking(found: Results, rows: list[Row], details: bool = True) -> list[str]:
     rows = [row for row in rows if row.figures.get("latency_ms_p50") is not None]
     if len(rows) > 1 and min(len(row.runs) for row in rows) < SEEDS_TO_RANK:
         rows = [row for row in rows if has_rank(row, "latency_ms_p50")] or rows
     if not rows:
         return []
     if len(rows) == 1:
-        return [_summary(found, rows[0])]
+        return [_summary(found, rows[0])] * details
     if min(len(row.runs) for row in rows) < SEEDS_TO_RANK:
         low, *_, high = sorted(rows, key=lambda row: _value(row, "latency_ms_p50"))
         return [
@@ -305,7 +336,8 @@ def _ranking(found: Results, rows: list[Row]) -> list[str]:
             f"{counted(len(low.runs), 'seed')} cannot show the noise. "
             f"Add --seeds 0:{SEEDS_TO_RANK}."
         ]
-    return [line for metric in RANKED if (line := _best(found, rows, *metric))]
+    wanted = [metric for metric in RANKED if details or metric[0] in BRIEFLY_RANKED]
+    return [line for metric in wanted if (line := _best(found, rows, *metric))]
 
 
 def _weaker(found: Results, rows: list[Row]) -> list[str]:

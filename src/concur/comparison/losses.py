@@ -6,12 +6,16 @@ All servers of the region stop. Its clients keep running and count in every figu
 when their nearest data center fails.
 """
 
+import math
+import statistics
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from concur.base import Protocol
+from concur.comparison.capacity import Bottleneck, tightest
 from concur.comparison.phases import ByRegion, median_phase
 from concur.comparison.placement import Placement
 from concur.comparison.run import Run, Task
@@ -20,6 +24,7 @@ from concur.errors import BadInput
 from concur.faults.catalogue import RegionDown
 from concur.faults.episodes import failover_s
 from concur.faults.schedule import Schedule
+from concur.simulate.downtime import KINDS, LOSS_MARGIN
 from concur.workloads import Recorded
 
 EACH_REGION = "each-region"
@@ -27,6 +32,9 @@ SETTLE_FAILOVERS, SETTLE_ROUND_TRIPS = 3, 4
 """A cluster gets at least their sum to settle, and is then measured for as long again."""
 LOSS_AFTER_S_MAX = 1.0
 """The region fails this long after the warm-up, or after a tenth of a shorter run."""
+GOLDEN = 0.618033988749895
+"""Its multiples spread the time of the loss evenly over the interval between heartbeats."""
+PERCENTILE = 95
 TOO_FEW_REQUESTS = "too few requests followed it; use a higher rate, or a longer run or trace"
 OUTAGES = {
     "outage_s": "unavailable_s",
@@ -51,7 +59,7 @@ class Loss(msgspec.Struct, frozen=True):
     outage_s_by_region : dict
         `{client region: {"read": seconds, "write": seconds}}`.
     latency_ms, latency_ms_by_region : dict
-        The settled `p50`, `p99`, `p999`, `read_p50` and `write_p50`, in all and by client region.
+        The settled latency, with the keys of a `Phase`, in all and by client region.
     leaders : tuple
         The region of the leader that took over, in each seed; None without a leader.
     runs : tuple of Run
@@ -69,10 +77,46 @@ class Loss(msgspec.Struct, frozen=True):
     latency_ms: dict[str, float] = {}
     latency_ms_by_region: ByRegion = {}
 
+    @property
+    def trials(self) -> tuple[Run, ...]:
+        """The runs in which no server was made to take over. They are the sample of the outage."""
+        return tuple(one for one in self.runs if one.successor is None)
+
+    @property
+    def percentile(self) -> int:
+        """The percentile of `high_s`: 95, or the highest that fewer than 19 trials can show."""
+        return percentile_of(len(self.trials))
+
+    @property
+    def bottleneck(self) -> Bottleneck | None:
+        """The busiest resource once the cluster has settled."""
+        return tightest(one.bottleneck for one in self.runs if self.survived is not False)
+
+    def median_s(self, metric: str = "unavailable_s") -> float | None:
+        """Return the median of a `metric` of downtime over the trials; None unless `survived`."""
+        values = self.outages_s(metric)
+        return statistics.median(values) if values else None
+
+    def high_s(self, metric: str = "unavailable_s") -> float | None:
+        """Return the `metric` of downtime that `percentile` percent of losses stay within."""
+        values = self.outages_s(metric)
+        return high(values) if values else None
+
+    def outages_s(self, metric: str = "unavailable_s", region: str | None = None) -> list[float]:
+        """Return a `metric` of downtime in each trial, ascending, for `region` or the worst one."""
+        values = (one.value(metric, region) for one in self.trials if self.survived)
+        return sorted(value for value in values if value is not None)
+
     def as_json(self) -> dict[str, Any]:
-        """Return the attributes without `runs`."""
+        """Return the attributes without `runs`, the outage's distribution and the bottleneck."""
         fields = msgspec.structs.asdict(self) | {"leaders": list(self.leaders)}
-        return {name: value for name, value in fields.items() if name != "runs"}
+        return {name: value for name, value in fields.items() if name != "runs"} | {
+            "trials": len(self.trials),
+            "outage_s_median": self.median_s(),
+            "outage_s_high": self.high_s(),
+            "outage_percentile": self.percentile,
+            "bottleneck": msgspec.to_builtins(self.bottleneck),
+        }
 
     @property
     def status(self) -> str:
@@ -82,6 +126,19 @@ class Loss(msgspec.Struct, frozen=True):
     def __repr__(self) -> str:
         cost = f"outage {self.outage_s:.3g} s" if self.survived else self.status
         return f"<Loss of {self.region}: {cost}>"
+
+
+def high(values: Sequence[float]) -> float:
+    """Return the value that `percentile_of(len(values))` percent of further trials stay within.
+
+    Whatever the distribution, a new trial exceeds the k-th of n with a chance of 1 - k / (n + 1).
+    """
+    return sorted(values)[: math.ceil(PERCENTILE * (len(values) + 1) / 100)][-1]
+
+
+def percentile_of(trials: int) -> int:
+    """Return the percentile that `high` gives for so many trials."""
+    return min(PERCENTILE, 100 * trials // (trials + 1))
 
 
 def settling_s(protocol: Protocol, given: Setting) -> float:
@@ -119,26 +176,75 @@ def loss_task(
     seed: int = 0,
     *,
     index: int = 0,
+    span_s: tuple[float, float] | None = None,
 ) -> Task:
     """Return a run in which `region` fails after the warm-up.
 
-    A generated load is extended if the protocol needs longer to settle. Raises BadInput for a
-    trace that is too short.
+    A protocol that adapts first runs for as long as it does without the loss. `span_s` is the time
+    to settle and the time that is then measured. By default a generated load is extended as needed,
+    and a trace starts over, so that all of it is measured. Raises BadInput for a trace that is too
+    short.
     """
+    load, settle_s = given.workload, settling_s(protocol, given)
     at_s = given.warmup_s + min(LOSS_AFTER_S_MAX, given.seconds / 10)
-    settle_s = settling_s(protocol, given)
-    seconds = max(given.seconds, at_s + 2 * settle_s)
-    if isinstance(given.workload, Recorded) and seconds > given.seconds:
+    needed_s = at_s + 2 * settle_s
+    if isinstance(load, Recorded) and span_s is None and needed_s > given.seconds:
         raise BadInput(
-            f"lose: {given.workload.name} lasts {given.seconds:.3g} s, expected at least "
-            f"{seconds:.3g} s for {protocol.label} to settle; use a longer trace, "
-            f"{given.workload.name}:repeat=N or a preset"
+            f"lose: {load.name} lasts {given.seconds:.3g} s, expected at least {needed_s:.3g} s "
+            f"for {protocol.label} to settle; use a longer trace, {load.name}:repeat=N or a preset"
         )
+    half_s = max((given.seconds - at_s) / 2, settle_s)
+    lap_s = load.duration_s() if isinstance(load, Recorded) and is_repeatable(load) else None
+    wait_s, measured_s = span_s or (half_s, lap_s or half_s)
+    if lap_s or not isinstance(load, Recorded):
+        at_s = given.seconds if protocol.moves_leader else at_s
+    at_s += seed % 2**32 * GOLDEN % 1 * failover_s(protocol) / 2
+    seconds = at_s + wait_s + measured_s
+    if lap_s and isinstance(load, Recorded):
+        load = replace(load, repeat=load.repeat * math.ceil(seconds / lap_s))
     # The region returns only after the last requests have had time to complete without it.
     schedule = Schedule((RegionDown(at_s=at_s, region=region),), seconds + settle_s / 2)
-    whole_trace = given.whole_trace and given.workload.open_loop
-    given = msgspec.structs.replace(given, seconds=seconds, whole_trace=whole_trace)
-    return Task(index, protocol, seed, schedule, given, placement.replicas, lost=region)
+    given = replace(given, workload=load, seconds=seconds, whole_trace=False)
+    return Task(
+        index, protocol, seed, schedule, given, placement.replicas, lost=region,
+        settled_s=at_s + wait_s,
+    )  # fmt: skip
+
+
+def is_repeatable(trace: Recorded) -> bool:
+    """Return whether repeats stay quick to check, which for a queue takes unique values."""
+    return not any(row.f == "enqueue" and row.size < 0 for row in trace.recording().rows)
+
+
+def worst_loss(losses: Iterable[Loss]) -> Loss | None:
+    """Return a loss that is not survived, or else the longest outage, or the slowest cluster."""
+
+    def cost(loss: Loss) -> tuple[float, ...]:
+        fatal, unknown = loss.survived is False, loss.survived is None
+        return fatal, unknown, loss.high_s() or 0.0, loss.latency_ms.get("p99", 0.0)
+
+    return max(losses, key=cost, default=None)
+
+
+def without_usual_gaps(lost: Run, calm: Sequence[Run]) -> Run:
+    """Return a run with a loss whose downtime leaves out gaps that `calm` runs have too."""
+    if not lost.gaps_s:
+        return lost
+    usual_s = {
+        k: LOSS_MARGIN * statistics.median_low(one.calm_gap_s.get(k, 0.0) for one in calm)
+        for k in KINDS
+    }
+    down_s = {
+        region: {k: math.fsum(s for s in gaps if s > usual_s[k]) for k, gaps in kinds.items()}
+        for region, kinds in lost.gaps_s.items()
+    }
+    worst = {f"{k}_unavailable_s": max(one.get(k, 0.0) for one in down_s.values()) for k in KINDS}
+    return replace(
+        lost,
+        metrics=lost.metrics | worst | {"unavailable_s": max(worst.values())},
+        unavailable_s_by_region=down_s,
+        shortest_outage_s={k: max(s, usual_s[k]) for k, s in lost.shortest_outage_s.items()},
+    )
 
 
 def led_from(leader: str | None, runs: Iterable[Run]) -> Iterator[Run]:
@@ -158,13 +264,14 @@ def _loss(region: str, runs: tuple[Run, ...]) -> Loss:
     leaders = tuple(one.leader_region_at_end for one in runs)
     if any(one.valid is False or one.recovered is False for one in runs):
         return Loss(region, False, leaders, runs)
-    if not (phases := [one.phases["settled"] for one in runs if one.recovered]):
+    if not (phases := [one.phases["settled"] for one in runs if one.recovered and one.phases]):
         return Loss(region, None, leaders, runs)
+    trials = [one for one in runs if one.successor is None] or runs
     outages: dict[str, Any] = {
-        name: max(one.metrics[metric] for one in runs) for name, metric in OUTAGES.items()
+        name: max(one.metrics[metric] for one in trials) for name, metric in OUTAGES.items()
     }
     worst: ByRegion = {}
-    for one in runs:
+    for one in trials:
         for clients, kinds in one.unavailable_s_by_region.items():
             own = worst.setdefault(clients, {})
             own |= {kind: max(seconds, own.get(kind, 0.0)) for kind, seconds in kinds.items()}

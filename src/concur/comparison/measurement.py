@@ -1,8 +1,10 @@
 """The simulation behind `compare`, which starts measuring only when the cluster is ready."""
 
 from collections import Counter
-from typing import Any
+from typing import Any, cast
 
+from concur._internal.rng import Stream
+from concur.comparison.capacity import Usage, usage
 from concur.comparison.freshness import FRESH, Visibility, staleness
 from concur.effects import Outcome
 from concur.faults.catalogue import LeadershipTransfer, MembershipChange
@@ -20,6 +22,17 @@ RETURN_AFTER_S = 1.0
 NEVER = 1 << 62
 
 
+class _Rigged:
+    """Draws random timeouts from the first or the last quarter of their range."""
+
+    def __init__(self, stream: Stream, early: bool) -> None:
+        self._stream, self._early = stream, early
+
+    def between(self, low: int, high: int) -> int:
+        offset = self._stream.between(0, (high - low) // 4)
+        return low + offset if self._early else high - offset
+
+
 class Measurement(Simulation):
     """A `Simulation` that elects a leader and opens all sessions before the load starts.
 
@@ -27,6 +40,8 @@ class Measurement(Simulation):
     as a cluster's preferred leader does, unless the protocol chooses its leader itself.
     With `whole_trace`, the window covers a finite workload and ends with its last answer.
     With `visibility`, the run also follows each write from replica to replica.
+    The server `successor` is made to take over after the first fault, if it can.
+    Resources are measured from `settled_s` seconds into the load, by default after the warm-up.
 
     Attributes
     ----------
@@ -38,14 +53,25 @@ class Measurement(Simulation):
         The leader's region when each fault began, in order of time.
     leader_before_healing_ : str or None
         The leader's region just before the faults were healed.
+    usage_ : Counter
+        For how many nanoseconds each CPU, disk and link was in use.
+    queued_ : int
+        How many requests left a client's queue in the same period.
     """
 
     def __init__(
-        self, *arguments: Any, whole_trace: bool = False, visibility: bool = False, **options: Any
+        self,
+        *arguments: Any,
+        whole_trace: bool = False,
+        visibility: bool = False,
+        successor: str | None = None,
+        settled_s: float | None = None,
+        **options: Any,
     ) -> None:
         super().__init__(*arguments, **options)
         self.whole_trace = whole_trace
         self.visibility = visibility
+        self.successor, self.settled_s = successor, settled_s
 
     def freshness(self) -> dict[str, float]:
         """Return those metrics of staleness and visibility that the finished run can give."""
@@ -85,7 +111,13 @@ class Measurement(Simulation):
         self.leader_before_healing_: str | None = None
         if faults.faults:
             world.at(max(round(faults.heal_at_s * SECOND) - 2, world.now), self._note_last_leader)
-        if self._may_return():
+        if self.successor is not None:
+            for name in world.replica_hosts:
+                for slot in world.hosts[name].places:
+                    slot.jitters = cast(Stream, _Rigged(slot.jitters, name == self.successor))
+            if self._may_return():
+                world.at(round(faults.faults[0].at_s * SECOND) + 1, self._hand_over, self.successor)
+        elif self._may_return():
             self._windows = [
                 (f.at_s, min(f.at_s + (f.for_s or faults.heal_at_s), faults.heal_at_s))
                 for f in faults.faults
@@ -133,21 +165,42 @@ class Measurement(Simulation):
         now_s = world.now / SECOND
         healed = not any(start <= now_s < end + RETURN_AFTER_S for start, end in self._windows)
         moved = healed and self.leader_region() != self.leader_ and world.is_up(home)
-        slot = world.places[home]
-        if moved and not slot.role.node.has_handler(ClaimLeadership):
-            world.order(Order(leader=home))
-        elif moved:
-            slot.arrive((slot, ClaimLeadership(), 0, home, ""))
+        if moved:
+            self._transfer(home)
         wait_ns = max(2 * SECOND, 10 * world.round_trip_max_ns()) if moved else SECOND // 4
         world.at(world.now + wait_ns, self._return_leader, home)
+
+    def _hand_over(self, successor: str) -> None:
+        """Move leadership to `successor` if a replica in another region has won the election."""
+        world, wait_ns = self.world_, SECOND // 20
+        if self.leader_region() != world.region_of(successor) and world.is_up(world.leader):
+            self._transfer(successor)
+            wait_ns = max(SECOND // 2, 6 * world.round_trip_max_ns())
+        world.at(world.now + wait_ns, self._hand_over, successor)
+
+    def _transfer(self, to: str) -> None:
+        slot = self.world_.places[to]
+        if slot.role.node.has_handler(ClaimLeadership):
+            slot.arrive((slot, ClaimLeadership(), 0, to, ""))
+        else:
+            self.world_.order(Order(leader=to))
+
+    def _read_counters(self, world: World) -> None:
+        """The first call stores the counters, and the second their growth since then."""
+        self.usage_: Usage = usage(world) - self.usage_
+        self.queued_: int = self.samples_.queued - self.queued_
 
     def _measure(self, world: World, load: Load) -> None:
         samples = self.samples_
         world.at(samples.from_ns, samples.begin, world)
+        self.usage_, self.queued_ = Counter(), 0
+        self.settled_ns_ = max(samples.from_ns, world.now + round((self.settled_s or 0) * SECOND))
+        world.at(self.settled_ns_, self._read_counters, world)
         if self.whole_trace:
             samples.to_ns = NEVER
         else:
             world.at(samples.to_ns, samples.end, world)
+            world.at(samples.to_ns, self._read_counters, world)
         load.start()
         if self._opening:  # with a long deadline, a session may still be opening
 
@@ -163,6 +216,7 @@ class Measurement(Simulation):
             self._drive(world, load, load.until_ns)
         if self.whole_trace:
             samples.end(world)
+            self._read_counters(world)
             samples.to_ns = max(samples.from_ns, *samples.ends[-1:], *samples.due[-1:])
 
     def _run_closed_trace(self, world: World, load: Load) -> None:

@@ -12,22 +12,31 @@ import msgspec
 
 from concur.simulate.downtime import Downtime, Span
 from concur.simulate.metrics import percentile_ns
+from concur.simulate.named_metrics import METRICS
 from concur.simulate.request import Request
 
 PHASES = ("before", "during", "after")
 FAILED_SHARE_MAX = 0.01
 ByRegion = dict[str, dict[str, float]]
+QUANTILES = {"p50": 0.5, "p99": 0.99, "p999": 0.999}
+LATENCIES = {name: name.replace("latency_ms_", "") for name in METRICS if "latency" in name}
+"""The key in a `Phase` of each metric of latency."""
 
 
 class Phase(msgspec.Struct, frozen=True):
     """The latency in a part of a run, for all clients and for those of each region.
 
-    The keys are `p50`, `p99` and `p999`, and `read_p50` and `write_p50` if there were such
-    requests.
+    The keys are `mean`, `p50`, `p99` and `p999`, and `read_p50`, `read_p99`, `write_p50` and
+    `write_p99` if there were such requests.
     """
 
     latency_ms: dict[str, float]
     latency_ms_by_region: ByRegion
+
+    def value(self, metric: str, region: str | None = None) -> float | None:
+        """Return a `metric` of latency, for the clients of `region` if given."""
+        figures = self.latency_ms if region is None else self.latency_ms_by_region.get(region, {})
+        return figures.get(LATENCIES[metric])
 
 
 def around_faults(
@@ -44,15 +53,19 @@ def around_faults(
 
 
 def recovered(
-    requests: Sequence[Request], regions: Sequence[str], lost: Span, healed_ns: int
+    requests: Sequence[Request],
+    regions: Sequence[str],
+    lost: Span,
+    healed_ns: int,
+    settled_ns: int = 0,
 ) -> bool | None:
     """Return whether service resumed in the time `lost`; None if the requests cannot show it.
 
     It did not if the reads or the writes of some region wait in vain until `healed_ns`, or if
-    requests keep failing in the second half of `lost`. It did if each region and each kind is
-    served after the loss, and a request in that half.
+    requests keep failing from `settled_ns` on, by default in the second half of `lost`. It did if
+    each region and each kind is served after the loss, and a request in that last part.
     """
-    middle_ns = sum(lost) // 2
+    middle_ns = settled_ns or sum(lost) // 2
     served = [r for r in requests if r.answered and r.due_ns >= lost[0] and r.end_ns < healed_ns]
     late = {(regions[r.client], r.read) for r in served if r.due_ns >= middle_ns}
     late_kinds = {read for _, read in late}
@@ -80,20 +93,32 @@ def settled(
     return phase_of(late, regions) if late else None
 
 
-def phase_of(requests: list[Request], regions: Sequence[str]) -> Phase:
-    """Return the latency of `requests`. `regions` holds the region of each client."""
+def phase_of(requests: list[Request], regions: Sequence[str], errors: float = 0.0) -> Phase:
+    """Return the latency of `requests`, less so many standard `errors`.
+
+    `regions` holds the region of each client.
+    """
     groups: defaultdict[str, list[Request]] = defaultdict(list)
     for request in requests:
         groups[regions[request.client]].append(request)
-    return Phase(_latency_ms(requests), {r: _latency_ms(groups[r]) for r in sorted(groups)})
+    by_region = {region: _latency_ms(groups[region], errors) for region in sorted(groups)}
+    return Phase(_latency_ms(requests, errors), by_region)
 
 
-def _latency_ms(requests: list[Request]) -> dict[str, float]:
-    reads, writes = ([r.end_ns - r.due_ns for r in requests if r.read == k] for k in (True, False))
-    wanted = {"p50": (reads + writes, 0.5), "p99": (reads + writes, 0.99)}
-    wanted |= {"p999": (reads + writes, 0.999), "read_p50": (reads, 0.5)}
-    wanted |= {"write_p50": (writes, 0.5)}
-    return {name: percentile_ns(sorted(ns), at) / 1e6 for name, (ns, at) in wanted.items() if ns}
+def _latency_ms(requests: list[Request], errors: float) -> dict[str, float]:
+    reads, writes = (sorted(r.end_ns - r.due_ns for r in requests if r.read == k) for k in (1, 0))
+    kinds, found = {"": sorted(reads + writes), "read": reads, "write": writes}, {}
+    for key in LATENCIES.values():
+        kind, _, statistic = key.rpartition("_")
+        if not (ns := kinds[kind]):
+            continue
+        if share := QUANTILES.get(statistic):
+            error = math.sqrt(share * (1 - share) / len(ns))
+            found[key] = percentile_ns(ns, share - errors * error) / 1e6
+        else:
+            mean = sum(ns) / len(ns)
+            found[key] = (mean - errors * math.dist(ns, [mean] * len(ns)) / len(ns)) / 1e6
+    return found
 
 
 def median_phase(phases: Sequence[Phase]) -> Phase:

@@ -16,7 +16,8 @@ import msgspec
 
 from concur._internal.parameters import changed_parameters
 from concur.base import Protocol
-from concur.comparison.losses import Loss, losses_of
+from concur.comparison.capacity import Bottleneck, tightest
+from concur.comparison.losses import Loss, losses_of, without_usual_gaps
 from concur.comparison.phases import PHASES, ByRegion, Phase, median_phase, medians_by_region
 from concur.comparison.run import Run
 from concur.comparison.setting import Setting
@@ -151,6 +152,11 @@ class Row(msgspec.Struct, frozen=True):
         most = self.figures and 2 * len(rates) >= len(self.runs)
         return statistics.median(rates) if most else None
 
+    @property
+    def bottleneck(self) -> Bottleneck | None:
+        """The busiest CPU, disk or link in any seed, and its headroom."""
+        return tightest(run.bottleneck for run in self.runs if self.figures)
+
     def as_json(self) -> dict[str, Any]:
         """Return the row as `concur compare --json` prints it; a missing metric is null."""
         row: dict[str, Any] = {"protocol": self.protocol}
@@ -159,6 +165,8 @@ class Row(msgspec.Struct, frozen=True):
             row[name] = None if row[name] is None else round(row[name])
         return row | {
             "saturated_at": self.saturated_at,
+            "bottleneck": msgspec.to_builtins(self.bottleneck),
+            "clients": max(run.clients for run in self.runs),
             "fast_path_share": self.fast_path_share,
             "latency_ms_by_region": self.latency_ms_by_region,
             "failing_regions": self.failing_regions,
@@ -232,7 +240,7 @@ def separated(one: Row, other: Row, name: str) -> bool:
     """Return whether two rows differ in a metric by more than the noise between seeds."""
     if name not in one.spread or name not in other.spread:
         return False
-    first, second = _values(one.runs, name), sorted(_values(other.runs, name))
+    first, second = values_of(one.runs, name), sorted(values_of(other.runs, name))
     m, n = len(first), len(second)
     small, large = sorted((statistics.median(first), statistics.median(second)))
     if min(m, n) < SEEDS_TO_RANK or large - small <= DIFFERENCE_MIN * large:
@@ -284,7 +292,7 @@ def row_of(
         runs=runs,
         replica_regions=replica_regions[:1] if baseline else replica_regions,
         sweep=None if broken else sweep,
-        losses=() if broken else losses_of(loss_runs),
+        losses=() if broken else losses_of(without_usual_gaps(one, runs) for one in loss_runs),
         machines=len(server_hosts(config, protocol.roles())),
         stalled_by=_stalled_by(protocol, len(replica_regions)) if replica_regions else None,
     )
@@ -308,14 +316,14 @@ def _figures(
     figures: dict[str, float | None] = {}
     spread = {}
     for name in ROW_METRICS:
-        values = _values(runs, name)
+        values = values_of(runs, name)
         figures[name] = statistics.median(values) if values else None
         if len(values) > 1:
             spread[name] = (min(values), max(values))
     return figures, spread
 
 
-def _values(runs: tuple[Run, ...], name: str) -> list[float]:
+def values_of(runs: tuple[Run, ...], name: str) -> list[float]:
     """Return a metric of each run that has it: a latency or a cost per command needs commands."""
     needs_commands = "latency" in name or name.endswith("_per_command")
     measured = [run.metrics for run in runs if name in run.metrics]

@@ -8,16 +8,25 @@ from collections.abc import Iterable
 import msgspec
 
 from concur.base import Protocol
+from concur.comparison.capacity import Bottleneck, bottleneck
 from concur.comparison.faults import fault_spans, spares_in
 from concur.comparison.measurement import Measurement
-from concur.comparison.phases import ByRegion, Phase, around_faults, phase_of, recovered, settled
+from concur.comparison.phases import (
+    LATENCIES,
+    ByRegion,
+    Phase,
+    around_faults,
+    phase_of,
+    recovered,
+    settled,
+)
 from concur.comparison.placement import Placement
-from concur.comparison.setting import Setting
+from concur.comparison.setting import Setting, with_more_clients
 from concur.comparison.transactions import transaction_metrics
 from concur.faults.schedule import Schedule
 from concur.histories import Verdict
 from concur.properties import Violation
-from concur.simulate.downtime import Downtime, lowered_after_loss
+from concur.simulate.downtime import Downtime, longest_gaps_s, lowered_after_loss
 from concur.simulate.metrics import Samples
 from concur.simulate.request import Request
 from concur.simulate.simulation import SECONDS_MAX
@@ -28,6 +37,9 @@ LATENCY_STEPS = 50
 """Steps of the latency histogram for each factor of ten; each is 4.7 % wide."""
 KEEPING_UP = 0.95
 """A protocol that answers less than this share of the offered load is saturated."""
+QUEUED_SHARE_MAX = 0.002
+"""If more requests than this wait for their client, the number of clients shows in the p99."""
+FLOOR_ERRORS = 2.5
 
 
 class Task(msgspec.Struct, frozen=True):
@@ -43,6 +55,12 @@ class Task(msgspec.Struct, frozen=True):
     """Measure visibility latency even if the protocol is linearizable, which slows the run."""
     lost: str | None = None
     """The region that the schedule's first fault keeps down (`concur.comparison.losses`)."""
+    settled_s: float | None = None
+    """When the cluster has had time to settle after that loss."""
+    successor: str | None = None
+    """The server that is made to take over."""
+    audited: bool = True
+    """Whether invariants, promises and leases are checked at each step. The history always is."""
 
     @property
     def placement(self) -> Placement:
@@ -90,6 +108,35 @@ class Run(msgspec.Struct, frozen=True):
     """The shortest gap that counts as downtime, for "read" and "write"."""
     failing_regions: tuple[str, ...] = ()
     """The client regions where most reads or most writes failed; those have no latency."""
+    bottleneck: Bottleneck | None = None
+    clients: int = 0
+    """How many clients sent the load."""
+    more_clients_may_help: bool = False
+    """Requests queued at the clients, and no fault was to blame."""
+    floor: Phase | None = None
+    """Lower confidence bounds of the latencies, by which a short run can rule a candidate out."""
+    growth: float = 1.0
+    """The mean latency in the second half of the measured time, over that in the first."""
+    calm_gap_s: dict[str, float] = {}
+    """The longest wait of a region before any fault, for "read" and "write"."""
+    gaps_s: dict[str, dict[str, list[float]]] = {}
+    """The gaps in service after a loss, by region and kind."""
+    successor: str | None = None
+    """The server that was made to take over, so that the outage is no random sample."""
+
+    def value(self, metric: str, region: str | None = None) -> float | None:
+        """Return a `metric`, for the clients of `region` if given; None if it was not measured.
+
+        After a loss, latency is that of the settled cluster.
+        """
+        if metric in LATENCIES and self.lost:
+            return self.phases["settled"].value(metric, region) if self.phases else None
+        if metric in LATENCIES and region is not None:
+            return self.latency_ms_by_region.get(region, {}).get(LATENCIES[metric])
+        if region is None:
+            return self.metrics.get(metric)
+        kinds = self.unavailable_s_by_region.get(region, {}).items()
+        return max((s for k, s in kinds if metric.startswith((k, "unavailable"))), default=None)
 
     @property
     def operations(self) -> int:
@@ -119,7 +166,24 @@ def shortest_outage_s(runs: Iterable[Run], metric: str = "unavailable_s") -> flo
 
 
 def run(task: Task) -> Run:
-    """Simulate, check and summarise one run."""
+    """Simulate, check and summarise one run.
+
+    If the default clients of an open load held requests back, the run is repeated with more of
+    them, until none does or the servers answer no more than before.
+    """
+    result = _run_once(task)
+    while result.more_clients_may_help and (more := with_more_clients(task.setting)):
+        fewer, task = result, msgspec.structs.replace(task, setting=more)
+        result = _run_once(task)
+        before, after = fewer.saturated_at, result.saturated_at
+        if result.valid is not False and before and after and KEEPING_UP * after < before:
+            return msgspec.structs.replace(
+                fewer, limited_by_clients=False, more_clients_may_help=False
+            )
+    return result
+
+
+def _run_once(task: Task) -> Run:
     given, placement = task.setting, task.placement
     seconds = given.seconds
     if given.whole_trace:  # a request that is due at the very end still counts
@@ -138,6 +202,9 @@ def run(task: Task) -> Run:
         costs=given.costs,
         check_s_max=given.check_s_max,
         whole_trace=given.whole_trace,
+        check_every=int(task.audited),
+        successor=task.successor,
+        settled_s=task.settled_s,
         visibility=task.visibility or task.protocol.tags.consistency != "linearizable",
     ).run(given.workload, faults=task.schedule, seconds=seconds, warmup_s=given.warmup_s)
     samples, origin_ns = done.samples_, done.origin_ns_
@@ -147,9 +214,26 @@ def run(task: Task) -> Run:
     unloaded_ns = 2 * done.world_.round_trip_max_ns()
     healed_ns = origin_ns + round(task.schedule.heal_at_s * 1e9) + unloaded_ns
     requests = max(len(samples.latencies), 1)
-    downtime, phases, resumed = _around_faults(task, done)
+    measured = [r for r in samples.requests() if samples.from_ns <= r.due_ns <= samples.to_ns]
+    downtime, phases, resumed = _around_faults(task, done, measured)
     metrics = done.metrics_ | downtime.metrics() | done.freshness()
-    by_region, failing = _by_region(samples, placement.clients)
+    by_region, failing = _by_region(measured, placement.clients)
+    faults, settled_ns = task.schedule.faults, done.settled_ns_
+    fault_ns = origin_ns + min((fault.at_s for fault in faults), default=math.inf) * 1e9
+    late = [r for r in measured if r.timed and r.due_ns >= settled_ns]
+    saturated_at = served = None
+    if given.workload.open_loop:
+        saturated_at = _saturation(samples, settled_ns if task.lost else healed_ns)
+        served = 1.0
+        if saturated_at is not None:
+            served = min(saturated_at / (given.offered() or math.inf), KEEPING_UP)
+    busiest = bottleneck(done.usage_, samples.to_ns - settled_ns, served)
+    gaps_s: dict[str, dict[str, list[float]]] = {}
+    for (region, kind), spans in sorted(downtime.outages.items()) if task.lost else ():
+        gaps_s.setdefault(region, {})[kind] = [(b - a) / 1e9 for a, b in spans if b > fault_ns]
+    queueing = done.queued_ > QUEUED_SHARE_MAX * len(late)
+    queueing &= done.verdict_.valid is True and not done.violations_
+    calm = resumed if task.lost else not faults
     return Run(
         index=task.index,
         seed=task.seed,
@@ -166,7 +250,7 @@ def run(task: Task) -> Run:
         leader_at_faults=tuple(done.leader_at_faults_),
         slow_paths=None if slow is None else {path: n / writes for path, n in slow.items()},
         queued_share=samples.queued / max(len(samples.due), 1),
-        saturated_at=_saturation(samples, healed_ns) if given.workload.open_loop else None,
+        saturated_at=saturated_at,
         limited_by_clients=bool(samples.queued)
         and (sum(samples.latencies) - samples.queued_ns) / requests <= unloaded_ns,
         seconds=span_ns / 1e9,
@@ -176,15 +260,29 @@ def run(task: Task) -> Run:
         lost=task.lost,
         recovered=resumed,
         shortest_outage_s=downtime.shortest_s(),
+        bottleneck=busiest,
+        clients=given.clients,
+        floor=None if faults else phase_of(late, placement.clients, FLOOR_ERRORS),
+        growth=_growth(late),
+        calm_gap_s=longest_gaps_s((r for r in measured if r.end_ns < fault_ns), placement.clients),
+        gaps_s=gaps_s,
+        successor=task.successor,
+        more_clients_may_help=queueing and bool(calm or saturated_at),
     )
 
 
-def _around_faults(task: Task, done: Measurement) -> tuple[Downtime, dict[str, Phase], bool | None]:
+def _growth(requests: list[Request]) -> float:
+    latencies, half = [r.end_ns - r.due_ns for r in sorted(requests)], len(requests) // 2
+    return sum(latencies[-half:]) / max(sum(latencies[:half]), 1) if half else 1.0
+
+
+def _around_faults(
+    task: Task, done: Measurement, measured: list[Request]
+) -> tuple[Downtime, dict[str, Phase], bool | None]:
     """Return the downtime of a run, its phases, and whether it recovered from its loss."""
     if not task.schedule.faults:
         return done.downtime_, {}, None
     samples, origin_ns, regions = done.samples_, done.origin_ns_, task.placement.clients
-    measured = [r for r in samples.requests() if samples.from_ns <= r.due_ns <= samples.to_ns]
 
     def at_ns(seconds: float) -> int:
         return origin_ns + round(seconds * 1e9)
@@ -195,11 +293,11 @@ def _around_faults(task: Task, done: Measurement) -> tuple[Downtime, dict[str, P
         timed = [r for r in measured if r.timed]
         return done.downtime_, around_faults(timed, regions, faults), None
     lost = at_ns(task.schedule.faults[0].at_s), at_ns(task.setting.seconds)
-    middle_ns, healed_ns = sum(lost) // 2, at_ns(task.schedule.heal_at_s)
+    middle_ns, healed_ns = done.settled_ns_, at_ns(task.schedule.heal_at_s)
     calm = (samples.from_ns, lost[0]), (middle_ns, healed_ns)
     outage_ns = lowered_after_loss(done.downtime_.outage_ns, samples, *calm)
     downtime = Downtime(samples, regions, outage_ns, task.setting.workload.open_loop)
-    if not (resumed := recovered(measured, regions, lost, healed_ns)):
+    if not (resumed := recovered(measured, regions, lost, healed_ns, middle_ns)):
         return downtime, {}, resumed
     phase = settled(measured, regions, middle_ns, downtime)
     return (downtime, {}, None) if phase is None else (downtime, {"settled": phase}, True)
@@ -230,14 +328,16 @@ def _saturation(samples: Samples, healed_ns: int) -> float | None:
     return (answered[2] - answered[0]) * 1e9 / (end - start)
 
 
-def _by_region(samples: Samples, regions: tuple[str, ...]) -> tuple[ByRegion, tuple[str, ...]]:
+def _by_region(
+    measured: list[Request], regions: tuple[str, ...]
+) -> tuple[ByRegion, tuple[str, ...]]:
     """Return the latency by region, and the regions where most reads or most writes failed.
 
     The median of such requests is only the time that they took to fail, so they are left out.
     """
     groups: defaultdict[tuple[str, int], list[Request]] = defaultdict(list)
-    for request in samples.requests():
-        if request.timed and samples.from_ns <= request.due_ns <= samples.to_ns:
+    for request in measured:
+        if request.timed:
             groups[regions[request.client], request.read].append(request)
     failing = {key for key, own in groups.items() if 2 * sum(r.answered for r in own) < len(own)}
     served = [request for key, own in groups.items() if key not in failing for request in own]

@@ -218,6 +218,16 @@ def clients_for(rate: float, round_trip_s: float) -> int:
     return min(max(needed, CLIENTS), CLIENTS_ADDED_MAX)
 
 
+def with_more_clients(given: Setting) -> Setting | None:
+    """Return the same load from more clients; None if their number is the user's, or too high."""
+    load = given.workload
+    fixed = given.clients_given or load.rate or load.flood != 1 or load.clients_recorded()
+    if fixed or (factor := min(4, CLIENTS_ADDED_MAX // given.clients)) < 2:
+        return None
+    regions = given.region_of_clients()  # each region keeps its share
+    return msgspec.structs.replace(given, clients=factor * given.clients, client_regions=regions)
+
+
 def _first_seconds(trace: Recorded, seconds: float) -> Recorded:
     """Return the part of a timed trace that is due within `seconds`."""
     duration_s = trace.duration_s()

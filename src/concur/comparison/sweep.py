@@ -55,7 +55,7 @@ class Sweep(msgspec.Struct, frozen=True):
             latency_ms_mean=metrics["latency_ms_mean"],
             latency_ms_p50=metrics["latency_ms_p50"],
             latency_ms_p99=metrics["latency_ms_p99"],
-            clients=given.clients,
+            clients=run.clients or given.clients,
             saturated=run.saturated_at is not None or metrics["rejected"] > 0,
             limited_by_clients=run.limited_by_clients,
         )

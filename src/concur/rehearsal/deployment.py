@@ -75,9 +75,10 @@ def predict(
             run(loss_task(deployment.protocol, given, placement, loss.region, seed))
             for seed in range(FIRST_EXTRA_SEED, FIRST_EXTRA_SEED + EXTRA_SEEDS)
         )
-        same = list(led_from(leader, loss.runs)) or list(islice(led_from(leader, more), 1))
+        same = [one for one in led_from(leader, loss.runs) if one.phases]
+        same = same or list(islice(led_from(leader, more), 1))
         like = losses_of(same)[0] if same else loss
-    outages_s = [one.metrics["write_unavailable_s"] for one in loss.runs if loss.survived]
+    outages_s = loss.outages_s("write_unavailable_s")
     return Figures(
         before=before, settled=_latencies(like.latency_ms_by_region), sync_ms=sync_ms,
         write_outage_s=median_high(outages_s) if outages_s else loss.write_outage_s,

@@ -9,13 +9,13 @@ from typing import Any
 import msgspec
 
 from concur._internal.notebook import plain_arguments
-from concur.comparison.losses import Loss, losses_of
+from concur.comparison.losses import Loss, losses_of, worst_loss
 from concur.comparison.run import run
 from concur.errors import BadInput, between
 from concur.rehearsal.deployment import predict, rehearse_deployment
 from concur.rehearsal.figures import Figures, Rehearsal, side_by_side
 from concur.search import ProtocolSearch
-from concur.search.failures import failure_setting, loss_tasks, worst_loss
+from concur.search.failures import failure_setting, is_lighter, loss_tasks
 from concur.search.results import SearchResult, Trial
 from concur.search.space import overloaded_servers
 from concur.serve.config import runs_on_tcp
@@ -91,7 +91,7 @@ def rehearse_search(
     elif not worst.survived:
         notes.append(f"In the simulator, the loss of {worst.region} gave: {worst.status}.")
     if given.workload != found.setting.workload:
-        notes.append("Both columns are for the changed load of the runs with losses.")
+        notes.append("Both columns are for a load that was repeated or slowed to outlast a loss.")
         given = loss_tasks(one, found.setting, 1, 0)[0].setting  # long enough at that load
     predicted = predict(one, given, worst, best.effort.seeds, leader=measured.leader)
     return Rehearsed(measured, predicted, tuple(notes))
@@ -100,7 +100,8 @@ def rehearse_search(
 def _worst_region(found: SearchResult, best: Trial) -> Loss | None:
     """Return the worst loss of a region, or None if some region holds too many servers."""
     one = best.deployment
-    if found.survive == "region" and best.row.losses:
+    lighter = is_lighter(failure_setting(one, found.setting).workload, found.setting.workload)
+    if found.survive == "region" and best.row.losses and best.confirmed and not lighter:
         return worst_loss(best.row.losses)
     if overloaded_servers(one.protocol, one.regions, "region"):
         return None

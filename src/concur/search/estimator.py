@@ -23,15 +23,17 @@ from concur.errors import BadInput, InputWarning, between, whole
 from concur.faults.schedule import Schedule
 from concur.machines import Machine
 from concur.search.evaluator import Evaluator
+from concur.search.evidence import commands_max
 from concur.search.finalists import confirm
 from concur.search.gateway import check_gateway, through_gateway
+from concur.search.headroom import on_server, with_server_costs
 from concur.search.objective import DOWNTIMES, Objective, objective
 from concur.search.recommendation import recommendation
 from concur.search.reproduction import compare_command
 from concur.search.results import Effort, SearchResult, SearchStopped, Trial, ranking
 from concur.search.space import Deployment, Limits, deployments, replica_counts
 from concur.search.store import RunStore
-from concur.search.strategies import Screening, strategy_named
+from concur.search.strategies import Screening, ordered, strategy_named
 from concur.search_hints import two_digits
 from concur.simulate.costs import Costs
 from concur.simulate.networks import Network
@@ -68,8 +70,8 @@ class ProtocolSearch:
 
     The constructor says what to search for, and `fit` under which conditions. All candidates run on
     the same seeds and faults, and every history is checked. The finalists are measured again on
-    fresh seeds, and only those figures are recommended. They also run with the losses that they
-    must survive, and with pauses, jitter and message loss, which must not cause an election.
+    fresh seeds, and only those figures are recommended. They also run with pauses, jitter and
+    message loss, which must not cause an election. The winner is confirmed with its losses.
 
     Parameters
     ----------
@@ -84,11 +86,11 @@ class ProtocolSearch:
         The metric to optimise: one of `compare`, or "machines". Default: minimize "latency_ms_p99".
     require : str or list of str, optional
         Bounds on the median over the seeds, such as "unavailable_s<2", or for the clients of one
-        region, "latency_ms_p99@tokyo<200". Those on percentiles of latency must also hold after
-        each loss of `survive`, and those on downtime in every seed of each loss.
+        region, "latency_ms_p99@tokyo<200". Those on latency must also hold after each loss of
+        `survive`, whichever replica takes over. Downtime is judged on its 95th percentile.
     survive : int or "region", default 1
         Stay available after the loss of any this many machines, or of any one region.
-        These losses are simulated for the finalists; 0 simulates none.
+        These losses are simulated for the winner; 0 simulates none.
     consistency : str, optional
         The weakest acceptable model. Default: "linearizable", or any if `protocols` are named.
     replicas : int or list of int, optional
@@ -96,8 +98,9 @@ class ProtocolSearch:
     placements : int, optional
         How many placements are simulated for each setting. Default: 3, or one for each minute of
         `budget_s`, up to 30.
-    strategy : {"halving", "grid", "random", "optuna"}, default "halving"
-        How candidates are screened. "optuna" needs the extra of that name.
+    strategy : {"auto", "halving", "grid", "random", "optuna"}, default "auto"
+        How candidates are screened. "auto" follows the arithmetic estimate for a latency without
+        faults, and is otherwise "halving". "optuna" needs the extra of that name.
     trials : int, optional
         How many candidates "random" and "optuna" try. Default: 30.
     tradeoff : str, optional
@@ -132,7 +135,7 @@ class ProtocolSearch:
         Flat columns with one entry for each evaluated candidate, best first. `pandas.DataFrame` and
         `polars.DataFrame` accept it.
     result_ : SearchResult
-        All of the above, and whether the search is `complete`.
+        All of the above, the `verdicts` on the requirements, and whether the search is `complete`.
 
     Examples
     --------
@@ -152,7 +155,7 @@ class ProtocolSearch:
     consistency: str | None = None
     replicas: int | Sequence[int] | None = None
     placements: int | None = None
-    strategy: str = "halving"
+    strategy: str = "auto"
     trials: int | None = None
     tradeoff: str | None = None
     seeds: int | Iterable[int] = range(4)
@@ -228,8 +231,9 @@ class ProtocolSearch:
         started_s = time.monotonic()
         self.set_params(**plain(self.get_params()))
         goal = objective(self.minimize, self.maximize, self.require, self.tradeoff)
-        screen, seeds = strategy_named(self.strategy), seeds_of(self.seeds)
         spec = faults if isinstance(faults, str | Schedule) else f"@{os.fspath(faults)}"
+        has_faults = spec not in ("none", Schedule())
+        screen, seeds = strategy_named(self.strategy, goal, has_faults), seeds_of(self.seeds)
         conditions: dict[str, Any] = {
             "network": network, "workload": workload, "machine": machine, "clients": clients,
             "seconds": seconds, "warmup_s": warmup_s, "check_s_max": check_s_max, "spares": spares,
@@ -245,7 +249,7 @@ class ProtocolSearch:
         if gateway:
             check_gateway(given)
         goal = goal.located(given)
-        limits = self._limits(goal, replicas, faults=spec not in ("none", Schedule()))
+        limits = self._limits(goal, replicas, faults=has_faults)
         candidates, skipped = deployments(self.protocols, given, limits)
         timed = seconds is not None or warmup_s is not None
         if not (timed or limits.faults or isinstance(given.workload, Recorded)):
@@ -263,7 +267,7 @@ class ProtocolSearch:
                 best = min(evaluator.trials.values(), key=lambda trial: trial.order, default=None)
                 progress(stage, done, total, best if best and best.acceptable else None)
 
-        def collect(complete: bool, behind: Trial | None = None) -> SearchResult:
+        def collect(complete: bool, **further: Any) -> SearchResult:
             found = SearchResult(
                 objective=goal,
                 setting=given,
@@ -278,7 +282,7 @@ class ProtocolSearch:
                 runs=evaluator.runs,
                 reused=evaluator.reused,
                 simulated_s=evaluator.simulated_s,
-                gateway=behind,
+                **further,
             )
             if found.best is not None and found.best.effort.final:
                 command = compare_command(found.best, evaluator, conditions)
@@ -291,6 +295,7 @@ class ProtocolSearch:
         ):
             store.prune()
             evaluator = Evaluator(candidates, given, spec, self.survive, goal, store, pool, report)
+            evaluator.commands_max = commands_max(goal, self.budget_s)
             seconds_min = _shortest_s(given, candidates, spec, limits.faults)
             screening = Screening(
                 evaluator, Effort(given.seconds, seeds), seconds_min, self.trials or 30
@@ -298,7 +303,11 @@ class ProtocolSearch:
             try:
                 complete = self._run(screen, screening, started_s)
                 if (best := collect(complete).best) is not None:
-                    collect(complete, through_gateway(evaluator, best))
+                    server = None
+                    if costs is None:
+                        real = with_server_costs(given, own_disk=disk_sync_ms is not None)
+                        server = on_server(evaluator, best, real, max(4 * seconds_min, 1.0))
+                    collect(complete, server=server, gateway=through_gateway(evaluator, best))
             except KeyboardInterrupt:
                 raise SearchStopped(collect(False)) from None
         return self
@@ -340,7 +349,11 @@ class ProtocolSearch:
     ) -> bool:
         """Screen and confirm within the budget, and return whether both steps finished."""
         evaluator, finished = screening.evaluator, 0
-        for step, share in ((screen, SCREENING_SHARE), (confirm, 1.0)):
+
+        def finish(screening: Screening) -> None:
+            confirm(screening, screen if finished and screen is ordered else None)
+
+        for step, share in ((screen, SCREENING_SHARE), (finish, 1.0)):
             if self.budget_s is not None:
                 evaluator.deadline_s = started_s + share * self.budget_s
             with suppress(TimeoutError):
@@ -356,9 +369,9 @@ class ProtocolSearch:
         self.best_score_ = abs(best.loss) if best else None
         return result
 
-    def recommendation(self) -> str:
-        """Return what `fit` found in plain words, as `concur search` prints it."""
-        return "\n".join(recommendation(self._fitted()))
+    def recommendation(self, details: bool = True) -> str:
+        """Return what `fit` found as `concur search` prints it, with or without `details`."""
+        return "\n".join(recommendation(self._fitted(), details))
 
     def to_pandas(self) -> Any:
         """Return `results_` as a `pandas.DataFrame`. Raises BadInput without pandas."""

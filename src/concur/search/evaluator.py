@@ -2,8 +2,8 @@
 
 import math
 import time
-from collections.abc import Callable, Generator, Sequence
-from contextlib import closing
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 
 import msgspec
 
@@ -13,7 +13,7 @@ from concur.comparison.results import row_of
 from concur.comparison.run import Run, Task, run
 from concur.comparison.setting import Setting
 from concur.faults.schedule import Schedule
-from concur.search.failures import Noise, loss_tasks, noise_tasks, shortened
+from concur.search.failures import COMMANDS_MAX, Noise, noise_tasks, resized
 from concur.search.objective import Miss, Objective
 from concur.search.results import Effort, Trial
 from concur.search.space import Deployment
@@ -30,12 +30,16 @@ class Evaluator:
         The search space. `replace` changes it.
     noise : dict
         The runs with noise of the candidates that had them, by index.
+    losses : dict
+        Likewise their runs with losses, which their next trials include.
     trials : dict
         The latest trial of each candidate, by its index.
     runs, reused : int
         How many runs the trials took, and how many of those came from the store.
     simulated_s : float
         The total length of those runs.
+    commands_max : float
+        The most commands of a run with a loss.
     deadline_s : float or None
         The value of `time.monotonic` at which `evaluate` raises TimeoutError.
     """
@@ -54,31 +58,38 @@ class Evaluator:
         self.candidates, self.given, self.faults = candidates, given, faults
         self.objective, self.store, self.workers, self.report = objective, store, workers, report
         self.survive = survive
+        self.has_faults = faults not in ("none", Schedule())
+        self.commands_max: float = COMMANDS_MAX
         self.noise: dict[int, Noise] = {}
         self.trials: dict[int, Trial] = {}
         self.runs = self.reused = 0
         self.simulated_s = 0.0
         self.deadline_s: float | None = None
         self._finished: dict[tuple[int, float, int], Run] = {}
-        self._losses: dict[int, tuple[Run, ...]] = {}
+        self.losses: dict[int, tuple[Run, ...]] = {}
         self._seen: set[str] = set()
         self._unsafe: set[str] = set()
         self._schedules: dict[tuple[int, float, int], Schedule] = {}
 
-    def under(self, given: Setting) -> "Evaluator":
-        """Return a new evaluator of the same candidates under other conditions."""
+    @contextmanager
+    def under(self, given: Setting, faults: "str | Schedule") -> "Iterator[Evaluator]":
+        """Yield an evaluator for other conditions. The block ends if the budget runs out."""
         other = Evaluator(
-            self.candidates, given, self.faults, self.survive, self.objective, self.store,
+            self.candidates, given, faults, self.survive, self.objective, self.store,
             self.workers, self.report,
         )  # fmt: skip
-        other.deadline_s = self.deadline_s
-        return other
+        other.deadline_s, other.commands_max = self.deadline_s, self.commands_max
+        with suppress(TimeoutError):
+            yield other
+        self.runs += other.runs
+        self.reused += other.reused
+        self.simulated_s += other.simulated_s
 
     def evaluate(self, indices: Sequence[int], effort: Effort, stage: str) -> list[Trial]:
         """Return a trial for each candidate in `indices`, best first. `stage` is for `report`."""
-        given = shortened(self.given, effort.seconds)
+        given = resized(self.given, effort.seconds)
         tasks = [
-            self.task(index, given, seed)
+            self.task(index, given, seed, audited=seed == effort.seeds[0])
             for index in indices
             for seed in effort.seeds
             if (index, effort.seconds, seed) not in self._finished
@@ -97,19 +108,6 @@ class Evaluator:
         """Put `one` in the place of a candidate. The old trial stands until it is evaluated."""
         self.candidates[index] = one
         self._finished = {key: done for key, done in self._finished.items() if key[0] != index}
-
-    def lose(self, indices: Sequence[int], effort: Effort, stage: str) -> None:
-        """Simulate the losses that the candidates must survive. Their next trials include them."""
-        given = shortened(self.given, effort.seconds)
-        tasks = [
-            msgspec.structs.replace(task, index=index)
-            for index in indices
-            for seed in effort.seeds
-            for task in loss_tasks(self.candidates[index], given, self.survive, seed)
-        ]
-        runs = self.run_all(tasks, stage)
-        for index in indices:
-            self._losses[index] = tuple(one for one in runs if one.index == index)
 
     def with_noise(self, candidates: Sequence[Deployment], seed: int) -> list[Noise]:
         """Return the runs with and without noise of each of `candidates`."""
@@ -153,7 +151,7 @@ class Evaluator:
                     self._seen.add(key)
                 yield result
 
-    def task(self, index: int, given: Setting, seed: int) -> Task:
+    def task(self, index: int, given: Setting, seed: int, audited: bool) -> Task:
         """Return one run of a candidate."""
         one = self.candidates[index]
         replicas, clients, spares = len(one.regions), given.clients, given.spares
@@ -167,7 +165,7 @@ class Evaluator:
         faults = restrict_schedule(
             self._schedules[key], one.protocol, replicas=replicas, clients=clients, spares=spares
         )
-        return Task(index, one.protocol, seed, faults, given, one.regions)
+        return Task(index, one.protocol, seed, faults, given, one.regions, audited=audited)
 
     def _record(self, index: int, effort: Effort) -> None:
         """Make a candidate's trial once all its runs are finished. A violation counts at once."""
@@ -176,7 +174,7 @@ class Evaluator:
         if len(finished) < len(runs) and all(one.valid is not False for one in finished):
             return
         one = self.candidates[index]
-        lost, noise = self._losses.get(index, ()), self.noise.get(index)
+        lost, noise = self.losses.get(index, ()), self.noise.get(index)
         further = (noise.noisy, noise.calm) if noise else ()
         row = row_of(one.protocol.label, one.protocol, finished, one.regions, None, further, lost)
         if noise and row.reason:  # `row_of` takes further runs for the steps of a sweep

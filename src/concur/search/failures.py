@@ -5,7 +5,8 @@ should cause no election. Those that it does cause are counted against a calm ru
 """
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
+from functools import partial
 
 import msgspec
 from msgspec.structs import replace
@@ -13,7 +14,7 @@ from msgspec.structs import replace
 from concur.comparison.losses import (
     EACH_REGION,
     LOSS_AFTER_S_MAX,
-    Loss,
+    is_repeatable,
     loss_task,
     lost_regions,
     settling_s,
@@ -21,24 +22,25 @@ from concur.comparison.losses import (
 from concur.comparison.placement import Placement
 from concur.comparison.run import Run, Task
 from concur.comparison.setting import Setting
-from concur.errors import BadInput
 from concur.faults import catalogue
+from concur.faults.episodes import failover_s
 from concur.faults.schedule import Schedule
 from concur.node import Config
+from concur.parts.membership import leader_candidates
 from concur.runtime.tolerance import tiers_of
 from concur.search.space import Deployment
 from concur.search_hints import is_chain, two_digits
-from concur.workloads import Recorded
+from concur.serve.topology import host_regions
+from concur.workloads import Recorded, Workload
+from concur.workloads.recorded import OPERATIONS_MAX
 
-COMMANDS_MAX, COMMANDS_LIGHT = 10_000, 2000
+COMMANDS_MAX, COMMANDS_LIGHT = 50_000, 2000
 """A run that has to grow beyond the first number of commands gets a load of the second."""
-THINK_S = 0.5
-"""A trace without times is repeated until its busiest client can send this often."""
 PAUSE_S = 0.25
 """A long garbage collection, or a container that is throttled for two or three periods."""
 LOSS_RATE = 0.001
 LATE_RATE, LATE_S = 0.01, 0.02
-NOISE_S_MAX = 10.0
+NOISE_S_MAX, NOISE_COMMANDS_MAX = 10.0, 10_000
 PAUSES = 8
 NOISE = (
     f"pauses of {PAUSE_S:g} s, {LATE_RATE:.0%} of the messages late and {LOSS_RATE:.1%} of them "
@@ -63,50 +65,63 @@ class Noise(msgspec.Struct, frozen=True):
         return {"elections": self.elections} | {n: self.noisy.metrics.get(n) for n in names}
 
 
-def failure_setting(one: Deployment, given: Setting) -> Setting:
-    """Return `given`, or another load if it cannot be kept up until the cluster has settled.
+def failure_setting(
+    one: Deployment, given: Setting, seconds: float = 0.0, commands_max: float = COMMANDS_MAX
+) -> Setting:
+    """Return `given` with a load that lasts for `seconds`, or until the cluster has settled.
 
-    A short trace is repeated, since a client that seldom sends would look for the new leader with
-    each request. A load that would take long to simulate is slowed.
+    A short trace is repeated. The load `is_lighter` if that is impossible, or if it would take more
+    than `commands_max` commands and more than two runs without a loss.
     """
     load = given.workload
-    # A tenth of a second more keeps a slowed trace long enough although its times are rounded.
-    seconds = given.warmup_s + LOSS_AFTER_S_MAX + 2 * settling_s(one.protocol, given) + 0.1
-    if isinstance(load, Recorded):
-        copies_max = max(COMMANDS_MAX // load.operations(), 1) if _is_repeatable(load) else 1
-        if not (duration_s := load.duration_s()):
-            longest = load.repeat * max(map(len, load.recording().split(given.clients)))
-            copies = min(math.ceil(seconds / THINK_S / longest), copies_max)
-            think_s = max(load.think_s, seconds / (longest * copies))
-            load = replace(load, closed=True, think_s=think_s, repeat=load.repeat * copies)
-            return replace(given, workload=load, seconds=seconds, whole_trace=False)
-        try:
-            _first_region_task(one, given, 0)
-        except BadInput:
-            copies = min(math.ceil(seconds / duration_s), copies_max)
-            speed = load.speed * min(copies * duration_s / seconds, 1.0)
-            load = replace(load, speed=speed, repeat=load.repeat * copies)
-            return replace(given, workload=load, seconds=seconds, whole_trace=False)
+    # The last term keeps a trace long enough however late in its interval the loss comes.
+    seconds = seconds or given.warmup_s + LOSS_AFTER_S_MAX + 2.2 * settling_s(one.protocol, given)
+    commands = one.commands_per_s * seconds
+    affordable = seconds <= 2 * given.seconds or commands <= commands_max
+    if not isinstance(load, Recorded):
+        rate = two_digits(COMMANDS_LIGHT / seconds)
+        return given if affordable else replace(
+            given, workload=replace(load, rate=None, rate_total=rate, think_s=0.0)
+        )  # fmt: skip
+    duration_s = load.duration_s()
+    if duration_s and duration_s >= seconds:
         return given
-    if seconds <= 2 * given.seconds or one.commands_per_s * seconds <= COMMANDS_MAX:
-        return given
-    rate = two_digits(COMMANDS_LIGHT / seconds)
-    return replace(given, workload=replace(load, rate=None, rate_total=rate, think_s=0.0))
+    copies = math.ceil(COMMANDS_LIGHT / load.operations()) if is_repeatable(load) else 1
+    if affordable and is_repeatable(load) and (duration_s or not load.open_loop):
+        # In a closed loop, even the fastest client must not run out of requests.
+        copies = math.ceil(seconds / duration_s if duration_s else commands)
+    elif duration_s:
+        load = replace(load, speed=load.speed * min(copies * duration_s / seconds, 1.0))
+    else:
+        longest = load.repeat * max(map(len, load.recording().split(given.clients)))
+        load = replace(load, closed=True, think_s=max(load.think_s, seconds / (longest * copies)))
+    load = replace(load, repeat=min(load.repeat * copies, OPERATIONS_MAX))
+    return replace(given, workload=load, seconds=seconds, whole_trace=False)
 
 
-def _is_repeatable(trace: Recorded) -> bool:
-    """Return whether repeats stay quick to check, which for a queue takes unique values."""
-    return not any(row.f == "enqueue" and row.size < 0 for row in trace.recording().rows)
+def is_lighter(load: Workload, own: Workload) -> bool:
+    """Return whether `failure_setting` did more to the user's `own` load than repeat it."""
+    if isinstance(load, Recorded) and isinstance(own, Recorded):
+        load = replace(load, repeat=own.repeat)
+    return load != own
 
 
-def loss_tasks(one: Deployment, given: Setting, survive: int | str, seed: int) -> list[Task]:
-    """Return a run for each loss that the candidate must `survive`."""
-    given = failure_setting(one, given)
+def loss_tasks(
+    one: Deployment,
+    given: Setting,
+    survive: int | str,
+    seed: int,
+    span_s: tuple[float, float] | None = None,
+    commands_max: float = COMMANDS_MAX,
+) -> list[Task]:
+    """Return a run for each loss that the candidate must `survive`; `loss_task` has `span_s`."""
+    before_s = given.warmup_s + LOSS_AFTER_S_MAX + failover_s(one.protocol)
+    given = failure_setting(one, given, before_s + sum(span_s) if span_s else 0.0, commands_max)
     placement = Placement(one.regions, given.region_of_clients())
+    lose = partial(loss_task, one.protocol, given, placement, seed=seed, span_s=span_s)
     if isinstance(survive, str):
-        regions = lost_regions(EACH_REGION, one.protocol, given, placement)
-        return [loss_task(one.protocol, given, placement, region, seed) for region in regions]
-    task, tasks = _first_region_task(one, given, seed), []
+        return list(map(lose, lost_regions(EACH_REGION, one.protocol, given, placement)))
+    task, tasks = lose(one.regions[0]), []
     for hosts in _worst_hosts(one, survive):
         at_s = task.schedule.faults[0].at_s
         crashes = tuple(catalogue.Crash(at_s=at_s, host=host) for host in hosts)
@@ -117,19 +132,21 @@ def loss_tasks(one: Deployment, given: Setting, survive: int | str, seed: int) -
     return tasks
 
 
-def worst_loss(losses: Iterable[Loss]) -> Loss | None:
-    """Return a loss that is not survived, or else the longest outage, or the slowest cluster."""
+def successors(task: Task) -> dict[str, str]:
+    """Return, by region, a server that might take over after the task's loss.
 
-    def cost(loss: Loss) -> tuple[float, ...]:
-        fatal, unknown = loss.survived is False, loss.survived is None
-        return fatal, unknown, loss.outage_s or 0.0, loss.latency_ms.get("p99", 0.0)
-
-    return max(losses, key=cost, default=None)
-
-
-def _first_region_task(one: Deployment, given: Setting, seed: int) -> Task:
-    placement = Placement(one.regions, given.region_of_clients())
-    return loss_task(one.protocol, given, placement, one.regions[0], seed)
+    There is none if the leader survives, or if the protocol itself determines the next one.
+    """
+    protocol, regions = task.protocol, task.replica_regions
+    config = Config.of(protocol.roles(), len(regions), 0)
+    region_of = host_regions(protocol, config, regions)
+    crashed = [fault.host for fault in task.schedule.faults if isinstance(fault, catalogue.Crash)]
+    able = leader_candidates(protocol, config) or config.members
+    left = [h for h in able if (h not in crashed if crashed else region_of[h] != task.lost)]
+    determined = protocol.moves_leader or is_chain(protocol.request_paths(len(regions)))
+    if not protocol.tags.leader or determined or able[0] in left:
+        return {}
+    return {region_of[host]: host for host in reversed(left)}
 
 
 def _worst_hosts(one: Deployment, count: int) -> Iterator[dict[str, str]]:
@@ -154,8 +171,12 @@ def _worst_hosts(one: Deployment, count: int) -> Iterator[dict[str, str]]:
 
 def noise_tasks(one: Deployment, given: Setting, seed: int) -> tuple[Task, Task]:
     """Return the two runs of a `Noise`. Every other pause hits the leader."""
-    task = _first_region_task(one, failure_setting(one, given), seed)
-    given = shortened(task.setting, NOISE_S_MAX)
+    given = failure_setting(one, given, commands_max=NOISE_COMMANDS_MAX)
+    if not isinstance(given.workload, Recorded):
+        least_s = given.warmup_s + LOSS_AFTER_S_MAX + 2 * settling_s(one.protocol, given)
+        given = replace(given, seconds=max(given.seconds, least_s))
+    given = resized(given, min(given.seconds, NOISE_S_MAX))
+    given = replace(given, whole_trace=given.whole_trace and given.workload.open_loop)
     span_s = given.seconds - given.warmup_s
     count = min(max(int(span_s / (3 * PAUSE_S)), 1), PAUSES)
     members = Config.of(one.protocol.roles(), len(one.regions), 0).members
@@ -172,18 +193,15 @@ def noise_tasks(one: Deployment, given: Setting, seed: int) -> tuple[Task, Task]
         catalogue.Reordering(at_s=given.warmup_s, rate=LATE_RATE, late_s=LATE_S),
         *pauses,
     )
-    task = replace(task, setting=given, lost=None)
-    return (
-        replace(task, schedule=Schedule(noisy, given.seconds + PAUSE_S)),
-        replace(task, schedule=Schedule()),
-    )
+    calm = Task(0, one.protocol, seed, Schedule(), given, one.regions, audited=False)
+    return replace(calm, schedule=Schedule(noisy, given.seconds + PAUSE_S)), calm
 
 
-def shortened(given: Setting, seconds: float) -> Setting:
+def resized(given: Setting, seconds: float) -> Setting:
     """Return the setting with a load of `seconds`. A trace is cut to its first requests."""
     share, load = seconds / given.seconds, given.workload
     if share >= 1:
-        return given
+        return replace(given, seconds=seconds)
     if isinstance(load, Recorded) and given.whole_trace:
         load = replace(load, first=math.ceil(len(load.recording().rows) * share), digest="")
         seconds = max(load.duration_s() or seconds, 0.001)

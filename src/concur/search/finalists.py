@@ -1,86 +1,107 @@
 """Turn screened candidates into a recommendation.
 
-1. If the goal depends on losses, the best candidates run them briefly, until enough pass.
-2. A candidate whose leader is replaced by mere noise gives way to one with a longer timeout.
-3. The finalists run in full on fresh seeds, with and without each loss.
+1. The best candidates become finalists one at a time. One whose leader is replaced by mere noise
+   gives way to one with a longer timeout, and one that clearly fails after a loss drops out.
+2. The finalists run in full on fresh seeds.
+3. The best of them is confirmed (`concur.search.evidence`), and the next only if that fails.
 """
 
 import math
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Callable, Sequence
 
 import msgspec
 
 from concur.errors import BadInput
+from concur.search.evidence import Evidence
 from concur.search.objective import DOWNTIMES
-from concur.search.results import Effort, Trial, ranking
+from concur.search.results import SURVIVE, Effort, Trial, ranking
 from concur.search.space import Deployment
 from concur.search.strategies import FINALISTS, Screening
 from concur.search_hints import two_digits
 
-CONFIRMATIONS_MAX = 3
-"""How often the next best candidates are tried if all finalists fail on the fresh seeds."""
-PROBED_AT_ONCE, PROBED_MAX = 6, 30
+DOUBTFUL_MAX = 3
+"""After this many finalists that are too close to a bound to confirm, the best of them stands."""
+FOR_RUNNER_UP_MAX = 6
+"""How many more candidates are tried once there is a finalist."""
+PER_PROTOCOL_MAX = 12
+PROBED_MAX = 20
 TIMEOUT = "election_timeout_s"
 LENGTHENINGS_MAX = 3
 
 
-def confirm(screening: Screening) -> None:
-    """Measure the finalists on fresh seeds: the best few, and the best with another protocol."""
+def confirm(screening: Screening, resume: Callable[[Screening], None] | None = None) -> None:
+    """Find a confirmed winner and its runner-up. `resume` screens on after candidates drop out."""
     evaluator, full = screening.evaluator, screening.full
     first = max(full.seeds) + 1
     fresh = Effort(full.seconds, tuple(range(first, first + max(len(full.seeds), 4))), final=True)
-    left = [t for t in ranking(evaluator.trials.values()) if t.shortfall < math.inf]
-    if evaluator.survive and evaluator.objective.depends_on_losses:
-        left = _probed(screening, left)
-    for attempt in range(CONFIRMATIONS_MAX):
-        trials = [evaluator.trials[trial.index] for trial in left]
-        # A short run may have missed a requirement by chance, so the nearest misses get one try.
-        trials = [t for t in trials if not t.effort.final and (t.acceptable or not attempt)]
-        finalists = trials[:FINALISTS]
-        if len({trial.row.protocol for trial in finalists}) == 1:
-            others = (
-                t for t in trials if t.acceptable and t.row.protocol != trials[0].row.protocol
-            )
-            finalists += [other] if (other := next(others, None)) else []
-        left = [trial for trial in trials if trial not in finalists]
-        indices = list(_tested_with_noise(screening, finalists))
-        evaluator.lose(indices, fresh, "losses of the finalists")
-        confirmed = evaluator.evaluate(indices, fresh, "finalists")
-        if not confirmed or confirmed[0].acceptable:
+    by_outage = evaluator.objective.metric in DOWNTIMES
+    rank = _rank_by_outage(screening) if by_outage and evaluator.survive else {}
+    tried: set[int] = set()
+    families: Counter[str] = Counter()
+    misses_left, patience = FINALISTS, FOR_RUNNER_UP_MAX
+    while True:
+        finalists = [t for t in evaluator.trials.values() if t.acceptable and t.effort.final]
+        doubts = [trial.doubts for trial in finalists if trial.doubts]
+        if len(doubts) >= DOUBTFUL_MAX or any(SURVIVE in each for each in doubts):
+            return  # the budget would not suffice for the losses of another candidate either
+        finalists = [msgspec.structs.replace(t, doubts=None) for t in finalists if not t.doubts]
+        waiting: list[Trial] = []
+        if len(finalists) < (2 if resume else FINALISTS) and (patience or not finalists):
+            waiting = [
+                trial
+                for trial in ranking(evaluator.trials.values())
+                if not (trial.index in tried or trial.effort.final)
+                and families[trial.deployment.family] < PER_PROTOCOL_MAX
+                # A short run may have missed by chance, so the nearest misses get a try.
+                and (
+                    trial.acceptable
+                    or (misses_left and not finalists and trial.shortfall < math.inf)
+                )
+            ]
+        if waiting:
+            trial = min(waiting, key=lambda trial: rank.get(trial.index, math.inf))
+            tried.add(trial.index)
+            families[trial.deployment.family] += 1
+            misses_left -= not trial.acceptable
+            patience = patience - 1 if finalists else FOR_RUNNER_UP_MAX
+            for index in _tested_with_noise(screening, [trial]):
+                tried.add(index)
+                if not _admit(screening, index, trial.effort, fresh) and resume is not None:
+                    resume(screening)
+        elif finalists and not evaluator.trials[index := ranking(finalists)[0].index].confirmed:
+            if not Evidence(evaluator, index).confirm(fresh).acceptable and resume is not None:
+                resume(screening)
+        else:
             return
 
 
-def _probed(screening: Screening, ranked: list[Trial]) -> list[Trial]:
-    """Run the losses of the best candidates on one seed, and return those candidates, best first.
+def _admit(screening: Screening, index: int, screened: Effort, fresh: Effort) -> bool:
+    """Measure a candidate on the `fresh` seeds, and return whether it is still acceptable."""
+    evaluator, goal = screening.evaluator, screening.evaluator.objective
+    if goal.depends_on_losses:
+        evaluator.evaluate([index], screened, "finalists")
+        if goal.metric in DOWNTIMES:  # outages compare only at the same percentile
+            return Evidence(evaluator, index).confirm(fresh).acceptable
+        if Evidence(evaluator, index).fails_clearly(screened):
+            return False
+    return evaluator.evaluate([index], fresh, "finalists")[0].acceptable
 
-    The second batch has the best of each other protocol, since a protocol's settings often fail
-    for the same reason.
-    """
+
+def _rank_by_outage(screening: Screening) -> dict[int, int]:
+    """Run the losses of each protocol's best candidate and of the next best, and rank them."""
     evaluator = screening.evaluator
-    brief = Effort(screening.seconds_min, screening.full.seeds[:1])
-    by_downtime = evaluator.objective.metric in DOWNTIMES
-    waiting = [trial for trial in ranked if trial.acceptable] or ranked[:FINALISTS]
-    rank = {trial.index: place for place, trial in enumerate(waiting)}
-    probed: dict[int, Trial] = {}
-    batch = waiting[:PROBED_AT_ONCE]
-    while batch and len(probed) < PROBED_MAX:
-        waiting = [trial for trial in waiting if trial not in batch]
-        steady = {i: t for i, t in _tested_with_noise(screening, batch).items() if i not in probed}
-        evaluator.lose(list(steady), brief, "losses")
-        for index, screened in steady.items():
-            rank[index] = min(rank.get(index, len(ranked)), rank[screened.index])
-            (probed[index],) = evaluator.evaluate([index], screened.effort, "losses")
-        ahead = min((rank[trial.index] for trial in waiting), default=math.inf)
-        passed = sum(t.acceptable and rank[index] < ahead for index, t in probed.items())
-        if passed >= FINALISTS and not by_downtime:
-            break
-        tried = {trial.row.protocol for trial in probed.values()}
-        others = {t.row.protocol: t for t in reversed(waiting) if t.row.protocol not in tried}
-        batch = list(others.values())[::-1] or waiting[:PROBED_AT_ONCE]
-    return sorted(
-        (trial for trial in probed.values() if trial.shortfall < math.inf),
-        key=lambda t: (t.shortfall, t.disturbed, t.loss if by_downtime else 0, rank[t.index]),
-    )
+    ranked = [trial for trial in ranking(evaluator.trials.values()) if trial.acceptable]
+    firsts = {trial.deployment.family: trial.index for trial in reversed(ranked)}.values()
+    ranked.sort(key=lambda trial: trial.index not in firsts)
+    probed = []
+    for index, trial in _tested_with_noise(
+        screening, ranked[: max(PROBED_MAX, len(firsts))]
+    ).items():
+        evaluator.evaluate([index], trial.effort, "losses")
+        probed.append(Evidence(evaluator, index).probe(trial.effort))
+    probed.sort(key=lambda trial: (trial.shortfall, trial.disturbed, trial.loss))
+    return {trial.index: place for place, trial in enumerate(probed)}
 
 
 def _tested_with_noise(screening: Screening, trials: Sequence[Trial]) -> dict[int, Trial]:

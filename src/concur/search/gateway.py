@@ -1,7 +1,5 @@
 """Decide whether a recommendation gets a Redis gateway, and simulate the path through it."""
 
-from contextlib import suppress
-
 from msgspec.structs import replace
 
 from concur.base import Protocol
@@ -9,6 +7,7 @@ from concur.comparison.setting import Setting
 from concur.errors import BadInput
 from concur.machines import all_machines, kv
 from concur.search.evaluator import Evaluator
+from concur.search.evidence import Evidence
 from concur.search.results import Trial
 from concur.simulate.costs import Gateway
 
@@ -42,21 +41,19 @@ def has_gateway(protocol: Protocol, given: Setting) -> bool:
 
 
 def through_gateway(evaluator: Evaluator, best: Trial) -> Trial | None:
-    """Measure `best` again on the same seeds, with its clients behind the gateways of its files.
+    """Measure `best` again, with its clients behind the gateways of its files.
 
     Returns None if it has no gateway, was already measured that way, or the budget runs out.
     """
     given, goal, one = evaluator.given, evaluator.objective, best.deployment
     if given.costs.gateway is not None or not has_gateway(one.protocol, given):
         return None
-    behind = evaluator.under(replace(given, costs=replace(given.costs, gateway=Gateway())))
-    with suppress(TimeoutError):
+    given = replace(given, costs=replace(given.costs, gateway=Gateway()))
+    effort = replace(best.effort, seeds=best.effort.seeds[: 4 if goal.requirements else 1])
+    with evaluator.under(given, evaluator.faults) as behind:
+        behind.evaluate([best.index], effort, "through the gateway")
         if goal.depends_on_losses:
-            behind.lose([best.index], best.effort, "losses through the gateway")
-        behind.evaluate([best.index], best.effort, "through the gateway")
-    evaluator.runs += behind.runs
-    evaluator.reused += behind.reused
-    evaluator.simulated_s += behind.simulated_s
+            Evidence(behind, best.index).probe(effort)
     return behind.trials.get(best.index)
 
 

@@ -3,16 +3,17 @@
 import math
 import operator
 import re
+import statistics
 from collections.abc import Iterable, Iterator
 from difflib import get_close_matches
 
 import msgspec
 
 from concur.comparison.formatting import figure
-from concur.comparison.losses import OUTAGES, TOO_FEW_REQUESTS, Loss, led_from, losses_of
-from concur.comparison.phases import FAILED_SHARE_MAX, ByRegion
+from concur.comparison.losses import OUTAGES, TOO_FEW_REQUESTS, Loss, high, led_from, losses_of
+from concur.comparison.phases import FAILED_SHARE_MAX, LATENCIES
 from concur.comparison.placement import requests_by_region
-from concur.comparison.results import ROW_METRICS, Row
+from concur.comparison.results import ROW_METRICS, Row, values_of
 from concur.comparison.setting import Setting
 from concur.errors import BadInput
 from concur.simulate.named_metrics import METRICS
@@ -24,58 +25,53 @@ COSTS = (
     "bytes_per_command",
 )  # fmt: skip
 DOWNTIMES = {metric: field for field, metric in OUTAGES.items()}
-LATENCIES = {
-    "latency_ms_p50": "p50",
-    "latency_ms_p99": "p99",
-    "latency_ms_p999": "p999",
-    "read_latency_ms_p50": "read_p50",
-    "write_latency_ms_p50": "write_p50",
-}
 BY_REGION = (*LATENCIES, *DOWNTIMES)
 """The metrics that are also measured for each client region, and after each loss."""
+TOLERANCE = 0.05
+"""A median is confirmed once the seeds show that it is not beyond its bound by this share."""
 
 
 def value_of(row: Row, name: str) -> float | None:
-    """Return a metric of a row, or None if unknown. Downtime is the worst seed of any loss."""
+    """Return a metric of a row, or None if unknown. Downtime is that of the worst loss."""
     if name in DOWNTIMES:
         return max(measured(row, name).values(), default=None)
     return row.machines if name == "machines" else row.figures.get(name)
 
 
-def measured(row: Row, name: str, region: str | None = None) -> dict[str, float]:
-    """Return a metric by what was lost, with "" for nothing; for `region`'s clients if given."""
-
-    def pick(latency_ms: ByRegion, down_s: ByRegion) -> float | None:
-        if name in LATENCIES:
-            return latency_ms.get(region or "", {}).get(LATENCIES[name])
-        kinds = down_s.get(region or "", {}).items()
-        return max((s for kind, s in kinds if name.startswith((kind, "unavailable"))), default=None)
-
-    found: dict[str, float | None] = {}
+def samples(row: Row, name: str, region: str | None = None) -> dict[str, list[float]]:
+    """Return a metric in each run, by what was lost ("" for nothing), for `region` if given."""
+    if name == "machines" or not row.figures:
+        return {"": [row.machines]} if name == "machines" else {}
+    groups = {"": row.runs}
+    if name in LATENCIES:
+        groups |= {loss.region: loss.runs for loss in by_leader(row.losses) if loss.survived}
+    elif name in DOWNTIMES:
+        groups |= {loss.region: loss.trials for loss in row.losses if loss.survived}
+    found = {
+        lost: [value for run in runs if (value := run.value(name, region)) is not None]
+        for lost, runs in groups.items()
+    }
     if region is None:
-        found[""] = row.machines if name == "machines" else row.figures.get(name)
-    else:
-        found[""] = pick(row.latency_ms_by_region, row.unavailable_s_by_region)
-    losses = row.losses if name in BY_REGION else ()
-    for loss in _by_leader(losses) if name in LATENCIES else losses:
-        if region is not None:
-            found[loss.region] = pick(loss.latency_ms_by_region, loss.outage_s_by_region)
-        elif name in LATENCIES:
-            found[loss.region] = loss.latency_ms.get(LATENCIES[name])
-        else:
-            found[loss.region] = getattr(loss, DOWNTIMES[name])
-    return {lost: value for lost, value in found.items() if value is not None}
+        found[""] = values_of(row.runs, name)
+    return {lost: values for lost, values in found.items() if values}
 
 
-def _by_leader(losses: Iterable[Loss]) -> Iterator[Loss]:
+def measured(row: Row, name: str, region: str | None = None) -> dict[str, float]:
+    """Return the median of each of the `samples`, or for downtime its high percentile."""
+    return {
+        lost: high(values) if name in DOWNTIMES else statistics.median(values)
+        for lost, values in samples(row, name, region).items()
+    }
+
+
+def by_leader(losses: Iterable[Loss]) -> Iterator[Loss]:
     """Split each loss by the leader that took over. Any of them may win in a real cluster."""
     for loss in losses:
-        if len(leaders := dict.fromkeys(loss.leaders)) == 1:
-            yield loss
-            continue
+        runs = [run for run in loss.runs if run.phases or not run.recovered]  # not mere trials
+        leaders = dict.fromkeys(run.leader_region_at_end for run in runs)
         for leader in leaders:
-            (part,) = losses_of(led_from(leader, loss.runs))
-            suffix = f", if {leader} takes over" if leader else ""
+            (part,) = losses_of(led_from(leader, runs))
+            suffix = f", if {leader} takes over" if leader and len(leaders) > 1 else ""
             yield msgspec.structs.replace(part, region=loss.region + suffix)
 
 
@@ -112,6 +108,25 @@ class Requirement(msgspec.Struct, frozen=True):
     def __str__(self) -> str:
         return f"{self.subject}{self.comparison}{self.bound:.10g}"
 
+    def beyond(self, values: Iterable[float], slack: float = 0.0) -> int:
+        """Return how many `values` fail the bound, after loosening it by the share `slack`."""
+        bound = self.bound + abs(self.bound) * (slack if "<" in self.comparison else -slack)
+        return sum(not COMPARISONS[self.comparison](value, bound) for value in values)
+
+    def is_close(self, row: Row) -> bool:
+        """Return whether a sign test leaves open that a median is beyond the `TOLERANCE`."""
+        return self.metric not in DOWNTIMES and any(
+            self.beyond(values, TOLERANCE) > max(len(values) / 2 - math.sqrt(len(values)), 0)
+            for values in samples(row, self.metric, self.region).values()
+        )
+
+    def rules_out(self, row: Row) -> bool:
+        """Return whether one short run without faults misses the bound by more than chance."""
+        floor = row.runs[0].floor
+        if self.metric in LATENCIES and "<" in self.comparison and floor is not None:
+            return (floor.value(self.metric, self.region) or 0.0) > self.bound
+        return self.metric == "machines" and self.miss(row) is not None
+
     def judged(self, row: Row) -> str:
         """Return the bound with the least favourable value of a row that meets it."""
         values = measured(row, self.metric, self.region)
@@ -139,7 +154,7 @@ class Requirement(msgspec.Struct, frozen=True):
         gaps = {lost: abs(v - self.bound) for lost, v in values.items() if not holds(v, self.bound)}
         if not gaps:
             survived = [loss for loss in row.losses if loss.survived and self.metric in BY_REGION]
-            for loss in _by_leader(survived) if self.metric in LATENCIES else survived:
+            for loss in by_leader(survived) if self.metric in LATENCIES else survived:
                 alone = msgspec.structs.replace(row, losses=(loss,))
                 if not any(measured(alone, self.metric, self.region)):
                     why = f"after the loss of {loss.region}, as {TOO_FEW_REQUESTS}"
@@ -222,6 +237,9 @@ class Objective(msgspec.Struct, frozen=True):
                 found.append(Miss(f"{share:.1%} of its requests fail", share))
             if row.saturated_at is not None:
                 found.append(Miss(f"it saturates at {figure(row.saturated_at)} commands/s", 1.0))
+            for loss in by_leader(row.losses) if row.saturated_at is None else ():
+                if 2 * sum(run.saturated_at is not None for run in loss.runs) >= len(loss.runs):
+                    found.append(Miss(f"it saturates after the loss of {loss.region}", 1.0))
         return tuple(found)
 
 

@@ -8,10 +8,13 @@ chain, whose order matters, that search always runs and also reverses stretches 
 
 import heapq
 import math
+import operator
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache
 from itertools import combinations_with_replacement, islice, zip_longest
 
+from concur.comparison.phases import LATENCIES, QUANTILES
 from concur.comparison.placement import (
     place_for_paths,
     read_share,
@@ -29,8 +32,8 @@ Paths = tuple[RequestPath, RequestPath]
 ENUMERATED_MAX = 2000
 BEAM = 12
 """The search ends when no single move improves on any of this many best placements."""
-QUANTILES = {"latency_ms_p50": 0.5, "latency_ms_p99": 0.99, "latency_ms_p999": 0.999}
 MEAN = "latency_ms_mean"
+CACHED_MAX = 50_000
 
 
 class Arithmetic:
@@ -47,40 +50,47 @@ class Arithmetic:
         self.read_share = read_share(given)
         self._sync_ms = given.costs.disk.sync_ns / 1e6
         self._open_loop = given.workload.open_loop
+        # Protocols and metrics share most of their paths and placements.
+        self._latencies = lru_cache(CACHED_MAX)(
+            lambda path, regions: latencies(self.round_trip_ms, path, regions, self.clients)
+        )
+        self._ordered = lru_cache(CACHED_MAX)(self._canonical)
 
-    def _samples(self, paths: Paths, regions: Regions) -> list[tuple[float, float, float]]:
-        """Return the rate of commands per ms, and the latency of reads and writes, by region."""
-        reads, writes = (latencies(self.round_trip_ms, p, regions, self.clients) for p in paths)
+    def _rates(self, reads: list[float], writes: list[float]) -> Sequence[float]:
+        """Return each region's weight, which in a closed loop is its commands per ms."""
+        if self._open_loop:
+            return list(self.clients.values())
         share, think_ms = self.read_share, self.given.workload.think_s * 1e3
-        samples = []
-        for count, read, write in zip(self.clients.values(), reads, writes, strict=True):
-            write += self._sync_ms
-            cycle_ms = max(share * read + (1 - share) * write + think_ms, 1e-3)
-            samples.append((count if self._open_loop else count / cycle_ms, read, write))
-        return samples
+        return [
+            count / max(share * read + (1 - share) * (write + self._sync_ms) + think_ms, 1e-3)
+            for count, read, write in zip(self.clients.values(), reads, writes, strict=True)
+        ]
 
     def commands_per_s(self, paths: Paths, regions: Regions) -> float:
         """Return the throughput if no server is ever busy."""
-        return self.given.offered() or 1e3 * sum(s[0] for s in self._samples(paths, regions))
+        rates = self._rates(*(self._latencies(path, regions) for path in paths))
+        return self.given.offered() or 1e3 * sum(rates)
 
     def estimate_ms(self, paths: Paths, regions: Regions, metric: str) -> tuple[float, float]:
         """Return a latency metric and the mean latency. Any other metric gives the mean twice.
 
         `METRIC@REGION` gives the metric for the clients of that region.
         """
-        samples, share = self._samples(paths, regions), self.read_share
+        reads, writes = self._latencies(paths[0], regions), self._latencies(paths[1], regions)
+        rates, share = self._rates(reads, writes), self.read_share
+        read_ms, write_ms = (
+            sum(map(operator.mul, ms, rates)) / sum(rates) for ms in (reads, writes)
+        )
+        mean = share * read_ms + (1 - share) * (write_ms + self._sync_ms)
         metric, _, region = metric.partition("@")
-        reads = [(read, rate * share) for rate, read, _ in samples]
-        writes = [(write, rate * (1 - share)) for rate, _, write in samples]
-        mean = sum(ms * rate for ms, rate in reads + writes) / sum(s[0] for s in samples)
-        if region:
-            at = list(self.clients).index(region)
-            reads, writes = [reads[at]], [writes[at]]
-        if metric in QUANTILES:
-            return _quantile(reads + writes, QUANTILES[metric]), mean
-        if metric in ("read_latency_ms_p50", "write_latency_ms_p50"):
-            return _quantile(reads if metric.startswith("read") else writes, 0.5), mean
-        return mean, mean
+        kind, _, statistic = LATENCIES.get(metric, "").rpartition("_")
+        if statistic not in QUANTILES:
+            return mean, mean
+        places = [list(self.clients).index(region)] if region else range(len(rates))
+        weighted = [] if kind == "write" else [(reads[i], rates[i] * share) for i in places]
+        if kind != "read":
+            weighted += [(writes[i] + self._sync_ms, rates[i] * (1 - share)) for i in places]
+        return _quantile(weighted, QUANTILES[statistic]), mean
 
     def shortlist(
         self,
@@ -112,11 +122,11 @@ class Arithmetic:
 
         def score(regions: Regions) -> None:
             if not chain:
-                regions = self._canonical(regions, has_leader or self.given.leader is not None)
+                regions = self._ordered(regions, has_leader or self.given.leader is not None)
             if regions not in scores and self.given.leader in (None, regions[0]):
-                estimates = (round(ms, 6) for ms in self.estimate_ms(paths, regions, metric))
-                extent = sum(self.round_trip_ms[regions[0]][region] for region in regions)
-                scores[regions] = (excess(regions), *estimates, extent)
+                value, mean = self.estimate_ms(paths, regions, metric)
+                extent = sum(map(self.round_trip_ms[regions[0]].__getitem__, regions))
+                scores[regions] = excess(regions), round(value, 6), round(mean, 6), extent
 
         homes = [self.given.leader] if self.given.leader else self.regions
         count = len(homes) * math.comb(len(self.regions) + replicas - 2, replicas - 1)
@@ -165,7 +175,7 @@ class Arithmetic:
 
 
 def _quantile(weighted: list[tuple[float, float]], share: float) -> float:
-    left = share * sum(weight for _, weight in weighted)
+    left = share * sum(map(operator.itemgetter(1), weighted))
     for value, weight in sorted(weighted):
         left -= weight
         if left <= 0 < weight:

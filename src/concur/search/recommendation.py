@@ -1,12 +1,13 @@
 """Describe the result of a search in plain words."""
 
+import re
 import shlex
-from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from concur._internal.plural import listed
 from concur._internal.text import shell_command
 from concur.base import Protocol
+from concur.comparison import summary as plain
 from concur.comparison.conditions import round_trips
 from concur.comparison.failure_tables import Table, loss_table
 from concur.comparison.formatting import counted, figure
@@ -16,43 +17,74 @@ from concur.comparison.setting import Setting
 from concur.node import Config
 from concur.parts.membership import leader_candidates
 from concur.protocols.chain_replication import ChainReplication
-from concur.search.failures import NOISE, failure_setting, worst_loss
+from concur.search.failures import NOISE
 from concur.search.gateway import has_gateway
 from concur.search.objective import BY_REGION, DOWNTIMES, shown, value_of
 from concur.search.reproduction import parameter_text, specification
-from concur.search.results import SearchResult, Trial, latency_by_region
+from concur.search.results import SURVIVE, SearchResult, Trial, latency_by_region
 from concur.search.space import overloaded_servers, undeployable
-from concur.workloads import Recorded
 
 VIOLATIONS_MAX = 3
 """The most violations that are described; the rest are only counted."""
 COMMANDS_MIN = 100
+MORE = "--details adds the latency by region, each loss, and a command that reproduces them."
 
 
-def recommendation(found: SearchResult) -> list[str]:
+def recommendation(found: SearchResult, details: bool = True) -> list[str]:
     """Return the paragraphs and table lines of the result. Table lines are indented."""
-    best = found.best
-    lines = [*round_trips(found.setting.network), *violations(found)]
+    best, lines = found.best, list(violations(found))
+    conditions = [effort(found), *round_trips(found.setting.network), *found.notes]
     if best is None:
-        lines += nothing_found(found)
-    else:
+        return [*lines, *nothing_found(found), "", *conditions]
+    lines += [*opening(found, best), "", *verdicts(found, best)]
+    more = [*summary(found, best), *failures(found, best)]
+    if details:
         latency = _aligned(_latency_table(best, found.gateway))
-        lines += [*summary(found, best), "", *latency, "", *_loss_lines(found, best)]
-        lines += [*failures(found, best), *rivals(found, best), *reproduction(found)]
-    return [*lines, "", effort(found), *found.notes]
+        lines += [*more, "", *latency, "", *_loss_lines(found, best)]
+        return [*lines, *rivals(found, best), *reproduction(found), "", *conditions]
+    lines += [line for line in more if line.startswith(("Warning", "Note"))]
+    return [*lines, *rivals(found, best), "", *conditions, MORE]
 
 
-def placement(trial: Trial) -> str:
-    """Return where a candidate runs, as in "3 replicas in paris (2) and london, led from paris"."""
-    regions, row = trial.deployment.regions, trial.row
-    places = listed([f"{r} ({n})" if n > 1 else r for r, n in Counter(regions).items()])
-    text = f"{counted(len(regions), 'replica')} in {places}"
-    if row.machines > len(regions):
-        text += f" ({row.machines} machines with its other roles)"
-    several = len(set(regions)) > 1
-    return (
-        f"{text}, with the leader in {row.leader_region}" if row.leader_region and several else text
+def opening(found: SearchResult, best: Trial) -> list[str]:
+    """Return five lines: what to run where, latency, the worst failure, headroom, assumptions."""
+    unsure = {name for name, verdict in found.verdicts.items() if verdict != "met"}
+    verb = (
+        "Best so far:" if not found.complete else "Not confirmed:" if unsure - {SURVIVE} else "Run"
     )
+    failure, assumed = plain.failure(best.row, "--survive"), []
+    if SURVIVE in unsure:
+        failure = f"Worst failure: {found.verdicts[SURVIVE]}."
+    if found.server is None:
+        room = f"Headroom: {plain.headroom(best.row, losses=SURVIVE not in unsure)}."
+    else:
+        room = f"Headroom on Concur's server: {plain.headroom(found.server.row)}."
+        assumed.append("for headroom, the server's measured costs")
+    if best.deployment.protocol.get_params().get("reads") == "lease":
+        assumed.append("bounded clock drift")
+    return [
+        f"{verb} {name(best)}.", plain.latency(best.row), failure, room,
+        plain.assumed(found.setting, *assumed),
+    ]  # fmt: skip
+
+
+def verdicts(found: SearchResult, best: Trial) -> Iterator[str]:
+    """Yield the settings, the verdict on each requirement, and what Concur's server would miss."""
+    goal, server = found.objective, found.server
+    if best.deployment.parameters:
+        yield f"  Settings: {shell_command(specification(best))}"
+    if goal.metric not in ("latency_ms_p50", "latency_ms_p99"):
+        yield f"Objective: {_with_range(best, goal.metric)}."
+    for one in goal.requirements:
+        verdict, _, why = found.verdicts[str(one)].partition(": ")
+        yield f"{verdict.capitalize()}: {one.judged(best.row)}{f', but {why}' if why else ''}."
+    if server is not None:
+        row = server.row
+        missed = [m.text for r in goal.requirements if r.rules_out(row) and (m := r.miss(row))]
+        if any(run.saturated_at or run.recovered is False for run in row.all_runs):
+            missed = ["it cannot carry this load" + " after a loss" * (not row.saturated_at)]
+        for text in [row.reason] if row.reason else missed:
+            yield f"Warning: on Concur's server, {text}. Search with --costs server."
 
 
 def name(trial: Trial, other: Trial | None = None) -> str:
@@ -61,29 +93,26 @@ def name(trial: Trial, other: Trial | None = None) -> str:
     if other is not None and other.row.protocol == text:
         theirs = other.deployment.protocol.get_params()
         own = trial.deployment.protocol.get_params().items()
+        if trial.deployment.regions != other.deployment.regions:  # times follow the placement
+            theirs |= {k: v for k, v in own if k in trial.deployment.tuned and k.endswith("_s")}
         changed = ", ".join(f"{k}={parameter_text(v)}" for k, v in own if v != theirs.get(k))
         text += f" ({changed})" if changed else ""
-    return f"{text} on {placement(trial)}"
+    return f"{text} on {plain.placement(trial.row)}"
 
 
 def summary(found: SearchResult, best: Trial) -> Iterator[str]:
-    """Yield what to run and where, what to expect, and what it survives."""
+    """Yield what to expect of the recommendation, and what it survives."""
     protocol, regions, goal = best.deployment.protocol, best.deployment.regions, found.objective
-    yield f"{'Run' if found.complete else 'Best so far:'} {name(best)}."
-    if best.deployment.parameters:
-        yield f"  Settings: {shell_command(specification(best))}"
     overall = (one.metric for one in goal.requirements if one.region is None)
     metrics = dict.fromkeys(
         (goal.metric, *overall, "latency_ms_p50", "latency_ms_p99", "throughput")
     )
     seeds = counted(len(best.row.runs), "fresh seed" if best.effort.final else "seed")
+    seeds += f" of {best.effort.seconds:g} simulated seconds"
     basis = f"the median of {seeds}, and their range" if best.row.spread else f"from {seeds}"
     yield f"Expect {listed([_with_range(best, metric) for metric in metrics])}: {basis}."
     if not best.effort.final:
         yield "It has not been measured on fresh seeds, so these figures may be optimistic."
-    if goal.requirements:
-        yield "The requirements were judged on these figures:"
-        yield from (f"  {one.judged(best.row)}" for one in goal.requirements)
     yield from _limits_of_requirements(found, best)
     lost = counted(protocol.crash_tolerance(len(regions)), "replica")
     if not protocol.crash_tolerance(len(regions)):
@@ -99,12 +128,6 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
         yield "That follows from the size of its quorums; no loss was simulated."
     elif found.survive != "region" and survives.endswith("any one region"):
         yield "The loss of a region was not simulated; add --survive region to test it."
-    if (worst := worst_loss(best.row.losses)) and worst.outage_s:
-        outage = f"up to {figure(worst.outage_s)} s"
-        yield f"The worst simulated loss is that of {worst.region}, with an outage of {outage}."
-    elif worst:
-        shortest_s = shortest_outage_s(run for loss in best.row.losses for run in loss.runs)
-        yield f"No simulated loss caused an outage of {figure(shortest_s)} s or more."
     yield from client_paths(protocol, found.setting, found.gateway)
     config = Config.of(protocol.roles(), len(regions), 0)
     returns = leader_candidates(protocol, config) or isinstance(protocol, ChainReplication)
@@ -158,13 +181,18 @@ def client_paths(protocol: Protocol, given: Setting, gateway: Trial | None) -> I
         yield f"{subject} the Python client; a Redis gateway could not serve this workload."
 
 
+def _plain(metric: str) -> str:
+    """Return a metric's name in words, such as "read latency p99"."""
+    return (
+        re.sub(r"_(ms|us)(?=_)", "", metric).replace("unavailable_s", "downtime").replace("_", " ")
+    )
+
+
 def _with_range(trial: Trial, metric: str) -> str:
     value = value_of(trial.row, metric)
-    text = f"{metric} {shown(metric, value)}"
-    for loss in trial.row.losses if metric in DOWNTIMES and value else ():
-        if getattr(loss, DOWNTIMES[metric]) == value:
-            least = figure(min(run.metrics[metric] for run in loss.runs))
-            return f"{text} (the worst seed of the worst loss; its best had {least})"
+    text = f"{_plain(metric)} {shown(metric, value)}"
+    if metric in DOWNTIMES:
+        return f"{text} (a high percentile of the worst failure)"
     low, high = map(figure, trial.row.spread.get(metric, (0.0, 0.0)))
     return text + (f" ({low} to {high})" if low != high else "")
 
@@ -217,38 +245,25 @@ def _loss_lines(found: SearchResult, trial: Trial) -> Iterator[str]:
 
 
 def failures(found: SearchResult, best: Trial) -> Iterator[str]:
-    """Yield what noise does to the recommendation, and the load of the runs with failures."""
+    """Yield what noise does to the recommendation."""
     if any(len(set(loss.leaders)) > 1 for loss in best.row.losses):
         yield "Where seeds elected different leaders, a median can lie between their latencies."
     if best.noise is None:
         return
     p99 = shown("latency_ms_p99", best.noise.noisy.metrics.get("latency_ms_p99"))
-    text = f"With {NOISE}, its p99 latency is {p99}"
+    rate = figure(best.noise.calm.metrics.get("throughput"))
+    text = f"At {rate} commands/s with {NOISE}, its p99 latency is {p99}"
     if best.disturbed:
         elections = counted(best.noise.elections, "needless election")
-        yield f"{text}. Warning: that caused {elections}, so raise election_timeout_s."
+        yield f"{text}."
+        yield f"Warning: pauses and jitter caused {elections}, so raise election_timeout_s."
     else:
         yield text + (", and the leader stays." if best.row.leader_region else ".")
     if (timeout_s := best.deployment.rejected_timeout_s) is not None:
         yield f"An election timeout of {timeout_s:g} s was rejected: this noise caused an election."
-    yield from _changed_load(found, best)
     runs = [run for loss in best.row.losses for run in loss.runs]
     if runs and min(run.metrics["commands"] for run in runs) < COMMANDS_MIN:
         yield f"Warning: with under {COMMANDS_MIN} commands in a run, an outage may go unnoticed."
-
-
-def _changed_load(found: SearchResult, trial: Trial) -> Iterator[str]:
-    """Yield the load of a finalist's runs with noise or losses, if it is not the user's."""
-    own, load = found.setting.workload, failure_setting(trial.deployment, found.setting).workload
-    if trial.noise is None or load == own:
-        return
-    why = "to keep them quick"
-    if isinstance(load, Recorded) and isinstance(own, Recorded):
-        slowed = (load.speed, load.think_s) != (own.speed, own.think_s)
-        changes = ["repeated"] * (load.repeat > own.repeat) + ["slowed"] * slowed
-        why = f"with the trace {listed(changes or ['replayed'])} to last long enough"
-    rate = figure(trial.noise.calm.metrics.get("throughput"))
-    yield f"The runs with noise or losses had a load of {rate} commands/s, {why}."
 
 
 def reproduction(found: SearchResult) -> Iterator[str]:
@@ -257,17 +272,23 @@ def reproduction(found: SearchResult) -> Iterator[str]:
         if found.best and found.best.row.losses and "--lose" not in shlex.split(found.command):
             yield "To reproduce its figures without the losses, and so without their downtime:"
         else:
-            yield "To reproduce its figures:"
+            yield (
+                "To reproduce its figures"
+                + ", with further trials of the losses" * ("--lose" in found.command)
+                + ":"
+            )
         yield f"  {found.command}"
 
 
 def rivals(found: SearchResult, best: Trial) -> Iterator[str]:
     """Yield the runner-up, and the best of another protocol, each with its difference."""
-    others = [t for t in found.trials[1:] if t.acceptable and t.effort == best.effort]
+    others = [t for t in found.trials[1:] if t.acceptable and t.order[:4] == best.order[:4]]
     if not others:
         yield "No runner-up was measured as thoroughly and met the requirements."
         return
     yield f"Runner-up: {name(others[0], best)}. {_difference(found, others[0], best)}"
+    if found.objective.requirements and not others[0].confirmed:
+        yield "The requirements are not confirmed for the runner-up."
     other = next((t for t in others if t.row.protocol != best.row.protocol), others[0])
     if other is not others[0]:
         yield f"Best other protocol: {name(other)}. {_difference(found, other, best)}"
@@ -275,7 +296,7 @@ def rivals(found: SearchResult, best: Trial) -> Iterator[str]:
 
 def _difference(found: SearchResult, other: Trial, best: Trial) -> str:
     metric = found.objective.metric
-    gap, text = other.loss - best.loss, f"Its {metric} is {shown(metric, abs(other.loss))}"
+    gap, text = other.loss - best.loss, f"Its {_plain(metric)} is {shown(metric, abs(other.loss))}"
     if not gap:
         return f"{text} too."
     share = f" ({abs(gap / best.loss):.1%})" if abs(gap) < abs(best.loss) else ""
@@ -285,7 +306,11 @@ def _difference(found: SearchResult, other: Trial, best: Trial) -> str:
         text += ", which is too close to rank"
     if other.disturbed and not best.disturbed:
         return f"{text}, and a pause replaces its leader."
-    return text + (", and it needs more machines." if gap < 0 else ".")
+    return text + (
+        ", and it needs more machines."
+        if gap < 0 and other.row.machines > best.row.machines
+        else "."
+    )
 
 
 def nothing_found(found: SearchResult) -> Iterator[str]:
@@ -295,7 +320,6 @@ def nothing_found(found: SearchResult) -> Iterator[str]:
     if missing:
         verdict = "meets the requirements" if found.complete else "has met the requirements so far"
         yield f"No candidate {verdict}. The nearest is {name(missing[0])}: {missing[0].reason}."
-        yield from _changed_load(found, missing[0])
         if untested := sum(trial.acceptable and trial.noise is None for trial in found.trials):
             yield f"{counted(untested, 'lower-ranked candidate')} ran only without losses."
     elif undecided:
@@ -310,8 +334,8 @@ def violations(found: SearchResult) -> Iterator[str]:
     """Yield the candidates that violated their guarantee."""
     for trial in found.violations[:VIOLATIONS_MAX]:
         yield (
-            f"VIOLATION, never recommended: {specification(trial)} on {placement(trial)}; "
-            f"{trial.reason}"
+            f"VIOLATION, never recommended: {specification(trial)} on "
+            f"{plain.placement(trial.row)}; {trial.reason}"
         )
     if (more := len(found.violations) - VIOLATIONS_MAX) > 0:
         yield f"{counted(more, 'more candidate')} had a violation; --json lists them."
@@ -326,6 +350,5 @@ def effort(found: SearchResult) -> str:
     undecided = sum(trial.row.valid == "unknown" for trial in found.trials)
     return (
         f"Evaluated {len(found.trials):,} of {counted(found.candidates, 'candidate')} "
-        f"({counted(protocols, 'protocol')}) by {found.strategy}, in {counted(found.runs, 'run')}"
-        f"{reused} of at most {found.setting.seconds:g} simulated seconds."
+        f"({counted(protocols, 'protocol')}) in {counted(found.runs, 'run')}{reused}."
     ) + (f" {undecided} could not be checked in time and are left out." if undecided else "")

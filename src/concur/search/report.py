@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from concur._internal.drawing.palette import INK, MUTED, looks
 from concur.comparison.formatting import figure
 from concur.comparison.report.page import document, reproduce, section
+from concur.comparison.summary import placement
 from concur.diagrams.canvas import (
     WIDE_IN,
     WITH_PYPLOT,
@@ -20,13 +21,16 @@ from concur.diagrams.canvas import (
 from concur.errors import BadInput
 from concur.search import recommendation as words
 from concur.search.objective import shown, value_of
+from concur.search.placement_map import CAPTION, placement_map
 from concur.search.results import SearchResult, Trial
+from concur.simulate.named_metrics import METRICS
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
     from matplotlib.figure import Figure
 
 ROWS_MAX = 200
+SIDE_BY_SIDE = ("latency_ms_p50", "read_latency_ms_p99", "write_latency_ms_p99")
 
 
 def html(found: SearchResult, *, command: str = "") -> str:
@@ -46,18 +50,27 @@ def html(found: SearchResult, *, command: str = "") -> str:
     if best is None:
         lines += words.nothing_found(found)
     else:
-        lines += [
-            *words.summary(found, best),
-            *words.failures(found, best),
-            *words.rivals(found, best),
-        ]
-        lines += words.reproduction(found)
+        lines += [*words.opening(found, best), *words.verdicts(found, best)]
+        more = [*words.summary(found, best), *words.failures(found, best)]
+        lines += [line for line in more if line.startswith("Warning")]
+        more += [*words.rivals(found, best), *words.reproduction(found)]
     kind = "verdict" if best and not found.violations else "verdict bad"
     parts = [
         f'<header><p class="kicker">PROTOCOL SEARCH</p><h1>{escape(title)}</h1>'
         f'<dl class="facts">{listed}</dl></header><main>',
         f'<section class="{kind}" aria-label="Recommendation">{_list(lines)}</section>',
     ]
+    if best is not None and len(given.network.regions) > 1:
+        chart = svg(placement_map(given.network, best.row))
+        parts.append(
+            _section(
+                "Placement",
+                f'<figure class="full"><figcaption>{CAPTION}</figcaption>{chart}</figure>',
+            )
+        )
+    firsts = {trial.deployment.family: trial.index for trial in reversed(found.trials)}.values()
+    each = [trial for trial in found.trials if trial.index in firsts]
+    parts.append(_section("The best of each protocol", _trials(found, each, *SIDE_BY_SIDE)))
     if found.pareto:
         caption = (
             "Each mark is a candidate that meets the requirements. The line joins those that no "
@@ -68,12 +81,13 @@ def html(found: SearchResult, *, command: str = "") -> str:
         )
         parts.append(_section("Pareto front", chart + _trials(found, found.pareto)))
     if best is not None:
+        parts.append(_section("Details", _list(line for line in more if line not in lines)))
         rows = (map(_text, cells) for cells in words.latency_cells(best))
         parts.append(_section("Expected latency", _table(("clients in", "p50 ms", "p99 ms"), rows)))
         if best.row.losses:
             parts.append(section(words.losses(found, best)))
-    more = f"Only the best {ROWS_MAX} are listed." if len(found.trials) > ROWS_MAX else ""
-    parts.append(_section("Candidates", _list([more]) + _trials(found, found.trials[:ROWS_MAX])))
+    cut = f"Only the best {ROWS_MAX} are listed." if len(found.trials) > ROWS_MAX else ""
+    parts.append(_section("Candidates", _list([cut]) + _trials(found, found.trials[:ROWS_MAX])))
     skipped = [f"Left out: {name} {why}." for name, why in found.skipped.items()]
     parts.append(_section("Conditions", _list([words.effort(found), *found.notes, *skipped])))
     return document(title, [*parts, reproduce(command), "</main>"])
@@ -140,8 +154,8 @@ def pareto(found: SearchResult, ax: "Axes | None" = None) -> Chart:
         return Chart(drawn, "pareto", "Pareto front", described)
 
 
-def _trials(found: SearchResult, trials: Sequence[Trial]) -> str:
-    metrics = list(dict.fromkeys((*found.objective.metrics, found.objective.tradeoff)))
+def _trials(found: SearchResult, trials: Sequence[Trial], *more: str) -> str:
+    metrics = list(dict.fromkeys((*found.objective.metrics, *more, found.objective.tradeoff)))
 
     def cells(trial: Trial) -> Iterable[str]:
         parameters = escape(", ".join(f"{k}={v}" for k, v in trial.deployment.parameters.items()))
@@ -149,17 +163,16 @@ def _trials(found: SearchResult, trials: Sequence[Trial]) -> str:
             f'<td class="text wrap" data-value="{escape(trial.row.protocol)}">'
             f'{escape(trial.row.protocol)}<span class="spread">{parameters}</span></td>'
         )
-        yield _text(words.placement(trial))
+        yield _text(placement(trial.row))
         for metric in metrics:
             value = value_of(trial.row, metric)
             yield f'<td data-value="{"" if value is None else value}">{figure(value)}</td>'
         fresh = " fresh" * trial.effort.final
         yield _text(f"{len(trial.row.runs)}{fresh} of {figure(trial.effort.seconds)} s")
-        yield _text(trial.reason or trial.status)
+        yield _text(trial.reason or ("confirmed" if trial.confirmed else "not confirmed"))
 
-    return _table(
-        ("protocol", "placement", *metrics, "runs", "status"), map(cells, trials), metrics
-    )
+    labels = [METRICS[name].label if name in METRICS else name for name in metrics]
+    return _table(("protocol", "placement", *labels, "runs", "status"), map(cells, trials), labels)
 
 
 def _table(

@@ -52,7 +52,7 @@ def compare_command(trial: Trial, evaluator: Evaluator, conditions: Mapping[str,
     if isinstance(given.workload, Recorded):
         options |= {"seconds": conditions["seconds"], "warmup": conditions["warmup_s"]}
     else:
-        options |= {"seconds": given.seconds, "warmup": given.warmup_s}
+        options |= {"seconds": trial.effort.seconds, "warmup": given.warmup_s}
     options |= {"seeds": f"{seeds[0]}:{seeds[-1] + 1}", "replicas": len(one.regions)}
     if len(given.network.regions) > 1:
         options |= {"replica_regions": one.regions, "leader": one.regions[0]}

@@ -13,6 +13,7 @@ from concur.search.failures import Noise
 from concur.search.objective import BY_REGION, NAMES, Miss, Objective, measured, value_of
 from concur.search.space import Deployment
 
+SURVIVE = "survive"
 TIE = 0.01
 """Finalists within this share of the best are tied, and the one with fewer machines wins."""
 
@@ -36,7 +37,7 @@ class Trial(msgspec.Struct, frozen=True):
     """The measurement of one candidate.
 
     Each metric is also an attribute, such as `trial.latency_ms_p99`; it is None if it is unknown.
-    Downtime is the worst seed of any loss, and `row` has it without them.
+    Downtime is the high percentile of the worst loss, and `row` has it without them.
 
     Attributes
     ----------
@@ -50,6 +51,8 @@ class Trial(msgspec.Struct, frozen=True):
         The requirements that the candidate fails.
     noise : Noise or None
         A finalist's run with pauses, late messages and loss, and the `elections` that they caused.
+    doubts : dict or None
+        Why a requirement, or "survive", could not be confirmed. None if the search did not try.
     """
 
     index: int
@@ -59,6 +62,7 @@ class Trial(msgspec.Struct, frozen=True):
     misses: tuple[Miss, ...]
     loss: float
     noise: Noise | None = None
+    doubts: dict[str, str] | None = None
 
     def __getattr__(self, name: str) -> float | None:
         if name not in NAMES:
@@ -77,8 +81,13 @@ class Trial(msgspec.Struct, frozen=True):
 
     @property
     def acceptable(self) -> bool:
-        """Whether the candidate kept its guarantee and met every requirement."""
+        """Whether the candidate kept its guarantee and missed no requirement in its runs."""
         return self.row.valid is True and not self.misses
+
+    @property
+    def confirmed(self) -> bool:
+        """Whether it is acceptable on all the evidence that a recommendation needs."""
+        return self.acceptable and self.doubts == {}
 
     @property
     def shortfall(self) -> float:
@@ -87,10 +96,11 @@ class Trial(msgspec.Struct, frozen=True):
     @property
     def order(self) -> tuple[Any, ...]:
         """The sort key. A longer measurement outranks a shorter one, which may have been lucky."""
-        effort = -self.effort.final, -self.effort.total_s
+        effort = -self.effort.final, 0 if self.effort.final else -self.effort.total_s
+        evidence = not self.confirmed, self.acceptable and self.doubts is None
         tail_ms = self.row.figures.get("latency_ms_p99") or math.inf
         quality = self.shortfall, self.disturbed, self.loss, self.row.machines, tail_ms, self.index
-        return self.row.valid is not True, not self.acceptable, *effort, *quality
+        return self.row.valid is not True, not self.acceptable, *effort, *evidence, *quality
 
     @property
     def status(self) -> str:
@@ -126,6 +136,8 @@ class Trial(msgspec.Struct, frozen=True):
             "seconds": self.effort.seconds,
             "seeds": [run.seed for run in row.runs],
             "final": self.effort.final,
+            "confirmed": self.confirmed,
+            "bottleneck": msgspec.to_builtins(row.bottleneck),
         }
 
 
@@ -148,7 +160,7 @@ def ranking(trials: Iterable[Trial]) -> tuple[Trial, ...]:
         trial
         for trial in ranked
         if trial.acceptable
-        and (trial.effort, trial.disturbed) == (ranked[0].effort, ranked[0].disturbed)
+        and trial.order[:-4] == ranked[0].order[:-4]  # all that outranks the objective
         and trial.loss - ranked[0].loss <= TIE * abs(ranked[0].loss)
     ]
     return (*sorted(tied, key=lambda trial: trial.row.machines), *ranked[len(tied) :])
@@ -176,6 +188,9 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     gateway : Trial or None
         The recommendation as measured through the Redis gateway of its node files. None if they
         have no gateway, or if all trials are for that path.
+    server : Trial or None
+        The recommendation with the costs of Concur's server, for its headroom. None if the search
+        was given costs, or the protocol can only be simulated.
     """
 
     objective: Objective
@@ -193,6 +208,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     simulated_s: float
     command: str | None = None
     gateway: Trial | None = None
+    server: Trial | None = None
 
     @property
     def best(self) -> Trial | None:
@@ -201,6 +217,17 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
         if first is None or not first.acceptable or (self.complete and not first.effort.final):
             return None
         return first
+
+    @property
+    def verdicts(self) -> dict[str, str]:
+        """For each requirement, and for "survive": "met", or "not confirmed: " and why."""
+        if (best := self.best) is None:
+            return {}
+        names = [*map(str, self.objective.requirements), *[SURVIVE] * bool(self.survive)]
+        doubts = best.doubts
+        if doubts is None:
+            doubts = dict.fromkeys(names, "the search ended early")
+        return {n: f"not confirmed: {doubts[n]}" if n in doubts else "met" for n in names}
 
     @property
     def violations(self) -> tuple[Trial, ...]:
@@ -228,6 +255,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
             plain = trial.as_json()
             record = {k: v for k, v in plain.items() if not isinstance(v, dict | list)}
             record.pop("noise", None)
+            record.pop("bottleneck", None)
             record |= {"rank": rank, "pareto": trial.index in front, "seeds": len(plain["seeds"])}
             record["replica_regions"] = ",".join(trial.deployment.regions)
             record["estimate_ms"] = trial.deployment.estimate_ms
@@ -249,6 +277,8 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
             "command": self.command,
             "client_path": "python" if given.costs.gateway is None else "gateway",
             "gateway": self.gateway and self.gateway.as_json(),
+            "server": self.server and self.server.as_json(),
+            "verdicts": self.verdicts,
             "pareto": [trial.as_json() for trial in self.pareto],
             "evaluated": len(self.trials),
             "complete": self.complete,

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from itertools import cycle, islice, product
 from typing import Any, NamedTuple
 
@@ -94,10 +94,25 @@ def replica_counts(given: int | Iterable[int] | None, survive: int | str) -> tup
 
 def overloaded_servers(protocol: Protocol, regions: Regions, survive: int | str) -> int:
     """Return by how many servers a placement fails to `survive`; 0 if it survives."""
-    config = Config.of(protocol.roles(), len(regions), 0)
-    replicas = Tier(config.members, protocol.crash_tolerance(len(config.members)))
+    return _excess(_tiers(protocol, len(regions)), survive, regions)
+
+
+def _tiers(protocol: Protocol, replicas: int) -> tuple[Tier, ...]:
+    config = Config.of(protocol.roles(), replicas, 0)
+    members = Tier(config.members, protocol.crash_tolerance(len(config.members)))
+    return members, *tiers_of(protocol, config)
+
+
+def _excess(tiers: tuple[Tier, ...], survive: int | str, regions: Regions) -> int:
+    return _excess_of_pattern(tiers, survive, tuple(map(regions.index, regions)))
+
+
+@lru_cache(maxsize=4096)
+def _excess_of_pattern(
+    tiers: tuple[Tier, ...], survive: int | str, regions: tuple[int, ...]
+) -> int:
     excess = 0
-    for tier in (replicas, *tiers_of(protocol, config)):
+    for tier in tiers:
         located = Counter(islice(cycle(regions), len(tier.hosts))).values()
         losses = [min(survive, len(tier.hosts))] if isinstance(survive, int) else located
         excess += sum(max(lost - tier.tolerance, 0) for lost in losses)
@@ -239,7 +254,7 @@ class _Space:
         for shape, example in shapes.items():
             count, paths = shape[:2]
             if (leader, shape) not in self._shortlists:
-                excess = partial(overloaded_servers, example, survive=survive)
+                excess = partial(_excess, _tiers(example, count), survive)
                 self._shortlists[leader, shape] = arithmetic.shortlist(
                     paths, count, self.limits.metrics, self.limits.placements, excess
                 )

@@ -5,21 +5,27 @@ on the number of workers or on the order in which runs finish.
 """
 
 import importlib.util
+import itertools
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import msgspec
 
 from concur._internal.extras import install_extra
 from concur._internal.rng import Stream
+from concur.comparison.phases import LATENCIES
 from concur.errors import BadInput
 from concur.search.evaluator import Evaluator
+from concur.search.objective import Objective
 from concur.search.results import Effort, Trial
+from concur.workloads import Recorded
 
 FINALISTS = 3
 FACTOR = 3
 """Successive halving keeps one in this many candidates, and runs them this many times longer."""
+ESTIMATE_MARGIN = 1.05
+"""A measured latency is hardly ever below its arithmetic estimate by more than this factor."""
 OPTUNA_BATCH = 4
 """Candidates that Optuna proposes before it sees their results."""
 
@@ -69,6 +75,62 @@ def halving(screening: Screening) -> None:
         if "latency" in screening.evaluator.objective.metric:
             kept += [trial for trial in ranked[len(kept) :] if trial.index == 0]
         indices = [trial.index for trial in kept if trial.row.valid is not False]
+
+
+def ordered(screening: Screening) -> None:
+    """Branch and bound, for a latency that has the arithmetic estimate as a near lower bound.
+
+    The candidate with the lowest bound gets a short run, which tightens the bound, and then a long
+    one. That ends when no bound is below the second-best long run. Each protocol gets a short run
+    in any case, which also exposes an estimate that is too high. A further call resumes.
+    """
+    evaluator, full = screening.evaluator, screening.full
+    candidates, trials = evaluator.candidates, evaluator.trials
+    short = Effort(min(2 * screening.seconds_min, full.seconds), full.seeds[:1])
+    long = Effort(full.seconds, full.seeds[:1])
+    for step in itertools.count():
+        measured = [t for t in trials.values() if t.acceptable and t.effort.seconds >= long.seconds]
+        leaders = sorted(measured, key=lambda trial: (trial.loss, trial.index))[:2]
+        cutoff = leaders[1].loss if len(leaders) > 1 else math.inf
+        bounds = sorted(_lower_bounds(screening, leaders))
+        batch = [index for bound, index in bounds if bound < cutoff][: 2 + step // 2]
+        if not batch:
+            # The winner's number of replicas is the one with which an adaptive log can start.
+            size = len(leaders[0].deployment.regions) if leaders else 0
+            by_size = sorted(screening.everything, key=lambda i: len(candidates[i].regions) != size)
+            by_estimate = sorted(by_size, key=lambda i: candidates[i].estimate_ms)
+            firsts = ({candidates[i].family: i for i in o[::-1]} for o in (by_size, by_estimate))
+            if not (batch := sorted({i for each in firsts for i in each.values()} - trials.keys())):
+                return
+        promoted = [index for index in batch if index in trials]
+        evaluator.evaluate([i for i in batch if i not in promoted], short, "short runs")
+        evaluator.evaluate(promoted, long, "long runs")
+
+
+def _lower_bounds(screening: Screening, leaders: list[Trial]) -> Iterator[tuple[float, int]]:
+    """Yield a bound on the objective, and the index, of each candidate without a long run."""
+    evaluator, goal = screening.evaluator, screening.evaluator.objective
+    scale: dict[str, float] = {}
+    for known in evaluator.trials.values():
+        one = known.deployment
+        ratio = known.loss / one.estimate_ms if one.estimate_ms else 1.0
+        scale[one.family] = min(ratio, scale.get(one.family, 1.0))
+    rivals = {trial.deployment.family for trial in leaders}
+    is_cut = isinstance(evaluator.given.workload, Recorded)
+    leading_ms = max((trial.deployment.estimate_ms for trial in leaders), default=0.0)
+    for index, one in enumerate(evaluator.candidates):
+        estimate_ms = one.estimate_ms * scale.get(one.family, 1.0)
+        if (trial := evaluator.trials.get(index)) is None:
+            yield estimate_ms / ESTIMATE_MARGIN, index
+        elif trial.effort.seconds < screening.full.seconds and trial.row.valid is not False:
+            floor = trial.row.runs[0].floor
+            # A short run misjudges a protocol that adapts, or a trace that starts untypically.
+            misleads = one.estimate_ms <= leading_ms and (is_cut or one.family in rivals)
+            if trial.row.losses or any(bound.rules_out(trial.row) for bound in goal.requirements):
+                continue
+            if index and floor is not None and not misleads:
+                estimate_ms = max(estimate_ms, floor.value(goal.metric) or 0.0)
+            yield estimate_ms, index
 
 
 def optuna(screening: Screening) -> None:
@@ -123,10 +185,12 @@ def optuna(screening: Screening) -> None:
 STRATEGIES = {strategy.__name__: strategy for strategy in (halving, grid, random, optuna)}
 
 
-def strategy_named(name: str) -> Callable[[Screening], None]:
+def strategy_named(name: str, goal: Objective, faults: bool) -> Callable[[Screening], None]:
     """Return a strategy. Raises BadInput if it is unknown or its library is missing."""
+    if name == "auto":
+        return ordered if goal.metric in LATENCIES and not faults else halving
     if name not in STRATEGIES:
-        raise BadInput(f"strategy {name!r}: unknown, expected one of {', '.join(STRATEGIES)}")
+        raise BadInput(f"strategy {name!r}: unknown, expected one of auto, {', '.join(STRATEGIES)}")
     if name == "optuna" and importlib.util.find_spec("optuna") is None:
         raise BadInput(f"strategy optuna: optuna is not installed; run: {install_extra('optuna')}")
     return STRATEGIES[name]

@@ -67,6 +67,18 @@ def lowered_after_loss(
     return lowered
 
 
+def longest_gaps_s(requests: Iterable[Request], regions: Sequence[str]) -> dict[str, float]:
+    """Return, for each kind, the longest time for which a region waited without an answer."""
+    groups: defaultdict[tuple[int, str], list[Request]] = defaultdict(list)
+    for request in requests:
+        groups[request.read, regions[request.client]].append(request)
+    found = dict.fromkeys(KINDS, 0.0)
+    for (read, _), own in groups.items():
+        for start, end in _stalls(own, LOSS_OUTAGE_NS):
+            found[KINDS[read]] = max(found[KINDS[read]], (end - start) / 1e9)
+    return found
+
+
 class Downtime:
     """The outages of a finished run.
 

@@ -135,7 +135,7 @@ class NodeSlot:
         self.special = self.memory or bool(self.unsafe)
         self.turn_end = False
         self.newest_fields: tuple[Any, ...] | None = None
-        self.jitters: Any = Stream(world.seed, "jitter", id)
+        self.jitters = Stream(world.seed, "jitter", id)
         self._choices = Stream(world.seed, "choose", id)
 
     def wipe(self) -> None:

@@ -16,7 +16,14 @@ from concur._internal.output import write_whole
 from concur._internal.plural import listed
 from concur.comparison import conditions
 from concur.comparison.failure_tables import Table, failure_tables
-from concur.comparison.findings import favours_near_clients, findings, has_rank, ranks
+from concur.comparison.findings import (
+    favours_near_clients,
+    findings,
+    has_rank,
+    opening,
+    ranks,
+    violations,
+)
 from concur.comparison.formatting import (
     capitalised,
     figure,
@@ -127,7 +134,8 @@ def _header(found: Results) -> str:
 
 def _verdict(found: Results) -> str:
     kind = {True: "verdict", False: "verdict bad", "unknown": "verdict unknown"}[found.valid]
-    items = "".join(f"<li>{escape(line)}</li>" for line in findings(found))
+    lines = dict.fromkeys((*violations(found), *opening(found), *findings(found)))
+    items = "".join(f"<li>{escape(line)}</li>" for line in lines)
     return f'<section class="{kind}" aria-label="Findings"><ul>{items}</ul></section>'
 
 
@@ -402,7 +410,8 @@ def _checked(found: Results) -> str:
         '<section aria-label="What was checked"><h2>What was checked</h2>'
         "<p>The history of each run holds every request and its outcome, and is checked against "
         "the consistency model that the protocol declares. Its properties are checked at every "
-        "step of a run. For a protocol with one log, they include:</p>"
+        "step of a run, and its invariants at every step of the first seed. For a protocol with "
+        "one log, the properties include:</p>"
         f"<ul>{sentences}<li><code>{PROPERTY}</code>: once all faults "
         f"are over, every command is answered within {bound} s, unless a configured limit "
         "rejects it.</li></ul>"

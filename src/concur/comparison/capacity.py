@@ -1,0 +1,86 @@
+"""Find the busiest CPU, disk or link of a run, and the headroom that it leaves."""
+
+from collections import Counter
+from collections.abc import Iterable
+
+import msgspec
+
+from concur.simulate.world import World
+
+FULL = 0.85
+"""From this utilization on, queues are long and take long to settle."""
+SYNCS = "syncs"
+
+Usage = Counter[tuple[str, str]]
+"""Nanoseconds of use, by resource and by the node or link that has it."""
+
+
+class Bottleneck(msgspec.Struct, frozen=True):
+    """The busiest resource of a run.
+
+    Attributes
+    ----------
+    resource : {"cpu", "disk", "link"}
+        Its kind.
+    node : str
+        Its node; "r1 to r2" for a link, or "all servers" for shared cores.
+    utilization : float
+        The share of the time for which it was busy, from 0 to 1.
+    headroom : float or None
+        The multiple of the offered load at which it would be full if its work grew in proportion.
+        After saturation, the share of the load that was served. None in a closed loop.
+    """
+
+    resource: str
+    node: str
+    utilization: float
+    headroom: float | None
+
+    def __str__(self) -> str:
+        kind = {"cpu": "CPU of", "disk": "disk of", "link": "link from"}[self.resource]
+        share = f"{self.utilization:.0%}" if self.utilization >= 0.01 else "under 1%"
+        return f"the {kind} {self.node}, {share} busy"
+
+
+def usage(world: World) -> Usage:
+    """Return how long each resource has been in use."""
+    used: Usage = Counter()
+    costs = world.costs
+    for name in world.replica_hosts:
+        host = world.hosts[name]
+        used["cpu", name] = host.cpu_ns
+        used["disk", name] = host.written_bytes * costs.disk.byte_ps // 1000
+        used[SYNCS, name] = host.disk_ns
+        if costs.cores and host.cores is not None:
+            used["cpu", "all servers"] += host.cpu_ns // costs.cores
+    for link in world.links():
+        names = [f"{link.source} to {link.target}"]
+        if world.transport is not None:  # all links of a host share its port
+            names += [f"{link.source} to the network"] * (world.hosts[link.source].kind != "switch")
+            names += [f"the network to {link.target}"] * (world.hosts[link.target].kind != "switch")
+        for name in names:
+            used["link", name] += link.sent_bytes * link.byte_ps // 1000
+    return used
+
+
+def bottleneck(used: Usage, span_ns: int, served: float | None) -> Bottleneck | None:
+    """Return the busiest resource. `served` is the share of an open load that was answered.
+
+    Writes share their syncs, so a disk that always syncs can still take more of them. Its syncs
+    therefore count only if the cluster limits the load and nothing else is full.
+    """
+    ranked = used.most_common()
+    busiest = next((one for one in ranked if one[0][0] != SYNCS), None)
+    if busiest is None or span_ns <= 0:
+        return None
+    if served != 1 and busiest[1] < FULL * span_ns:
+        busiest = ranked[0]
+    (resource, node), busy_ns = busiest
+    utilization = min(busy_ns / span_ns, 1.0)
+    headroom = 1 / utilization if served == 1 else served
+    return Bottleneck("disk" if resource == SYNCS else resource, node, utilization, headroom)
+
+
+def tightest(found: Iterable[Bottleneck | None]) -> Bottleneck | None:
+    """Return the bottleneck with the least headroom, or in a closed loop the busiest."""
+    return min(filter(None, found), key=lambda b: (b.headroom or 0, -b.utilization), default=None)

@@ -1,0 +1,103 @@
+"""The five opening lines of a result: what to run, latency, failure, headroom and assumptions."""
+
+import statistics
+from collections import Counter
+
+from concur._internal.plural import listed
+from concur.comparison.capacity import FULL, Bottleneck, tightest
+from concur.comparison.formatting import counted, figure
+from concur.comparison.losses import high, percentile_of, worst_loss
+from concur.comparison.results import Row, values_of
+from concur.comparison.run import shortest_outage_s
+from concur.comparison.setting import Setting
+from concur.search_hints import two_digits
+
+HEADROOM_MAX = 100
+"""Beyond this multiple of the load, an extrapolation says only that there is plenty."""
+TRIALS_FOR_PERCENTILE = 4
+
+
+def placement(row: Row) -> str:
+    """Return where a row runs, as in "3 replicas in paris (2) and london, with the leader in…"."""
+    regions = row.replica_regions
+    places = listed([f"{r} ({n})" if n > 1 else r for r, n in Counter(regions).items()])
+    text = f"{counted(len(regions), 'replica')} in {places}"
+    if row.machines > len(regions):
+        text += f" ({row.machines} machines with its other roles)"
+    several = len(set(regions)) > 1
+    return (
+        f"{text}, with the leader in {row.leader_region}" if row.leader_region and several else text
+    )
+
+
+def latency(row: Row) -> str:
+    """Return the line on latency."""
+    text = f"Latency: half of the requests within {figure(row.latency_ms_p50)} ms"
+    text += f", 99% within {figure(row.latency_ms_p99)} ms"
+    reads, writes = row.read_latency_ms_p99, row.write_latency_ms_p99
+    kinds = f" (reads {figure(reads)}, writes {figure(writes)})" if reads and writes else ""
+    return f"{text}{kinds}."
+
+
+def outage(values: list[float]) -> str:
+    """Return the median and the high percentile of outages, and the number of trials."""
+    trials = counted(len(values), "trial")
+    if len(values) < TRIALS_FOR_PERCENTILE:
+        return f"{'up to ' * (len(values) > 1)}{figure(max(values))} s (only {trials})"
+    usual, share = figure(statistics.median(values)), percentile_of(len(values))
+    return f"typically {usual} s, at most {figure(high(values))} s in {share}% of cases ({trials})"
+
+
+def failure(row: Row, option: str) -> str:
+    """Return the line on the worst failure. `option` is the one that simulates losses."""
+    worst = worst_loss(row.losses)
+    faults_s = values_of(row.runs, "unavailable_s") if row.phases else [0.0]
+    if worst and not worst.survived:
+        text = f"losing {worst.region}, {worst.status}"
+    elif high(faults_s) > ((worst and worst.high_s()) or 0):
+        text = f"under the faults, down {outage(faults_s)}"
+    elif worst and worst.outage_s:
+        text = f"losing {worst.region}, down {outage(worst.outages_s())}"
+    elif runs := [run for run in row.all_runs if run.phases or run.lost]:
+        text = f"no outage of {figure(shortest_outage_s(runs))} s or more"
+        text += f" ({counted(len(runs), 'trial')})"
+    else:
+        text = f"none was simulated; add {option}"
+    return f"Worst failure: {text}."
+
+
+def headroom(row: Row, losses: bool = True) -> str:
+    """Return the room for more load and what limits it, also after the worst of the `losses`."""
+    if row.bottleneck is None:
+        return "not measured"
+    text = _room(row.bottleneck, row.throughput)
+    fatal = [loss.region for loss in row.losses if loss.survived is False]
+    if losses and fatal:
+        return f"{text}; none without {fatal[0]}"
+    if losses and (after := tightest(loss.bottleneck for loss in row.losses)):
+        lost = next(loss.region for loss in row.losses if loss.bottleneck == after)
+        text += f"; without {lost}, {_room(after).replace(' this load', '')}"
+    return text
+
+
+def _room(busiest: Bottleneck, throughput: float | None = None) -> str:
+    if (room := busiest.headroom) is None:
+        pace = f"at {figure(throughput)} requests a second, " if throughput else ""
+        return f"{pace}the busiest part is {busiest}"
+    if room < 1:
+        cause = str(busiest) if busiest.utilization >= FULL else "no CPU, disk or link is full"
+        return f"none, it serves {room:.0%} of the requests ({cause})"
+    times = f"over {HEADROOM_MAX}" if room > HEADROOM_MAX else f"about {two_digits(room):g}"
+    return f"{times} times this load ({busiest})"
+
+
+def assumed(given: Setting, *more: str) -> str:
+    """Return the line on the load and the cost model."""
+    costs, offered = given.costs, given.offered()
+    load = f"{counted(given.clients, 'client')} in a closed loop"
+    parts = (
+        load if offered is None else f"{figure(offered)} requests a second",
+        f"{figure(costs.disk.sync_ns / 1e6)} ms disk syncs",
+        f"{costs.server.receive_ns / 1000:.3g} µs of CPU a message",
+    )
+    return f"Assumed: {'; '.join((', '.join(parts), *more))}."

@@ -1,0 +1,282 @@
+"""Simulate a finalist at the user's load until each requirement is decided.
+
+* A median needs runs with enough requests for its percentile, and enough seeds for a sign test.
+  After a loss, it needs them for each server that can take over.
+* An outage needs enough elections for a high percentile, and more if it is near its bound.
+* Near saturation, queues settle slowly, so the runs are longer.
+
+What would exceed the budget becomes a doubt, and the requirement is then not confirmed.
+"""
+
+import math
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from concur.comparison.capacity import FULL
+from concur.comparison.formatting import figure
+from concur.comparison.losses import is_repeatable, led_from, settling_s, worst_loss
+from concur.comparison.phases import LATENCIES, QUANTILES
+from concur.comparison.placement import read_share, requests_by_region
+from concur.comparison.run import Run, Task
+from concur.node import Config
+from concur.parts.membership import leader_candidates
+from concur.search.evaluator import Evaluator
+from concur.search.failures import COMMANDS_MAX, is_lighter, loss_tasks, successors
+from concur.search.objective import (
+    BY_REGION,
+    DOWNTIMES,
+    Miss,
+    Objective,
+    Requirement,
+    by_leader,
+    samples,
+)
+from concur.search.results import SURVIVE, Effort, Trial
+from concur.search_hints import two_digits
+from concur.workloads import Recorded
+
+PROBES = 2
+TRIALS_P90, TRIALS_P95, TRIALS_MAX = 9, 19, 59
+EXCEEDED_MAX = 2
+"""The p95 of `TRIALS_MAX` trials is within a bound if at most this many exceed it."""
+NEAR = 0.1
+SEEDS_MAX = 16
+REQUESTS_MIN, TAIL_REQUESTS_MIN = 50, 5
+"""A percentile needs this many requests in a run, and this many above it."""
+SETTLED_COMMANDS, DISCOVERY_COMMANDS_MAX = 5000, 10_000
+DISCOVERY_S_MAX, MEASURED_S_MAX = 60.0, 1200.0
+WARMUP_S_MAX = 1.0
+STRETCH, GROWTH_MAX = 3, 1.05
+COMMANDS_PER_BUDGET_S = 200
+"""At this size, some fifty runs fit into a time budget."""
+
+
+class Evidence:
+    """Gathers the runs of one candidate, which has a trial in `evaluator`."""
+
+    def __init__(self, evaluator: Evaluator, index: int) -> None:
+        self.evaluator, self.index, given = evaluator, index, evaluator.given
+        self.rate = given.offered() or evaluator.trials[index].row.throughput or 1.0
+        self.one = replace(evaluator.candidates[index], commands_per_s=self.rate)
+        self.requirements = evaluator.objective.requirements
+        self.on_latency = [one for one in self.requirements if one.metric in LATENCIES]
+        self.doubts: dict[str, str] = {}
+        self._runs: dict[tuple[object, ...], Run] = {}
+        reads = read_share(given)
+        self._shares = {"": 1.0, "read": reads, "write": 1 - reads}
+        # A client learns of a loss only from its next read, or its next write.
+        interval_s = given.clients / self.rate / (min(reads, 1 - reads) or 1.0)
+        discovery_s = min(
+            math.log(given.clients + 1) * interval_s,
+            DISCOVERY_COMMANDS_MAX / self.rate,
+            DISCOVERY_S_MAX,
+        )
+        settle_s = settling_s(self.one.protocol, given)
+        least_s = max(settle_s / 3, min(REQUESTS_MIN / self.rate, DISCOVERY_S_MAX))
+        brief_s = max(min(settle_s, SETTLED_COMMANDS / self.rate), least_s)
+        self.trial_s = max(settle_s, discovery_s), brief_s
+        """The time to settle after a loss, and the time that is then measured, for an outage."""
+        self.needed_s = max(map(self._needed_s, self.on_latency), default=0.0)
+        wait_s = self.trial_s[0] + discovery_s * bool(self.on_latency)
+        self.span_s = wait_s, max(brief_s, self.needed_s)
+        """Likewise for latency, whose tail would show even one client that has yet to learn."""
+        if isinstance(load := given.workload, Recorded) and not is_repeatable(load):
+            half_s = max((given.seconds - 2 * WARMUP_S_MAX - settle_s) / 2, settle_s)
+            self.trial_s = self.span_s = half_s, half_s
+
+    def _needed_s(self, bound: Requirement) -> float:
+        """Return for how long a run must measure to judge a bound on latency."""
+        given = self.evaluator.given
+        if isinstance(given.workload, Recorded):
+            return given.seconds
+        kind, _, statistic = LATENCIES[bound.metric].rpartition("_")
+        clients = requests_by_region(given, given.region_of_clients())
+        share = clients[bound.region] / clients.total() if bound.region else 1.0
+        requests = max(REQUESTS_MIN, TAIL_REQUESTS_MIN / (1 - QUANTILES.get(statistic, 0.99)))
+        needed_s = requests / max(self.rate * share * self._shares[kind], 1e-9)
+        most_s = min(self.evaluator.commands_max / 2 / self.rate, MEASURED_S_MAX)
+        if needed_s <= max(most_s, given.seconds - given.warmup_s):
+            return needed_s
+        self.doubts[str(bound)] = f"a run has under {requests:,.0f} such requests; raise --seconds"
+        return 0.0
+
+    def probe(self, effort: Effort, count: int = PROBES) -> Trial:
+        """Return the trial of `effort`, with `count` runs of each loss."""
+        self.evaluator.losses[self.index] = tuple(self._lose(_seeds(effort, count), self.span_s))
+        return self._evaluate(effort)
+
+    def fails_clearly(self, effort: Effort) -> bool:
+        """Return whether a few losses rule the candidate out. If not, they are forgotten."""
+        for count, slack in ((1, 1.0), (PROBES, NEAR)):
+            trial = self.probe(effort, count)
+            if trial.row.valid is not True or any(x.survived is False for x in trial.row.losses):
+                return True
+            saturated = any(all(run.saturated_at for run in x.runs) for x in trial.row.losses)
+            if not trial.misses or (self._is_busy(trial) and not saturated):
+                break
+            if any(
+                lost and bound.beyond(values, slack) >= count
+                for bound in self.requirements
+                for lost, values in samples(trial.row, bound.metric, bound.region).items()
+            ):
+                return True
+        del self.evaluator.losses[self.index]
+        return False
+
+    def confirm(self, fresh: Effort) -> Trial:
+        """Gather all the evidence, from the seeds of `fresh` on, and record the doubts."""
+        evaluator, given = self.evaluator, self.evaluator.given
+        # A trace, or a run with faults, is what the user asked about, so it keeps its length.
+        steady = not isinstance(given.workload, Recorded) and not evaluator.has_faults
+        if steady and given.warmup_s + self.needed_s > fresh.seconds:
+            fresh = replace(fresh, seconds=round(given.warmup_s + self.needed_s, 2))
+        trial = self._medians(fresh)
+        if self.on_latency and (self._is_busy(trial) or any(self._growing(trial))):
+            stretch = min(STRETCH, 0.8 * evaluator.commands_max / self.rate / sum(self.span_s))
+            if stretch > 1 and not isinstance(given.workload, Recorded):
+                self.span_s = self.span_s[0] * stretch, self.span_s[1] * stretch
+            if steady and (busy := trial.row.bottleneck) and busy.utilization >= FULL:
+                fresh = replace(fresh, seconds=round(STRETCH * fresh.seconds, 2))
+            trial = self._medians(fresh)
+        while len(fresh.seeds) < SEEDS_MAX and self._may_pass(trial) and (
+            any(self._growing(trial)) or any(one.is_close(trial.row) for one in self.requirements)
+        ):  # fmt: skip
+            fresh = replace(fresh, seeds=_seeds(fresh, 2 * len(fresh.seeds)))
+            trial = self._medians(fresh)
+        trial = self._outages(trial)
+        for bound in self.requirements:
+            if bound.is_close(trial.row):
+                self.doubts.setdefault(str(bound), "the seeds fall on both sides of the bound")
+        growing = (Miss(f"its latency keeps growing{when}", 1.0) for when in self._growing(trial))
+        trial = replace(trial, misses=trial.misses or tuple(growing), doubts=self.doubts)
+        evaluator.trials[self.index] = trial
+        return trial
+
+    def _medians(self, effort: Effort) -> Trial:
+        """Run each loss, and make each server take over that has not done so often enough."""
+        seeds = effort.seeds if self.on_latency else effort.seeds[:PROBES]
+        runs, wanted = self._lose(seeds, self.span_s), len(seeds) if self.on_latency else 1
+        protocol, (wait_s, measured_s) = self.one.protocol, self.span_s
+        movable = leader_candidates(protocol, Config.of(protocol.roles(), len(self.one.regions), 0))
+        span_s = wait_s + settling_s(protocol, self.evaluator.given) / 2, measured_s
+        for task in self._tasks(seeds[0], self.span_s) if all(r.recovered for r in runs) else ():
+            own = [run for run in runs if run.lost == task.lost]
+            for region, host in successors(task).items():
+                won = len(list(led_from(region, own)))
+                forced = self._lose(seeds[won:wanted], span_s, task.lost, host)
+                runs += forced
+                if movable and not won and not any(led_from(region, forced)):
+                    why = f"{host} ({region}) could not be made to take over"
+                    self.doubts |= dict.fromkeys(map(str, self.on_latency), why)
+        self.evaluator.losses[self.index] = tuple(runs)
+        return self._evaluate(effort)
+
+    def _outages(self, trial: Trial) -> Trial:
+        """Add trials until the outages that matter have a high percentile."""
+        evaluator, effort = self.evaluator, trial.effort
+        while self._may_pass(trial):
+            losses = (x for x in trial.row.losses if len(x.trials) < self._trials(trial, x.region))
+            if loss := worst_loss(losses):
+                seeds = _seeds(effort, self._trials(trial, loss.region))[len(loss.trials) :]
+                runs = self._lose(seeds[: max(len(loss.trials), 8)], self.trial_s, loss.region)
+                if self.trial_s != self.span_s:
+                    runs = [replace(run, phases={}) for run in runs]
+                evaluator.losses[self.index] += tuple(runs)
+            elif evaluator.has_faults and len(effort.seeds) < self._trials(trial, ""):
+                effort = replace(effort, seeds=_seeds(effort, self._trials(trial, "")))
+            else:
+                break
+            trial = self._evaluate(effort)
+        return trial
+
+    def _trials(self, trial: Trial, lost: str) -> int:
+        """Return how many trials a loss needs; "" stands for the user's own faults."""
+        if any(
+            b.beyond(values, -NEAR) for b, name, values in self._downtimes(trial) if name == lost
+        ):
+            return TRIALS_MAX
+        if DOWNTIMES.keys() & self.evaluator.objective.metrics:
+            return TRIALS_P95
+        worst = worst_loss(trial.row.losses)
+        return TRIALS_P90 if worst and worst.region == lost and worst.outage_s else 0
+
+    def _downtimes(self, trial: Trial) -> Iterator[tuple[Requirement, str, list[float]]]:
+        for bound in self.requirements:
+            if bound.metric in DOWNTIMES:
+                each = samples(trial.row, bound.metric, bound.region)
+                yield from ((bound, lost, values) for lost, values in each.items())
+
+    def _may_pass(self, trial: Trial) -> bool:
+        """Return whether the trial misses nothing but bounds that more outages could still meet."""
+        downtimes = list(self._downtimes(trial))
+        undecided = {bound.miss(trial.row, final=True) for bound, _, _ in downtimes}
+        exceeded = any(bound.beyond(values) > EXCEEDED_MAX for bound, _, values in downtimes)
+        return trial.row.valid is True and not exceeded and undecided.issuperset(trial.misses)
+
+    def _is_busy(self, trial: Trial) -> bool:
+        busiest = (run.bottleneck for run in trial.row.all_runs)
+        return any(one and one.headroom and one.utilization >= FULL for one in busiest)
+
+    def _growing(self, trial: Trial) -> Iterator[str]:
+        """Yield when latency grew in every run, so that a longer one would miss any bound."""
+        load = self.evaluator.given.workload
+        if self.on_latency and load.open_loop and not isinstance(load, Recorded):
+            groups = {f" after the loss of {x.region}": x.runs for x in by_leader(trial.row.losses)}
+            groups |= {} if self.evaluator.has_faults else {"": trial.row.runs}
+            for when, runs in groups.items():
+                if len(runs) > PROBES and all(run.growth > GROWTH_MAX for run in runs):
+                    yield when
+
+    def _tasks(self, seed: int, span_s: tuple[float, float]) -> list[Task]:
+        evaluator, given = self.evaluator, self.evaluator.given
+        given = replace(given, warmup_s=min(given.warmup_s, WARMUP_S_MAX))
+        return loss_tasks(self.one, given, evaluator.survive, seed, span_s, evaluator.commands_max)
+
+    def _lose(
+        self,
+        seeds: Sequence[int],
+        span_s: tuple[float, float],
+        lost: str | None = None,
+        successor: str | None = None,
+    ) -> list[Run]:
+        """Return a run for each seed, of the loss `lost` or of every loss."""
+        tasks = {
+            (task.lost, seed, span_s, successor): task
+            for seed in seeds
+            for task in self._tasks(seed, span_s)
+            if lost in (None, task.lost)
+        }
+        new = {
+            key: replace(task, successor=successor, audited=not self._runs and not place)
+            for place, (key, task) in enumerate(tasks.items())
+            if key not in self._runs
+        }
+        runs = self.evaluator.run_all(list(new.values()), f"losses of {self.one.protocol.label}")
+        for (key, task), run in zip(new.items(), runs, strict=True):
+            self._runs[key] = run
+            if is_lighter(task.setting.workload, self.evaluator.given.workload):
+                rates = figure(run.metrics["throughput"]), figure(self.rate)
+                why = f"the losses ran at {rates[0]} requests a second, not at {rates[1]}"
+                affected = [str(one) for one in self.requirements if one.metric in BY_REGION]
+                self.doubts |= dict.fromkeys((*affected, SURVIVE), why + self._advice(span_s))
+        return [self._runs[key] for key in tasks]
+
+    def _advice(self, span_s: tuple[float, float]) -> str:
+        commands = self.rate * 2 * sum(span_s)
+        if commands <= self.evaluator.commands_max:
+            return "; use a longer trace"
+        return f"; allow more with --budget-s {two_digits(commands / COMMANDS_PER_BUDGET_S):.0f}"
+
+    def _evaluate(self, effort: Effort) -> Trial:
+        return self.evaluator.evaluate([self.index], effort, "finalists")[0]
+
+
+def commands_max(goal: Objective, budget_s: float | None) -> float:
+    """Return how many commands one run with a loss may have."""
+    usual = COMMANDS_MAX * (4 if goal.depends_on_losses else 1)
+    return max(usual, (budget_s or 0) * COMMANDS_PER_BUDGET_S)
+
+
+def _seeds(effort: Effort, count: int) -> tuple[int, ...]:
+    return tuple(range(effort.seeds[0], effort.seeds[0] + count))

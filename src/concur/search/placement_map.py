@@ -1,0 +1,54 @@
+"""Draw a placement on its network, with distances that follow the round trips."""
+
+from collections import Counter
+
+from concur._internal.drawing.palette import INK, MUTED, looks
+from concur.comparison.formatting import figure
+from concur.comparison.placement import round_trip_ns
+from concur.comparison.results import Row
+from concur.comparison.summary import placement
+from concur.diagrams.canvas import WIDE_IN, Chart, canvas, short
+from concur.simulate.networks import Network
+
+CAPTION = (
+    "Regions with a short round trip are close together. Filled marks hold replicas, and the star "
+    "the leader. The figures are the median latency of each region's clients."
+)
+SPREAD_STEPS = 100
+
+
+def placement_map(network: Network, row: Row) -> Chart:
+    """Draw the regions that have replicas or clients. Needs matplotlib."""
+    import numpy as np
+
+    replicas, latency = Counter(row.replica_regions), row.latency_ms_by_region
+    regions = list(dict.fromkeys((*replicas, *latency, *network.regions[:2])))
+    # Classical scaling, refined by stress majorization. Roots keep near regions legible.
+    wanted = np.sqrt([[round_trip_ns(network, a, b) * (a != b) for b in regions] for a in regions])
+    centre = np.eye(len(regions)) - 1 / len(regions)
+    points = np.linalg.eigh(-centre @ wanted**2 @ centre)[1][:, :-3:-1]
+    points *= np.where(points[0] < 0, -1, 1)
+    for _ in range(SPREAD_STEPS):
+        offsets = points[:, None] - points
+        distances = np.linalg.norm(offsets, axis=2).clip(1e-6)
+        points = (offsets * (wanted / distances)[..., None]).mean(axis=1)
+    at, colour = dict(zip(regions, points.round(), strict=True)), looks([False])[0].colour
+    with canvas(WIDE_IN, 5.0) as (drawn, _):
+        axes = drawn.subplots()
+        for region, (x, y) in at.items():
+            count, leads = replicas[region], region == row.leader_region
+            for other in replicas if count else ():
+                axes.plot((x, at[other][0]), (y, at[other][1]), color=colour, linewidth=0.6)
+            axes.scatter(
+                x, y, s=320 if leads else 110 if count else 40, marker="*" if leads else "o",
+                facecolors=colour if count else "none", edgecolors=colour if count else MUTED,
+            )  # fmt: skip
+            label = short(region, 24) + f" ({count})" * (count > 1)
+            label += f", {figure(latency[region]['p50'])} ms" if region in latency else ""
+            axes.annotate(
+                label, (x, y), (0, 10), textcoords="offset points", ha="center", color=INK
+            )
+        axes.margins(0.1)
+        axes.set_axis_off()
+        drawn.subplots_adjust(0.02, 0.02, 0.98, 0.98)
+        return Chart(drawn, "placement", "Placement", placement(row))
