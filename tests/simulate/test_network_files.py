@@ -236,3 +236,13 @@ def test_every_entry_of_a_ping_folder_is_read_or_mentioned(tmp_path):
     (tmp_path / "link.txt").symlink_to("gone")
     note = read(tmp_path)[1][0]
     assert all(name in note for name in (".Cusco.txt", "old/monday", "link.txt"))
+
+
+@pytest.mark.filterwarnings("ignore::concur.errors.InputWarning")
+@pytest.mark.parametrize("option", ["regions", "needed"])
+def test_a_folder_of_pings_needs_only_the_chosen_pairs(tmp_path, option):
+    summary = "--- host ping statistics ---\n"
+    (tmp_path / "a-to-b.txt").write_text(summary + "rtt min/avg/max/mdev = 3/4/5/1 ms\n")
+    (tmp_path / "a-to-down.txt").write_text(summary + "100% packet loss\n")
+    (tmp_path / "a-to-cut.txt").write_text("PING host\n")
+    assert network(tmp_path, **{option: ["a", "b"]}).round_trips_ms() == [4.0]

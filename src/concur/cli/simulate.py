@@ -184,12 +184,14 @@ def _check(case: "Case") -> None:
     from concur.base import REPLICAS_MAX
     from concur.comparison.faults import impossible
     from concur.simulate.cost_file import read_costs
-    from concur.simulate.networks import network
+    from concur.simulate.networks import network, note_unplaced
 
     where = network(case.network)
     if isinstance(case.costs, str):
         read_costs(case.costs, where)
     whole("clients", case.clients, 1, 100_000)
+    note_unplaced("replica", where.replica_regions, case.replicas + (case.spares or 0))
+    note_unplaced("client", where.client_regions, case.clients)
     if case.spares is not None:
         whole("spares", case.spares, 0, REPLICAS_MAX)
     if case.spares and not case.protocol.tags.membership:

@@ -258,9 +258,24 @@ def network(
         why = str(error).partition(", expected")[0]
         notes.append(f"{why}; using only the named regions, {listed(found.regions)}")
     if selection.regions:
-        found = found.within(tuple(dict.fromkeys(map(found.region, selection.regions))), found.name)
+        kept = tuple(dict.fromkeys(map(found.region, selection.regions)))
+        if gone := sorted({*found.replica_regions, *found.client_regions} - {*kept}):
+            notes.append(
+                f"network {found.name}: left out the replicas and clients in {listed(gone)}"
+            )
+        found = found.within(kept, found.name)
     warn(notes)
     return msgspec.structs.replace(found, transport=transport) if transport else found
+
+
+def note_unplaced(role: str, regions: Sequence[str], count: int) -> list[str]:
+    """Warn if `count` replicas or clients do not reach all listed `regions`; return the notes."""
+    notes = [
+        f"{role} regions: {len(regions)} are listed, but the number of {role}s is {count}, which "
+        f"leaves out {listed(regions[count:])}; see --{role}s"
+    ] * (count < len(regions))
+    warn(notes)
+    return notes
 
 
 def with_one_way(spec: str, one_way: bool) -> str:

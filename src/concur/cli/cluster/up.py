@@ -204,7 +204,7 @@ def _placed(
     from msgspec.structs import replace
 
     from concur.serve.local.delays import check_network
-    from concur.simulate.networks import network, with_one_way
+    from concur.simulate.networks import network, note_unplaced, with_one_way
 
     named = [
         [] if text is None else [part.strip() for part in text.split(",")]
@@ -215,6 +215,7 @@ def _placed(
     servers, clients = (tuple(map(found.region, names)) for names in named)
     if len(servers) > replicas:
         raise BadInput(f"--replica-regions: {len(servers)} regions, expected at most {replicas}")
+    note_unplaced("replica", servers or found.replica_regions, replicas)
     servers = servers or found.place_replicas(replicas)
     clients = tuple(dict.fromkeys(clients or found.client_regions or servers))
     return replace(found, replica_regions=servers, client_regions=clients)

@@ -29,7 +29,7 @@ def read(path: Path, where: str, selection: Selection = ALL) -> tuple[dict[str, 
     """Return the fields of the network in a file or folder, and notes. Raises BadInput."""
     if path.is_dir():
         require_round_trips(where, selection)
-        return read_ping_folder(path, where)
+        return read_ping_folder(path, where, selection)
     toml = path.suffix.lower() == ".toml"
     data = read_bytes(path, where, BYTES_MAX if toml else FILE_BYTES_MAX)
     return parse(data, where, toml, selection)

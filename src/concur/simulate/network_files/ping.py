@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from concur._internal.inputs import decode_text, read_bytes
-from concur.simulate.network_files.checks import REGIONS_MAX, reject
+from concur.simulate.network_files.checks import REGIONS_MAX, reject, reject_whole
 from concur.simulate.network_files.round_trips import RoundTrips, find_region
+from concur.simulate.network_files.selection import Selection
 from concur.tables.cells import fold, listed, one_line, shown
 
 _FILES_MAX = 2 * REGIONS_MAX**2
@@ -29,10 +30,13 @@ class _Ping(NamedTuple):
     folder: str  # empty at the top level
     name: str  # of the file, without its extension
     host: str
-    rtt_ms: float
+    rtt_ms: float | None
+    problem: str = ""  # why it has no round trip
 
 
-def read_ping_folder(folder: Path, where: str) -> tuple[dict[str, Any], list[str]]:
+def read_ping_folder(
+    folder: Path, where: str, selection: Selection
+) -> tuple[dict[str, Any], list[str]]:
     """Return `regions` and `one_way_ns` from the mean of each summary, and notes.
 
     Raises BadInput, or OSError if a folder cannot be listed.
@@ -52,19 +56,19 @@ def read_ping_folder(folder: Path, where: str) -> tuple[dict[str, Any], list[str
             continue
         text = decode_text(data, here)
         parts = _SUMMARY.split(text)
-        if len(parts) == 1:
-            if re.search(r"^(?:PING|Pinging) ", text, re.M):
-                reject(here, "no summary", "the last lines of ping's output, as from ping -c 20")
-            ignored.append(relative.as_posix())
         name = path.stem if path.suffix.lower() in (".txt", ".log", ".out", ".ping") else path.name
+        if len(parts) == 1:
+            if begun := re.search(r"^(?:PING|Pinging) ([^\s(]*)", text, re.M):
+                pings.append(_Ping(here, relative.parent.name, name, begun[1], None, "no summary"))
+            else:
+                ignored.append(relative.as_posix())
         for unix, windows, summary in zip(parts[1::3], parts[2::3], parts[3::3], strict=True):
             host, mean, loss = unix or windows, _MEAN.search(summary), _LOSS.search(summary)
-            if mean is None:
-                reject(here, f"no reply from {shown(host)}", "a summary with min/avg/max")
-            if loss and loss[1].strip("0.,"):
+            if mean and loss and loss[1].strip("0.,"):
                 lossy.append(relative.as_posix())
-            rtt_ms = float(mean[1].replace(",", "."))
-            pings.append(_Ping(here, relative.parent.name, name, host, rtt_ms))
+            rtt_ms = float(mean[1].replace(",", ".")) if mean else None
+            problem = "" if mean else f"no reply from {shown(host)}"
+            pings.append(_Ping(here, relative.parent.name, name, host, rtt_ms, problem))
     if not pings:
         reject(where, "a folder without ping summaries", _NAMING)
     notes = []
@@ -72,10 +76,19 @@ def read_ping_folder(folder: Path, where: str) -> tuple[dict[str, Any], list[str
         notes.append(f"ignored {listed(ignored)}: no ping summary")
     if lossy:
         notes.append(f"ignored the packet loss in {listed(lossy)}; a TOML network can set `loss`")
-    trips = RoundTrips()
-    for ping, (source, target) in zip(pings, _ends(pings), strict=True):
-        here = ping.where
-        trips.add(here, trips.region(here, source), trips.region(here, target), ping.rtt_ms)
+    named = RoundTrips(regions_max=_FILES_MAX)
+    pairs = [
+        (ping, named.region(ping.where, source), named.region(ping.where, target))
+        for ping, (source, target) in zip(pings, _ends(pings), strict=True)
+    ]
+    trips = RoundTrips(selection.of(where, named.regions))
+    for ping, source, target in pairs:
+        if source in trips.regions and target in trips.regions:
+            if ping.problem:
+                reject_whole(
+                    ping.where, ping.problem, "a summary with min/avg/max, as from ping -c 20"
+                )
+            trips.add(ping.where, source, target, ping.rtt_ms)
     return trips.fields(where, notes.append), [f"{where}: {note}" for note in notes]
 
 
