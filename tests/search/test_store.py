@@ -44,6 +44,19 @@ def test_a_key_changes_with_the_code_of_a_users_protocol(tmp_path):
     assert len(keys - {None}) == 2
 
 
+def test_a_key_changes_with_files_that_are_imported_indirectly_and_late(tmp_path):
+    (tmp_path / "mine.py").write_text(
+        "from concur import Raft\nclass Mine(Raft):\n    def later(self): import store_helper\n"
+    )
+    (tmp_path / "store_helper.py").write_text("from store_limits import SIZE\n")
+    keys = []
+    for text in ("SIZE = 1", "SIZE = 2", "SIZE = 1", "SIZE = __import__(NAME).SIZE"):
+        (tmp_path / "store_limits.py").write_text(text)
+        keys.append(key_of(task(as_protocol(f"{tmp_path / 'mine.py'}:Mine"))))
+    assert keys[0] == keys[2] != keys[1]
+    assert [key is None for key in keys] == [False, False, False, True]
+
+
 def test_a_run_of_another_version_is_not_reused(monkeypatch):
     current = key_of(task())
     monkeypatch.setattr("concur.search.store._own_code", lambda: b"downtime meant less")

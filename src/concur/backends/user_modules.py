@@ -10,7 +10,7 @@ import sys
 import sysconfig
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import find_spec, resolve_name
 from pathlib import Path
@@ -19,10 +19,11 @@ from concur._internal.user_files import Source
 from concur.errors import BadInput
 
 
-def sources_for(name: str) -> dict[str, Source]:
-    """Return what a worker needs to import the module `name`. Raises BadInput."""
+def sources_for(name: str, script: bytes = b"") -> dict[str, Source]:
+    """Return the sources needed to import `name`, and to run `script` in it. Raises BadInput."""
+    package = getattr(sys.modules.get(name), "__package__", None) or ""
     sources: dict[str, Source] = {}
-    wanted, seen = [name], set[str]()
+    wanted, seen = [name, *_imports(script, package)], set[str]()
     while wanted:
         if (name := wanted.pop()) in seen:
             continue
@@ -78,7 +79,12 @@ def _libraries() -> list[Path]:
     return [Path(one).resolve() for one in (sysconfig.get_path("stdlib"), *site.getsitepackages())]
 
 
-def _imports(text: bytes, package: str) -> Iterator[str]:
+@lru_cache(maxsize=256)
+def _imports(text: bytes, package: str) -> tuple[str, ...]:
+    return tuple(_imported_names(text, package))
+
+
+def _imported_names(text: bytes, package: str) -> Iterator[str]:
     """Yield every name in the import statements of `text` that may be a module."""
     with suppress(SyntaxError):  # reported if the module is ever imported
         for node in ast.walk(ast.parse(text)):

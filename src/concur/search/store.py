@@ -1,15 +1,17 @@
 """Keep finished runs in an SQLite file, so that an interrupted search resumes.
 
 A run is a function of its inputs and the code, so it is stored under a hash of both. Any search
-that needs the same run reuses it, and a change to Concur or to the user's protocol makes old runs
-unreachable, so a metric whose meaning has changed is never reused. Runs that are `KEEP_DAYS` old
-are deleted.
+that needs the same run reuses it, and a change to Concur or to any of the user's files that the
+protocol, machine or workload imports makes old runs unreachable, so a metric whose meaning has
+changed is never reused. Runs that are `KEEP_DAYS` old are deleted.
 """
 
 import hashlib
 import inspect
 import os
+import re
 import sqlite3
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -19,6 +21,7 @@ from typing import Any
 
 import msgspec
 
+from concur.backends.user_modules import sources_for
 from concur.base import Protocol
 from concur.comparison.run import Run, Task
 from concur.errors import BadInput
@@ -29,6 +32,11 @@ APPLICATION_ID = 0x436F6E53
 """Marks the file as a store of runs, in SQLite's header."""
 KEEP_DAYS = 90
 LOCK_S_MAX = 30.0
+
+_HIDDEN_IMPORT = re.compile(rb"\b(?:importlib|__import__|runpy|exec\()|\n[ \t]+sys\.path\b")
+"""Code that may load files which its import statements do not reveal."""
+_loaded: dict[int, tuple[object, bytes]] = {}
+"""Each loaded module's spec and its source when first seen. A reload makes a new spec."""
 
 
 def default_path() -> Path:
@@ -105,13 +113,13 @@ class RunStore:
 
 
 def key_of(task: Task) -> str | None:
-    """Return the hash of a run's inputs and code, or None if some of its code has no file."""
+    """Return the hash of a run's inputs and code, or None if some of its code cannot be found."""
     given = msgspec.structs.replace(task.setting, check_s_max=0.0)
     trace = given.workload.recording().digest if isinstance(given.workload, Recorded) else ""
     try:
         inputs = trace, msgspec.structs.replace(task, index=0, setting=given)
         text = msgspec.json.encode((inputs, _code(type(given.workload))), enc_hook=_described)
-    except (OSError, TypeError):
+    except (OSError, TypeError, BadInput):
         return None
     return hashlib.sha256(_own_code() + text).hexdigest()
 
@@ -129,7 +137,7 @@ def _described(value: Any) -> Any:
 
 
 def _code(kind: type) -> tuple[str, ...]:
-    """Return a class's name, and the hash of each file outside Concur that defines it or a base."""
+    """Return a class's name, and hashes of the code outside Concur that it and its bases use."""
     outside = [
         base
         for base in kind.__mro__
@@ -138,10 +146,26 @@ def _code(kind: type) -> tuple[str, ...]:
     return (f"{kind.__module__}:{kind.__qualname__}", *map(_class_hash, outside))
 
 
-@cache
 def _class_hash(kind: Any) -> str:
-    """Hash a class's file once: later edits do not change the class that is loaded."""
-    return hashlib.sha256(Path(inspect.getfile(kind)).read_bytes()).hexdigest()
+    """Hash a class's file and the user's files that it imports. Raises TypeError if unsure.
+
+    After an edit, this process runs a module as it was loaded, and a new worker as it is now. Both
+    versions therefore count.
+    """
+    texts = [_class_file(kind)]
+    for name, source in sorted(sources_for(kind.__module__, texts[0]).items()):
+        spec = getattr(sys.modules.get(name), "__spec__", None)
+        loaded = _loaded.setdefault(id(spec), (spec, source.text))[1] if spec else source.text
+        texts += loaded, source.text
+    if any(map(_HIDDEN_IMPORT.search, texts)):
+        raise TypeError(f"cannot tell what {kind.__name__} imports")
+    return hashlib.sha256(msgspec.msgpack.encode(texts)).hexdigest()
+
+
+@cache
+def _class_file(kind: Any) -> bytes:
+    """Read a class's file once: later edits do not change the class that is loaded."""
+    return Path(inspect.getfile(kind)).read_bytes()
 
 
 @cache
