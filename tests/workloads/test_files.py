@@ -135,10 +135,10 @@ def test_numbers_of_pandas_are_whole_where_the_machine_needs_that(read):
 
 def test_keys_are_not_dropped_without_a_note(read):
     content = "f,key,value\nwrite,a,1\nread,b,\n"
-    assert read(content)[1] == [
+    assert read(content, on=machine("register"))[1] == [
         "ignored the keys, because a register has none; --machine kv keeps them"
     ]
-    assert commands(read(content, on=machine("kv"))[0]) == [kv.Put("a", "1"), kv.Get("b")]
+    assert commands(read(content)[0]) == [kv.Put("a", "1"), kv.Get("b")]
 
 
 def test_a_trace_is_read_once_and_only_the_entry_point_warns(tmp_path, monkeypatch):

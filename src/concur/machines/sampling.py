@@ -31,7 +31,12 @@ class Sampler:
 
     def __init__(self, machine: Machine[Any, Any]) -> None:
         self.machine = machine
-        self._makers = [_struct(inspect.type_info(kind)) for kind in machine.commands]
+        try:
+            self._makers = [_struct(inspect.type_info(kind)) for kind in machine.commands]
+        except RecursionError:
+            raise BadInput(
+                f"machine {machine.name}: a command's type is recursive, expected explicit commands"
+            ) from None
 
     def draw(self, stream: Stream) -> Any:
         """Return a command that passes the machine's validation."""

@@ -15,6 +15,7 @@ from concur.serve.net.addresses import split_address
 from concur.sessions import IN_FLIGHT_MAX
 from concur.simulate.metrics import Samples
 from concur.workloads import Workload
+from concur.workloads.coordination import as_bytes
 
 Send = Callable[[Any], Awaitable[Any]]
 BACK_OFF_S = 0.01
@@ -29,18 +30,16 @@ def as_redis(command: Any) -> Any:
         case kv.Delete(key) | kv.Put(key, None):
             return redis.Delete((key.encode(),))
         case kv.Put(key, value):
-            return redis.Set(key.encode(), _bytes(value))
+            return redis.Set(key.encode(), as_bytes(value))
         case kv.Append(key, value):
-            return redis.Append(key.encode(), _bytes(value))
+            return redis.Append(key.encode(), as_bytes(value))
         case kv.Cas(key, old, new):
-            return redis.Cas(key.encode(), *(None if v is None else _bytes(v) for v in (old, new)))
+            return redis.Cas(
+                key.encode(), *(None if v is None else as_bytes(v) for v in (old, new))
+            )
         case kv.Scan():
             raise BadInput("Scan: cannot be rehearsed on the redis machine")
     return command
-
-
-def _bytes(value: Any) -> bytes:
-    return value if isinstance(value, bytes) else str(value).encode()
 
 
 def redis_request(command: Any) -> bytes:
@@ -67,7 +66,7 @@ def redis_request(command: Any) -> bytes:
             words = "CAS", key, old, new
         case _:
             raise BadInput(f"{type(command).__name__}: cannot be rehearsed through a Redis gateway")
-    return encode_request(*map(_bytes, words))
+    return encode_request(*map(as_bytes, words))
 
 
 class RedisPool:

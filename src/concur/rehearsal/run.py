@@ -95,7 +95,6 @@ def rehearse(
     with suppress(RuntimeError):
         asyncio.get_running_loop()
         raise BadInput("rehearse: called in an event loop, expected await asyncio.to_thread(...)")
-    load = load_and_machine(workload, None)[0]
     between("seconds", seconds, 0.1, 3600)
     between("settle_s", settle_s or 0.0, 0, 3600)
     originals = {Path(file): read(Path(file)) for file in files}
@@ -104,8 +103,11 @@ def rehearse(
     if regions is None:
         regions = {config.node: region_of(path) for path, config in originals.items()}
     first = next(iter(originals.values()))
+    load = load_and_machine(workload, first.machine if first.machine == "coordination" else None)[0]
     if missing := first.nodes.keys() - regions.keys():
         raise BadInput(f"node {min(missing)}: expected a file and a region for each node")
+    if gateway and first.listen.etcd:
+        raise BadInput("gateway: etcd clients cannot be rehearsed, expected the Python client")
     if gateway and not any(config.listen.redis for config in originals.values()):
         raise BadInput("gateway: the node files have none, expected listen.redis in them")
     where = networks.network(network, needed=[*regions.values(), *(clients or ())])
@@ -157,7 +159,7 @@ class _Run:
             observer = await opened.enter_async_context(await self._connect("observer"))
             await self._await_preferred_leader(observer)
             senders = await asyncio.gather(*(self._sender(c, opened) for c in delays.clients))
-            records = islice(self.workload.preload(), RECORDS_MAX)
+            records = islice(self.workload.records(), RECORDS_MAX)
             while some := list(islice(records, RECORDS_AT_ONCE)):
                 await asyncio.gather(*map(senders[0], some))
             await self._open_sessions(senders)

@@ -16,7 +16,7 @@ def preloaded(
     Replicas then start as if restored from one backup. The commands of the load phase go into
     `history` as completed at time 0, so that the history can be checked on its own.
     """
-    commands = tuple(workload.preload())
+    commands = tuple(workload.records())
     if not commands:
         return machine
 

@@ -16,6 +16,7 @@ from concur.faults.episodes import failover_s
 from concur.faults.lasting import liveness_phase
 from concur.faults.schedule import RANDOM, Schedule, schedule, spares_for, topology_of
 from concur.histories import History, Verdict
+from concur.histories.check import check as check_history
 from concur.histories.declared import check_declared, needs_registers
 from concur.histories.verdict import NOTHING_COMPLETED
 from concur.machines import Machine, MachineError, all_machines, machine
@@ -36,6 +37,7 @@ from concur.simulate.monitor import Monitor
 from concur.simulate.named_metrics import FRESHNESS, TRANSACTIONAL, metric
 from concur.simulate.networks import Network, network
 from concur.simulate.preload import preloaded
+from concur.simulate.revisions import Revisions
 from concur.simulate.scenario import Scenario
 from concur.simulate.world import World
 from concur.workloads import Workload, default_machine, default_workload, require_served, workload
@@ -173,6 +175,7 @@ class Simulation:
         self._live: World | None = None
         self._outcomes: dict[int, Outcome] = {}
         self._awaited = 0
+        self._revisions: Revisions | None = None
 
     @plain_arguments
     def run(
@@ -244,6 +247,8 @@ class Simulation:
         preload = preload and self.protocol.tags.consistency == "linearizable"
         replicated = preloaded(specification, requests, history) if preload else specification
         self.preloaded_, records = replicated is not specification, len(self.history_)
+        self._revisions = Revisions(replicated) if requests.translated and self.record else None
+        replicated = self._revisions.machine if self._revisions else replicated
         world = self.world_ = self._world(net, replicated, recorder, spares)
         tags = self.protocol.tags
         if world.serving is not None:  # random lies include twins, which cannot have a gateway
@@ -418,6 +423,9 @@ class Simulation:
                 seconds=0.0,
                 consistency=consistency,
             )
+        if self._revisions and consistency == "linearizable":
+            witness = self._revisions.witness(history)
+            return check_history(history, specification, self.check_s_max, witness=witness)
         # The two models are the same, but the search for a linearization is far slower.
         is_strict = consistency == "linearizable" and isinstance(specification, Transactions)
         model = "strict-serializable" if is_strict else consistency

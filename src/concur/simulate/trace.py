@@ -37,6 +37,7 @@ from concur.errors import BadInput
 from concur.faults.catalogue import AnyFault
 from concur.faults.schedule import Schedule
 from concur.machines import Machine
+from concur.machines import machine as machine_named
 from concur.protocols import as_protocol
 from concur.protocols import protocol as find_protocol
 from concur.simulate.costs import Costs
@@ -234,7 +235,7 @@ def protocol_of(where: str, parameters: dict[str, Any], given: Protocol | str | 
 
 def _machine_address(machine: Any) -> str:
     kind = type(machine)
-    if kind.__module__.startswith("concur.machines."):
+    if kind.__module__.startswith("concur.machines.") or machine == machine_named("coordination"):
         return str(machine.name)
     return f"{kind.__module__}:{kind.__qualname__}"
 
@@ -267,6 +268,9 @@ def _workload_as_plain(workload: Workload) -> dict[str, Any]:
     fields = msgspec.structs.asdict(workload)
     if workload.flood == 1:  # as before there were floods
         del fields["flood"], fields["flood_clients"]
+    for optional in ("translated", "sorted_rows"):
+        if not fields.get(optional, True):
+            del fields[optional]
     if isinstance(fields.get("of"), Machine):
         fields["of"] = _machine_address(fields["of"])
     return {"kind": kind, **fields}

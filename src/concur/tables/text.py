@@ -1,14 +1,16 @@
 """Stream the lines of a text file in any common encoding, with a bounded look ahead."""
 
 import codecs
+import gzip
 import hashlib
 import io
 import re
 import warnings
+import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from itertools import chain
-from typing import IO
+from typing import IO, cast
 
 from concur._internal.inputs import encoding_of
 from concur.errors import BadInput, InputWarning
@@ -76,8 +78,10 @@ class Text:
     def note(self, message: str) -> None:
         """Record, once, that something was ignored or defaulted."""
         note = f"{self.where}: {message}"
-        if note not in self.notes and len(self.notes) < NOTES_MAX:
+        if note not in self.notes:
             self.notes.append(note)
+        if len(self.notes) > NOTES_MAX:
+            self.notes[NOTES_MAX - 1 :] = [f"{self.where}: further notes are omitted"]
 
     def _read(self) -> str:
         try:
@@ -109,6 +113,20 @@ def open_text(file: IO[bytes], where: str, line_bytes_max: int = LINE_BYTES_MAX)
         yield text
     except Malformed as error:
         raise BadInput(f"{text.at(text.line)}: {error}") from None
+
+
+@contextmanager
+def open_unpacked(path: str, where: str) -> Iterator[IO[bytes]]:
+    """Open a file, and unpack it while it is read if it is gzip. Raises OSError or BadInput."""
+    with open(path, "rb") as file:
+        try:
+            yield (
+                cast(IO[bytes], gzip.GzipFile(fileobj=file))
+                if file.peek(2)[:2] == b"\x1f\x8b"
+                else file
+            )
+        except (EOFError, gzip.BadGzipFile, zlib.error):
+            raise BadInput(f"{where}: damaged or cut short, expected a whole gzip file") from None
 
 
 def is_decoration(line: str) -> bool:

@@ -18,7 +18,7 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.machines import Machine, all_machines
 from concur.tables.cells import one_line, shown
-from concur.tables.text import is_decoration, open_text, warn
+from concur.tables.text import is_decoration, open_text, open_unpacked, warn
 from concur.workloads.base import ClientScript, Workload
 from concur.workloads.kv import HotKey, Mix, Mixed
 from concur.workloads.others import CounterMix, Drawn, LockCycle, QueueMix, RegisterMix
@@ -126,7 +126,8 @@ def workload(
         preset. The contents determine the format. Parameters may follow a colon, as in
         `ycsb-a:keys=100,rate=5` or `my_trace.csv:speed=2`. A data frame is a trace.
     on : Machine, optional
-        The machine that a trace is for. Default: inferred from the trace's operations.
+        The machine that a trace is for. Default: inferred from the trace's operations. Key-value
+        workloads also run on the coordination machine.
     **overrides
         Parameters of the workload. They take precedence over the file and the text after the colon.
 
@@ -162,7 +163,7 @@ def workload(
     name, rest = split_spec(os.fspath(name_or_path), lambda s: _has_ending(s) or os.path.isfile(s))
     given = parse_parameters(f"workload {name}", rest) | overrides
     if name in _PRESETS:
-        return _make(name, given)
+        return _make(name, given).on(on) if on else _make(name, given)
     if not (_has_ending(name) or os.sep in name or os.path.exists(name)):
         raise BadInput(
             f"workload {name!r}: unknown, expected one of {', '.join(_PRESETS)}, or a .toml, "
@@ -170,7 +171,7 @@ def workload(
         )
     found, notes = _from_file(name, given, on)
     warn(notes)
-    return found
+    return found.on(on) if on else found
 
 
 def _has_ending(path: str) -> bool:
@@ -226,6 +227,8 @@ def default_workload(
     BadInput
         If the machine is unknown, or commands cannot be generated for it.
     """
+    if getattr(machine, "name", machine) == "coordination":
+        return msgspec.structs.replace(default_workload("kv", plain=plain), translated=True)
     if isinstance(machine, str):
         preset = _DEFAULTS.get(machine)
     else:
@@ -285,7 +288,8 @@ def _convert(
     name: str, kind: type[Workload], given: dict[str, Any], fixed: tuple[str, ...] = ()
 ) -> dict[str, Any]:
     """Convert parameters to their declared types. Raises BadInput for unknown or invalid ones."""
-    known = [field for field in kind.__struct_fields__ if field not in ("name", *fixed)]
+    fixed += "name", "translated", "sorted_rows"
+    known = [field for field in kind.__struct_fields__ if field not in fixed]
     for parameter in given:
         if parameter not in known:
             raise BadInput(
@@ -328,7 +332,7 @@ def _from_file(
     toml = path.lower().endswith(".toml")
     if not toml and os.path.isfile(path):
         try:
-            with open(path, "rb") as file, open_text(file, where) as text:
+            with open_unpacked(path, where) as file, open_text(file, where) as text:
                 # A quoted value of a trace may hold any line, so the first one must fit as well.
                 first = next((line for line in text.head if not is_decoration(line)), "")
                 head = [] if re.match(r"[^=!]*[,;{]", first) else text.head

@@ -21,7 +21,8 @@ from concur._internal.notebook import plain_fields
 from concur._internal.rng import WORD, Stream
 from concur.errors import BadInput
 from concur.machines import Machine, machine
-from concur.machines.kv import VALUE_LENGTH_MAX
+from concur.machines.kv import VALUE_LENGTH_MAX, Append, KeyValue
+from concur.workloads.coordination import as_coordination, as_kv_result
 from concur.workloads.tables import exponential_gaps
 
 SECOND_NS = 1_000_000_000
@@ -74,6 +75,23 @@ class ClientScript:
         raise NotImplementedError
 
 
+class _CoordinationScript(ClientScript):
+    """Runs a key-value script on the coordination machine."""
+
+    def __init__(self, script: ClientScript) -> None:
+        self._script, self._codec = script, KeyValue()
+        self._last: Any = None
+
+    def next_command(self, now_ns: int, result: bytes | None) -> tuple[int, Any] | None:
+        if result is not None:
+            decoded = self._codec.decode_result(result)
+            result = self._codec.encode_result(as_kv_result(self._last, decoded))
+        if (due := self._script.next_command(now_ns, result)) is None:
+            return None
+        self._last = due[1]
+        return due[0], as_coordination(self._last)
+
+
 class Workload(msgspec.Struct, frozen=True, kw_only=True):
     """Base class of workloads: an immutable, picklable description of what clients send.
 
@@ -94,6 +112,8 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
         In an open loop, how many times as fast as the others the flooding clients send.
     flood_clients : int, default 1
         How many clients flood, from the first on. `rate_total` includes their commands.
+    translated : bool, default False
+        Whether key-value commands are translated for the coordination machine. `on` sets it.
 
     Raises
     ------
@@ -113,6 +133,7 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
     rate_total: float | None = None
     flood: float = 1.0
     flood_clients: int = 1
+    translated: bool = False
 
     def __post_init__(self) -> None:
         plain_fields(self)
@@ -161,7 +182,8 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
         if not 0 <= index < clients:
             raise BadInput(f"workload {self.name}: client {index}, expected 0 to {clients - 1}")
         self.require("flood_clients", self.flood_clients <= clients, f"at most {clients} clients")
-        return self.script(self, index, clients, seed)
+        script = self.script(self, index, clients, seed)
+        return _CoordinationScript(script) if self.translated else script
 
     def shares(self, clients: int) -> float:
         """Return how many ordinary clients would send as much as `clients` do with the flood."""
@@ -179,7 +201,7 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
 
     def machine(self) -> Machine[Any, Any]:
         """Return the machine that the commands are for."""
-        return machine(self.machine_name)
+        return machine("coordination" if self.translated else self.machine_name)
 
     def command_types(self) -> tuple[type, ...]:
         """Return the types of command that clients may send; by default, all of the machine's."""
@@ -187,14 +209,22 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
 
     def on(self, machine: Machine[Any, Any]) -> "Workload":
         """Return this workload adapted to `machine`, or unchanged if it supports only one."""
+        if self.translated or (machine.name, self.machine().name) == ("coordination", "kv"):
+            return msgspec.structs.replace(self, translated=machine.name == "coordination")
         return self
 
     def preload(self) -> Iterator[Any]:
         """Return the load phase: commands that create the records before the run starts."""
         return iter(())
 
+    def records(self) -> Iterator[Any]:
+        """Return the commands of `preload` as `machine()` takes them."""
+        return map(as_coordination, self.preload()) if self.translated else self.preload()
+
     def notes(self) -> tuple[str, ...]:
         """Return one sentence for each way in which a preset differs from its source."""
+        if self.translated and Append in self.command_types():
+            return ("etcd cannot append to a value, so each append is a put.",)
         return ()
 
     def duration_s(self) -> float | None:

@@ -11,13 +11,14 @@ once. The trace of a run records the digest, and a replay with a changed file is
 import io
 import os
 import stat
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
 
 from concur.errors import BadInput
 from concur.machines import Machine, all_machines, machine
-from concur.tables.text import LINE_BYTES_MAX, open_text
+from concur.tables.text import LINE_BYTES_MAX, open_text, open_unpacked
 from concur.workloads.base import ClientScript, Workload
 from concur.workloads.traces.reader import read_trace
 from concur.workloads.traces.recording import Recording
@@ -43,7 +44,7 @@ class RecordedScript(ClientScript):
     def __init__(self, workload: "Recorded", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
         self._recording = workload.recording()
-        self._machine = workload.machine()
+        self._machine = workload._row_machine()
         self._positions = self._recording.split(clients)[index]
         self._speed = workload.speed if workload.open_loop else 0.0
         self._at, self._repeat = 0, workload.repeat
@@ -85,6 +86,9 @@ class Recorded(Workload, frozen=True, kw_only=True):
         The digest that the file must have. Default: computed from the file.
     repeat : int, default 1
         How many times the trace is replayed, one after another.
+    sorted_rows : int, default 0
+        How many requests are read and sorted before `first` applies. It is set for a file that is
+        out of order, so that a copy with a lower `first` has the earliest requests.
     name, think_s
         See `Workload`. `rate` and `rate_total` are not allowed.
 
@@ -104,6 +108,7 @@ class Recorded(Workload, frozen=True, kw_only=True):
     of: Any = ""
     digest: str = ""
     repeat: int = 1
+    sorted_rows: int = 0
 
     def check(self) -> None:
         self.require_no_rate("a file has its own times, see `speed`")
@@ -118,7 +123,11 @@ class Recorded(Workload, frozen=True, kw_only=True):
         self.require("repeat", 1 <= self.repeat <= OPERATIONS_MAX, f"1 to {OPERATIONS_MAX}")
         found = self.recording()
         msgspec.structs.force_setattr(self, "digest", found.digest)
-        if not self.of:
+        msgspec.structs.force_setattr(self, "sorted_rows", found.sorted_rows)
+        wanted = self._row_machine().name if self.of else found.audit_log and "coordination"
+        if wanted == "coordination" and found.machine == "kv":
+            msgspec.structs.force_setattr(self, "translated", True)
+        if not self.of or self.translated:
             msgspec.structs.force_setattr(self, "of", found.machine)
         self.require("think_s", not (self.think_s and self.open_loop), "0 where times are given")
 
@@ -127,16 +136,27 @@ class Recorded(Workload, frozen=True, kw_only=True):
         return self.recording().timed and not self.closed
 
     def machine(self) -> Machine[Any, Any]:
+        return super().machine() if self.translated else self._row_machine()
+
+    def _row_machine(self) -> Machine[Any, Any]:
         return machine(self.of) if isinstance(self.of, str) else self.of
 
     def on(self, machine: Machine[Any, Any]) -> "Recorded":
         if machine == self.machine():
             return self
-        ours = machine in all_machines()
-        return msgspec.structs.replace(self, of=machine.name if ours else machine)
+        of = machine.name if machine in all_machines() else machine
+        return type(self)(**msgspec.structs.asdict(self) | {"of": of, "translated": False})
+
+    def preload(self) -> Iterator[Any]:
+        target = self._row_machine()
+        return (row.command(f"p{n}", target) for n, row in enumerate(self.recording().initial))
+
+    def notes(self) -> tuple[str, ...]:
+        loaded = "The values that the trace reads are loaded first, if a protocol is linearizable."
+        return (*super().notes(), loaded) if self.recording().initial else super().notes()
 
     def command_types(self) -> tuple[type, ...]:
-        found, target = self.recording(), self.machine()
+        found, target = self.recording(), self._row_machine()
         examples = {row.f: position for position, row in enumerate(found.rows)}
         return tuple(type(found.command(position, target)) for position in examples.values())
 
@@ -158,7 +178,7 @@ class Recorded(Workload, frozen=True, kw_only=True):
         if not stat.S_ISREG(status.st_mode):
             raise BadInput(f"workload file {self.file}: not a regular file, expected a trace")
         version = (status.st_dev, status.st_ino, status.st_mtime_ns, status.st_size)
-        found = _recording(self.file, version, self.first, target)
+        found = _recording(self.file, version, self, target)
         if self.digest and self.digest != found.digest:
             raise BadInput(
                 f"workload file {self.file}: changed since the run (its digest is "
@@ -199,30 +219,36 @@ class RecordedFrame(Recorded, frozen=True, kw_only=True):
     csv: str
 
     def _read(self, target: Machine[Any, Any] | None) -> Recording:
-        return _recording(self.name, self.csv, self.first, target)
+        return _recording(self.name, self.csv, self, target)
 
     def __repr__(self) -> str:
         return f"<{self.describe()}>"
 
 
 def _recording(
-    path: str, version: tuple[int, ...] | str, first: int | None, target: Machine[Any, Any] | None
+    path: str, version: tuple[int, ...] | str, trace: Recorded, target: Machine[Any, Any] | None
 ) -> Recording:
     """Read a trace once. `version` identifies the state of a file, or is the text itself."""
-    found = _cache.get((path, version, first, target))
+    first, read = trace.first, trace.first and max(trace.first, trace.sorted_rows)
+    found = _cache.get((path, version, first, read, target))
     if found is None:
         where = f"workload {path}" if isinstance(version, str) else f"workload file {path}"
         try:
             with (
-                io.BytesIO(version.encode()) if isinstance(version, str) else open(path, "rb") as f,
+                io.BytesIO(version.encode())
+                if isinstance(version, str)
+                else open_unpacked(path, where) as f,
                 open_text(f, where, LINE_BYTES_MAX) as text,
             ):
-                found = read_trace(text, path, target, first, OPERATIONS_MAX)
+                found = read_trace(text, path, target, read, OPERATIONS_MAX, first)
         except OSError as error:
             raise BadInput(f"{where}: {error.strerror}, expected a file of operations") from None
         # Later calls name the machine that this one chose, and must not read the file again.
-        for key in (target, target or machine(found.machine)):
-            _cache[path, version, first, key] = found
+        for key in (
+            target,
+            target if target and target.name == found.machine else machine(found.machine),
+        ):
+            _cache[path, version, first, read, key] = found
         for old in list(_cache)[:-_CACHED_MAX]:
             _cache.pop(old, None)
     return found

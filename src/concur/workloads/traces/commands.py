@@ -1,6 +1,7 @@
 """Choose the machine of a trace, and check that each row is one of its commands."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from difflib import get_close_matches
 from typing import Any
 
@@ -12,18 +13,16 @@ from concur.machines import Machine, all_machines, machine
 from concur.tables.cells import fold, shown
 from concur.tables.text import Text
 from concur.workloads.traces.formats import tuples
+from concur.workloads.traces.initial import ACCESSES, infer_initial
 from concur.workloads.traces.recording import ABSENT, Recording, Row
 
 _PREFERRED = ("kv", "register", "counter", "lock", "queue")
 _KEYLESS = ("register", "counter", "lock")
 
 _KV_SYNONYMS = {
-    "read": "get",
-    "set": "put",
-    "write": "put",
-    "update": "put",
-    "insert": "put",
-    "del": "delete",
+    **dict.fromkeys(("read", "r", "select", "lookup", "fetch"), "get"),
+    **dict.fromkeys(("write", "w", "set", "update", "insert", "upsert", "create", "store"), "put"),
+    **dict.fromkeys(("del", "remove"), "delete"),
 }
 """The names that Redis, YCSB and others use for the operations of the key-value store."""
 
@@ -42,11 +41,14 @@ def resolve(
 ) -> None:
     """Set the machine of a recording, and respell its operations and values as that expects.
 
-    Without `target`, the machine is the first that has all the operations. `lines` has the line of
-    each row, for errors. Raises BadInput.
+    Without `target`, the machine is the first that has all the operations, and keys if the rows
+    do. `lines` has the line of each row, for errors. Raises BadInput.
     """
     names = list(dict.fromkeys(row.f for row in found.rows))
-    target = target or _choose(names)
+    keyed = any(row.key is not None or row.f == "scan" for row in found.rows)
+    if keyed and target and target.name == "coordination":  # its own events have no keys
+        target = machine("kv")
+    target = target or _choose(names, keyed)
     if target is None:
         odd, complaint = _no_machine(names)
         position = next(at for at, row in enumerate(found.rows) if row.f == odd)
@@ -57,7 +59,7 @@ def resolve(
     for name, operation in spelled.items():
         if fold(name) != fold(operation):
             text.note(f"replaying {shown(name)} as {operation}")
-    if ours and target.name in _KEYLESS and any(row.key is not None for row in found.rows):
+    if ours and target.name in _KEYLESS and keyed:
         hint = "; --machine kv keeps them" if target.name == "register" else ""
         text.note(f"ignored the keys, because a {target.name} has none{hint}")
     ignored = list(map(fold, text.ignored_columns))
@@ -66,11 +68,31 @@ def resolve(
     for position, row in enumerate(found.rows):
         if (f := spelled.get(row.f, row.f)) != row.f:
             row = found.rows[position] = msgspec.structs.replace(row, f=f)
+        if type(row.key) is int and ours and target.name == "kv":
+            row = found.rows[position] = msgspec.structs.replace(row, key=str(row.key))
         if valueless and f in _WRITES:
             found.rows[position] = msgspec.structs.replace(row, size=VALUE_BYTES)
             text.note(f"no values; writing {VALUE_BYTES} bytes each (add a column value_bytes)")
         if complaint := _check(found, position, target):
             raise BadInput(f"{text.at(lines[position])}: {complaint}")
+    if preloads := ours and target.name in ACCESSES:
+        infer_initial(found, text)
+    if not (ours and target.name in _KEYLESS):
+        _note_unused((row for row in found.rows if row.key is not None), "key", target, text)
+    read = ACCESSES[target.name][0] if preloads else None
+    valued = (row for row in found.rows if row.f != read and (row.size > 0 or row.value))
+    _note_unused(valued, "value", target, text)
+
+
+def _note_unused(rows: Iterable[Row], field: str, target: Machine[Any, Any], text: Text) -> None:
+    """Note each operation whose command is the same without the row's key, or its value."""
+    for f, row in {row.f: row for row in rows}.items():
+        bare = (
+            Row(f, None, row.value, row.size) if field == "key" else Row(f, row.key, None, ABSENT)
+        )
+        with suppress(Exception):  # a user's machine may reject the missing field in any way
+            if bare.command(0, target) == row.command(0, target):
+                text.note(f"ignored the {field}s of {f}, which takes none")
 
 
 def _check(found: Recording, position: int, target: Machine[Any, Any]) -> str:
@@ -121,8 +143,8 @@ def _spellings(names: Iterable[str], target: Machine[Any, Any], synonyms: bool) 
     }
 
 
-def _choose(names: list[str]) -> Machine[Any, Any] | None:
-    for name, synonyms in (*((name, False) for name in _PREFERRED), ("kv", True)):
+def _choose(names: list[str], keyed: bool) -> Machine[Any, Any] | None:
+    for name, synonyms in (("kv", keyed), *((name, False) for name in _PREFERRED), ("kv", True)):
         if len(_spellings(names, machine(name), synonyms)) == len(names):
             return machine(name)
     return None

@@ -1,7 +1,9 @@
 """Turn the lines of a trace into records: from a table, from JSON, or from Twitter's format."""
 
 import re
+from collections import Counter
 from collections.abc import Iterator, Sequence
+from itertools import chain, islice
 from typing import Any
 
 from concur._internal.inputs import parse_json
@@ -11,6 +13,7 @@ from concur.tables.cells import Numbers, heading, shown
 from concur.tables.table import Table
 from concur.tables.text import Malformed, Text, is_decoration
 from concur.workloads.traces.columns import COLUMNS, field_of, match_columns
+from concur.workloads.traces.kubernetes import audit_records, is_audit_log
 
 Record = dict[str, Any]
 """One request, by field: f, key, value, value_bytes, time, client, region. Any may be absent."""
@@ -39,13 +42,14 @@ class Source:
     """The records of a trace, in whichever format it has. Iterate once; raises Malformed.
 
     `time_column` names the column of the current record's time, and `twitter` says that times are
-    whole seconds. `numbers` reads the numeric fields.
+    whole seconds. `numbers` reads the numeric fields. `left_out` counts skipped events by reason.
     """
 
     def __init__(self, text: Text, json: bool) -> None:
         self.text = text
         self.time_column = "time"
-        self.twitter = False
+        self.twitter = self.audit_log = False
+        self.left_out: Counter[str] = Counter()
         self.numbers = Numbers((), ",", text.note)
         content = "".join(line for line in text.head if not _is_comment(line)).lstrip()
         self._records: Iterator[Record]
@@ -85,8 +89,6 @@ class Source:
         sample = (row[at] for row in table.preview for at in numeric if at < len(row))
         self.numbers = Numbers(sample, table.separator, self.text.note)
         unnamed = [at for at, name in enumerate(header) if not name]
-        if any(row[at].strip() for row in table.preview for at in unnamed if at < len(row)):
-            self.text.note("ignored a column without a name")
         width = len(header)
         optional = {*unnamed, positions.get("value"), positions.get("value_bytes")}
         needed = 1 + max(at for at in range(width) if at not in optional)
@@ -97,6 +99,7 @@ class Source:
         self, table: Table, fields: list[tuple[str, int]], needed: int, event: int
     ) -> Iterator[Record]:
         width = len(table.header)
+        unnamed = [at for at, name in enumerate(table.header) if not name]
         strip = _strips(table, dict(fields)["f"])
         for cells in table.rows(strip=strip):
             if len(cells) != width:  # with all its cells, a row may be about the key "#tag"
@@ -105,6 +108,8 @@ class Source:
                 if len(cells) < needed or any(map(str.strip, cells[width:])):
                     raise Malformed(f"{len(cells)} cells, expected {width} as in the header")
                 cells += [""] * (width - len(cells))
+            if unnamed and any(cells[at].strip() for at in unnamed):
+                self.text.note("ignored a column without a name")
             if event < 0 or self._is_invocation(cells[event].strip()):
                 yield {field: cells[at] for field, at in fields if cells[at]}
 
@@ -142,6 +147,14 @@ class Source:
             yield item
 
     def _json(self, objects: Iterator[Any]) -> Iterator[Record]:
+        first = list(islice(objects, 1))
+        objects = chain(first, objects)
+        if any(map(is_audit_log, first)):
+            self.audit_log, self.time_column = True, "requestReceivedTimestamp"
+            return audit_records(objects, self.text, self.left_out)
+        return self._objects(objects)
+
+    def _objects(self, objects: Iterator[Any]) -> Iterator[Record]:
         history = any('"invoke"' in line for line in self.text.head)
         shapes: dict[tuple[Any, ...], tuple[list[tuple[str, str]], str]] = {}
         for item in objects:
@@ -197,7 +210,7 @@ class Source:
             size = whole("key size", key_bytes, KEY_LENGTH_MAX, self.numbers)
             # A longer key is not cut, because two keys could become one.
             record = {"time": cells[0], "f": f, "key": key.ljust(size, "-"), "client": client}
-            if f not in ("get", "delete"):
+            if f != "delete":
                 record["value_bytes"] = value_bytes
             yield record
 

@@ -19,11 +19,19 @@ BYTES_MAX = 256 << 20
 TIME_NS_MAX = 10**18
 """Maximum time from the first request to the last: thirty years."""
 
+BACK_NS_MAX = 3600 * 10**9
+"""A time further before the previous one is an error, such as a time of day after midnight."""
+
 
 def read_trace(
-    text: Text, path: str, machine: Machine[Any, Any] | None, first: int | None, rows_max: int
+    text: Text,
+    path: str,
+    machine: Machine[Any, Any] | None,
+    first: int | None,
+    rows_max: int,
+    earliest: int | None,
 ) -> Recording:
-    """Read the `first` requests of a trace, or all of at most `rows_max`.
+    """Read the `first` requests of a trace, or all of at most `rows_max`; keep the `earliest`.
 
     Without `machine`, the operations decide it. Raises Malformed or BadInput.
     """
@@ -38,8 +46,18 @@ def read_trace(
         reader.add(record)
         if len(found.rows) == first:
             break
+    left_out = ", ".join(f"{n} {why}" for why, n in reader.source.left_out.most_common())
     if not found.rows:
-        raise Malformed("no operations, expected at least one")
+        raise Malformed(f"no operations{left_out and f' ({left_out})'}, expected at least one")
+    if left_out:
+        text.note(f"left out events: {left_out}")
+    if reader.back_ns:
+        text.note(
+            f"sorted the requests by time, which went back by up to {reader.back_ns / 1e9:g} s"
+        )
+        reader = reader.sorted(earliest)
+        found = reader.found
+    found.audit_log = reader.source.audit_log
     if reader.source.twitter:
         _spread(found.times)
     resolve(found, machine, text, reader.lines)
@@ -55,7 +73,7 @@ class _Reader:
         self.lines: array[int] = array("L")
         self._text = source.text
         self._times = Times(source.numbers, source.text.note)
-        self._start_ns = 0
+        self._start_ns = self.back_ns = 0
         self._strings: dict[str, str] = {}
         self._clients: dict[tuple[int, type, Any], int] = {}
         self._places: dict[str, int] = {}  # by folded name
@@ -90,6 +108,19 @@ class _Reader:
         self._add_time(record.get("time"))
         self.found.rows.append(Row(self._strings.setdefault(f, f), key, value, size))
         self.lines.append(self._text.line)
+
+    def sorted(self, count: int | None) -> "_Reader":
+        """Return a reader of the `count` earliest requests, as if the file had been in order."""
+        old, new = self.found, _Reader(self.source)
+        order = sorted(range(len(old.rows)), key=old.times.__getitem__)[:count]
+        new.found.timed, new.found.sorted_rows = True, len(old.rows)
+        for at in order:
+            place = new._place(old.regions[old.places[at]] if old.regions else None)
+            new._add_client(old.clients[at] if old.named else None, place)
+            new.found.times.append(old.times[at] - old.times[order[0]])
+            new.found.rows.append(old.rows[at])
+            new.lines.append(self.lines[at])
+        return new
 
     def _place(self, region: Any) -> int:
         found = self.found
@@ -140,8 +171,10 @@ class _Reader:
         if time_ns > TIME_NS_MAX:
             raise Malformed(f"{name} is over 30 years after the first, expected less")
         if found.rows and time_ns < found.times[-1]:
+            self.back_ns = max(self.back_ns, found.times[-1] - time_ns)
+        if self.back_ns > BACK_NS_MAX:
             name = "the timestamp" if self.source.twitter else name
-            raise Malformed(f"{name} goes back, expected rows sorted by ascending time")
+            raise Malformed(f"{name} goes back by over an hour, expected ascending times")
         found.times.append(time_ns)
 
 

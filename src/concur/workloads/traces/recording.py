@@ -22,9 +22,19 @@ class Row(msgspec.Struct, frozen=True, gc=False):
     value: Any
     size: int
 
+    def command(self, label: int | str, machine: Machine[Any, Any]) -> Any:
+        """Return the command. A generated value starts with `label`. Raises BadInput."""
+        value = self.value
+        if self.size >= 0:
+            # Unique, so that a checker can tell from which write a read got its value.
+            value = f"{label}.".ljust(self.size, "-")
+            if self.f == "cas":
+                value = (None, value)
+        return machine.command(self.f, self.key, value)
+
 
 class Recording:
-    """The requests of a trace, in the order of the file."""
+    """The requests of a trace, in the order of their times, or else of the file."""
 
     def __init__(self) -> None:
         self.rows: list[Row] = []
@@ -40,6 +50,11 @@ class Recording:
         self.timed = False
         self.named = False
         """Whether the rows name their clients."""
+        self.initial: list[Row] = []
+        """Writes of the values that the trace reads before it writes them."""
+        self.sorted_rows = 0
+        """How many rows were read, if they had to be sorted."""
+        self.audit_log = False
         self.digest = ""
         self.machine = ""
         self.notes: list[str] = []
@@ -85,11 +100,4 @@ class Recording:
 
     def command(self, position: int, machine: Machine[Any, Any], lap: int = 0) -> Any:
         """Return the command of a row after `lap` whole replays. Raises BadInput."""
-        row = self.rows[position]
-        value = row.value
-        if row.size >= 0:
-            # Unique, so that a checker can tell from which write a read got its value.
-            value = f"{position + lap * len(self.rows)}.".ljust(row.size, "-")
-            if row.f == "cas":
-                value = (None, value)
-        return machine.command(row.f, row.key, value)
+        return self.rows[position].command(position + lap * len(self.rows), machine)
