@@ -49,7 +49,9 @@ def compare(
             "REGION",
         ),
     ] = None,
-    replicas: options.Replicas = 5,
+    replicas: Annotated[
+        int | None, WORLD.option("Number of replicas. Default: 5, or more if more are listed.")
+    ] = None,
     clients: options.Clients = None,
     spares: options.Spares = None,
     costs: options.CostsFile = None,

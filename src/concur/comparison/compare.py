@@ -29,7 +29,7 @@ from concur.comparison.losses import loss_task, lost_regions
 from concur.comparison.placement import Placement, place, vote_s
 from concur.comparison.results import Row, row_of
 from concur.comparison.run import Run, Task, run
-from concur.comparison.setting import REPLICAS, Setting, seeds_of, setting
+from concur.comparison.setting import Setting, seeds_of, setting
 from concur.comparison.sweep import Sweep, at_rate, rate_range
 from concur.errors import BadInput, InputWarning
 from concur.faults.catalogue import RegionDown
@@ -38,7 +38,7 @@ from concur.faults.timeline import FaultSpan
 from concur.histories.weaker import parse
 from concur.machines import Machine
 from concur.simulate.costs import Costs
-from concur.simulate.networks import Network
+from concur.simulate.networks import Network, note_unplaced
 from concur.workloads import Workload
 
 Progress = Callable[[int, int, str], None]
@@ -52,7 +52,7 @@ def compare(
     network: "str | os.PathLike[str] | Network | Frame" = "lan",
     workload: "str | os.PathLike[str] | Workload | Frame | None" = None,
     faults: "str | os.PathLike[str] | Schedule" = "none",
-    replicas: int = REPLICAS,
+    replicas: int | None = None,
     clients: int | None = None,
     seconds: float | None = None,
     warmup_s: float | None = None,
@@ -98,8 +98,9 @@ def compare(
     faults : str, path or Schedule, default "none"
         "all", kinds such as "leader-crash,region-down:virginia", or a JSON schedule
         (docs/reference/faults.md). All protocols get the same faults at the same times.
-    replicas : int, default 5
-        The number of replicas of each protocol that does not name its own.
+    replicas : int, optional
+        The number of replicas of each protocol that does not name its own. Default: 5, or one
+        for each of `replica_regions` if it lists more.
     clients : int, optional
         Default: 50, more if `rate_total` needs them, or as many as a trace names.
     seconds : float, optional
@@ -330,6 +331,8 @@ def prepare(
             if isinstance(fault, RegionDown) and fault.region not in placement.replicas:
                 left_out.append(f"region-down on {label}: it has no replica in {fault.region}")
     notes = [str(w.message) for w in caught if w.category is InputWarning]
+    for replicas in sorted({len(placement.replicas) for placement in placements}):
+        notes += note_unplaced("replica", given.replica_regions, replicas)
     losses = []
     for index, (label, protocol) in enumerate(zip(labels, wanted, strict=True)):
         placement = placements[index]

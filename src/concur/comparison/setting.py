@@ -94,7 +94,7 @@ def setting(
     network: "str | os.PathLike[str] | Network | Frame" = "lan",
     workload: "str | os.PathLike[str] | Workload | Frame | None" = None,
     machine: "str | Machine[Any, Any] | None" = None,
-    replicas: int = REPLICAS,
+    replicas: int | None = None,
     clients: int | None = None,
     seconds: float | None = None,
     warmup_s: float | None = None,
@@ -124,6 +124,8 @@ def setting(
         between("seconds", seconds, 0.1, SECONDS_MAX)
         if isinstance(load, Recorded):
             load = _first_seconds(load, seconds)
+    if replicas is None:
+        replicas = max(REPLICAS, len(_names(replica_regions) or where.replica_regions))
     whole("replicas", replicas, 1, 1000)
     if spares is not None:
         whole("spares", spares, 0, 1000)
@@ -139,6 +141,9 @@ def setting(
             f"client regions: the trace {load.name} places its clients by its region column, "
             "expected only one of the two"
         )
+    if load.client_regions(count) is None:
+        senders = min(count, load.clients_recorded() or count)
+        networks.note_unplaced("client", _names(client_regions) or where.client_regions, senders)
     whole_trace = False
     if isinstance(load, Recorded):
         seconds, whole_trace = _trace_length(load, seconds, count, round_trip_s)
@@ -273,7 +278,7 @@ def load_and_machine(
 ) -> "tuple[Workload, Machine[Any, Any]]":
     """Return a workload and the machine it is for; each is the other's default. Raises BadInput."""
     chosen = machine(state) if isinstance(state, str) else state
-    if load is None and chosen is not None and chosen.name != "kv":
+    if load is None and chosen is not None and chosen.name not in ("kv", "coordination"):
         return default_workload(chosen), chosen
     if isinstance(load, Workload):
         found = load if chosen is None else load.on(chosen)

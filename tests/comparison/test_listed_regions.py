@@ -1,0 +1,29 @@
+"""Listed regions are all used, or a note names those that are not."""
+
+import pytest
+
+from concur.comparison.compare import prepare
+from concur.errors import InputWarning
+
+SEVEN = ["ireland"] * 3 + ["oregon"] * 3 + ["tokyo"]
+
+
+def test_a_longer_list_raises_the_default_number_of_replicas():
+    def placed(regions):
+        return prepare("raft", network="wan-5", replica_regions=regions).placements[0].replicas
+
+    assert sorted(placed(SEVEN)) == SEVEN
+    assert len(placed(SEVEN[-2:])) == 5
+
+
+@pytest.mark.parametrize(
+    ("name", "options"),
+    [
+        ("raft", {"replicas": 5, "replica_regions": SEVEN}),
+        ("raft:replicas=5", {"replica_regions": SEVEN}),
+        ("raft", {"clients": 5, "client_regions": SEVEN}),
+    ],
+)
+def test_a_lower_number_gets_a_note(name, options):
+    with pytest.warns(InputWarning, match="leaves out 'oregon', 'tokyo'"):
+        assert len(prepare(name, network="wan-5", **options).notes) == 1
