@@ -1,4 +1,4 @@
-"""Decide whether a recommendation gets a Redis gateway, and simulate the path through it."""
+"""Decide whether a recommendation gets a gateway, and simulate the path through it."""
 
 from contextlib import suppress
 
@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from concur.base import Protocol
 from concur.comparison.setting import Setting
 from concur.errors import BadInput
-from concur.machines import all_machines, kv
+from concur.machines import all_machines, kv, machine
 from concur.search.evaluator import Evaluator
 from concur.search.results import Trial
 from concur.simulate.costs import Gateway
@@ -16,9 +16,14 @@ REDIS_SERVES = (kv.Get, kv.Put, kv.Delete, kv.Append, kv.Cas)
 """The commands of the kv machine that have a counterpart in Redis."""
 
 
+def gateway_api(given: Setting) -> str:
+    """Return what the clients of a gateway would speak: "etcd" or "Redis"."""
+    return "etcd" if given.machine == machine("coordination") else "Redis"
+
+
 def check_gateway(given: Setting) -> None:
     """Raise BadInput if `given` simulates a gateway that cannot serve its workload."""
-    if given.costs.gateway is not None and (commands := _beyond_redis(given)):
+    if given.costs.gateway and gateway_api(given) == "Redis" and (commands := _beyond_redis(given)):
         raise BadInput(
             f"workload {given.workload.name}: a Redis gateway cannot serve {commands} of the "
             f"{given.machine.name} machine, expected neither --gateway nor costs with [gateway]"
@@ -26,11 +31,15 @@ def check_gateway(given: Setting) -> None:
 
 
 def has_gateway(protocol: Protocol, given: Setting) -> bool:
-    """Return whether the node files select the Redis machine, and enable its gateway."""
+    """Return whether the node files enable a gateway, for Redis or etcd clients."""
     from concur.serve.config import runs_on_tcp
+    from concur.serve.preflight import check_etcd_protocol
 
     try:
         runs_on_tcp(protocol)
+        if gateway_api(given) == "etcd":
+            check_etcd_protocol(protocol, "gateway")
+            return True
     except BadInput:
         return False
     if _beyond_redis(given):

@@ -16,14 +16,15 @@ from concur.node import Config
 from concur.parts.membership import leader_candidates
 from concur.protocols.chain_replication import ChainReplication
 from concur.runtime.addresses import server_hosts
-from concur.search.gateway import check_gateway, has_gateway
+from concur.search.gateway import check_gateway, gateway_api, has_gateway
 from concur.search.recommendation import client_paths
 from concur.search.results import SearchResult, Trial
 from concur.search.space import Deployment
 from concur.serve.config import runs_on_tcp
+from concur.serve.preflight import check_etcd_protocol
 from concur.serve.topology import host_regions
 
-PEER_PORT, REDIS_PORT, ADMIN_PORT = 7101, 6401, 8001
+PEER_PORT, REDIS_PORT, ETCD_PORT, ADMIN_PORT = 7101, 6401, 2379, 8001
 """The first node's ports. Each node has its own, so that all can be tried on one machine."""
 
 STEPS = (
@@ -66,10 +67,14 @@ def write_deployment(
     config = Config.of(roles, len(best.regions), 0)
     region_of, nodes = host_regions(protocol, config, best.regions), server_hosts(config, roles)
     check_gateway(setting)
-    if setting.costs.gateway is not None:
+    etcd = gateway_api(setting) == "etcd"
+    api, port = ("etcd", ETCD_PORT) if etcd else ("redis", REDIS_PORT)
+    if setting.costs.gateway is not None and etcd:
+        check_etcd_protocol(protocol, "gateway")
+    elif setting.costs.gateway is not None:
         protocol.require_served("redis")
     gateway = has_gateway(protocol, setting)
-    machine = "redis" if gateway else _name(setting.machine)
+    machine = "coordination" if etcd else "redis" if gateway else _name(setting.machine)
     paths = " ".join((*client_paths(protocol, setting, behind), CLIENTS))
     notes = ["", *textwrap.wrap(paths, 98)]
     if isinstance(protocol, ChainReplication):
@@ -93,7 +98,7 @@ def write_deployment(
             for j, name in enumerate(nodes)
         }
         values["listen"] = {
-            "redis": f"127.0.0.1:{REDIS_PORT + i}" if gateway and node in config.members else "",
+            api: f"127.0.0.1:{port + i}" if gateway and node in config.members else "",
             "admin": f"127.0.0.1:{ADMIN_PORT + i}",
         }
         start = shell_command("concur", "serve", "--config", Path(f"{node}.toml"))

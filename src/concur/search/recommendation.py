@@ -17,7 +17,7 @@ from concur.node import Config
 from concur.parts.membership import leader_candidates
 from concur.protocols.chain_replication import ChainReplication
 from concur.search.failures import NOISE, failure_setting, worst_loss
-from concur.search.gateway import has_gateway
+from concur.search.gateway import gateway_api, has_gateway
 from concur.search.objective import BY_REGION, DOWNTIMES, shown, value_of
 from concur.search.reproduction import parameter_text, specification
 from concur.search.results import SearchResult, Trial, latency_by_region
@@ -139,9 +139,9 @@ def _limits_of_requirements(found: SearchResult, best: Trial) -> Iterator[str]:
 
 def client_paths(protocol: Protocol, given: Setting, gateway: Trial | None) -> Iterator[str]:
     """Yield which clients the figures are for, and what the `gateway` costs Redis clients."""
-    subject = "The figures and requirements are for"
+    subject, api = "The figures and requirements are for", gateway_api(given)
     if given.costs.gateway is not None:
-        yield f"{subject} Redis clients, each at the gateway of its nearest server."
+        yield f"{subject} {api} clients, each at the gateway of its nearest server."
     elif has_gateway(protocol, given):
         yield f"{subject} the Python client, which runs the protocol."
         if gateway is None:
@@ -151,9 +151,11 @@ def client_paths(protocol: Protocol, given: Setting, gateway: Trial | None) -> I
         else:
             p50, p99 = figure(gateway.latency_ms_p50), figure(gateway.latency_ms_p99)
             cost = f"with a median latency of {p50} ms and a p99 of {p99} ms"
-        yield f"Redis clients use the nearest gateway, {cost}. To search for them, add --gateway."
+        yield f"{api} clients use the nearest gateway, {cost}. To search for them, add --gateway."
         if gateway is not None and gateway.misses:
             yield f"Warning: through the gateway, {gateway.reason}."
+    elif api == "etcd":
+        yield f"{subject} the Python client; {protocol.label} cannot serve etcd clients."
     elif not undeployable(protocol):
         yield f"{subject} the Python client; a Redis gateway could not serve this workload."
 

@@ -71,6 +71,17 @@ def check_etcd(protocol: Protocol, machine: Machine[Any, Any], where: str) -> "K
         raise BadInput(
             f"{where}: the machine is {machine.name}, expected coordination for etcd clients"
         )
+    check_etcd_protocol(protocol, where)
+    if missing := [name for name in ("ngh2", "google.protobuf", "h11") if not _installed(name)]:
+        raise BadInput(
+            f"{where}: {missing[0]}, of the etcd extra, is not installed; run: "
+            f"{install_extra('etcd')}"
+        )
+    return machine
+
+
+def check_etcd_protocol(protocol: Protocol, where: str) -> None:
+    """Raise BadInput unless the replicas of `protocol` can serve etcd's API."""
     tags = protocol.tags
     if not tags.runs_machine or tags.ordering == "none" or tags.consistency != "linearizable":
         raise BadInput(
@@ -79,12 +90,6 @@ def check_etcd(protocol: Protocol, machine: Machine[Any, Any], where: str) -> "K
         )
     if protocol.moves_members:
         raise BadInput(f"{where}: only voters serve etcd's API, so omit survive, which moves them")
-    if missing := [name for name in ("ngh2", "google.protobuf", "h11") if not _installed(name)]:
-        raise BadInput(
-            f"{where}: {missing[0]}, of the etcd extra, is not installed; run: "
-            f"{install_extra('etcd')}"
-        )
-    return machine
 
 
 def _installed(module: str) -> bool:
