@@ -61,9 +61,30 @@ def test_the_headline_says_what_was_exhausted_and_what_was_only_sampled():
     done = concur("verify", "unreplicated", *SMALL)
     assert done.exit_code == 0, done.output
     assert done.stdout.splitlines()[0] == (
-        "HOLDS (exhausted: write then read, conflict, concurrent read, restart; "
+        "NO VIOLATION FOUND (exhausted: write then read, conflict, concurrent read, restart; "
         "only sampled: mixed faults)"
     )
+
+
+class OnlyReads(ABD):
+    def exercises(self):
+        return (Exercise("read", "get x"),)
+
+
+def test_the_headline_is_holds_if_every_scenario_was_exhausted():
+    done = concur("verify", f"{__name__}:OnlyReads")
+    assert done.stdout.splitlines()[0] == "HOLDS (exhausted: read)"
+
+
+def test_a_command_that_never_succeeds_is_named():
+    bounds = ("--commands", "put x a, put x b", "--timeouts", "0")
+    caveat = concur_json("verify", "paxos", *bounds)["caveat"]
+    assert caveat == "never succeeded within these bounds: command 2 of client 1"
+
+
+def test_liveness_without_commands_is_undecided():
+    found = concur_json("verify", "unreplicated", "--commands", "0", "--liveness", status=3)
+    assert found["reason"].startswith("undecided: ")
 
 
 def test_the_json_names_what_is_not_proved():

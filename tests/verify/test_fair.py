@@ -1,12 +1,12 @@
 """Liveness claims on finite models: classic examples, pitfalls and a reference algorithm."""
 
 from collections.abc import Iterable
-from itertools import combinations, pairwise
-from typing import Any
+from itertools import pairwise
 
 import pytest
 
 from concur._internal.rng import Stream
+from concur.errors import InputWarning
 from concur.verify import Budget
 from concur.verify.liveness.fair import (
     AlwaysEventually,
@@ -23,6 +23,9 @@ from tests.verify.increment_lock import FINISHED, IncrementLock
 from tests.verify.liveness_models import CYCLE, JOIN, Dining, Drawn, Peterson, Reconciler
 from tests.verify.two_phase_commit import TwoPhaseCommit
 
+BUSY = weakly_fair("*")
+"""Runs go on while they can."""
+
 
 def labels(answer: Liveness) -> tuple[list[str], list[str]]:
     """Of the stem and of the cycle."""
@@ -33,15 +36,15 @@ def labels(answer: Liveness) -> tuple[list[str], list[str]]:
 
 
 def test_what_comes_true_on_one_of_two_ways_that_join_need_not_come_true() -> None:
-    answer = live(JOIN, Eventually(lambda s: s == 1))
+    answer = live(JOIN, Eventually(lambda s: s == 1), BUSY)
     assert (answer.verdict, labels(answer)) == ("violated", (["bad", "on"], []))
     assert answer.reason == "the predicate never holds: the last state has no successors"
-    assert live(JOIN, Eventually(lambda s: s in (1, 2))).verdict == "holds"
-    assert live(JOIN, Eventually(lambda s: s == 3)).verdict == "holds"
+    assert live(JOIN, Eventually(lambda s: s in (1, 2)), BUSY).verdict == "holds"
+    assert live(JOIN, Eventually(lambda s: s == 3), BUSY).verdict == "holds"
 
 
 def test_a_cycle_can_avoid_what_every_end_has() -> None:
-    answer = live(CYCLE, Eventually(lambda s: s == 1))
+    answer = live(CYCLE, Eventually(lambda s: s == 1), BUSY)
     assert (answer.verdict, labels(answer)) == ("violated", ([], ["stay", "back"]))
     assert answer.cycle[-1].state == answer.stem[-1].state
     # "leave" is not possible all the time, for it is not while in 2: weak fairness does not help.
@@ -50,15 +53,15 @@ def test_a_cycle_can_avoid_what_every_end_has() -> None:
 
 def test_a_state_that_nothing_follows_stays_for_ever() -> None:
     ending = Drawn({0: (("end", 1),)})
-    assert live(ending, AlwaysEventually(lambda s: s == 0)).verdict == "violated"
-    assert live(ending, AlwaysEventually(lambda s: s == 1)).verdict == "holds"
-    assert live(ending, EventuallyStable(lambda s: True, lambda s: s == 1)).verdict == "holds"
+    assert live(ending, AlwaysEventually(lambda s: s == 0), BUSY).verdict == "violated"
+    assert live(ending, AlwaysEventually(lambda s: s == 1), BUSY).verdict == "holds"
+    assert live(ending, EventuallyStable(lambda s: True, lambda s: s == 1), BUSY).verdict == "holds"
 
 
 def test_a_stuttering_step_does_not_satisfy_fairness() -> None:
     waits = Drawn({0: (("go", 0), ("go", 1))})
     claim = Eventually(lambda s: s == 1)
-    assert labels(live(waits, claim)) == ([], ["go"])
+    assert labels(live(waits, claim)) == ([], [])
     assert live(waits, claim, weakly_fair("go")).verdict == "holds"
 
 
@@ -68,6 +71,27 @@ def test_fairness_to_each_is_more_than_fairness_to_all() -> None:
     assert live(both, claim, weakly_fair("*")).verdict == "violated"
     assert live(both, claim, weakly_fair("a", "b")).verdict == "holds"
     assert live(both, claim, (WeaklyFair("ends", lambda step: step.after == 2),)).verdict == "holds"
+
+
+def test_a_run_may_stop_where_only_unfair_steps_are_left() -> None:
+    stuck = Drawn({0: (("edit", 1),), 1: (("edit", 0), ("work", 2))})
+    answer = live(stuck, EventuallyStable(lambda s: s == 0, lambda s: False), weakly_fair("work"))
+    assert (answer.verdict, labels(answer)) == ("violated", ([], []))
+    assert answer.reason.endswith("the run stops, and no fairness condition forbids that")
+
+
+def test_a_premise_that_no_fair_run_meets_is_undecided() -> None:
+    answer = live(JOIN, LeadsTo(lambda s: s == 9, lambda s: False), BUSY)
+    assert (answer.verdict, answer.exhausted, answer.never) == ("unknown", True, ("`cause` true",))
+    answer = live(JOIN, EventuallyStable(lambda s: s == 1, lambda s: False), BUSY)
+    assert answer.reason == "undecided: no explored fair run has `desired` staying true"
+    assert live(Drawn({}, ()), Eventually(lambda s: False)).verdict == "unknown"
+
+
+def test_a_fairness_pattern_that_matches_nothing_draws_a_warning() -> None:
+    with pytest.warns(InputWarning, match="'god' matches no"):
+        answer = live(JOIN, Eventually(lambda s: s == 3), weakly_fair("*", "god"))
+    assert (answer.verdict, answer.never) == ("holds", ("a step of 'god'",))
 
 
 # --- classics -------------------------------------------------------------------------------------
@@ -96,10 +120,10 @@ def test_peterson_lets_everybody_in_if_processes_go_on() -> None:
 
 
 def test_philosophers_may_all_hold_one_fork_for_ever() -> None:
-    answer = live(Dining(3, lefty=False), AlwaysEventually(lambda s: 2 in s))
+    answer = live(Dining(3, lefty=False), AlwaysEventually(lambda s: 2 in s), BUSY)
     assert answer.verdict == "violated"
     assert labels(answer) == (["0 takes fork 0", "1 takes fork 1", "2 takes fork 2"], [])
-    assert live(Dining(3, lefty=True), AlwaysEventually(lambda s: 2 in s)).verdict == "holds"
+    assert live(Dining(3, lefty=True), AlwaysEventually(lambda s: 2 in s), BUSY).verdict == "holds"
 
 
 def test_weak_fairness_lets_a_philosopher_starve() -> None:
@@ -112,9 +136,9 @@ def test_weak_fairness_lets_a_philosopher_starve() -> None:
     assert {label[0] for label in labels(answer)[1]} == {"1"}  # 2 waits for the fork that 0 has
 
 
-def test_threads_with_a_lock_come_to_an_end_without_fairness() -> None:
+def test_threads_with_a_lock_come_to_an_end_if_any_goes_on() -> None:
     done = Eventually(lambda s: all(thread.at == FINISHED for thread in s.threads))
-    assert live(IncrementLock(3), done).verdict == "holds"
+    assert live(IncrementLock(3), done, BUSY).verdict == "holds"
     assert live(IncrementLock(3), done).unique_states == 61
 
 
@@ -133,7 +157,7 @@ def test_what_is_desired_is_eventually_matched_for_ever(value: int) -> None:
     claim = EventuallyStable(lambda s: s.desired == value, lambda s: s.actual == value)
     works = weakly_fair("controller *")
     assert live(Reconciler(), claim, works).verdict == "holds"
-    lazy = live(Reconciler(), claim)
+    lazy = live(Reconciler(), claim, weakly_fair("clock *"))
     assert (lazy.verdict, labels(lazy)[1]) == ("violated", ["clock ticks"] * 2)
     nervous = live(Reconciler(nervous=True), claim, works)
     assert nervous.verdict == "violated"
@@ -154,18 +178,18 @@ def counting(to: int) -> Drawn:
 
 def test_holds_is_not_said_of_a_graph_that_is_not_complete() -> None:
     claim = Eventually(lambda s: s >= 3)
-    answer = live(counting(10_000), claim, budget=Budget(states=50))
+    answer = live(counting(10_000), claim, BUSY, budget=Budget(states=50))
     assert (answer.verdict, answer.exhausted, answer.stopped_by) == ("unknown", False, "states")
     assert answer.covered.startswith("not exhausted (stopped by states): 5")
-    assert live(counting(100), claim).verdict == "holds"
+    assert live(counting(100), claim, BUSY).verdict == "holds"
 
 
 def test_the_end_of_the_budget_is_not_the_end_of_a_run() -> None:
     never = Eventually(lambda s: s == 9999)
-    assert live(counting(10_000), never, budget=Budget(states=50)).verdict == "unknown"
+    assert live(counting(10_000), never, BUSY, budget=Budget(states=50)).verdict == "unknown"
     # But a cycle is a cycle, whatever else there may be.
     loops = Drawn({**counting(10_000).edges, 3: (("back", 0), ("count", 4))})
-    answer = live(loops, never, budget=Budget(states=50))
+    answer = live(loops, never, BUSY, budget=Budget(states=50))
     assert (answer.verdict, labels(answer)) == ("violated", ([], ["count"] * 3 + ["back"]))
 
 
@@ -183,55 +207,39 @@ def random_graph(rng: Stream) -> Drawn:
     )
 
 
-def can_reach(model: Drawn, begins: Iterable[int], stays: Any) -> set[int]:
-    found = {state for state in begins if stays(state)}
-    while True:
-        after = {to for state in found for _, to in model.steps(state) if stays(to)} | found
-        if after == found:
-            return found
-        found = after
+def runs(model: Drawn, fair: str) -> Iterable[tuple[tuple[int, ...], frozenset[int]]]:
+    """Enumerate the fair runs, as a stem and the states of a cycle, which may only stutter."""
+    moves = {s: [(k, to) for k, to in model.steps(s) if to != s] for s in model.edges}
+    cycles: dict[int, set[frozenset[int]]] = {s: set() for s in moves}
+    for start in moves:
+        walks = [(start, frozenset([start]), frozenset[str]())]
+        for at, states, taken in walks:
+            enabled = {k for k in fair if all(k in dict(moves[s]) for s in states)}
+            if at == start and enabled <= taken:
+                cycles[start].add(states)
+            walks += {(to, states | {to}, taken | {k}) for k, to in moves[at]} - set(walks)
+    stems: list[tuple[int, ...]] = [(s,) for s in model.begins]
+    for stem in stems:  # a state may occur before a cause, and again after it
+        stems += {(*stem, to) for _, to in moves[stem[-1]] if stem.count(to) < 2}
+        yield from ((stem, cycle) for cycle in cycles[stem[-1]])
 
 
-def endless(model: Drawn, fair: str) -> Iterable[tuple[int, ...]]:
-    """Each set of states of which some fair run visits all again and again, and no others."""
-    for size in range(1, len(model.edges) + 1):
-        for states in combinations(model.edges, size):
-            inner = [(s, label, to) for s in states for label, to in model.steps(s) if to in states]
-            ends = size == 1 and not model.edges[states[0]]
-            nexts = {s: [to for a, _, to in inner if a == s] for s in states}
-            joined = all(
-                set(states) <= can_reach(model, nexts[s], lambda to: to in states)  # noqa: B023
-                for s in states
-            )
-            if not ends and not joined:
-                continue
-            if all(
-                any(label == kind and s != to for s, label, to in inner)
-                or any(all(k != kind or to == s for k, to in model.steps(s)) for s in states)
-                for kind in fair
-            ):
-                yield states
-
-
-def plainly(model: Drawn, claim: Claim, fair: str) -> bool:
-    """Whether the claim is true: no set of states that a run may end up in breaks it."""
-    reachable = can_reach(model, model.initial(), lambda s: True)
-    for states in endless(model, fair):
+def plainly(model: Drawn, claim: Claim, fair: str) -> str:
+    """Return the verdict, by evaluating the claim's formula on each run."""
+    verdict = "unknown"
+    for stem, cycle in runs(model, fair):
+        run, premise = (*stem, *cycle), True
         if isinstance(claim, EventuallyStable):
-            wrong = all(map(claim.desired, states)) and not all(map(claim.matched, states))
-            way = reachable
+            premise, true = all(map(claim.desired, cycle)), all(map(claim.matched, cycle))
         elif isinstance(claim, LeadsTo):
-            wrong = not any(map(claim.effect, states))
-            begins = [s for s in reachable if claim.cause(s)]
-            way = can_reach(model, begins, lambda s: not claim.effect(s))
+            after = [(*run[at:], *cycle) for at, s in enumerate(run) if claim.cause(s)]
+            premise, true = bool(after), all(any(map(claim.effect, rest)) for rest in after)
         else:
-            wrong = not any(map(claim.holds, states))
-            way = reachable
-            if isinstance(claim, Eventually):
-                way = can_reach(model, model.initial(), lambda s: not claim.holds(s))
-        if wrong and way.issuperset(states):
-            return False
-    return True
+            true = any(map(claim.holds, run if isinstance(claim, Eventually) else cycle))
+        if premise and not true:
+            return "violated"
+        verdict = "holds" if premise else verdict
+    return verdict
 
 
 def check_lasso(model: Drawn, claim: Claim, fair: str, answer: Liveness) -> None:
@@ -240,7 +248,7 @@ def check_lasso(model: Drawn, claim: Claim, fair: str, answer: Liveness) -> None
     assert stem[0].state in model.begins
     for before, after in pairwise((*stem, *cycle)):
         assert (after.label, after.state) in model.edges[before.state]
-    assert (cycle[-1].state == stem[-1].state) if cycle else not model.edges[stem[-1].state]
+    assert not cycle or cycle[-1].state == stem[-1].state
     again = [moment.state for moment in cycle] or [stem[-1].state]
     for kind in fair:
         rounds = list(pairwise((stem[-1], *cycle)))
@@ -260,6 +268,7 @@ def check_lasso(model: Drawn, claim: Claim, fair: str, answer: Liveness) -> None
         assert isinstance(claim, AlwaysEventually) or not any(map(claim.holds, states))
 
 
+@pytest.mark.filterwarnings("ignore:fairness")
 @pytest.mark.parametrize("seed", range(8))
 def test_two_liveness_algorithms_agree_on_random_graphs(seed: int) -> None:
     rng = Stream(seed, "graphs")
@@ -276,9 +285,10 @@ def test_two_liveness_algorithms_agree_on_random_graphs(seed: int) -> None:
         for claim in claims:
             for fair in ("", "a", "ab", "abc"):
                 answer = live(model, claim, weakly_fair(*fair))
-                expected = "holds" if plainly(model, claim, fair) else "violated"
+                expected = plainly(model, claim, fair)
                 assert answer.verdict == expected, (model.edges, model.begins, claim, fair)
                 if expected == "violated":
                     check_lasso(model, claim, fair, answer)
                 verdicts.append(expected)
-    assert len(verdicts) // 4 < verdicts.count("holds") < len(verdicts) * 3 // 4
+    assert len(verdicts) // 4 < verdicts.count("violated") < len(verdicts) * 3 // 4
+    assert min(map(verdicts.count, ("holds", "unknown"))) > len(verdicts) // 12

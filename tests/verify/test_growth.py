@@ -42,7 +42,7 @@ def test_growth_reports_the_largest_exhausted_bounds_and_what_is_not_proved():
     done = concur("verify", "unreplicated", "--grow", "--max-states", "100", "--budget-s", "1000")
     assert done.exit_code == 0, done.output
     lines = done.stdout.splitlines()
-    assert lines[0] == "HOLDS"
+    assert lines[0] == "NO VIOLATION FOUND"
     assert lines[1].startswith("exhausted: unreplicated, 3 replicas, 2 clients, 2 commands, ")
     assert "no timeouts" in lines[1]
     assert "commands: put x a; get x" in lines

@@ -259,9 +259,9 @@ def test_wall_clocks_are_rejected() -> None:
         answered(PingPong(), clock_max=2)
 
 
-def test_nothing_to_answer_is_answered() -> None:
+def test_nothing_to_answer_is_undecided() -> None:
     answer = answered(PingPong(), clients=1, commands=NOTHING, replicas=1)
-    assert (answer.verdict, answer.rounds_max) == ("holds", 0)
+    assert (answer.verdict, answer.rounds_max) == ("unknown", 0)
 
 
 # --- determinism ----------------------------------------------------------------------------------

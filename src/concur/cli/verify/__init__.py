@@ -233,7 +233,8 @@ def verify(
     that the protocol declares, the invariants of its nodes, validity, and
     that each operation is executed at most once and completes at most once.
 
-    Exit status 0: no violation in any state within the bounds.
+    Exit status 0: HOLDS if every search was exhausted, or NO VIOLATION FOUND
+    if only some were.
     1: a violation, with its trace. 2: bad input. 3: unknown, because a limit
     on time, states or memory was reached. 130: stopped by Ctrl-C.
     """

@@ -61,6 +61,15 @@ class Report:
         self.interrupted = found.stopped_by == "interrupted" or bool(many and many.interrupted)
 
     @property
+    def is_proved(self) -> bool:
+        """Whether every search was exhausted, and every exercise reached its point."""
+        if self.exercised is not None:
+            return not any(map(_by_status(self.exercised).get, UNPROVED))
+        if self.growth is not None:
+            return not self.interrupted and all(a.found.exhausted for a in self.growth.attempts)
+        return self.found.exhausted
+
+    @property
     def broken(self) -> str:
         """The violated property, or ""."""
         return self.found.property if self.example is None else self.example.property
@@ -185,7 +194,9 @@ def _print(report: Report) -> None:
     headline = found.verdict.upper()
     if found.verdict == "violated":
         headline += f": {report.broken}"
-    elif found.verdict == "unknown":
+    elif found.verdict == "holds" and not report.is_proved:
+        headline = "NO VIOLATION FOUND"
+    elif found.verdict == "unknown" and not found.exhausted:
         limit = "" if found.reason else found.stopped_by  # with a reason, no budget was the cause
         headline += f": {STOPPED.get(limit, 'the search is incomplete')}"
     exercised = None if found.verdict == "violated" else report.exercised

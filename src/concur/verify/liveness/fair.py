@@ -1,9 +1,9 @@
 """Check a liveness claim on any finite model, under explicitly stated weak fairness.
 
-**Runs** are infinite. A run takes a step whenever one is enabled, and stays in a state without
-successors forever. No fairness is assumed unless it is stated. *Weak fairness* of a class of
-actions means that if the class is continuously enabled from some point on, its actions occur
-infinitely often. As in TLA+, a step that changes nothing belongs to no class.
+**Runs** are infinite and may stutter, as in TLA+: a run may stop, and stay in its state forever,
+wherever no fairness condition forbids it. No fairness is assumed unless it is stated. *Weak
+fairness* of a class of actions means that if the class is continuously enabled from some point on,
+its actions occur infinitely often. A step that changes nothing belongs to no class.
 
 **Method.** `live` builds the graph of all reachable states and searches it for a lasso that
 violates the claim: a path to some state, and a fair cycle from there. A search that follows each
@@ -12,6 +12,7 @@ only if the graph is complete and has no such lasso. A lasso in an incomplete gr
 violation.
 """
 
+import warnings
 from collections.abc import Callable, Sequence
 from fnmatch import fnmatchcase
 from typing import Any, Literal
@@ -19,6 +20,7 @@ from typing import Any, Literal
 import msgspec
 
 from concur._internal.plural import counted
+from concur.errors import InputWarning
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
 from concur.verify.exploration import Moment, Trace, coverage
 from concur.verify.liveness.graph import Graph, Transition
@@ -122,22 +124,25 @@ class Liveness(msgspec.Struct, frozen=True, kw_only=True):
     fairness : tuple of str
         The names of the weakly fair classes.
     verdict : {"holds", "violated", "unknown"}
-        "holds" if all reachable states were explored and no fair run violates the claim.
+        "holds" if all reachable states were explored and no fair run violates the claim. "unknown"
+        if the exploration is incomplete, or if no fair run makes the claim's premise true.
     exhausted : bool
         Whether all reachable states were explored.
     unique_states, transitions : int
         The size of the explored graph.
     reason : str
-        An explanation of the violation.
+        An explanation of the violation, or the premise that is never true.
     stem, cycle : tuple of Moment
         The violating run follows `stem` from an initial state and then repeats `cycle`, which ends
-        in the last state of `stem`. The cycle is empty if that state has no successors.
+        in the last state of `stem`. The cycle is empty if the run stops in that state.
     seconds : float
         The wall time of the check.
     stopped_by : str
         The limit or event that ended the exploration early, or "".
     covered : str
         One sentence that states exactly what was searched.
+    never : tuple of str
+        What never happened in the explored graph: the premise, and the steps of a fair class.
     """
 
     model: str
@@ -153,10 +158,12 @@ class Liveness(msgspec.Struct, frozen=True, kw_only=True):
     seconds: float
     stopped_by: StoppedBy = ""
     covered: str
+    never: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         detail = f": {self.claim}: {self.reason}" if self.reason else ""
-        return f"{self.verdict}{detail} ({self.covered}; {self.seconds:.1f} s)"
+        never = f"; never happened: {', '.join(self.never)}" if self.never else ""
+        return f"{self.verdict}{detail} ({self.covered}{never}; {self.seconds:.1f} s)"
 
 
 def live(
@@ -178,7 +185,8 @@ def live(
     claim : Eventually, AlwaysEventually, LeadsTo or EventuallyStable
         The claim to check.
     fairness : sequence of WeaklyFair
-        The classes of actions to which runs must be weakly fair.
+        The classes of actions to which runs must be weakly fair. Without any, a run may stop
+        anywhere; `weakly_fair("*")` keeps it going. A class without steps draws an InputWarning.
     budget : Budget
         The limits on building the graph.
     progress : callable, optional
@@ -201,10 +209,24 @@ def live(
     exhausted = not graph.stopped_by
     stem: Trace = ()
     cycle: Trace = ()
+    never = []
     if lasso is not None:
         stem, cycle = _traces(graph, lasso)
-        if not cycle:
+        if not cycle and graph.edges(lasso.entry):
+            why += ": the run stops, and no fairness condition forbids that"
+        elif not cycle:
             why += ": the last state has no successors"
+    elif premise := _unmet_premise(graph, claim):
+        never.append(premise)
+        why = f"undecided: no explored fair run has {premise}"
+    else:
+        why = ""
+    holds = exhausted and not why
+    for bit, fair in enumerate(fairness):
+        if not any(mask >> bit & 1 for mask in graph.enabled):
+            never.append(f"a step of {fair.name!r}")
+            problem = f"fairness {fair.name!r} matches no explored step that changes the state"
+            warnings.warn(problem, InputWarning, stacklevel=2)
     found = f"{counted(len(graph.states), 'state')} of {model.name}, " + (
         f"weak fairness of {', '.join(fair.name for fair in fairness)}"
         if fairness
@@ -214,17 +236,29 @@ def live(
         model=model.name,
         claim=claim.name,
         fairness=tuple([fair.name for fair in fairness]),
-        verdict="violated" if lasso is not None else "holds" if exhausted else "unknown",
+        verdict="violated" if lasso is not None else "holds" if holds else "unknown",
         exhausted=exhausted,
         unique_states=len(graph.states),
         transitions=len(graph.targets),
-        reason=why if lasso is not None else "",
+        reason=why,
         stem=stem,
         cycle=cycle,
         seconds=meter.seconds,
         stopped_by=graph.stopped_by,
         covered=coverage(found, exhausted, graph.stopped_by),
+        never=tuple(never),
     )
+
+
+def _unmet_premise(graph: Graph[Any], claim: Claim) -> str:
+    """Return the claim's premise, in words, if no fair run makes it true."""
+    # Under weak fairness, every reachable state is on a fair run.
+    if isinstance(claim, LeadsTo) and not any(map(claim.cause, graph.states)):
+        return "`cause` true"
+    if isinstance(claim, EventuallyStable):
+        stable = find_lasso(graph, BadSuffix(_always, claim.desired, _always))
+        return "" if stable else "`desired` staying true"
+    return "" if graph.initial else "an initial state"
 
 
 def _traces(graph: Graph[Any], lasso: Lasso) -> tuple[Trace, Trace]:

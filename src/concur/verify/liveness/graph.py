@@ -70,10 +70,6 @@ class Graph(Generic[S]):
     def edges(self, state: int) -> range:
         return range(self.begin[state], self.begin[state + 1])
 
-    def ends(self, state: int) -> bool:
-        """Return whether `state` is known to have no successors."""
-        return state < self.expanded and self.begin[state] == self.begin[state + 1]
-
     def source(self, edge: int) -> int:
         """Return the state that an edge leaves."""
         return bisect_right(self.begin, edge) - 1

@@ -2,7 +2,7 @@
 
 A finite model violates a liveness claim if and only if it has a violating run of this shape. The
 search looks for a strongly connected component in which a run can stay forever, visiting all of it
-infinitely often, and meet every fairness condition.
+infinitely often, and meet every fairness condition. Runs may stutter, so a single state will do.
 """
 
 from array import array
@@ -33,7 +33,7 @@ class BadSuffix(NamedTuple):
 class Lasso(NamedTuple):
     """The edges of a path from an initial state to `entry`, and of a cycle back to `entry`.
 
-    The cycle is empty if `entry` has no successors.
+    The cycle is empty if the run stops at `entry`.
     """
 
     stem: list[int]
@@ -107,16 +107,10 @@ class _Search:
         """Return the components that hold a fair violating run, each sorted by distance."""
         found = []
         for component in components(self.graph, lambda state: self.distance[state] != NONE):
-            if self._is_endless(component) and self._is_fair_violation(component):
+            if self._is_fair_violation(component):
                 component.sort(key=lambda state: (self.distance[state], state))
                 found.append(component)
         return found
-
-    def _is_endless(self, component: list[int]) -> bool:
-        graph, state = self.graph, component[0]
-        if len(component) > 1 or graph.ends(state):
-            return True
-        return any(graph.targets[edge] == state for edge in graph.edges(state))
 
     def _is_fair_violation(self, component: list[int]) -> bool:
         """Return whether a run that cycles through all of `component` is fair and violating."""
@@ -150,8 +144,6 @@ class _Search:
     def cycle(self, entry: int, members: set[int]) -> list[int]:
         """Return a cycle from `entry` that always goes to the nearest unmet condition next."""
         graph = self.graph
-        if graph.ends(entry):
-            return []
         path: list[int] = []
         visited = self.visits(graph.states[entry])
         unfair = self.all_kinds & (graph.enabled[entry] if self.all_kinds else 0)
@@ -175,7 +167,7 @@ class _Search:
                 visited, unfair = visited or visits, unfair & ~fair
             path += way
             state = graph.targets[path[-1]]
-        if state != entry or not path:
+        if state != entry:
             path += self._shortest(state, members, lambda edge: graph.targets[edge] == entry)
         return path
 

@@ -178,6 +178,9 @@ def responds(
         schedule = model.describe(runner.schedule)
         if failure.lasso is not None:
             lasso = tuple(after[failure.lasso :])
+    if found.verdict == "holds" and not (model.responded and any(scenario.asked())):
+        reason = "undecided: no explored state had a command to answer and a quorum"
+        found = msgspec.structs.replace(found, verdict="unknown", reason=reason)
     slowest = model.slowest
     covered = found.covered
     if found.verdict != "violated":

@@ -114,6 +114,10 @@ class NodeSystem(System):
 
     def all_answered(self) -> bool:
         """Return whether each command of each client succeeded in some history seen so far."""
+        return not self.unanswered()
+
+    def unanswered(self) -> list[str]:
+        """Describe the commands that succeeded in no history seen so far."""
         assert isinstance(self.observer, Checker)
         succeeded = {
             (number, position)
@@ -122,7 +126,12 @@ class NodeSystem(System):
             for position, completion in enumerate(client.completed)
             if completion.type == OK
         }
-        return len(succeeded) == sum(map(len, self.observer.scripts.values()))
+        return [
+            f"command {position + 1} of client {number + 1}"
+            for number, script in enumerate(self.observer.scripts.values())
+            for position in range(len(script))
+            if (number, position) not in succeeded
+        ]
 
     def exercised(self) -> bool:
         """Return whether some run seen so far has reached the point of the scenario."""
