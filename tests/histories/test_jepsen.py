@@ -165,6 +165,7 @@ def test_the_last_read_is_the_last_to_return_wherever_it_stands_in_the_file() ->
     for process, f, value, result, call in (
         (0, "add", 1, None, 0),
         (0, "read", None, (1,), 100),
+        (1, "read", None, (), 40),
         (1, "read", None, (), 50),
     ):
         history.complete(history.invoke(process, f, None, value, call), "ok", result, call + 1)

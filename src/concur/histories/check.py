@@ -119,7 +119,7 @@ def check(
     verdict = linearize(history, machine, budget_s, steps_max, witness, certificate)
     if isinstance(machine, SetModel) and Echoes.of(history):
         verdict = verdict.with_caveat(ECHOES)
-    return verdict.given(outcomes_in(history))
+    return verdict.given(outcomes_in(history, machine))
 
 
 @gc_paused()

@@ -1,11 +1,12 @@
 """Values of history files that are only compared for equality: floats, maps, symbols, UUIDs."""
 
+from collections.abc import Collection, Iterator
 from typing import Any
 
 import msgspec
 
 from concur.errors import BadInput
-from concur.histories.history import History, deeper, held
+from concur.histories.history import Event, History, deeper, filled, held
 from concur.histories.places import Located
 
 
@@ -37,7 +38,22 @@ def _held(value: Any, depth: int = 0) -> Any:
         return tuple([_held(item, deeper(depth)) for item in value])
 
 
+class FinalEvent(Event, frozen=True, kw_only=True):
+    """An event that its file marks with `final?`: the test had let the system settle before it."""
+
+
 class FileHistory(History, Located):
     """A history that also accepts `Opaque` values, as one that is read from a file must."""
 
     held = staticmethod(_held)
+    finals: Collection[int] = frozenset()
+    """The indices of the final events."""
+
+    def events(self) -> Iterator[Event]:
+        for event in super().events():
+            is_final = event.index in self.finals
+            yield FinalEvent(**msgspec.structs.asdict(event)) if is_final else event
+
+    def digest(self) -> str:
+        """Leave out the final marks, on which no certificate depends."""
+        return filled(FileHistory(), self.events()).digest() if self.finals else super().digest()

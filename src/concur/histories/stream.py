@@ -44,6 +44,14 @@ import msgspec
 
 from concur.errors import BadInput
 from concur.histories.check import LINEARIZABLE, STEPS_MAX, check, linearize
+from concur.histories.completions import (
+    MISMATCH,
+    UNUSED,
+    as_null_read,
+    evidence,
+    outcome,
+    require_echo,
+)
 from concur.histories.explain import on_key
 from concur.histories.formats.base import TIME_MIN
 from concur.histories.formats.reading import history_of
@@ -69,6 +77,8 @@ BUFFERED_MAX = 1_000_000
 """With this many operations buffered in total, every quiescent object is compacted."""
 CONFIGS_MAX = 512
 """A piece is not compacted if it has more configurations than this, on the way or at its end."""
+OUTCOMES_MAX = 1000
+"""The most errors that are counted by name."""
 BUDGET_PER_OP_S = 0.0001
 STEPS_PER_OP = 20
 """Added to the budgets for each operation read. A history with little concurrency needs less."""
@@ -254,7 +264,16 @@ class _Stream:
             return
         call = self.open.pop(process)
         call.obj.open -= 1
-        self.outcomes[event.f, event.type] += 1
+        how = outcome(event.f, event.type, event.error, self.machine)
+        if how != event.type and len(self.outcomes) > OUTCOMES_MAX:
+            how = f"{UNUSED}further errors"
+        self.outcomes[event.f, how] += 1
+        if event.f in getattr(self.machine, "blind", ()) and event.value is not call.event.value:
+            require_echo(_operation(call, event, index))
+        read = evidence(self.machine, event.f, event.error) if event.type == "fail" else ""
+        if read and read != MISMATCH:
+            event, asked = as_null_read(event, read), as_null_read(call.event, read)
+            call = call._replace(event=asked, command=self.machine.command(read, asked.key, None))
         if event.type == "info":
             self.add_pending(call)
             return

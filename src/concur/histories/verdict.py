@@ -5,11 +5,14 @@ from typing import Literal, Self
 
 import msgspec
 
+from concur.histories.completions import UNUSED, outcome
 from concur.histories.history import History
 
 Valid = bool | Literal["unknown"]
 Outcomes = Counter[tuple[str, str | None]]
-"""The number of operations by name and outcome, which is None for an open one."""
+"""The number of operations by name and `outcome`, which is None for an open one."""
+ERRORS_SHOWN_MAX = 8
+NOT_USED = "Errors that were not used as evidence of the state: "
 
 NOTHING_COMPLETED = "undecided: no operation succeeded, so the history proves nothing"
 
@@ -20,18 +23,30 @@ def succeeded_in(outcomes: Outcomes) -> int:
 
 
 def thin_evidence(outcomes: Outcomes) -> tuple[str, ...]:
-    """Return the caveats for a history in which some operations never or seldom succeeded."""
+    """Return the caveats for operations that never or seldom succeeded, and for unused errors."""
     succeeded = {name for name, outcome in outcomes if outcome == "ok"}
     never = sorted({name for name, _ in outcomes} - succeeded)
     lines = [f"Invoked but never succeeded: {', '.join(never)}."] if never else []
     if 10 * succeeded_in(outcomes) < sum(outcomes.values()):
         lines.append("Under a tenth of the operations succeeded, so the history shows little.")
+    unused = [
+        f"{name}: {how.removeprefix(UNUSED)} ({count:,})"
+        for (name, how), count in outcomes.most_common()
+        if how and how.startswith(UNUSED)
+    ]
+    if unused:
+        more = ["others"] * (len(unused) > ERRORS_SHOWN_MAX)
+        lines.append(f"{NOT_USED}{'; '.join(unused[:ERRORS_SHOWN_MAX] + more)}.")
     return tuple(lines)
 
 
-def outcomes_in(history: History) -> Outcomes:
-    """Return the number of operations by name and outcome."""
-    return Counter(zip(history._fs, history._types, strict=True))
+def outcomes_in(history: History, model: object = None) -> Outcomes:
+    """Return the number of operations by name and outcome, for a check against `model`."""
+    rows = enumerate(zip(history._fs, history._types, strict=True))
+    return Counter(
+        row if row[1] == "ok" else (row[0], outcome(*row, history._errors.get(number), model))
+        for number, row in rows
+    )
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):

@@ -256,7 +256,8 @@ def test_pruning_changes_no_verdict(level, monkeypatch):
         for _ in range(3):  # let some transactions read the values of another
             a, b = random.sample(ops, 2)
             if a.type == b.type == "ok" and all(step[0] == "r" for step in a.result + b.result):
-                ops[ops.index(a)] = replace(a, result=a.result[:1] + b.result[1:])
+                steps = a.result[:1] + b.result[1:]
+                ops[ops.index(a)] = replace(a, value=steps, result=steps)
         history = History.of(ops)
         verdicts.append(check_transactions(history, "", level, 300).valid)
         with monkeypatch.context() as patch:

@@ -64,8 +64,8 @@ def check(
         INPUT.option(
             "Instead of a model, run one of Jepsen's checkers, which count anomalies: "
             "set, set-full, set-full-linearizable, broadcast, queue, total-queue, "
-            "total-queue-exactly-once, counter, unique-ids, bank, bank-negative-balances or "
-            "long-fork.",
+            "total-queue-exactly-once, counter, g-counter, pn-counter (both eventually "
+            "consistent), unique-ids, bank, bank-negative-balances or long-fork.",
             "NAME",
             show_default=False,
         ),
@@ -109,8 +109,9 @@ def check(
     failed_cas: Annotated[
         str,
         INPUT.option(
-            "How to treat a failed compare-and-set: dropped ignores it, as Jepsen does; "
-            "evidence takes it to show that the value differed.",
+            "How to treat a failed compare-and-set whose error does not say what it found: "
+            "dropped ignores it, as Jepsen does; evidence takes it to show that the value "
+            "differed.",
             "dropped|evidence",
         ),
     ] = "dropped",

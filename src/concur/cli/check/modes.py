@@ -124,7 +124,7 @@ class VerifyCertificate(Mode):
             steps=len(order),
             seconds=perf_counter() - started,
             anomaly=tuple(faults),
-        ).given(outcomes_in(history))
+        ).given(outcomes_in(history, self.machine))
 
 
 class Weaker(Mode):

@@ -23,6 +23,7 @@ from concur.histories import Event, History, Verdict, formats
 from concur.histories.formats import Source, format_of, open_history, plain, reading, writer
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.transactions.anomaly import TransactionVerdict
+from concur.histories.verdict import NOT_USED
 
 if TYPE_CHECKING:
     from concur.histories import Explanation
@@ -115,7 +116,7 @@ def _report(case: "Case", json: bool) -> dict[str, Any]:
     try:
         verdict = case.run()
         report = _as_json(case, verdict, case.explain(verdict) if json else None)
-        line = verdict.headline
+        line = ". ".join([verdict.headline, *(c for c in verdict.caveat if c.startswith(NOT_USED))])
     except BadInput as error:
         report = {"file": plain(case.file), "valid": None, "error": str(error)}
         line = f"unreadable: {str(error).removeprefix(f'{case.file}: ')}"

@@ -56,6 +56,8 @@ def stuck(
         sought = msgspec.structs.replace(sought, value=recorded.value)
     marked = [sought, *(op for op in operations if op is not culprit)]
     marked.sort(key=lambda op: op.index)
+    if culprit.f != recorded.f:  # a failure that was admitted as a read
+        recorded = msgspec.structs.replace(recorded, f="read", value=None)
     watched = _Watched(machine, recorded)
     try:
         seen, more = _enumerate(marked, watched, 0, deadline)

@@ -43,7 +43,7 @@ from concur.histories.formats.reading import admitted, whole
 from concur.histories.formats.values import MAP, SYMBOL, EdnSet, Form
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.history import NESTING_MAX, Event, History, deeper, unsupported
-from concur.histories.opaque import Opaque
+from concur.histories.opaque import FinalEvent, Opaque
 
 CHUNK_EVENTS = 4096
 ATOMS_MAX = 50_000
@@ -367,6 +367,8 @@ def edn_line(event: Event) -> str:
     ]
     if event.error is not None:
         parts.append(f":error {_quoted(event.error)}")
+    if type(event) is FinalEvent:
+        parts.append(":final? true")
     return ", ".join(parts) + "}\n"
 
 

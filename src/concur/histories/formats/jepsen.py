@@ -11,6 +11,7 @@
   backwards within one process is replaced by the previous time.
 * `:error` may be any value and is kept as text. An `info` whose value is a keyword, such as
   `:timed-out` in old logs, has that keyword as its error, unless there is a `:key`.
+* `:final?` marks a final read.
 * `:index` only names an event in the evidence. Other members are ignored, with a note.
 """
 
@@ -19,16 +20,20 @@ from types import NoneType
 from typing import Any
 
 from concur.errors import BadInput
+from concur.histories.completions import claim_of
 from concur.histories.formats.base import TIME_MAX, TIME_MIN, Source
 from concur.histories.formats.keys import guess_keys
 from concur.histories.formats.members import (
+    RETURNS_VALUE,
     STANDARD,
+    TAKES_VALUE,
     TIMES_IGNORED,
     Members,
     needs_value,
 )
-from concur.histories.formats.values import SCALARS, Form, from_edn, from_json
+from concur.histories.formats.values import MAP, SCALARS, Form, from_edn, from_json
 from concur.histories.history import Event, EventType
+from concur.histories.opaque import FinalEvent
 
 ERROR_CHARS_MAX = 200
 TYPES: dict[Any, EventType] = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
@@ -81,6 +86,8 @@ def _events(source: Source, maps: Iterable[dict[str, Any]]) -> Iterator[Event]:
         error = members.get(":error")
         if kind == "info" and type(value) is str and value[:1] == ":" and ":key" not in members:
             error, value = value, None
+        elif kind == "fail" and not error and f in RETURNS_VALUE - TAKES_VALUE:
+            error = value if type(value) is str and claim_of(value) else error
         key = members.get(":key")
         if f == "add":
             sort_sets = False
@@ -96,7 +103,7 @@ def _events(source: Source, maps: Iterable[dict[str, Any]]) -> Iterator[Event]:
         number = members.get(":index")
         if type(number) is not int or not 0 <= number <= TIME_MAX:
             number, source.indexed = index + source.nemesis_events, False
-        yield Event(
+        yield (FinalEvent if members.get(":final?") else Event)(
             process=process,
             type=kind,
             f=f,
@@ -143,6 +150,10 @@ def _transaction(value: Any) -> Any:
 def _error(error: Any) -> str:
     if type(error) is str:
         return error.removeprefix(":")
+    if type(error) is Form and error.tag == MAP:  # such as {:type :not-found, :key 3}
+        members = zip(error.content[::2], error.content[1::2], strict=True)
+        names = (x for key, x in members if key in (":type", ":name", ":error"))
+        error = next((x for x in names if type(x) is str and claim_of(x)), error)
     return repr(error)[:ERROR_CHARS_MAX]
 
 

@@ -10,6 +10,7 @@
 * `process` is an integer or a name (`members`). If the first event has no `time`, file order is
   used.
 * `error` is optional, and gives the reason for a failure or an unknown outcome.
+* `final?` is optional, and marks a final read.
 
 Events of different processes may be in any time order. Within one process, file order is event
 order: one operation at a time, time never going backwards, and no event after an `info`. Unknown
@@ -38,7 +39,7 @@ from concur.histories.formats.reading import admitted, whole
 from concur.histories.formats.values import SCALARS, from_json
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.history import Event, EventType, History, deeper, unsupported
-from concur.histories.opaque import Opaque
+from concur.histories.opaque import FinalEvent, Opaque
 
 NAMES_MAX = 1000
 """The most operation names that are interned. A real history has a handful."""
@@ -60,6 +61,7 @@ class _Line(msgspec.Struct, kw_only=True, omit_defaults=True):
     time: _Time | None = None
     index: _Time | None = None
     error: str | None = None
+    final: Any = msgspec.field(default=False, name="final?")
 
 
 def _strict(ignored: Collection[str]) -> "msgspec.json.Decoder[Any]":
@@ -121,6 +123,7 @@ def encode_events(events: Iterable[Event]) -> Iterator[bytes]:
             time=event.time,
             index=event.index,
             error=event.error,
+            final=type(event) is FinalEvent,
         )
         for event in events
     )
@@ -198,7 +201,7 @@ def _events(source: Source) -> Iterator[Event]:
             raise source.bad(f"expected an index above {last}, found {event.index}")
         else:
             last = event.index
-        yield Event(
+        yield (FinalEvent if event.final else Event)(
             process=process,
             type=event.type,
             f=names.setdefault(event.f, event.f),

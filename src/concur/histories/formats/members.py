@@ -10,8 +10,8 @@ from concur.histories.formats.base import NAME_CHARS_MAX, Source
 NO_PROCESS = -1 << 63
 """The process of an event that names none. Only `formats.elle` accepts it."""
 NEMESIS = ("nemesis", ":nemesis")
-STANDARD = ("process", "type", "f", "key", "value", "time", "index", "error")
-ANNOTATIONS = frozenset({"node", "exception", "debug", "final?"})
+STANDARD = ("process", "type", "f", "key", "value", "time", "index", "error", "final?")
+ANNOTATIONS = frozenset({"node", "exception", "debug"})
 """Members that Jepsen and Maelstrom add, and that cannot be another name for `value`."""
 
 PROCESS_NAMES = ("proc", "pid", "client", "session", "thread", "worker")

@@ -15,7 +15,7 @@ from concur.histories.formats.members import NO_PROCESS
 from concur.histories.formats.values import short_json
 from concur.histories.history import Event, History, filled
 from concur.histories.identity import identity
-from concur.histories.opaque import FileHistory
+from concur.histories.opaque import FileHistory, FinalEvent
 from concur.histories.places import Located, Places
 
 PEEK_EVENTS_MAX = 1_000_000
@@ -27,7 +27,7 @@ class Rules:
 
     def __init__(self, source: Source) -> None:
         self.source = source
-        self.open: dict[int, tuple[str, Any, int, Any]] = {}  # process -> f, key, line, value
+        self.open: dict[int, tuple[str, Any, int]] = {}  # process -> f, key, line
         self.gone: dict[int, int] = {}  # process -> line of its info
         self.clock: dict[int, int] = {}  # process -> time of its last event
 
@@ -54,11 +54,11 @@ class Rules:
                     f"expected process {self.name(process)} to complete its {self.of(process)} "
                     "before it invokes again"
                 )
-            self.open[process] = event.f, event.key, self.source.line, event.value
+            self.open[process] = event.f, event.key, self.source.line
             return
         if process not in self.open:
             raise bad(f"expected an invoke of process {self.name(process)} before its {event.type}")
-        f, key, _, value = self.open[process]
+        f, key, _ = self.open[process]
         if event.f != f:
             raise bad(f'expected f "{f}" to complete the {self.of(process)}, found "{event.f}"')
         same = event.key is None or (type(key) is str and event.key == key)
@@ -67,8 +67,6 @@ class Rules:
                 f"expected key {short_json(key)} to complete the {self.of(process)}, "
                 f"found {short_json(event.key)}"
             )
-        if f in ("write", "put") and event.type == "ok" and event.value not in (None, value):
-            self.source.note("writes complete with another value; the invoked value counts")
         del self.open[process]
         if event.type == "info":
             self.gone[process] = self.source.line
@@ -78,7 +76,7 @@ class Rules:
         return self.source.process_names.get(process, str(process))
 
     def of(self, process: int) -> str:
-        f, _, line, _ = self.open[process]
+        f, _, line = self.open[process]
         return f"{f} of line {line}"
 
 
@@ -192,4 +190,12 @@ def history_of(events: Iterable[Event], model: str = "", places: Places | None =
     """Collect events, which must obey the `Rules` of processes, into a history."""
     history = FileHistory(model)
     history.places = places
-    return filled(history, events)
+    finals = history.finals = set[int]()
+
+    def noted() -> Iterator[Event]:
+        for index, event in enumerate(events):
+            if type(event) is FinalEvent:
+                finals.add(index)
+            yield event
+
+    return filled(history, noted())

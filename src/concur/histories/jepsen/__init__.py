@@ -6,11 +6,12 @@ Verdict with counts.
 
 | checker | operations | property |
 | --- | --- | --- |
-| `set_` | add, read | The last read contains every added element, and no others. |
+| `set_` | add, read | Every final read contains every added element, and no others. |
 | `set_full` | add, read | Every element, once it is known, eventually stays in all reads. |
 | `queue_` | enqueue, dequeue | Every dequeued value comes from an earlier enqueue. |
 | `total_queue` | enqueue, dequeue, drain | Exactly the enqueued values are dequeued. |
 | `counter` | add, read | Every read lies between the certain and the possible total. |
+| `eventual_counter` | add, read | Every final read has all acknowledged adds. |
 | `unique_ids` | generate | All ids are distinct. |
 | `bank` | transfer, read | Every read shows the same accounts and total, and no debt. |
 | `long_fork` | transactions | Reads of the same keys see the writes in one order. |
@@ -21,6 +22,7 @@ at equal times are concurrent (except within a process), and a failed operation 
 The results deliberately differ from Jepsen's in these cases:
 
 * A failed add or enqueue is not an attempt: its value is unexpected if it is read or dequeued.
+* `set_` and `set_full`: the final read of every process counts, in whatever order they were made.
 * `set_`: the last read is the last to return, and an add is lost only if it returned before that
   read was called. Jepsen takes the last read in the file, and any acknowledged add.
 * `set_full`: a read that misses an element does not make it lost if it was called before a read
@@ -41,26 +43,28 @@ from collections.abc import Callable
 from functools import partial
 
 from concur.histories.history import History
-from concur.histories.jepsen.counters import counter, unique_ids
+from concur.histories.jepsen.counters import counter, eventual_counter, unique_ids
 from concur.histories.jepsen.queues import queue_, total_queue
 from concur.histories.jepsen.sets import set_, set_full
 from concur.histories.jepsen.snapshots import bank, long_fork
 from concur.histories.jepsen.tally import SHOWN_MAX, Tally
 
 __all__ = [
-    "CHECKERS", "SHOWN_MAX", "Tally", "bank", "counter", "long_fork", "queue_", "set_", "set_full",
-    "total_queue", "unique_ids",
+    "CHECKERS", "SHOWN_MAX", "Tally", "bank", "counter", "eventual_counter", "long_fork", "queue_",
+    "set_", "set_full", "total_queue", "unique_ids",
 ]  # fmt: skip
 
 CHECKERS: dict[str, Callable[[History], Tally]] = {
     "set": set_,
     "set-full": set_full,
     "set-full-linearizable": partial(set_full, linearizable=True),
-    "broadcast": set_full,
+    "broadcast": partial(set_full, settles=True),
     "queue": queue_,
     "total-queue": total_queue,
     "total-queue-exactly-once": partial(total_queue, exactly_once=True),
     "counter": counter,
+    "g-counter": eventual_counter,
+    "pn-counter": eventual_counter,
     "unique-ids": unique_ids,
     "bank": bank,
     "bank-negative-balances": partial(bank, negative_balances=True),

@@ -1,4 +1,4 @@
-"""Check the bounds of a counter, and that generated ids are distinct."""
+"""Check the bounds and the convergence of a counter, and that generated ids are distinct."""
 
 from collections import Counter
 from typing import Any
@@ -6,9 +6,13 @@ from typing import Any
 from concur.histories.explain import phrase
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
+from concur.histories.jepsen.finals import ended_before
 from concur.histories.jepsen.tally import SHOWN_MAX, Report, Tally, in_order
 from concur.histories.linearizability.timeline import loose
 from concur.histories.places import bad_event, cite, citing
+
+SUMS_MAX = 1 << 16
+"""The most possible totals that are enumerated for a final read."""
 
 
 @citing
@@ -45,9 +49,7 @@ def counter(history: History, initial: int = 0) -> Tally:
         timeline = loose(operations)
         events: list[tuple[int, int, bool]] = []
         for i, op in enumerate(operations):
-            number = op.value if op.f == "add" else op.result
-            if type(number) is not int:
-                raise bad_event(op.index, f"{op.f} of {phrase(number)}, expected an integer")
+            _number(op)
             events.append((timeline.calls[i], i, False))
             if op.return_ns is not None:
                 events.append((timeline.returns[i], i, True))
@@ -83,6 +85,76 @@ def counter(history: History, initial: int = 0) -> Tally:
     counts = in_order(figures, "adds reads errors")
     counts["error_max"] = worst
     return report.tally("every read is within its bounds", "", counts)
+
+
+@citing
+def eventual_counter(history: History) -> Tally:
+    """Check that a counter converges, as in Maelstrom's g-counter and pn-counter workloads.
+
+    Every final read must be the sum of the adds acknowledged before it and some of the uncertain
+    ones. Other reads may be stale, but not beyond the sums of all negative and all positive adds.
+
+    Parameters
+    ----------
+    history : History
+        `add` and `read` operations. Unless a file marks the final reads, they are each process's
+        last operation, if that is a read that began after every add.
+
+    Returns
+    -------
+    Tally
+        "unknown" without a final read, or if a marked one did not succeed. The figures are `adds`,
+        `final_reads` and `errors`.
+
+    Raises
+    ------
+    BadInput
+        For any other operation, or an amount or result that is not an integer.
+    """
+    report = Report(history, "eventual-counter", ("add", "read"))
+    figures = Counter[str]()
+    for part in report.by_key():
+        adds = [op for op in part if op.f == "add" and op.type != "fail"]
+        low, high = (sum(bound(_number(op), 0) for op in adds) for bound in (min, max))
+        reads = [op for op in part if op.f == "read" and op.type == "ok"]
+        wrong = {op.index: op for op in reads if not low <= _number(op) <= high}
+        report.add(f"reads are not from {low} to {high}", list(wrong.values()))
+        finals, _ = report.finals(part)
+        for read in finals:
+            due = {op.index: op.value for op in adds if op.type == "ok" and ended_before(op, read)}
+            maybe = [op.value for op in adds if op.index not in due and not ended_before(read, op)]
+            total = sum(due.values())
+            if (fits := _is_subset_sum(read.result - total, maybe)) is None:
+                report.unknown = f"uncertain adds allow more than {SUMS_MAX:,} totals"
+            elif not fits:
+                wrong[read.index] = read
+                plus = " plus some of the uncertain adds" if maybe else ""
+                report.add(f"a final read is not {total}{plus}", [read])
+        if not finals:
+            report.unknown = "no final read succeeded, so convergence was not checked"
+        figures.update(adds=len(adds), final_reads=len(finals), errors=len(wrong))
+    return report.tally("every final read has all acknowledged adds", "", dict(figures))
+
+
+def _is_subset_sum(total: int, amounts: list[int]) -> bool | None:
+    """Return whether some of `amounts` add up to `total`; None if there are too many sums."""
+    sums = {0}
+    for amount, left in Counter(amounts).items():
+        while left and total not in sums:
+            if len(sums) > SUMS_MAX:
+                return None
+            half = (left + 1) // 2  # successive halves combine to every count
+            sums |= {one + amount * half for one in sums}
+            left -= half
+    return total in sums
+
+
+def _number(op: Operation) -> int:
+    """Return the amount of an add or the result of a read. Raises BadInput unless an integer."""
+    number = op.value if op.f == "add" else op.result
+    if type(number) is not int:
+        raise bad_event(op.index, f"{op.f} of {phrase(number)}, expected an integer")
+    return number
 
 
 @citing

@@ -7,12 +7,15 @@ from typing import Any
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
 from concur.histories.jepsen import tally
+from concur.histories.jepsen.finals import ended_before
 from concur.histories.places import citing
+
+UNMARKED = "A process's last read lacks elements. It is not marked final, so it counts as stale."
 
 
 @citing
 def set_(history: History) -> tally.Tally:
-    """Check that the last read contains every element added before it, and no others.
+    """Check that the last read and all final reads have every earlier element, and no others.
 
     Parameters
     ----------
@@ -50,17 +53,21 @@ def set_(history: History) -> tally.Tally:
         certain = {identity(op.value) for op in adds if op.type == "ok"}
         figures["ok"] += len(found & possible)
         figures["recovered"] += len((found & possible) - certain)
-        lost = _once(
-            op
-            for op in adds
-            if op.type == "ok" and _ended_before(op, last) and identity(op.value) not in found
-        )
+        finals, marked = report.finals(operations)
+        if not marked and len(finals) < len(reads):  # reads run throughout, and may be stale
+            report.caveat += [UNMARKED] * bool(_missed(operations, finals, False))
+            finals = []
+        finals += [last] * (last not in finals)
+        which = "a final read" if len(finals) > 1 else "the last read"
+        lost = _missed(operations, finals, marked)
         figures["lost"] += len(lost)
-        report.add("added elements are missing from the last read", lost)
-        unexpected = [v for v in _distinct(tally.elements_of(last)) if identity(v) not in possible]
-        figures["unexpected"] += len(unexpected)
-        if unexpected:
-            report.add(f"the last read has {tally.some(unexpected)}, never added", [last])
+        report.add(f"added elements are missing from {which}", lost)
+        for read in finals:
+            extra = [v for v in _distinct(tally.elements_of(read)) if identity(v) not in possible]
+            figures["unexpected"] += len(extra)
+            possible.update(map(identity, extra))  # report each once
+            if extra:
+                report.add(f"{which} has {tally.some(extra)}, never added", [read])
     return report.tally(
         "the last read contains every element added before it, and no others",
         "the set was never read" if never_read else coverage.unknown,
@@ -69,13 +76,14 @@ def set_(history: History) -> tally.Tally:
 
 
 @citing
-def set_full(history: History, linearizable: bool = False) -> tally.Tally:
+def set_full(history: History, linearizable: bool = False, *, settles: bool = False) -> tally.Tally:
     """Check every element of a set against all reads.
 
     An element is *known* once its add, or a read that contains it, has returned. It is *lost* if it
     is missing from a read that was called after it was known and after all reads that contain it
     had returned. Otherwise it is *stable* if it was read, and *never read* if not. A stable element
-    is *stale* if it is missing from a read that was called after it was known.
+    is *stale* if it is missing from a read that was called after it was known. An element that a
+    final read lacks is lost, even if a later read has it.
 
     Parameters
     ----------
@@ -83,6 +91,9 @@ def set_full(history: History, linearizable: bool = False) -> tally.Tally:
         `add` and `read` operations.
     linearizable : bool, default False
         Whether a stale element makes the history invalid.
+    settles : bool, default False
+        Whether the test is known to end with final reads, even if the file marks none. Otherwise an
+        element that an unmarked one lacks only gets a caveat.
 
     Returns
     -------
@@ -108,9 +119,14 @@ def set_full(history: History, linearizable: bool = False) -> tally.Tally:
         coverage.add(
             operations, max(reads, key=lambda op: op.call_ns, default=None), elements.last_seen
         )
+        finals, marked = report.finals(operations)
+        missed = {identity(op.value) for op in _missed(operations, finals, marked)}
+        if missed and not (marked or settles):
+            report.caveat.append(UNMARKED)
+            missed.clear()
         lost, stale = [], []
         for name, add in elements.added.items():
-            outcome, delay = elements.outcome(name)
+            outcome, delay = ("lost", None) if name in missed else elements.outcome(name)
             figures[outcome] += 1
             if outcome == "lost":
                 lost.append(add)
@@ -121,6 +137,8 @@ def set_full(history: History, linearizable: bool = False) -> tally.Tally:
         figures["attempts"] += len(elements.added)
         figures["stale"] += len(stale)
         report.add("elements that were acknowledged or read are lost", lost)
+        lacking = [op for op in finals if missed - set(map(identity, tally.elements_of(op)))]
+        report.add("final reads lack them", lacking)
         if linearizable:
             report.add("elements were missed by a read after they were known", stale)
         figures["unexpected"] += len(elements.unexpected)
@@ -152,14 +170,14 @@ class _Coverage:
     ) -> None:
         """Count one set's adds, given its `last` successful read and the elements `seen`."""
         adds = [op for op in operations if op.f == "add" and op.type == "ok"]
-        late = [op for op in adds if last is None or not _ended_before(op, last)]
+        late = [op for op in adds if last is None or not ended_before(op, last)]
         unchecked = [op for op in late if identity(op.value) not in seen]
         self.acknowledged += len(adds)
         self.unchecked += len(unchecked)
         reads = (op for op in operations if op.f == "read")
         final = max(reads, key=lambda op: (op.call_ns, op.index), default=None)
         if final is not None and final.type != "ok":
-            self.final_read_failed |= any(_ended_before(op, final) for op in unchecked)
+            self.final_read_failed |= any(ended_before(op, final) for op in unchecked)
 
     @property
     def caveat(self) -> list[str]:
@@ -220,10 +238,25 @@ class _Elements:
         return ("never_read" if seen is None else "stable"), None
 
 
-def _ended_before(op: Operation, other: Operation) -> bool:
-    if op.process == other.process:
-        return op.index < other.index
-    return op.return_ns is not None and op.return_ns < other.call_ns
+def _missed(operations: list[Operation], reads: list[Operation], settled: bool) -> list[Operation]:
+    """Return the adds that precede one of `reads` and are missing from it.
+
+    Once the system has `settled`, an add without an outcome must be in all of them or in none.
+    """
+    held = [set(map(identity, tally.elements_of(read))) for read in reads]
+    seen = set[Any]().union(*held) if settled else ()
+
+    def is_due(add: Operation, read: Operation) -> bool:
+        if add.type == "info":
+            return add.call_ns < read.call_ns and identity(add.value) in seen
+        return add.type == "ok" and ended_before(add, read)
+
+    return _once(
+        op
+        for read, names in zip(reads, held, strict=True)
+        for op in operations
+        if op.f == "add" and identity(op.value) not in names and is_due(op, read)
+    )
 
 
 def _once(operations: Iterable[Operation]) -> list[Operation]:

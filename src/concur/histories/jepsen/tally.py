@@ -7,9 +7,11 @@ from typing import Any
 
 import msgspec
 
+from concur.histories.completions import EMPTY, claim_of, outcome, require_echoes
 from concur.histories.explain import describe, phrase
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
+from concur.histories.jepsen.finals import final_reads
 from concur.histories.linearizability.timeline import loose
 from concur.histories.places import bad_event, bad_operation
 from concur.histories.verdict import Valid, Verdict
@@ -43,7 +45,20 @@ class Report:
                 self.operations[number] = msgspec.structs.replace(op, f="add")
             elif op.f not in known:
                 raise bad_operation(op.index, op, f"{op.f}, expected {', '.join(known)} ({name})")
+        require_echoes(history, ("add", "broadcast", "enqueue", "transfer"))
         self.anomaly: list[str] = []
+        self.caveat: list[str] = []
+        self.unknown = ""
+        self._marked = set(getattr(history, "finals", ()))
+
+    def finals(self, operations: list[Operation]) -> tuple[list[Operation], bool]:
+        """Like `final_reads`, with only the successful ones. The others qualify the verdict."""
+        reads, marked = final_reads(operations, self._marked)
+        if failed := next((op for op in reads if op.type != "ok"), None):
+            problem = f"final read did not succeed: {describe(failed)}"
+            self.caveat.append(f"A {problem}.")
+            self.unknown = f"a {problem}" if marked else self.unknown
+        return [op for op in reads if op.type == "ok"], marked
 
     def add(self, what: str, operations: Sequence[Operation], note: str = "") -> None:
         """Record an anomaly, with one operation for each occurrence. Do nothing if there is
@@ -63,7 +78,7 @@ class Report:
         valid: Valid = True
         if self.anomaly:
             valid, reason = False, self.anomaly[0].rstrip(":")
-        elif unknown:
+        elif unknown := unknown or self.unknown:
             valid, reason = "unknown", unknown
         return Tally(
             valid=valid,
@@ -75,7 +90,12 @@ class Report:
             anomaly=tuple(self.anomaly),
             consistency=self.name,
             figures=figures,
-        ).given(Counter((op.f, op.type) for op in self.operations))
+            caveat=tuple(self.caveat[:SHOWN_MAX]) if valid is True else (),
+        ).given(Counter(map(self._outcome, self.operations)))
+
+    def _outcome(self, op: Operation) -> tuple[str, str | None]:
+        is_used = self.name == "total-queue" and op.type == "fail" and _saw_empty(op)
+        return op.f, op.type if is_used else outcome(op.f, op.type, op.error)
 
     def by_key(self) -> list[list[Operation]]:
         parts: dict[Any, list[Operation]] = {}
@@ -105,7 +125,7 @@ def moments(operations: Iterable[Operation]) -> Iterator[tuple[Operation, Moment
 
 
 def _saw_empty(op: Operation) -> bool:
-    return op.f in ("dequeue", "drain") and op.error in ("empty", ":empty")
+    return op.f in ("dequeue", "drain") and claim_of(op.error) == EMPTY
 
 
 def some(values: Sequence[Any]) -> str:

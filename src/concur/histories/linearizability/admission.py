@@ -7,8 +7,8 @@ Tools record the same outcome in different ways. This module interprets them onc
   not hold, and is kept as *evidence*. It is a `cas` with the error `mismatch`, which counts as
   evidence under all options. Concur's recorders write that error, as does the reader of Porcupine's
   etcd logs, in which every failed compare-and-set is a mismatch. For histories whose errors do not
-  give the cause, `failed_cas="evidence"` treats every failed compare-and-set as a mismatch. The
-  errors of other failed operations are ignored.
+  give the cause, `failed_cas="evidence"` treats every failed compare-and-set as a mismatch. An
+  operation that failed because it found nothing becomes a read of null (`completions`).
 * **Unrecorded results** carry no information: null or the argument as the `ok` value of a write,
   add, push and so on (`Model.unrecorded`). A compare-and-set with `ok` succeeded, unless its value
   is false, which is a mismatch.
@@ -20,12 +20,11 @@ Admission preserves the order, times and indices of events, so explanations matc
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
+from concur.histories.completions import MISMATCH as MISMATCH
+from concur.histories.completions import as_null_read, evidence, require_echoes
 from concur.histories.history import Event, History, Operation, filled
 from concur.histories.identity import identity
 from concur.histories.linearizability.specification import Specification
-
-MISMATCH = "mismatch"
-"""The error of a compare-and-set that found another value."""
 
 BLIND = frozenset({"write", "put", "append", "delete", "add", "enqueue"})
 """Operations without a result. Tools record null or the argument as their `ok` value."""
@@ -51,6 +50,8 @@ def admitted(history: History, specification: Specification) -> History:
     """Return `history` normalised for `specification`. Raises BadInput for an unsupported event."""
     if isinstance(history, Admitted):
         return history
+    require_echoes(history, getattr(specification, "blind", ()))
+    history = _with_null_reads(history, specification)
     whole: Callable[[History], Iterable[Event]] | None
     whole = getattr(specification, "admit_history", None)
     if whole is not None:
@@ -59,6 +60,17 @@ def admitted(history: History, specification: Specification) -> History:
         events = admitted_events(history.events(), specification, names)
     else:
         return history
+    return filled(Admitted(history.model), events)
+
+
+def _with_null_reads(history: History, specification: Specification) -> History:
+    """Return `history` with a read of null for each operation that failed for finding nothing."""
+    shown = {n: evidence(specification, history._fs[n], e) for n, e in history._errors.items()}
+    reads = {n: f for n, f in shown.items() if f and f != MISMATCH and history._types[n] == "fail"}
+    if not reads:
+        return history
+    names = (reads.get(max(number, ~number)) for number in history._order)
+    events = (as_null_read(e, f) if f else e for e, f in zip(history.events(), names, strict=True))
     return filled(Admitted(history.model), events)
 
 

@@ -10,10 +10,10 @@ from typing import Any, ClassVar
 import msgspec
 
 from concur.errors import BadInput
+from concur.histories.completions import ABSENT, EMPTY, MISMATCH, evidence
 from concur.histories.explain import phrase
 from concur.histories.history import Event, History
 from concur.histories.identity import identity
-from concur.histories.linearizability.admission import MISMATCH
 from concur.histories.opaque import Opaque
 from concur.machines.base import Machine, scalar_error
 
@@ -44,7 +44,7 @@ class Model(Machine[Any, Any]):
         The value before any operation. Default: `starts`.
     failed_cas : {"dropped", "evidence"}, default "dropped"
         Whether a failed compare-and-set is ignored, or shows that the value differed from `old`.
-        One with the error `mismatch` always shows this.
+        One with the error `mismatch` or `precondition-failed` always shows this.
 
     Raises
     ------
@@ -63,6 +63,10 @@ class Model(Machine[Any, Any]):
     """The names of the operations that return nothing. Tools record null or the argument as their
     result, which shows only that they took effect.
     """
+    if_absent: ClassVar[dict[str, str]] = {}
+    """The operations that can fail because the key is absent, each with the read that shows it."""
+    if_empty: ClassVar[tuple[str, ...]] = ()
+    """The operations for which the error `empty` is the same as a result of null."""
 
     def __init__(self, initial: Any = UNSET, failed_cas: str = DROPPED) -> None:
         if failed_cas not in FAILED_CAS:
@@ -105,9 +109,17 @@ class Model(Machine[Any, Any]):
             return msgspec.structs.replace(event, type="fail", value=asked.value, error=MISMATCH)
         if event.type == "ok" and (event.value is None or event.value is True):
             return msgspec.structs.replace(event, value=asked.value)
-        if event.type == "fail" and self.failed_cas == EVIDENCE:
+        if event.type == "fail" and evidence(self, event.f, event.error) == MISMATCH:
             return msgspec.structs.replace(event, error=MISMATCH)
         return event
+
+    def failure_shows(self, f: str, claim: str) -> str:
+        """Return what a failed `f` amounts to: MISMATCH, the name of a read of null, or ""."""
+        if claim == ABSENT and f in self.if_absent and self.start is None:
+            return self.if_absent[f]  # with another initial value, no state means "absent"
+        if f == "cas" and f in self.words and (claim == MISMATCH or self.failed_cas == EVIDENCE):
+            return MISMATCH
+        return f if claim == EMPTY and f in self.if_empty else ""
 
     def snapshot(self, state: Any) -> bytes:
         """Return an encoding that distinguishes all states, whatever values the history holds."""

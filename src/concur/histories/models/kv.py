@@ -41,6 +41,7 @@ class KvModel(Model, KeyValue):
 
     name = "kv"
     words = ("cas",)
+    if_absent = dict.fromkeys(("get", "read", "cas", "delete"), "get")
     blind = ("put", "write", "append", "delete")
 
     def starting(self, initial: Any) -> Any:

@@ -51,6 +51,7 @@ class MultiRegisterModel(Model):
     keyed = True
     words = ("txn",)
     commands = (Txn, Read, Write)
+    if_absent = dict.fromkeys(("read",), "read")
     blind = ("write",)
 
     def initial(self) -> Map[Any, Any]:

@@ -42,6 +42,7 @@ class PriorityQueueModel(Model):
     name = "priority-queue"
     commands = (Insert, DeleteMin, FindMin)
     starts = ()
+    if_empty = ("delete-min", "find-min", "dequeue", "peek")
     blind = ("insert", "enqueue")
 
     def starting(self, initial: Any) -> tuple[Any, ...]:

@@ -23,6 +23,7 @@ class QueueModel(Model, Queue):
 
     name = "queue"
     starts = ()
+    if_empty = ("dequeue", "peek")
     blind = ("enqueue",)
     observes = staticmethod(is_empty_dequeue)
 

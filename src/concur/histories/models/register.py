@@ -19,6 +19,7 @@ class RegisterModel(Model, Register):
 
     name = "register"
     words = ("cas",)
+    if_absent = dict.fromkeys(("read", "cas"), "read")
     blind = ("write",)
 
     def starting(self, initial: Any) -> Any:

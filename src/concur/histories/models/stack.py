@@ -29,6 +29,7 @@ class StackModel(Model):
     name = "stack"
     commands = (Push, Pop, Peek)
     starts = ()
+    if_empty = ("pop", "peek")
     blind = ("push",)
 
     def starting(self, initial: Any) -> tuple[Any, ...]:

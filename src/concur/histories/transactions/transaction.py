@@ -6,12 +6,14 @@ A transaction is an operation whose value is a list of Elle's micro-operations, 
 
 from collections.abc import Collection
 from functools import cached_property
+from itertools import zip_longest
 from typing import Any, TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
 from concur.errors import BadInput
+from concur.histories.completions import outcome, require_echo
 from concur.histories.explain import phrase
 from concur.histories.history import History, Operation
 from concur.histories.opaque import Opaque
@@ -125,7 +127,8 @@ class Transactions:
 
     def conclude(self, verdict: V) -> V:
         """Return the verdict with `completed` and its caveats. It stays valid only if `tested`."""
-        outcomes = Outcomes((one.op.f, one.op.type if one.steps else None) for one in self.all)
+        counted = ((t.op, t.op.type if t.steps or t.op.type != "ok" else None) for t in self.all)
+        outcomes = Outcomes((op.f, outcome(op.f, kind, op.error)) for op, kind in counted)
         verdict = verdict.given(outcomes)
         if verdict.valid is True and not self.tested:
             return replace(verdict, valid="unknown", reason=ONLY_SETUP, certificate=None, caveat=())
@@ -202,6 +205,8 @@ def _steps(op: Operation) -> list[Step]:
         given = op.result  # an interactive client may not know its steps or values in advance
     if op.f in KINDS and (op.key is not None or not _is_steps(op.value)):
         kind = KINDS[op.f]
+        if kind != READ:
+            require_echo(op)
         given = ((kind, op.key, op.result if kind == READ else op.value),)
     elif op.f != "txn" and not _is_steps(given):
         raise _bad(op, f"operation {phrase(op.f)}, expected a transaction (txn)")
@@ -221,10 +226,26 @@ def _steps(op: Operation) -> list[Step]:
         kind = KINDS[kind]
         if committed or kind != READ:
             steps.append((kind, canonical(key), canonical(value)))
-    shortened = len(given) < _length(op.value) and _is_steps(op.value)
-    if shortened and _count_writes(given) < _count_writes(op.value):
-        raise _bad(op, "the completion omits a write of the invocation, expected all its steps")
+    if given is op.result and given is not op.value and _is_steps(op.value):
+        _require_invoked_steps(op)
     return steps
+
+
+def _require_invoked_steps(op: Operation) -> None:
+    """Raise BadInput unless the completion only fills in the values that were invoked as null."""
+    both = [op.value, op.result]
+    if all(KINDS[step[0]] == READ for step in op.value):  # Jepsen's long-fork clients shuffle them
+        both = [sorted(steps, key=lambda step: repr(step[1])) for steps in both]
+    for asked, done in zip_longest(*both):
+        if asked and done and (kind := KINDS[asked[0]]) == KINDS[done[0]]:
+            end = 2 if kind == READ or asked[2] is None else 3
+            if canonical(asked[1:end]) == canonical(done[1:end]):
+                continue
+        noun = "read" if asked and KINDS[asked[0]] == READ else "write"
+        found = f"has {show(done)}" if done else f"omits a {noun}"
+        expected = show(asked) if asked else "no more steps"
+        problem = f"the completion {found}, expected {expected} as in its invocation"
+        raise bad_event(op.return_index, problem)
 
 
 def _is_bare(op: Operation) -> bool:
@@ -245,10 +266,6 @@ def _is_step(step: Any) -> bool:
 
 def _length(value: Any) -> int:
     return len(value) if type(value) is tuple else 0
-
-
-def _count_writes(steps: tuple[Step, ...]) -> int:
-    return sum(KINDS[step[0]] != READ for step in steps)
 
 
 def _has_reads(steps: tuple[Step, ...]) -> bool:

@@ -53,7 +53,7 @@ class Task:
     def __init__(self, history: History, machine: Specification) -> None:
         self.history = admitted(history, machine)
         self.machine = machine
-        self.outcomes = outcomes_in(history)
+        self.outcomes = outcomes_in(history, machine)
         self.timed = not _from_untimed_file(history)
         self._accesses: Accesses | NotApplicable | None = None
         self._sequential: bool | None = None
@@ -69,6 +69,11 @@ class Task:
         if isinstance(self._accesses, NotApplicable):
             raise self._accesses
         return self._accesses
+
+    def omits_mismatches(self, name: str) -> bool:
+        """Return whether the model `name`, once checked, has left out failed compare-and-sets."""
+        uses_them = name.startswith(("linearizable", "sequential", "bounded-staleness"))
+        return not uses_them and isinstance(self._accesses, Accesses) and self._accesses.evidence
 
     def is_sequential(self, budget: Budget) -> bool:
         """Return whether the history is known to be sequentially consistent.

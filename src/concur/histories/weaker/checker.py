@@ -7,7 +7,7 @@ from concur.histories.history import History
 from concur.histories.linearizability.specification import Specification
 from concur.histories.models.nondeterministic import StepFailed, TooManyStates
 from concur.histories.places import citing
-from concur.histories.verdict import Valid, Verdict
+from concur.histories.verdict import NOT_USED, Valid, Verdict
 from concur.histories.weaker.accesses import READS, WRITES
 from concur.histories.weaker.budget import Budget, NotApplicable, OutOfBudget, Undecided
 from concur.histories.weaker.catalogue import Model, Task, parse
@@ -114,6 +114,8 @@ def check_model(task: Task, model: Model, budget: Budget) -> Verdict:
         algorithm, anomaly = answer.algorithm, answer.anomaly
         valid = not anomaly
         reason = model.consistency.broken if anomaly else model.consistency.holds
+        if valid and task.omits_mismatches(model.name):
+            caveat.append(f"{NOT_USED}cas: mismatch or precondition-failed.")
         if valid and answer.note:
             reason += f" ({answer.note})"
             caveat.append(f"The model holds vacuously: {answer.note}.")
