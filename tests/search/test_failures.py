@@ -8,14 +8,14 @@ import pytest
 from msgspec.structs import replace
 
 from concur import Raft
-from concur.comparison.losses import losses_of
+from concur.comparison.losses import losses_of, worst_loss
 from concur.comparison.phases import Phase
 from concur.comparison.setting import setting
 from concur.errors import BadInput
 from concur.rehearsal import rehearse
 from concur.rehearsal.recommendation import rehearse_search
 from concur.search import report
-from concur.search.failures import failure_setting, loss_tasks, worst_loss
+from concur.search.failures import failure_setting, loss_tasks
 from concur.search.objective import Requirement
 from concur.search.recommendation import recommendation
 from concur.search.space import Deployment

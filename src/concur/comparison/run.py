@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from concur._internal.gc_pause import gc_paused
 from concur.base import Protocol
 from concur.comparison.capacity import Bottleneck, bottleneck
 from concur.comparison.faults import fault_spans, spares_in
@@ -183,6 +184,7 @@ def run(task: Task) -> Run:
     return result
 
 
+@gc_paused()
 def _run_once(task: Task) -> Run:
     given, placement = task.setting, task.placement
     seconds = given.seconds

@@ -86,10 +86,13 @@ class Evaluator:
         self.simulated_s += other.simulated_s
 
     def evaluate(self, indices: Sequence[int], effort: Effort, stage: str) -> list[Trial]:
-        """Return a trial for each candidate in `indices`, best first. `stage` is for `report`."""
+        """Return a trial for each candidate in `indices`, best first. `stage` is for `report`.
+
+        The first run of a candidate is audited at each step.
+        """
         given = resized(self.given, effort.seconds)
         tasks = [
-            self.task(index, given, seed, audited=seed == effort.seeds[0])
+            self.task(index, given, seed, seed == effort.seeds[0] and index not in self.trials)
             for index in indices
             for seed in effort.seeds
             if (index, effort.seconds, seed) not in self._finished

@@ -49,7 +49,7 @@ NOISE = (
 
 
 class Noise(msgspec.Struct, frozen=True):
-    """A run with pauses, late messages and loss, and a calm one that is otherwise the same."""
+    """A run with pauses, late messages and loss, and a calm one with the same start."""
 
     noisy: Run
     calm: Run
@@ -194,7 +194,11 @@ def noise_tasks(one: Deployment, given: Setting, seed: int) -> tuple[Task, Task]
         *pauses,
     )
     calm = Task(0, one.protocol, seed, Schedule(), given, one.regions, audited=False)
-    return replace(calm, schedule=Schedule(noisy, given.seconds + PAUSE_S)), calm
+    # Unless the protocol moves its leader, a calm run has all its elections at the start.
+    brief = given if one.protocol.moves_leader else resized(given, given.seconds / 5)
+    return replace(calm, schedule=Schedule(noisy, given.seconds + PAUSE_S)), replace(
+        calm, setting=brief
+    )
 
 
 def resized(given: Setting, seconds: float) -> Setting:

@@ -11,6 +11,8 @@ from concur.search.evidence import Evidence
 from concur.search.results import Trial
 from concur.simulate.costs import Gateway
 
+SECONDS_MAX = 10.0
+"""Without requirements, one run of this length shows what the gateway adds."""
 REDIS_SERVES = (kv.Get, kv.Put, kv.Delete, kv.Append, kv.Cas)
 """The commands of the kv machine that have a counterpart in Redis."""
 
@@ -59,6 +61,8 @@ def through_gateway(evaluator: Evaluator, best: Trial) -> Trial | None:
         return None
     given = replace(given, costs=replace(given.costs, gateway=Gateway()))
     effort = replace(best.effort, seeds=best.effort.seeds[: 4 if goal.requirements else 1])
+    if not (goal.requirements or evaluator.has_faults or given.whole_trace):
+        effort = replace(effort, seconds=min(effort.seconds, SECONDS_MAX))
     with evaluator.under(given, evaluator.faults) as behind:
         behind.evaluate([best.index], effort, "through the gateway")
         if goal.depends_on_losses:

@@ -253,7 +253,7 @@ def failures(found: SearchResult, best: Trial) -> Iterator[str]:
     if best.noise is None:
         return
     p99 = shown("latency_ms_p99", best.noise.noisy.metrics.get("latency_ms_p99"))
-    rate = figure(best.noise.calm.metrics.get("throughput"))
+    rate = figure(best.noise.noisy.metrics.get("throughput"))
     text = f"At {rate} commands/s with {NOISE}, its p99 latency is {p99}"
     if best.disturbed:
         elections = counted(best.noise.elections, "needless election")

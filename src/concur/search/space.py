@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from concur._internal.gc_pause import gc_paused
 from concur.base import Protocol
 from concur.comparison.candidates import Candidate, Named, candidate, skip_reason
 from concur.comparison.setting import Setting
@@ -119,6 +120,7 @@ def _excess_of_pattern(
     return excess
 
 
+@gc_paused()
 def deployments(
     protocols: "Named | Sequence[Named] | None", given: Setting, limits: Limits
 ) -> tuple[list[Deployment], dict[str, str]]:

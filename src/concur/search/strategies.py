@@ -86,7 +86,7 @@ def ordered(screening: Screening) -> None:
     """
     evaluator, full = screening.evaluator, screening.full
     candidates, trials = evaluator.candidates, evaluator.trials
-    short = Effort(min(2 * screening.seconds_min, full.seconds), full.seeds[:1])
+    short = Effort(screening.seconds_min, full.seeds[:1])
     long = Effort(full.seconds, full.seeds[:1])
     for step in itertools.count():
         measured = [t for t in trials.values() if t.acceptable and t.effort.seconds >= long.seconds]
