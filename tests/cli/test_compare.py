@@ -29,26 +29,39 @@ def test_table_prints_only_the_metrics_and_the_losses():
     heading, raft = concur("compare", "raft", *FAR, "--table").stdout.splitlines()
     assert (heading.split()[0], raft.split()[0]) == ("protocol", "raft")
     lost = concur("compare", "raft", *FAR, "--table", "--lose", "tokyo", "--lose", "ireland").stdout
-    assert re.findall(r"^raft - (\w+) +0/0 +virginia", lost, re.M) == ["ireland", "tokyo"]
+    assert re.findall(r"^raft - (\w+) +0/0 +0/0 \(p50\) +1 +virginia", lost, re.M) == [
+        "ireland",
+        "tokyo",
+    ]
     assert "expected only one" in refused("compare", "--table", "--json")
 
 
 def test_the_answer_comes_first_and_everything_fits_80_columns():
-    lines = concur("compare", *FAR, "--seeds", "0:4").stdout.splitlines()
-    assert re.match(r"- (Highest throughput|Throughput|Lowest median|Median latency)", lines[0])
+    lines = concur("compare", *FAR, "--seeds", "0:4", "--details").stdout.splitlines()
+    assert lines[0].startswith("Lowest median latency: ")
     assert max(map(len, lines)) <= 80
-    assert sum(line.startswith("viewstamped-replication-on-disk ") for line in lines) == 2
+    assert sum(line.startswith("viewstamped-replication-on-disk ") for line in lines) == 3
     text = " ".join(" ".join(lines).split())
     assert "leader in virginia (best for these clients)" in text
     assert "Skipped: hydra, mrtom, mu, nopaxos, pegasus (single site only); " in text
     assert text.endswith("paxos (no log)")
 
 
+def test_without_details_five_plain_lines_open_one_screen():
+    text = concur("compare", "raft", "zab", "abd", *FAR, "--faults", "leader-crash").stdout
+    opening = text.partition("\n\n")[0]
+    assert re.findall(r"^(\w[\w ]*):", opening, re.M) == [
+        "Lowest median latency", "Latency", "Worst failure", "Headroom", "Assumed",
+    ]  # fmt: skip
+    assert "_" not in opening
+    assert len(text.splitlines()) <= 30
+
+
 def test_an_ascii_locale_gets_the_table_and_valid_json(tmp_path):
     path = tmp_path / "rtt.csv"
     path.write_text("from,to,rtt_ms\nSão Paulo,Zürich,200\n", "utf-8")
     arguments = ("compare", "raft", *FAR, "--network", str(path), "--seeds", "0:2")
-    table = run(*arguments, **ASCII).stdout.decode("ascii")
+    table = run(*arguments, "--details", **ASCII).stdout.decode("ascii")
     assert "+/-" in table
     assert re.search(r"p50 ms by region +Sao Paulo +Zurich", table)
     (row,) = json.loads(run(*arguments, "--json", **ASCII).stdout.decode("ascii"))["rows"]

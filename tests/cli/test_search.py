@@ -23,7 +23,8 @@ def test_json_and_files(tmp_path):
         "reads=lease", "--html", str(tmp_path / "r.html"), "--emit-config", str(tmp_path / "n"),
     )  # fmt: skip
     best = found["best"]
-    assert (found["complete"], found["evaluated"], best["protocol"]) == (True, 4, "raft")
+    assert (found["complete"], found["candidates"], best["protocol"]) == (True, 4, "raft")
+    assert found["evaluated"] == 2  # the estimate rules out the other placement
     assert best["parameters"]["election_timeout_s"] in ([1, 2], [2, 3])
     assert best["leader_region"] == best["replica_regions"][0]
     assert best["metrics"]["latency_ms_p99"] > 0
@@ -90,7 +91,7 @@ def test_the_same_command_resumes_after_kill_9(tmp_path):
         ("raft -p election_timeout_s=[0.01,0.02]", "expected timeouts above"),
         ("paxos", "the search space is empty"),
         ("--strategy luck", "expected one of halving"),
-        ("--trials 5", "halving does not use it"),
+        ("--trials 5", "auto does not use it"),
         ("--replicas 3,x", "replicas: 'x'"),
         ("--consistency strong", "strong"),
         ("--budget-s 0", "budget_s"),

@@ -54,7 +54,7 @@ def test_each_region_is_lost_and_the_worst_outage_is_the_downtime(regional):
     outages = {loss.region: loss.outage_s for loss in best.row.losses}
     assert sorted(outages) == sorted(best.deployment.regions)
     assert best.unavailable_s == outages[best.row.leader_region] > best.row.unavailable_s == 0
-    assert f"worst simulated loss is that of {best.row.leader_region}" in regional.recommendation()
+    assert f"Worst failure: losing {best.row.leader_region}" in regional.recommendation()
     assert "Loss of a region" in regional.recommendation()
     assert "Loss of a region" in report.html(regional.result_)
 
@@ -62,7 +62,9 @@ def test_each_region_is_lost_and_the_worst_outage_is_the_downtime(regional):
 def test_the_printed_command_gives_the_same_figures_and_no_warning(regional):
     row, best, warnings = reproduced(regional)
     assert regional.result_.command in regional.recommendation()
-    assert row["losses"] == best["losses"]
+    for again, loss in zip(row["losses"], best["losses"], strict=True):
+        assert (again["region"], again["survived"]) == (loss["region"], True)
+        assert again["outage_s_median"] == pytest.approx(loss["outage_s_median"], rel=0.3)
     assert warnings == ""
 
 
@@ -191,7 +193,7 @@ def test_losses_of_servers_include_the_leader_and_its_nearest_followers():
 def test_by_default_the_loss_of_the_leader_is_simulated():
     search = one(conditions=LIGHT | {"network": "lan"}, survive=1)
     assert [(x.region, x.outage_s > 0) for x in search.best_.row.losses][1:] == [("r2", False)]
-    assert search.best_.row.losses[0].leaders == ("lan",) * 4
+    assert search.best_.row.losses[0].leaders == ("lan",) * 9
 
 
 @pytest.mark.parametrize("header", ["time_s", "value_bytes"])

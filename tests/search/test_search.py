@@ -55,7 +55,7 @@ def test_the_recommendation_names_regions_intervals_and_the_runner_up(reads):
 
 
 def test_results_are_flat_columns_for_pandas_and_polars(reads):
-    count = reads.result_.candidates
+    count = len(reads.result_.trials)
     assert reads.to_pandas().shape == reads.to_polars().shape == (count, len(reads.results_))
     assert reads.results_["rank"] == list(range(1, count + 1))
     assert set(reads.results_["param_reads"]) == {"lease", "quorum"}
@@ -168,15 +168,16 @@ def test_a_budget_ends_the_search_and_says_so():
 
 def test_after_ctrl_c_the_same_search_resumes_with_the_same_result(tmp_path):
     def interrupt(stage, done, total, best):
-        if done == 4:
+        calls.append(done)
+        if len(calls) == 3:
             raise KeyboardInterrupt
 
-    options = {"store": tmp_path / "s.db"}
+    calls, options = [], {"store": tmp_path / "s.db"}
     with pytest.raises(SearchStopped) as stopped:
         fit(conditions={"progress": interrupt}, **options)
-    assert len(stopped.value.result.trials) == 4
+    assert (stopped.value.result.runs, bool(stopped.value.result.trials)) == (3, True)
     resumed = fit(**options)
-    assert resumed.result_.reused == 4
+    assert resumed.result_.reused == 3
     assert resumed.results_ == fit().results_
 
 
@@ -212,7 +213,7 @@ def test_the_gateway_of_the_files_is_simulated_and_held_to_the_requirements(tmp_
             ["abd"], where | {"network": "wan-5", "gateway": gateway}, placements=1, **options
         )
 
-    found = abd().result_
+    found = abd(require="machines<9").result_
     python_ms, redis_ms = found.best.latency_ms_p50, found.gateway.latency_ms_p50
     assert redis_ms > python_ms + 1
     bound = f"latency_ms_p50<{(python_ms + redis_ms) / 2:.1f}"

@@ -159,10 +159,12 @@ def withheld(
 def _common_tags(protocols: Sequence[Protocol]) -> Tags:
     """Return tags that claim only what all the protocols tolerate."""
     tags = [p.tags for p in protocols]
+    # A crash wipes only those that keep nothing on disk, so it needs only them to recover.
+    wiped = [t for t in tags if not t.durable] or tags
     return Tags(
         leader=True,
         durable=all(t.durable for t in tags),
-        recovers_wiped=all(t.recovers_wiped for t in tags),
+        recovers_wiped=all(t.recovers_wiped for t in wiped),
         membership=all(t.membership for t in tags),
         learners=all(t.learners for t in tags),
         needs=tuple(sorted({need for t in tags for need in t.needs})),

@@ -308,8 +308,8 @@ def _around_faults(
 def _saturation(samples: Samples, healed_ns: int) -> float | None:
     """Return the rate of answers if it stays below the offered load when no fault is active.
 
-    Both halves of that period must fall short by more than Poisson noise, so that a single burst
-    or an election is not taken for saturation.
+    That period must fall short by more than Poisson noise, and so must each half, so that a single
+    burst or an election is not taken for saturation.
     """
     if not samples.due or not samples.ends:
         return None
@@ -323,9 +323,9 @@ def _saturation(samples: Samples, healed_ns: int) -> float | None:
     marks = start, (start + end) // 2, end
     due = [bisect_right(samples.due, mark) for mark in marks]
     answered = [bisect_right(ends, mark) for mark in marks]
-    for half in (1, 2):
-        offered, served = due[half] - due[half - 1], answered[half] - answered[half - 1]
-        if served >= min(KEEPING_UP * offered, offered - 3 * math.sqrt(offered)):
+    for a, b, deviations in ((0, 1, 2), (1, 2, 2), (0, 2, 3)):
+        offered, served = due[b] - due[a], answered[b] - answered[a]
+        if served >= min(KEEPING_UP * offered, offered - deviations * math.sqrt(offered)):
             return None
     return (answered[2] - answered[0]) * 1e9 / (end - start)
 

@@ -96,7 +96,7 @@ def assumed(given: Setting, *more: str) -> str:
     costs, offered = given.costs, given.offered()
     load = f"{counted(given.clients, 'client')} in a closed loop"
     parts = (
-        load if offered is None else f"{figure(offered)} requests a second",
+        load if offered is None else f"{figure(offered).removesuffix('.0')} requests a second",
         f"{figure(costs.disk.sync_ns / 1e6)} ms disk syncs",
         f"{costs.server.receive_ns / 1000:.3g} µs of CPU a message",
     )

@@ -70,6 +70,7 @@ def html(found: SearchResult, *, command: str = "") -> str:
         )
     firsts = {trial.deployment.family: trial.index for trial in reversed(found.trials)}.values()
     each = [trial for trial in found.trials if trial.index in firsts]
+    each.sort(key=lambda trial: (trial is not best, not trial.acceptable, trial.loss))
     parts.append(_section("The best of each protocol", _trials(found, each, *SIDE_BY_SIDE)))
     if found.pareto:
         caption = (

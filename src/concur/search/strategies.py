@@ -190,7 +190,7 @@ def strategy_named(name: str, goal: Objective, faults: bool) -> Callable[[Screen
     if name == "auto":
         return ordered if goal.metric in LATENCIES and not faults else halving
     if name not in STRATEGIES:
-        raise BadInput(f"strategy {name!r}: unknown, expected one of auto, {', '.join(STRATEGIES)}")
+        raise BadInput(f"strategy {name!r}: unknown, expected one of {', '.join(STRATEGIES)}, auto")
     if name == "optuna" and importlib.util.find_spec("optuna") is None:
         raise BadInput(f"strategy optuna: optuna is not installed; run: {install_extra('optuna')}")
     return STRATEGIES[name]
