@@ -25,6 +25,7 @@ from concur.parts.membership import ClaimLeadership
 from concur.parts.pre_vote import PreCandidate, PreVoter
 from concur.parts.recovery import Recoverable, StoredLog
 from concur.parts.rejoin import UNBORN, Rejoining
+from concur.parts.resend import resend_wait_ns
 from concur.protocols.multi_paxos.messages import (
     NO_BALLOT,
     Accept,
@@ -558,9 +559,10 @@ class Replica(
         timeout.
         """
         self.resend_slots(self.committed + 1, min(self.resend_mark, self.committed + RESEND_MAX))
+        overdue = self.resend_mark > self.committed
         self.resend_mark = self.next_slot - 1
         self.propose_inherited()
-        self.set_timer("resend", seconds(self.params.resend_s))
+        self.set_timer("resend", resend_wait_ns(self) if overdue else seconds(self.params.resend_s))
 
     def resend_slots(self, first: int, last: int) -> None:
         """Send the open slots from `first` to `last` to the acceptors that have not voted."""

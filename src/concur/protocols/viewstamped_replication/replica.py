@@ -33,6 +33,7 @@ from concur.parts.membership import (
 from concur.parts.recovery import Recoverable, StoredLog, stored_after
 from concur.parts.rejoin import UNBORN, has_lost_state
 from concur.parts.reorder import ReorderBuffer
+from concur.parts.resend import resend_wait_ns
 from concur.protocols.viewstamped_replication.messages import (
     NO_VIEW,
     Commit,
@@ -813,7 +814,8 @@ class BaseReplica(
             to = sources[self.fetch_timeouts % len(sources)]
         self.send(to, message)
         self.fetching = True
-        self.set_timer("catch-up", seconds(self.params.resend_s))
+        wait_ns = resend_wait_ns(self) if self.fetch_timeouts > 0 else seconds(self.params.resend_s)
+        self.set_timer("catch-up", wait_ns)
 
     @on(Timer("catch-up"))
     def on_catch_up_timeout(self) -> None:

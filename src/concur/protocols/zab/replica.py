@@ -22,6 +22,7 @@ from concur.parts.incarnations import Incarnations
 from concur.parts.membership import ClaimLeadership
 from concur.parts.recovery import Recoverable, StoredLog, stored_after
 from concur.parts.rejoin import UNBORN, has_lost_state
+from concur.parts.resend import resend_wait_ns
 from concur.protocols.zab.messages import (
     Ack,
     AckEpoch,
@@ -422,11 +423,11 @@ class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"], Rec
         """Request the history again while some of it is missing."""
         if self.synchronized and self.log.last_index >= self.missing:
             self.missing = 0
-        elif self.installing or (self.incoming is not None and not self.incoming.timeouts):
-            # The offer of a newer snapshot would restart a transfer that is making progress.
-            self.set_timer("catch-up", seconds(self.params.resend_s))
-        else:
+            return
+        # The offer of a newer snapshot would restart a transfer that is making progress.
+        if not self.installing and (self.incoming is None or self.incoming.timeouts):
             self.request_history()
+        self.set_timer("catch-up", resend_wait_ns(self))
 
     # --- phase 3: broadcast -----------------------------------------------------------------------
 
