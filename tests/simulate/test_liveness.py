@@ -2,8 +2,12 @@
 
 import pytest
 
-from concur import MultiPaxos, Simulation
+from concur import CRAQ, MultiPaxos, Simulation
+from concur.faults import Lasting, Schedule
+from concur.parts.client import Request
+from concur.protocols.craq import CRAQReplica
 from concur.protocols.multi_paxos import Replica
+from concur.simulate.liveness import PROPERTY
 from tests.scale import scaled
 
 
@@ -36,3 +40,42 @@ def test_every_client_is_served_once_more_after_a_late_healing() -> None:
     heal = run.schedule_.heal_at_s
     asked = {o.process for o in run.history_.operations() if o.call_ns >= heal * 1e9}
     assert len(asked) >= 4
+
+
+def run_serial_chain(replica: type[CRAQReplica], network: str = "wan-3") -> Simulation:
+    """Run ten writers on a chain that has two slow disks, and takes one command at a time."""
+    kind = type("Serial", (CRAQ,), {"replica": replica})
+    protocol = kind(batch_max=1, pipeline_max=1, election_timeout_s=(2, 4), heartbeat_s=0.5)
+    factor = 1200 if network == "wan-3" else 2
+    slow = tuple(
+        Lasting(at_s=0.001, host=r, kind="lasting-slow-disk", factor=factor) for r in ("r2", "r6")
+    )
+    return Simulation(protocol, replicas=6, clients=10, network=network, check_every=0).run(
+        "uniform:keys=1,reads=0,updates=1,think_s=0.5", faults=Schedule(slow, 0.001), seconds=9
+    )
+
+
+def test_a_write_may_time_out_behind_others_in_a_narrow_pipeline() -> None:
+    run = run_serial_chain(CRAQReplica)
+    assert run.violations_ == ()
+    assert run.coverage_["timeouts behind a narrow pipeline"] > 0
+
+
+def test_a_narrow_pipeline_does_not_excuse_a_chain_that_stops() -> None:
+    class Stops(CRAQReplica):
+        def has_room(self) -> bool:
+            return self.committed < 13 and super().has_room()
+
+    run = run_serial_chain(Stops)
+    assert run.coverage_["timeouts behind a narrow pipeline"] > 0
+    assert [v.property for v in run.violations_] == [PROPERTY]
+
+
+def test_a_narrow_pipeline_with_time_to_spare_does_not_excuse_a_lost_write() -> None:
+    class LosesOne(CRAQReplica):
+        def admit(self, source: str, m: Request) -> None:
+            if (source, m.command.seq) != ("c3", 3):
+                super().admit(source, m)
+
+    run = run_serial_chain(LosesOne, "lan")
+    assert [(v.property, v.node) for v in run.violations_] == [(PROPERTY, "c3")]

@@ -1,24 +1,28 @@
 """Decide whether a slow or failed request shows that a protocol is stuck.
 
 The property is `every_command_completes_after_healing`: once all faults are over, a request is
-answered within the liveness bound. Three kinds of failure are not the protocol's fault.
+answered within the liveness bound. Four kinds of failure are not the protocol's fault.
 
 * **Overload.** A request that a full queue rejects is not a violation. Neither is one that times
   out while queues are full and other requests are answered.
+* **A narrow pipeline.** If `batch_max` times `pipeline_max` is below the number of clients, writes
+  take turns. One may time out while the others are answered slowly enough to explain its wait.
 * **Conflicts.** A transaction that aborted too often has its answer. A lock that is never released
-  looks the same, so the run ends with a lone request, which has neither excuse (`refusal`).
+  looks the same, so the run ends with a lone request, which has no such excuse (`refusal`).
 * **A short deadline.** With `deadline_s` below its default, single timeouts are expected. The run
   is then in violation only if no request at all is answered for the whole bound. Even that is not
   checked if the deadline leaves no time to retry at another replica.
 """
 
+from math import ceil
 from typing import Any
 
 from concur.effects import Definite, Ok, Outcome
 from concur.node import seconds
 from concur.parts.client import CONFLICT, DEADLINE_PASSED, OVERLOADED
-from concur.parts.parameters import LogProtocol
+from concur.parts.parameters import BatchedProtocol, LogProtocol
 from concur.sessions import SESSIONS_MAX
+from concur.simulate.metrics import Samples
 from concur.simulate.world import World
 
 PROPERTY = "every_command_completes_after_healing"
@@ -43,15 +47,17 @@ class Liveness:
     The load sets `answered_ns` at each answer.
     """
 
-    def __init__(self, world: World, healed_ns: int, bound_ns: int, round_trip_ns: int) -> None:
-        self.world = world
+    def __init__(
+        self, world: World, samples: Samples, healed_ns: int, bound_ns: int, round_trip_ns: int
+    ) -> None:
+        self.world, self.samples = world, samples
         self.healed_ns, self.bound_ns = healed_ns, bound_ns
         self.answered_ns = -1
         self.violation: tuple[str, str] | None = None
         """The reason and the client of the first violation."""
         self.refusal: tuple[str, str] | None = None
         """The same for the latest request that a full queue or a conflict has excused."""
-        self.had_conflicts = False
+        self.had_conflicts = self.had_backlog = False
         protocol = world.protocol
         deadline_ns = seconds(getattr(protocol, "deadline_s", LogProtocol.deadline_s))
         self.deadline_ns = min(deadline_ns, bound_ns or deadline_ns)
@@ -81,6 +87,9 @@ class Liveness:
             self.had_conflicts |= outcome.error.startswith(CONFLICT)
         elif is_timeout(outcome) and self._short_deadline:
             self._timed_out_early(client, sent_ns, time)
+        elif is_timeout(outcome) and self._waited_for_its_turn(sent_ns, time):
+            self.world.count["timeouts behind a narrow pipeline"] += 1
+            self.had_backlog = True
         elif isinstance(outcome, Ok):
             self._report(client, command, sent_ns, f"was answered after {_s(time - sent_ns)}")
         elif not isinstance(outcome, Definite) or self.world.protocol.tags.runs_machine:
@@ -105,6 +114,24 @@ class Liveness:
                 f"every request timed out from {_s(self._silent_from_ns)} to {_s(time)}",
                 client,
             )
+
+    def _waited_for_its_turn(self, sent_ns: int, time: int) -> bool:
+        """Return whether other clients' writes explain the wait of the request that just ended.
+
+        Each client may need two turns, to open its session and to write. No write is faster than a
+        turn, so one fast answer shows that the pipeline had time for all of them.
+        """
+        protocol, clients = self.world.protocol, len(self.world.config.role("client"))
+        if self.violation is not None or not isinstance(protocol, BatchedProtocol):
+            return False
+        turns = ceil(clients / (protocol.batch_max * protocol.pipeline_max))
+        if turns == 1:
+            return False
+        *earlier, this = self.samples.requests()
+        writes = [r for r in earlier if r.answered and not r.read and r.end_ns > sent_ns]
+        if this.read or not writes or writes[-1].end_ns < (sent_ns + time) // 2:
+            return False
+        return 2 * turns * min(r.end_ns - r.due_ns for r in writes) >= time - sent_ns
 
     def _report(self, client: str, command: Any, sent_ns: int, what: str) -> None:
         if self.violation is None and not (self.answered_ns > sent_ns and self._full(sent_ns)):

@@ -286,7 +286,7 @@ class Simulation:
             until_ns=end_ns,
             history=history,
             samples=self.samples_,
-            liveness=Liveness(world, healed_ns, bound_ns, round_trip_ns),
+            liveness=Liveness(world, self.samples_, healed_ns, bound_ns, round_trip_ns),
         )
         self._measure(world, load)
         load.finish()
@@ -364,7 +364,8 @@ class Simulation:
             return
         if self.schedule_.lasting:
             self._let_faults_settle(world, load)
-        if self.schedule_.lasting or (self.schedule_.faults and load.liveness.had_conflicts):
+        may_be_locked = self.schedule_.faults and load.liveness.had_conflicts
+        if self.schedule_.lasting or may_be_locked or load.liveness.had_backlog:
             for read in (False, True):
                 self._probe(world, load, read)
 
