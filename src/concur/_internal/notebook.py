@@ -1,7 +1,9 @@
 """Convert what notebooks pass, NumPy numbers and data frames, without importing their libraries."""
 
+import os
 from collections.abc import Callable
 from functools import wraps
+from pathlib import Path
 from typing import Any, ParamSpec, Protocol, TypeGuard, TypeVar
 
 import msgspec
@@ -50,7 +52,8 @@ def is_reordered(frame: Any) -> bool:
 def plain(value: Any) -> Any:
     """Return `value` with Python's numbers for NumPy's, and tuples for arrays and series.
 
-    Lists, tuples and dicts are converted item by item. Any other value is returned as it is.
+    Lists, tuples and dicts are converted item by item, and a path object becomes a `Path`. Any
+    other value is returned as it is.
     """
     kind = type(value)
     if kind is list or kind is tuple:
@@ -59,6 +62,8 @@ def plain(value: Any) -> Any:
     if kind is dict:
         converted = {key: plain(item) for key, item in value.items()}
         return value if all(converted[key] is item for key, item in value.items()) else converted
+    if isinstance(value, os.PathLike):
+        return value if isinstance(value, Path) else Path(os.fsdecode(value))
     if not kind.__module__.startswith(("numpy", "pandas", "polars")) or is_frame(value):
         return value
     if getattr(value, "ndim", None) != 0:

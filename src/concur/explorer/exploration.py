@@ -9,6 +9,7 @@ import msgspec
 
 from concur._internal.inputs import OUTPUT_BYTES_MAX, decode_text, read_bytes
 from concur._internal.output import write_whole
+from concur._internal.paths import FilePath, path_text
 from concur._internal.text import plain
 from concur.base import REPLICAS_MAX, Protocol, import_name
 from concur.errors import BadInput, between, whole
@@ -78,7 +79,7 @@ class Exploration:
         self,
         *protocols: Given,
         replicas: int = 5,
-        network: str | networks.Network = "lan",
+        network: FilePath | networks.Network = "lan",
         machine: str | None = None,
         seed: int = 0,
     ) -> None:
@@ -117,7 +118,7 @@ class Exploration:
     @classmethod
     def open(
         cls,
-        path: str | Path,
+        path: FilePath,
         *,
         protocols: Sequence[Given] = (),
         step: int | Literal["violation"] | None = None,
@@ -139,6 +140,7 @@ class Exploration:
         BadInput
             If the file is none of these, is damaged, or has no such step.
         """
+        path = path_text(path)
         given = [as_protocol(each) for each in protocols]
         if files.is_exploration(path):
             where = f"exploration {path}"
@@ -357,9 +359,11 @@ class Exploration:
 
     # --- output -----------------------------------------------------------------------------------
 
-    def save(self, path: str | Path) -> None:
+    def save(self, path: FilePath) -> None:
         """Write the run so far to `path`, for `open` and `concur replay`. Raises BadInput."""
-        write_whole("exploration", path, files.dumps(self._run, self._frame(self._last())))
+        write_whole(
+            "exploration", path_text(path), files.dumps(self._run, self._frame(self._last()))
+        )
 
     def html(self) -> str:
         """Return a self-contained page that plays the run, or 4,000 frames of a longer one."""

@@ -47,6 +47,7 @@ from typing import Any
 import msgspec
 
 from concur._internal.inputs import read_json
+from concur._internal.paths import FilePath, path_text
 from concur._internal.rng import Stream
 from concur.base import Protocol, Tags
 from concur.errors import BadInput
@@ -345,12 +346,16 @@ def obstacles(spec: "str | Schedule", topology: Topology) -> dict[str, str]:
     return {name: why for name, why in reasons.items() if why}
 
 
-def read_schedule(path: str | os.PathLike[str]) -> Schedule:
+def faults_spec(faults: FilePath | Schedule) -> str | Schedule:
+    """Return `faults`, with a path object written as the specification that names its file."""
+    return f"@{path_text(faults)}" if isinstance(faults, os.PathLike) else faults
+
+
+def read_schedule(path: FilePath) -> Schedule:
     """Read a schedule file, as `Schedule.to_json` writes it. Raises BadInput."""
+    path = path_text(path)
     where = f"faults file {path}"
-    found = read_json(
-        os.fspath(path), where, _File, bytes_max=FILE_BYTES_MAX, expected="a schedule"
-    )
+    found = read_json(path, where, _File, bytes_max=FILE_BYTES_MAX, expected="a schedule")
     return Schedule(found.faults, found.heal_at_s, found.core)
 
 

@@ -13,6 +13,7 @@ import sys
 import urllib.request
 from collections.abc import Iterable, Mapping
 from http.client import BadStatusLine, HTTPException
+from os import PathLike
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,7 @@ import msgspec
 from msgspec.structs import astuple
 
 from concur._internal.inputs import ANSWER_BYTES_MAX, parse_json
+from concur._internal.paths import FilePath, path_text
 from concur._internal.threads import in_thread
 from concur.base import Protocol
 from concur.errors import BadInput
@@ -34,8 +36,8 @@ from concur.serve.net.query import NoAnswer, query
 from concur.serve.net.tls import client_context, verifying_context
 from concur.serve.system.paths import expand
 
-TlsFiles = tuple[str | Path, str | Path, str | Path]
-Where = str | Path | Iterable[str]
+TlsFiles = tuple[FilePath, FilePath, FilePath]
+Where = FilePath | Iterable[str]
 
 STATUS_S_MAX = 10.0
 EXPECTED = (
@@ -171,7 +173,7 @@ async def discover(
 
     Raises BadInput, or its subclass `NoNodeAnswers`.
     """
-    if isinstance(where, str | Path | bytes) or not isinstance(where, Iterable):
+    if isinstance(where, str | PathLike | bytes) or not isinstance(where, Iterable):
         try:
             return await in_thread(describe, where, tls, token)
         except NoNodeAnswers as error:
@@ -229,19 +231,17 @@ def _check_credentials(tls: TlsFiles | None, token: str | None) -> None:
         raise BadInput(f"tls={tls!r}, expected the paths (certificate, key, authority)")
 
 
-def describe(
-    where: "str | Path", tls: TlsFiles | None = None, token: str | None = None
-) -> Description:
+def describe(where: FilePath, tls: TlsFiles | None = None, token: str | None = None) -> Description:
     """Return the description of the cluster at `where`. Raises BadInput.
 
     `where` is a node's admin address (http://host:port or https://...), its configuration file, or
     the directory of `concur up --dir`. For a protected address, `token` is the content of the
     node's `token_file`, and the last item of `tls` is the authority that signed its certificate.
     """
-    if not isinstance(where, str | Path):
+    if not isinstance(where, str | PathLike):
         raise BadInput(f"{where!r}: {EXPECTED}")
     _check_credentials(tls, token)
-    text = str(where)
+    text = path_text(where)
     if isinstance(where, str) and re.fullmatch(r"[^/]+:[0-9]+", where) and not Path(where).exists():
         return Received(*astuple(describe(f"http://{where}", tls, token)))
     if _is_url(text):
@@ -257,7 +257,7 @@ def describe(
         except (OSError, ValueError, HTTPException) as error:  # ValueError: an invalid token
             reason = "not HTTP" if type(error) is BadStatusLine else getattr(error, "reason", error)
             raise NoNodeAnswers(f"{text}: {reason}, expected the admin address of a node") from None
-    path = expand(where)
+    path = expand(text)
     files = (path, path / "node.toml", path / "r1" / "node.toml")
     found = next((file for file in files if text and file.is_file()), None)
     if found is None:

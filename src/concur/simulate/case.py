@@ -1,15 +1,17 @@
 """Describe a simulated run as one value, and give the shell command that reproduces it."""
 
 from collections.abc import Callable
+from os import PathLike
 from typing import Any
 
 import msgspec
 
 from concur._internal.notebook import is_frame, plain_fields
 from concur._internal.parameters import changed_parameters
+from concur._internal.paths import path_text
 from concur._internal.text import plain, shell_command
 from concur.base import Protocol, import_name
-from concur.faults.schedule import Schedule, read_schedule
+from concur.faults.schedule import Schedule, faults_spec, read_schedule
 from concur.machines import Machine, machine
 from concur.protocols import as_protocol
 from concur.simulate.cost_file import read_costs
@@ -50,6 +52,10 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         plain_fields(self)
+        msgspec.structs.force_setattr(self, "faults", faults_spec(self.faults))
+        for name in ("network", "workload", "costs"):
+            if isinstance(path := getattr(self, name), PathLike):
+                msgspec.structs.force_setattr(self, name, path_text(path))
         for name, read in (("network", network), ("workload", workload)):
             if is_frame(frame := getattr(self, name)):
                 msgspec.structs.force_setattr(self, name, read(frame))

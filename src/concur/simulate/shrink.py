@@ -13,6 +13,7 @@ from pathlib import Path
 
 import msgspec
 
+from concur._internal.paths import FilePath, path_text
 from concur.base import accepts_replicas
 from concur.errors import BadInput, ConcurError
 from concur.faults.base import Fault
@@ -67,16 +68,17 @@ class Shrunk(msgspec.Struct, frozen=True):
     def schedule(self) -> Schedule:
         return _schedule(self.case)
 
-    def write(self, path: str | Path) -> str:
+    def write(self, path: FilePath) -> str:
         """Write the schedule as JSON and return the shell command that replays the case.
 
         Raises BadInput if `path` is not writable.
         """
+        path = path_text(path)
         try:
             Path(path).write_text(self.schedule.to_json())
         except OSError as error:
             raise BadInput(f"schedule {path}: {error.strerror}, expected a writable file") from None
-        return self.case.replay(str(path) if str(path).endswith(".json") else f"@{path}")
+        return self.case.replay(path if path.endswith(".json") else f"@{path}")
 
     def __str__(self) -> str:
         case, before = self.case, self.original

@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING, Any, Self
 from msgspec import structs
 
 from concur._internal.notebook import Frame, plain_arguments
+from concur._internal.paths import FilePath
 from concur.base import REPLICAS_MAX, Protocol, checked_properties
 from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import BadInput, ConcurError, between, whole
 from concur.faults.episodes import failover_s
 from concur.faults.lasting import liveness_phase
-from concur.faults.schedule import RANDOM, Schedule, schedule, spares_for, topology_of
+from concur.faults.schedule import RANDOM, Schedule, faults_spec, schedule, spares_for, topology_of
 from concur.histories import History, Verdict
 from concur.histories.declared import check_declared, needs_registers
 from concur.histories.verdict import NOTHING_COMPLETED
@@ -147,7 +148,7 @@ class Simulation:
         replicas: int = REPLICAS,
         clients: int = CLIENTS,
         spares: int | None = None,
-        network: "str | Network | Frame" = "lan",
+        network: "FilePath | Network | Frame" = "lan",
         machine: "str | Machine[Any, Any] | None" = None,
         seed: int = 0,
         costs: Costs = Costs(),  # noqa: B008 - frozen
@@ -177,9 +178,9 @@ class Simulation:
     @plain_arguments
     def run(
         self,
-        workload: "str | Workload | Frame | Scenario | None" = None,
+        workload: "FilePath | Workload | Frame | Scenario | None" = None,
         *,
-        faults: "str | Schedule" = "none",
+        faults: "FilePath | Schedule" = "none",
         seconds: float = SECONDS,
         warmup_s: float = 0.0,
         recorder: "Recorder | None" = None,
@@ -218,6 +219,7 @@ class Simulation:
             If an argument, or a parameter of the simulation, is invalid, or if the protocol cannot
             serve the machine or the workload.
         """
+        faults = faults_spec(faults)
         if isinstance(workload, Scenario):
             if warmup_s or recorder is not None or not check:
                 raise BadInput("a program takes only the options `faults` and `seconds`")
@@ -541,7 +543,9 @@ class Simulation:
         )
 
 
-def _workload(chosen: "str | Workload | Frame", specification: "Machine[Any, Any]") -> Workload:
+def _workload(
+    chosen: "FilePath | Workload | Frame", specification: "Machine[Any, Any]"
+) -> Workload:
     if not isinstance(chosen, Workload):
         return workload(chosen, on=specification)
     return chosen.on(specification)

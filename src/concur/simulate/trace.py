@@ -18,6 +18,7 @@ import msgspec
 import concur
 from concur._internal.inputs import OUTPUT_BYTES_MAX, parse_json
 from concur._internal.output import AtomicFile
+from concur._internal.paths import FilePath, path_text
 from concur._internal.text import shell_command
 from concur.base import Protocol, import_name
 from concur.effects import (
@@ -406,7 +407,7 @@ class _Stop(Exception):
 
 
 def replay(
-    path: str | Path,
+    path: FilePath,
     *,
     stop_at: int | None = None,
     protocol: Protocol | str | None = None,
@@ -419,6 +420,7 @@ def replay(
     recorder, which may collect more than lines. The simulation's `world_` is left in its state
     after the last step, so any node can be inspected.
     """
+    path = path_text(path)
     found = read_header(path)
     simulation = simulation_of(found, protocol)
     for _ in lines(path):

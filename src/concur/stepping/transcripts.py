@@ -24,6 +24,7 @@ method of `Transcript`.
 """
 
 import difflib
+import os
 from collections.abc import Iterable
 from functools import lru_cache
 from itertools import pairwise
@@ -32,6 +33,7 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.paths import FilePath, path_text
 from concur.base import Protocol, parse_parameter, parse_value
 from concur.effects import Complete, Decide, Effect, Event, TurnEnd
 from concur.errors import BadInput
@@ -340,7 +342,7 @@ def replay(text: str, where: str = "transcript", session: Transcript | None = No
     return "\n".join([*parts, *rest]) + "\n"
 
 
-def run_transcript(path: str | Path, *, rewrite: bool = False) -> None:
+def run_transcript(path: FilePath, *, rewrite: bool = False) -> None:
     """Replay a transcript file and compare the output with the file.
 
     Parameters
@@ -357,9 +359,10 @@ def run_transcript(path: str | Path, *, rewrite: bool = False) -> None:
     BadInput
         If the file is malformed or has an invalid command.
     """
+    path = path_text(path)
     file = Path(path)
     text = file.read_text("utf-8")
-    now = replay(text, str(path))
+    now = replay(text, path)
     if now == text:
         return
     if rewrite:
@@ -373,12 +376,12 @@ def run_transcript(path: str | Path, *, rewrite: bool = False) -> None:
     )
 
 
-def transcripts_in(places: str | Path | Iterable[str | Path]) -> tuple[Path, ...]:
+def transcripts_in(places: FilePath | Iterable[FilePath]) -> tuple[Path, ...]:
     """Return the named files, and all `transcripts/*.txt` at or below the named folders.
 
     Raises BadInput for a path that does not exist or contains no transcript.
     """
-    named = [places] if isinstance(places, str | Path) else list(places)
+    named = [places] if isinstance(places, str | os.PathLike) else list(places)
     found: dict[Path, None] = {}
     for place in map(Path, named):
         here = [place] if place.is_file() else sorted(place.rglob("*.txt"))

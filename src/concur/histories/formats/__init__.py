@@ -11,6 +11,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from concur._internal.paths import FilePath, path_text
 from concur.errors import BadInput
 from concur.histories.formats.base import Format as Format
 from concur.histories.formats.base import Source as Source
@@ -68,7 +69,7 @@ WRITERS: dict[str, type[HistoryWriter]] = {".jsonl": JsonlWriter, ".edn": EdnWri
 
 
 def read_history(
-    path: str, format: str = "", model: str = "", *, keyed: bool | None = None
+    path: FilePath, format: str = "", model: str = "", *, keyed: bool | None = None
 ) -> History:
     """Read a history file into memory.
 
@@ -76,7 +77,7 @@ def read_history(
 
     Parameters
     ----------
-    path : str
+    path : str or path
         A plain or gzip file, a folder of Cobra's logs, or "-" for standard input.
     format : str, optional
         A name in `FORMATS`. Default: detected from the content.
@@ -102,13 +103,14 @@ def read_history(
 
 @contextmanager
 def open_history(
-    path: str, format: str = "", *, keyed: bool | None = None, model: str = ""
+    path: FilePath, format: str = "", *, keyed: bool | None = None, model: str = ""
 ) -> Iterator[tuple[Source, Iterator[Event]]]:
     """Open a history file for streaming, as a context manager that gives `(source, events)`.
 
     The arguments are as in `read_history`. `source.report()` lists what was ignored or
     guessed. Raises BadInput if the file is unreadable or malformed.
     """
+    path = path_text(path)
     if path != "-" and os.path.isdir(path):
         if format not in ("", "cobra") or not has_cobra_log(path):
             found = [name for name in names_in(path) if name.startswith("history.")]
@@ -156,7 +158,7 @@ def format_of(source: Source, name: str = "") -> Format:
     )
 
 
-def write_history(history: History, path: str) -> None:
+def write_history(history: History, path: FilePath) -> None:
     """Write `history` to `path` atomically, in the format of its suffix: .jsonl or .edn.
 
     Raises BadInput for another suffix, or if the file cannot be written.
@@ -165,8 +167,9 @@ def write_history(history: History, path: str) -> None:
         out.write(history.events())
 
 
-def writer(path: str) -> HistoryWriter:
+def writer(path: FilePath) -> HistoryWriter:
     """Return a writer for `path` by its suffix, .jsonl or .edn. Raises as `write_history` does."""
+    path = path_text(path)
     for ending, kind in WRITERS.items():
         if path.endswith(ending):
             return kind(path)

@@ -21,6 +21,7 @@ from typing import Any, BinaryIO
 import msgspec
 
 from concur._internal.inputs import encoding_of
+from concur._internal.paths import FilePath, path_text
 from concur._internal.text import plain as plain
 from concur.errors import BadInput
 from concur.histories.history import Event
@@ -195,8 +196,9 @@ def _size(file: BinaryIO) -> int:
 
 
 @contextmanager
-def opened(path: str, keyed: bool | None = None) -> Iterator[Source]:
+def opened(path: FilePath, keyed: bool | None = None) -> Iterator[Source]:
     """Open `path` as a `Source`; "-" is standard input. Raises BadInput if it cannot be read."""
+    path = path_text(path)
     try:
         if path == "-":
             yield Source("standard input", sys.stdin.buffer, keyed)

@@ -30,6 +30,7 @@ from itertools import islice
 from typing import Any
 
 from concur._internal.inputs import parse_json
+from concur._internal.paths import FilePath
 from concur.errors import BadInput
 from concur.histories.formats.base import (
     INTEGER_DIGITS_MAX,
@@ -86,7 +87,7 @@ def looks_like_edn(head: bytes) -> bool:
     return HEAD.match(head) is not None or (bool(head) and EMPTY.match(head) is not None)
 
 
-def read_edn(path: str, model: str = "") -> History:
+def read_edn(path: FilePath, model: str = "") -> History:
     """Read the EDN file at `path` into a history whose model is named `model`.
 
     Raises BadInput, with the file and the line number, if it is unreadable or malformed.
@@ -350,7 +351,7 @@ class EdnWriter(HistoryWriter):
             yield "".join(chunk).encode()
 
 
-def write_edn(history: History, path: str) -> None:
+def write_edn(history: History, path: FilePath) -> None:
     """Write `history` to `path`, atomically. Raises BadInput if the file cannot be written."""
     with EdnWriter(path) as out:
         out.write(history.events())

@@ -25,6 +25,7 @@ from typing import Annotated, Any
 import msgspec
 
 from concur._internal.inputs import DEPTH_MAX, check_json_depth
+from concur._internal.paths import FilePath
 from concur.errors import BadInput
 from concur.histories.formats.base import TIME_MAX, TIME_MIN, Source, opened
 from concur.histories.formats.keys import split_keys
@@ -85,7 +86,7 @@ class JsonlWriter(HistoryWriter):
 
     Parameters
     ----------
-    path : str
+    path : str or path
         The file to create or replace.
 
     Raises
@@ -103,7 +104,7 @@ class JsonlWriter(HistoryWriter):
         return encode_events(events)
 
 
-def write_jsonl(history: History, path: str) -> None:
+def write_jsonl(history: History, path: FilePath) -> None:
     """Write `history` to `path`, atomically. Raises BadInput if the file cannot be written."""
     with JsonlWriter(path) as out:
         out.write(history.events())
@@ -131,7 +132,7 @@ def encode_events(events: Iterable[Event]) -> Iterator[bytes]:
             raise BadInput(f"a string of the history is no Unicode text: {error}") from None
 
 
-def read_jsonl(path: str, model: str = "") -> History:
+def read_jsonl(path: FilePath, model: str = "") -> History:
     """Read the JSON lines file at `path` into a history whose model is named `model`.
 
     Raises BadInput, with the file and the line number, if it is unreadable or malformed.

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 from typing import Self
 
 from concur._internal.output import AtomicFile
+from concur._internal.paths import FilePath, path_text
 from concur.errors import BadInput
 from concur.histories.formats.base import LINE_BYTES_MAX, plain
 from concur.histories.history import Event
@@ -15,8 +16,8 @@ class HistoryWriter:
     A subclass implements `encode`.
     """
 
-    def __init__(self, path: str) -> None:
-        self.path = path
+    def __init__(self, path: FilePath) -> None:
+        self.path = path = path_text(path)
         try:
             self._out = AtomicFile(path, sync=True)
         except OSError as error:

@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, ClassVar, Protocol, TypeVar, cast
 
+from concur._internal.paths import FilePath
 from concur.errors import ConcurError
 from concur.honu.errors import StorageError
 from concur.parts.engine import Table
@@ -61,8 +62,8 @@ class Engine(ABC):
     name: ClassVar[str]
     """Recorded in the database's directory, so that no other engine opens it."""
 
-    def __init__(self, directory: Path, durable: bool) -> None:
-        self.directory = directory
+    def __init__(self, directory: FilePath, durable: bool) -> None:
+        self.directory = Path(directory)
         self.durable = durable
 
     @abstractmethod

@@ -16,6 +16,7 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
 
+from concur._internal.paths import FilePath, path_text
 from concur.errors import BadInput
 from concur.serve.net.addresses import is_loopback, split_address
 from concur.serve.system.paths import expand
@@ -99,9 +100,9 @@ def verifying_context(
     return context
 
 
-def client_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
+def client_context(certificate: FilePath, key: FilePath, authority: FilePath) -> Any:
     """Return a mutual-TLS context for dialling peers. Raises BadInput, naming the bad file."""
-    return _context(ssl.PROTOCOL_TLS_CLIENT, certificate, key, authority)
+    return _context(ssl.PROTOCOL_TLS_CLIENT, *map(path_text, (certificate, key, authority)))
 
 
 def certificate_names(certificate: "dict[str, Any] | None") -> frozenset[str]:
