@@ -41,7 +41,7 @@ class RunStore:
     """The runs in the file `path`, or in memory if it is None. All methods raise BadInput."""
 
     def __init__(self, path: "str | os.PathLike[str] | None") -> None:
-        self.path = path
+        self.path = path = None if path is None else os.fsdecode(path)
         with self._errors():
             if path is not None:
                 Path(path).parent.mkdir(parents=True, exist_ok=True)

@@ -8,11 +8,12 @@ according to the protocol's tags, skips itself.
 import warnings
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
-from pathlib import Path
+from os import PathLike
 from typing import Any
 
 import msgspec
 
+from concur._internal.paths import path_text
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.protocols import as_protocol
@@ -296,7 +297,8 @@ def parametrize_with_checks(
 def _places(transcripts: Places | None) -> tuple[str, ...] | None:
     if transcripts is None:
         return None
-    return tuple(map(str, [transcripts] if isinstance(transcripts, str | Path) else transcripts))
+    named = [transcripts] if isinstance(transcripts, str | PathLike) else transcripts
+    return tuple(map(path_text, named))
 
 
 def _applied(

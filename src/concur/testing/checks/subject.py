@@ -2,9 +2,9 @@
 
 import unittest
 from collections.abc import Callable, Iterable, Mapping
-from pathlib import Path
 from typing import Any, NoReturn
 
+from concur._internal.paths import FilePath
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.histories import Verdict
@@ -47,7 +47,7 @@ class Inapplicable(unittest.SkipTest):
     """A check does not apply to a protocol, for the reason given. Test runners skip it."""
 
 
-Places = str | Path | Iterable[str | Path]
+Places = FilePath | Iterable[FilePath]
 
 
 class Subject:

@@ -4,11 +4,11 @@ A counterexample consists of a scenario and event labels. It is independent of t
 it, because a replay runs the protocol's code again for each event.
 """
 
-from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 import msgspec
 
+from concur._internal.paths import FilePath, path_text
 from concur.errors import BadInput
 from concur.verify.counterexamples.minimise import from_the_beginning, minimised
 from concur.verify.counterexamples.replay import Replayer, ReplayMismatch, TraceState
@@ -139,14 +139,14 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
 
         return transcript(self)
 
-    def diagram(self, path: str | Path) -> None:
+    def diagram(self, path: FilePath) -> None:
         """Write a space-time diagram to `path`: .svg, or .html with the transcript.
 
         Raises BadInput for another suffix, or if there are too many events to draw.
         """
         from concur.verify.counterexamples.picture import write_picture
 
-        write_picture(self, path)
+        write_picture(self, path_text(path))
 
     def regression_test(self) -> str:
         """Return the source of a pytest file that fails as long as the bug can be reproduced.
@@ -157,18 +157,18 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
 
         return regression_test(self)
 
-    def save(self, path: str | Path) -> None:
+    def save(self, path: FilePath) -> None:
         """Write it to `path` as JSON.
 
         Raises BadInput if the format cannot represent its machine, commands or properties.
         """
         from concur.verify.counterexamples.files import save
 
-        save(self, path)
+        save(self, path_text(path))
 
     @classmethod
     def load(
-        cls, path: str | Path, protocol: "Protocol | type[Protocol] | str | None" = None
+        cls, path: FilePath, protocol: "Protocol | type[Protocol] | str | None" = None
     ) -> Self:
         """Read a file that `save` wrote. Raises BadInput if `path` is not such a file.
 
@@ -177,4 +177,4 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
         """
         from concur.verify.counterexamples.files import load
 
-        return cls(**load(path, protocol))
+        return cls(**load(path_text(path), protocol))
