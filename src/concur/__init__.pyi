@@ -49,7 +49,7 @@ from concur.protocols.fast_paxos import FastPaxos as FastPaxos
 from concur.protocols.honu import Honu as Honu
 from concur.protocols.hydra import Hydra as Hydra
 from concur.protocols.jit_paxos import JITPaxos as JITPaxos
-from concur.protocols.jit_paxos_2020 import JITPaxos2020  # noqa: F401
+from concur.protocols.jit_paxos_2020 import JITPaxos2020 as JITPaxos2020
 from concur.protocols.mrtom import MRTOM as MRTOM
 from concur.protocols.mu import Mu as Mu
 from concur.protocols.multi_paxos import MultiPaxos as MultiPaxos

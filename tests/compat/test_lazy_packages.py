@@ -68,9 +68,9 @@ def test_a_package_can_be_shipped_with_a_function_that_uses_it():
     assert cloudpickle.loads(cloudpickle.dumps(concur)) is concur
 
 
-def test_the_incorrect_protocol_imports_but_is_not_listed():
+def test_the_incorrect_protocol_is_exported_as_it_was_released():
     assert concur.JITPaxos2020.tags.exhibit
-    assert "JITPaxos2020" not in concur.__all__
+    assert "JITPaxos2020" in concur.__all__
 
 
 def test_an_unknown_name_is_an_attribute_error():

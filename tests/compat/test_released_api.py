@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from concur import Paxos, Raft, Simulation
-from concur._internal.moved import MOVED, RENAMED
+from concur._internal.moved import CLASSES, MOVED, RENAMED
 from concur.machines.kv import Put
 from concur.node import Config
 from concur.protocols.raft import RaftClient
@@ -85,6 +85,18 @@ def test_released_options_are_accepted(command):
     for options in API["commands"][command]:
         done = concur(*command.split(), *options.split(), "--help")
         assert done.exit_code == 0, done.output
+
+
+def test_a_class_imports_from_the_module_that_it_has_left():
+    from concur.protocols.raft.election import Elector
+
+    from concur.protocols.two_phase_commit import client, nodes
+
+    assert (Elector, nodes.Client) == (Replica, client.Client)
+    assert not hasattr(nodes, "Nothing")
+    for module, pairs in CLASSES.items():
+        for name in ",".join(pair.partition("=")[0] for pair in pairs.split()).split(","):
+            assert inspect.isclass(pkgutil.resolve_name(f"concur.{module}:{name}"))
 
 
 def test_every_renamed_member_has_both_names():

@@ -1,4 +1,4 @@
-"""Keep the released paths of moved modules, and the released names of nodes' members, working.
+"""Keep the released paths of modules, and the released names of classes and members, working.
 
 Importing an old path warns, and yields the module at the new path, not a copy of it.
 """
@@ -6,11 +6,12 @@ Importing an old path warns, and yields the module at the new path, not a copy o
 import importlib
 import sys
 import warnings
-from importlib.machinery import ModuleSpec
+from functools import partial
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import find_spec
 from operator import attrgetter
 from types import FunctionType, ModuleType
-from typing import Any
+from typing import Any, NamedTuple
 
 MOVED = {
     "card": "_internal.card",
@@ -82,6 +83,7 @@ MOVED = {
     "protocols.raft.reads": "protocols.raft.replica",
     "protocols.raft.recovery": "protocols.raft.replica",
     "protocols.raft.replication": "protocols.raft.replica",
+    "protocols.two_phase_commit.nodes": "protocols.two_phase_commit.server",
     "protocols.viewstamped_replication.normal": "protocols.viewstamped_replication.replica",
     "protocols.viewstamped_replication.reconfiguration": (
         "protocols.viewstamped_replication.replica"
@@ -161,6 +163,42 @@ MOVED = {
 }
 """The new path for each old path, both relative to `concur`. A package takes its modules along."""
 
+CLASSES = {
+    "parts.execution": "Slices=SlicedExecution",
+    "parts.incarnations": "Memories=Incarnations",
+    "protocols.honu.anti_entropy": "Transfer=.pulls:",
+    "protocols.honu.messages": "Probe,Pull,PullReply=.pull_messages:",
+    "protocols.honu.records": "Cursors=.feed:",
+    "protocols.hydra": "Quiet=Watermark",
+    "protocols.jit_paxos.client": "Statement=Ack Try=FastAttempt",
+    "protocols.jit_paxos.replica": "Backup,Primary=Replica",
+    "protocols.jit_paxos_2020": "Asked=Pending",
+    "protocols.mu.replica": "Candidate,Elector,Granter,Leader,Replayer=Replica",
+    "protocols.multi_paxos.replica": "Acceptor,Learner,Proposer=Replica",
+    "protocols.nopaxos.replica": "Normal,State,ViewChanges=Replica",
+    "protocols.raft.log": "Logged=.replica:Replica",
+    "protocols.raft.replica": (
+        "Changer,Elector,Follower,Reader,Replicator=Replica Sent=SentRound "
+        "Early=..._internal.moved:"
+    ),
+    "protocols.two_phase_commit.server": "Client=.client:",
+    "protocols.viewstamped_replication.replica": (
+        "Normal,Recoverer,StateTransfer,ViewChange=Replica"
+    ),
+    "protocols.viewstamped_replication.state": "State=.replica:Replica",
+}
+"""The classes that a module, or one that moved there, no longer defines, as `Old=module:New`.
+
+The module is relative. It and the new name are left out if they are unchanged.
+"""
+
+
+class Early(NamedTuple):
+    """A buffered message of Raft in release 0.1. `ReorderBuffer` now holds such pairs."""
+
+    message: Any
+    size: int
+
 
 RENAMED = {
     "parts.batching.Batching": (
@@ -180,6 +218,7 @@ RENAMED = {
         "turn=distance misses=has_gap following=next_buffered lacking=no_ops_for_gap "
         "hear=note_sessions"
     ),
+    "parts.reads.QuorumReads": "hear_round=record_round_ack refuse_reads=reject_reads",
     "parts.transfer.Snapshots": (
         "is_time=snapshot_due kept=entries_to_keep take_snapshot_now=handle_take_snapshot "
         "transfer_stalled=on_transfer_timeout take_chunk=handle_snapshot_chunk"
@@ -221,10 +260,30 @@ def new_path(name: str) -> str | None:
     return f"{new}.{child}" if (new := new_path(parent)) else None
 
 
-class Importer:
-    """An import hook that resolves the old paths in `MOVED`."""
+def _former_class(module: str, name: str) -> Any:
+    for old, new in (pair.split("=") for pair in CLASSES[module.removeprefix("concur.")].split()):
+        if name in old.split(","):
+            home, _, new = new.rpartition(":")
+            found = importlib.import_module(home or module, module.rpartition(".")[0])
+            return getattr(found, new or name)
+    raise AttributeError(f"module {module!r} has no attribute {name!r}")
 
-    def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
+
+class _WithFormerClasses(SourceFileLoader):
+    def exec_module(self, module: ModuleType) -> None:
+        vars(module)["__getattr__"] = partial(_former_class, module.__name__)
+        super().exec_module(module)
+
+
+class Importer:
+    """An import hook that resolves the old paths in `MOVED` and the old names in `CLASSES`."""
+
+    def find_spec(self, name: str, path: Any, target: object = None) -> ModuleSpec | None:
+        if name.startswith("concur.") and name.removeprefix("concur.") in CLASSES:
+            spec = PathFinder.find_spec(name, path)
+            if spec and isinstance(spec.loader, SourceFileLoader):
+                spec.loader = _WithFormerClasses(name, spec.loader.path)
+                return spec
         new = new_path(name)
         return ModuleSpec(name, self) if new and find_spec(new) else None  # type: ignore[arg-type]
 
