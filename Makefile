@@ -13,12 +13,13 @@ pins = $$("$(1)" -c 'import sys; print("-c constraints.txt" if sys.version_info 
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test test-long test-lowest test-python dist docs verify lint fix stubs bench campaign campaign-lifecycle campaign-honu clean env-plots env-dev
+.PHONY: help demo test test-long test-released test-lowest test-python dist docs verify lint fix stubs bench campaign campaign-lifecycle campaign-honu clean env-plots env-dev
 
 help:
 	@echo "make demo         compare six protocols under faults, write concur-report.html"
 	@echo "make test         run the tests"
 	@echo "make test-long    run the tests with more seeds and larger bounds"
+	@echo "make test-released  run the examples and public tests of earlier releases on this code"
 	@echo "make test-lowest  run the main commands with the lowest versions of the dependencies"
 	@echo "make test-python  run the main commands and the gallery on another Python: PYTHON=/path/to/python3"
 	@echo "make dist         build an sdist and a wheel in dist/, and run the main commands from each"
@@ -45,6 +46,10 @@ test: env-dev
 
 test-long: env-dev
 	CONCUR_TEST_LONG=1 $(BIN)/python -m pytest -n auto --dist loadgroup -m 'not campaign' $(PYTEST_ARGS)
+
+# Some of them: make test-released PYTEST_ARGS="--release 75eacb2 -k verify"
+test-released: env-dev
+	$(BIN)/python -m tests.compat.released -n auto $(PYTEST_ARGS)
 
 # $(call smoke,python,arguments of pip install,options of tests/smoke.py) installs Concur into a new
 # virtualenv, and runs the main commands in a temporary directory.

@@ -15,6 +15,8 @@ jobs:
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # for make test-released
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -1,0 +1,82 @@
+"""The tests of what `examples.py` has collected. They run in the release's tree."""
+
+import doctest
+import importlib
+import inspect
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parent
+FOUND = json.loads((ROOT / "released.json").read_text())
+
+RUN_BLOCKS = r"""
+def run_blocks(blocks):
+    import ast, linecache, pathlib, re
+    for module in re.findall(r"from (my_\w+) import", "".join(blocks)):
+        pathlib.Path(f"{module}.py").write_text(blocks[0], "utf-8")  # as the page tells its reader
+    for number, block in enumerate(blocks, 1):
+        name = f"block {number}"
+        linecache.cache[name] = len(block), None, block.splitlines(True), name
+        try:
+            eval(compile(block, name, "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), globals())
+        except NameError as error:  # a fragment, unless the error is in the library
+            if error.__traceback__.tb_next.tb_next:
+                raise
+        for closed in re.findall(r"^with .* as (\w+):", block, re.M):
+            globals().pop(closed, None)
+"""
+
+
+@pytest.fixture
+def python(tmp_path):
+    """Return what runs Python in a folder that has the release's examples and tests."""
+    for name in ("examples", "tests"):
+        (tmp_path / name).symlink_to(ROOT / name)
+    path = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(ROOT / "examples")]))
+
+    def run(*arguments):
+        done = subprocess.run(
+            [sys.executable, *arguments], cwd=tmp_path, env=os.environ | {"PYTHONPATH": path},
+            capture_output=True, text=True, timeout=600,
+        )  # fmt: skip
+        assert done.returncode == 0, done.stderr[-3000:]
+
+    return run
+
+
+@pytest.mark.parametrize("name", FOUND["pages"])
+def test_page(name, python):
+    python("-c", f"{RUN_BLOCKS}\nrun_blocks({FOUND['pages'][name]!r})")
+
+
+@pytest.mark.parametrize("name", FOUND["scripts"])
+def test_script(name, python):
+    """The gallery runs in the simulator. Other examples may need servers, and are only imported."""
+    python(*([name] if "gallery" in name else ["-c", f"import {Path(name).stem}"]))
+
+
+@pytest.mark.parametrize("name", FOUND["docstrings"])
+def test_docstring(name, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    module = importlib.import_module(name.partition(":")[0])
+    names = {"concur": sys.modules["concur"]} | dict(inspect.getmembers(module))
+    test = doctest.DocTestParser().get_doctest(FOUND["docstrings"][name], names, name, name, 0)
+    runner = doctest.DocTestRunner(
+        verbose=False, optionflags=doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
+    )
+    assert runner.run(test).failed == 0
+
+
+def test_classes():
+    gone = []
+    for module, classes in FOUND["classes"].items():
+        found = importlib.import_module(module)
+        for name, members in classes.items():
+            cls = getattr(found, name)
+            gone += [f"{module}:{name}.{each}" for each in members if not hasattr(cls, each)]
+    assert gone == [], "add them to RENAMED in concur._internal.moved"

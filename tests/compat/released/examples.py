@@ -1,0 +1,69 @@
+"""Collect a release's documented examples, and the classes of its protocols and parts."""
+
+import ast
+import doctest
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from textwrap import dedent
+
+from tests.compat.released.selection import PUBLIC
+
+BLOCK = re.compile(r"^( *)```python\n(.*?)^\1```", re.M | re.S)
+NEEDS_MORE = re.compile(
+    r"""[\w\]]:\d{4}\b|\bClient[(.]|concur\.connect\(|_history\("|backups/|psycopg|redis\.Redis"""
+)
+"""An example that names an address, a running cluster or the reader's files is not run."""
+IMPORT = re.compile(r"^(?:from concur\S* import (?:\([^)]*\)|.*)|import concur.*)", re.M)
+
+
+def pages(root: Path) -> Iterator[tuple[str, list[str]]]:
+    """Yield each page's blocks of Python. Of one that cannot run, only the imports are left."""
+    for path in (root / "README.md", *sorted(root.glob("docs/**/*.md"))):
+        blocks = [dedent(text) for _, text in BLOCK.findall(path.read_text("utf-8"))]
+        blocks = ["\n".join(IMPORT.findall(b)) if NEEDS_MORE.search(b) else b for b in blocks]
+        if any(blocks):
+            yield str(path.relative_to(root)), blocks
+
+
+def scripts(root: Path) -> Iterator[tuple[str, str]]:
+    for path in sorted(root.glob("examples/**/*.py")):
+        yield str(path.relative_to(root)), path.read_text("utf-8")
+
+
+def modules(root: Path, pattern: str, containing: str = "") -> Iterator[tuple[str, ast.Module]]:
+    for path in sorted((root / "src").glob(f"concur/{pattern}")):
+        if containing in (source := path.read_text("utf-8")):
+            name = ".".join(path.relative_to(root / "src").with_suffix("").parts)
+            yield name.removesuffix(".__init__"), ast.parse(source)
+
+
+def docstrings(root: Path) -> Iterator[tuple[str, str]]:
+    """Yield the examples in the docstrings of each public function or class, with its methods."""
+    for module, tree in modules(root, "**/*.py", ">>> "):
+        for top in (node for node in tree.body if getattr(node, "name", "") in PUBLIC):
+            for node in (top, *(each for each in top.body if hasattr(each, "name"))):
+                found = doctest.DocTestParser().get_examples(ast.get_docstring(node) or "")
+                text = "".join(
+                    ">>> " + each.source.rstrip().replace("\n", "\n... ") + f"\n{each.want}"
+                    for each in found
+                    if not each.options.get(doctest.SKIP)
+                )
+                if text and not NEEDS_MORE.search(text):
+                    yield f"{module}:{top.name}" + ("" if node is top else f".{node.name}"), text
+
+
+def classes(root: Path) -> Iterator[tuple[str, dict[str, list[str]]]]:
+    """Yield each module of protocols and parts, with the methods and fields of its classes."""
+    for package in ("protocols", "parts"):
+        for module, tree in modules(root, f"{package}/**/*.py"):
+            found = [n for n in tree.body if isinstance(n, ast.ClassDef) and n.name[0] != "_"]
+            yield module, {node.name: list(members(node)) for node in found}
+
+
+def members(node: ast.ClassDef) -> Iterator[str]:
+    for each in node.body:
+        has_value = isinstance(each, ast.AnnAssign) and each.value
+        name = each.target.id if has_value else getattr(each, "name", "_")
+        if name[0] != "_":
+            yield name

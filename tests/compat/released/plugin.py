@@ -1,0 +1,14 @@
+"""Mark the tests that `expected.txt` lists. It is a pytest plugin in the release's tree."""
+
+import json
+import re
+
+import pytest
+
+
+def pytest_collection_modifyitems(config, items):
+    expected = json.loads((config.rootpath / "released.json").read_text())["expected"]
+    for item in items:
+        for pattern, reason in expected.items():
+            if re.fullmatch(re.escape(pattern).replace(r"\*", ".*"), item.name):
+                item.add_marker(pytest.mark.xfail(reason=reason, strict=False))

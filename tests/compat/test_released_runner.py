@@ -1,0 +1,48 @@
+"""`make test-released` chooses the right tests, and says when it cannot run."""
+
+import gc
+
+import pytest
+
+from tests.compat.released import __main__ as runner
+from tests.compat.released.selection import write_tests
+
+TESTS = """
+from concur import Raft
+from concur.simulate.world import no_public_name
+from tests.helper import SIZE
+
+def test_same(): Raft()
+def test_helper(): Raft(batch_max=SIZE)
+def test_private_name(): no_public_name()
+def test_private_attribute(): Raft()._hidden
+"""
+
+
+def test_a_public_test_runs_unless_a_later_tree_has_it_with_the_same_helpers(tmp_path):
+    known, counts = set(), []
+    for size in "12":
+        (folder := tmp_path / size / "tests").mkdir(parents=True)
+        (folder / "test_a.py").write_text(TESTS)
+        (folder / "helper.py").write_text(f"SIZE = {size}")
+        counts.append(write_tests(folder.parent, known))
+    assert counts == [(2, 2), (1, 2)]
+    assert (folder / "released_a.py").read_text().splitlines() == [
+        "from concur import Raft",
+        "from tests.helper import SIZE",
+        "def test_helper(): Raft(batch_max=SIZE)",
+    ]
+
+
+def test_an_expected_difference_needs_a_reason():
+    assert runner.read_expected("seed: why\n  test_a[b c]") == {"test_a[b c]": "seed: why"}
+    with pytest.raises(SystemExit, match="line 1: expected KIND: REASON"):
+        runner.read_expected("  test_a")
+
+
+def test_without_history_each_release_is_skipped_with_a_reason(monkeypatch, tmp_path, capsys):
+    monkeypatch.setenv("GIT_DIR", str(tmp_path))
+    monkeypatch.setattr("sys.argv", ["released"])
+    monkeypatch.setattr(gc, "disable", lambda: None)
+    assert runner.main() == 0
+    assert capsys.readouterr().out.count("skipped: git does not have") == len(runner.RELEASES)
