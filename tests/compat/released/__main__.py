@@ -47,6 +47,7 @@ def extract(release: str, tree: Path) -> None:
     subprocess.run(["tar", "-xf", "-", "-C", tree], input=archive.stdout, check=True)
     shutil.copy(HERE / "checks.py", tree / "released_examples.py")
     shutil.copy(HERE / "plugin.py", tree / "expected_differences.py")
+    shutil.copy(HERE / "page_runner.py", tree)
     for name in ("conftest.py", "tests/scale.py"):  # the fixtures patch private names
         shutil.copy(ROOT / name, tree / name)
 

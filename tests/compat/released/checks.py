@@ -14,28 +14,18 @@ import pytest
 ROOT = Path(__file__).parent
 FOUND = json.loads((ROOT / "released.json").read_text())
 
-RUN_BLOCKS = r"""
-def run_blocks(blocks):
-    import ast, linecache, pathlib, re
-    for module in re.findall(r"from (my_\w+) import", "".join(blocks)):
-        pathlib.Path(f"{module}.py").write_text(blocks[0], "utf-8")  # as the page tells its reader
-    for number, block in enumerate(blocks, 1):
-        name = f"block {number}"
-        linecache.cache[name] = len(block), None, block.splitlines(True), name
-        try:
-            eval(compile(block, name, "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), globals())
-        except NameError as error:  # a fragment, unless the error is in the library
-            if error.__traceback__.tb_next.tb_next:
-                raise
-        for closed in re.findall(r"^with .* as (\w+):", block, re.M):
-            globals().pop(closed, None)
+PAGE = """
+from page_runner import run_blocks
+blocks = {!a}
+if __name__ == "__main__":
+    run_blocks(blocks)
 """
 
 
 @pytest.fixture
 def python(tmp_path):
     """Return what runs Python in a folder that has the release's examples and tests."""
-    for name in ("examples", "tests"):
+    for name in ("examples", "tests", "page_runner.py"):
         (tmp_path / name).symlink_to(ROOT / name)
     path = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(ROOT / "examples")]))
 
@@ -50,8 +40,9 @@ def python(tmp_path):
 
 
 @pytest.mark.parametrize("name", FOUND["pages"])
-def test_page(name, python):
-    python("-c", f"{RUN_BLOCKS}\nrun_blocks({FOUND['pages'][name]!r})")
+def test_page(name, python, tmp_path):
+    (tmp_path / "page.py").write_text(PAGE.format(FOUND["pages"][name]))
+    python("page.py")
 
 
 @pytest.mark.parametrize("name", FOUND["scripts"])
