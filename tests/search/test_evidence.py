@@ -66,7 +66,7 @@ def test_losses_beyond_the_budget_confirm_nothing(monkeypatch):
     )  # fmt: skip
     text = " ".join(done.stdout.split())
     assert (done.exit_code, text.partition(":")[0]) == (3, "Not confirmed")
-    assert "not at 200; allow more with --budget-s" in text
+    assert "not at 200; offer a lower load, or allow more with --budget-s" in text
     assert "Met" not in text
 
 
@@ -99,3 +99,28 @@ def test_the_estimate_skips_candidates_and_keeps_the_best_two_of_the_grid():
         [t.loss for t in grid.trials[:2]], rel=0.03
     )
     assert {trial.row.protocol for trial in found.trials} == {"raft", "multi-paxos"}
+
+
+def test_a_lull_in_a_trace_hides_no_outage(tmp_path):
+    times = [0, *(4 + i / 20 for i in range(160))]
+    (tmp_path / "t.csv").write_text(
+        "time_s,f,key,value_bytes\n" + "".join(f"{t},put,k,8\n" for t in times)
+    )
+    conditions = NEAR | {"workload": tmp_path / "t.csv", "seconds": None}
+    search = one(f"{RAFT},election_timeout_s=[1,1.2]", conditions, require="unavailable_s<0.9")
+    assert search.best_ is None
+    assert search.result_.trials[0].unavailable_s > 1
+
+
+@pytest.mark.parametrize(
+    ("faults", "bound", "why"),
+    [
+        ("none", "unavailable_s<0.05", "no failure was simulated"),
+        ("leader-crash", "unavailable_s<0.05", "too short to count as downtime"),
+        ("leader-crash", "latency_ms_p999<5000", "raise --seconds"),
+    ],
+)
+def test_a_bound_that_the_runs_could_not_have_failed_is_not_confirmed(faults, bound, why):
+    quick = f"{RAFT},heartbeat_s=0.02,retry_s=0.05,election_timeout_s=[0.1,0.15]"
+    search = one(quick, LIGHT | {"network": "lan", "faults": faults}, survive=0, require=bound)
+    assert why in search.result_.verdicts[bound]

@@ -164,7 +164,7 @@ def test_a_recommendation_says_what_it_did_not_check(regional):
     found = replace(found, objective=goal, survive=1, command="concur compare raft")
     text = "\n".join(recommendation(found))
     assert "Judged only without the losses: throughput>1." in text
-    assert "could break unavailable_s<0.01 unnoticed" in text
+    assert "Downtime leaves out gaps shorter than" in text
     assert "The loss of a region was not simulated" in text
     assert "To reproduce its figures without the losses" in text
 

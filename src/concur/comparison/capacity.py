@@ -1,15 +1,21 @@
 """Find the busiest CPU, disk or link of a run, and the headroom that it leaves."""
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from statistics import median
 
 import msgspec
 
+from concur.base import Protocol
+from concur.parts.parameters import BatchedProtocol
+from concur.simulate.request import Request
 from concur.simulate.world import World
 
 FULL = 0.85
 """From this utilization on, queues are long and take long to settle."""
-SYNCS = "syncs"
+HEADROOM_MAX = 100
+"""Beyond this multiple of the load, an extrapolation says only that there is plenty."""
+SYNCS, PIPELINE = "syncs", "pipeline"
 
 Usage = Counter[tuple[str, str]]
 """Nanoseconds of use, by resource and by the node or link that has it."""
@@ -20,8 +26,8 @@ class Bottleneck(msgspec.Struct, frozen=True):
 
     Attributes
     ----------
-    resource : {"cpu", "disk", "link"}
-        Its kind.
+    resource : {"cpu", "disk", "link", "pipeline"}
+        Its kind. The pipeline holds `pipeline_max` batches of `batch_max` commands.
     node : str
         Its node; "r1 to r2" for a link, or "all servers" for shared cores.
     utilization : float
@@ -37,7 +43,7 @@ class Bottleneck(msgspec.Struct, frozen=True):
     headroom: float | None
 
     def __str__(self) -> str:
-        kind = {"cpu": "CPU of", "disk": "disk of", "link": "link from"}[self.resource]
+        kind = {"cpu": "CPU of", "link": "link from"}.get(self.resource, f"{self.resource} of")
         share = f"{self.utilization:.0%}" if self.utilization >= 0.01 else "under 1%"
         return f"the {kind} {self.node}, {share} busy"
 
@@ -63,22 +69,31 @@ def usage(world: World) -> Usage:
     return used
 
 
-def bottleneck(used: Usage, span_ns: int, served: float | None) -> Bottleneck | None:
+def bottleneck(shares: Mapping[tuple[str, str], float], served: float | None) -> Bottleneck | None:
     """Return the busiest resource. `served` is the share of an open load that was answered.
 
-    Writes share their syncs, so a disk that always syncs can still take more of them. Its syncs
-    therefore count only if the cluster limits the load and nothing else is full.
+    Writes share their syncs, so a disk that always syncs can still take more of them, and any
+    queue fills the pipeline. If the cluster limits the load, these two count only if nothing else
+    is full. Otherwise syncs do not count.
     """
-    ranked = used.most_common()
-    busiest = next((one for one in ranked if one[0][0] != SYNCS), None)
-    if busiest is None or span_ns <= 0:
+    ranked = sorted((key for key in shares if shares[key]), key=lambda key: -shares[key])
+    ignored = (SYNCS,) if served == 1 else (SYNCS, PIPELINE)
+    if (busiest := next((key for key in ranked if key[0] not in ignored), None)) is None:
         return None
-    if served != 1 and busiest[1] < FULL * span_ns:
+    if served != 1 and shares[busiest] < FULL:
         busiest = ranked[0]
-    (resource, node), busy_ns = busiest
-    utilization = min(busy_ns / span_ns, 1.0)
+    (resource, node), utilization = busiest, min(shares[busiest], 1.0)
     headroom = 1 / utilization if served == 1 else served
     return Bottleneck("disk" if resource == SYNCS else resource, node, utilization, headroom)
+
+
+def pipeline_share(protocol: Protocol, requests: Iterable[Request], span_ns: int) -> float:
+    """Return how full the batches in flight can be at most, by Little's law; 0 if hardly."""
+    writes = [one.end_ns - one.due_ns for one in requests if not one.read]
+    if not (writes and isinstance(protocol, BatchedProtocol)):
+        return 0.0
+    share = len(writes) * median(writes) / span_ns / (protocol.pipeline_max * protocol.batch_max)
+    return share if share * HEADROOM_MAX > 1 else 0.0
 
 
 def tightest(found: Iterable[Bottleneck | None]) -> Bottleneck | None:

@@ -8,6 +8,7 @@ when their nearest data center fails.
 
 import math
 import statistics
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
@@ -35,6 +36,8 @@ LOSS_AFTER_S_MAX = 1.0
 GOLDEN = 0.618033988749895
 """Its multiples spread the time of the loss evenly over the interval between heartbeats."""
 PERCENTILE = 95
+BUSY_SHARE = 0.6
+"""A trace is busy at this share of its peak rate."""
 TOO_FEW_REQUESTS = "too few requests followed it; use a higher rate, or a longer run or trace"
 OUTAGES = {
     "outage_s": "unavailable_s",
@@ -198,6 +201,9 @@ def loss_task(
     wait_s, measured_s = span_s or (half_s, lap_s or half_s)
     if lap_s or not isinstance(load, Recorded):
         at_s = given.seconds if protocol.moves_leader else at_s
+    if isinstance(load, Recorded) and load.open_loop:
+        last_s = at_s + lap_s if lap_s else given.seconds - wait_s - measured_s
+        at_s = _busy_time_s(load, at_s, last_s, failover_s(protocol))
     at_s += seed % 2**32 * GOLDEN % 1 * failover_s(protocol) / 2
     seconds = at_s + wait_s + measured_s
     if lap_s and isinstance(load, Recorded):
@@ -209,6 +215,18 @@ def loss_task(
         index, protocol, seed, schedule, given, placement.replicas, lost=region,
         settled_s=at_s + wait_s,
     )  # fmt: skip
+
+
+def _busy_time_s(trace: Recorded, first_s: float, last_s: float, step_s: float) -> float:
+    """Return the first time at which the trace is busy for two steps. A lull hides an outage."""
+    found = trace.recording()
+    period_s = found.due_ns(0, 1) / trace.speed / 1e9 or step_s
+    due_s = ((ns / trace.speed / 1e9 - first_s) % period_s for ns in found.times)
+    counts = Counter(int(seconds / step_s) for seconds in due_s)
+    steps = [step for step in sorted(counts) if first_s + step * step_s <= last_s]
+    load = {step: min(counts[step], counts[step + 1]) for step in steps}
+    enough = BUSY_SHARE * max(load.values(), default=0)
+    return first_s + step_s * next((step for step in steps if load[step] >= enough), 0)
 
 
 def is_repeatable(trace: Recorded) -> bool:

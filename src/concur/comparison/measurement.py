@@ -55,6 +55,8 @@ class Measurement(Simulation):
         The leader's region just before the faults were healed.
     usage_ : Counter
         For how many nanoseconds each CPU, disk and link was in use.
+    peak_usage_ : Counter
+        For a trace with times, the same in each resource's busiest second.
     queued_ : int
         How many requests left a client's queue in the same period.
     """
@@ -190,12 +192,22 @@ class Measurement(Simulation):
         self.usage_: Usage = usage(world) - self.usage_
         self.queued_: int = self.samples_.queued - self.queued_
 
+    def _read_peak(self, before: Usage | None) -> None:
+        world = self.world_
+        now = usage(world)
+        self.peak_usage_ |= Counter() if before is None else now - before
+        if world.now + SECOND <= self.samples_.to_ns:
+            world.at(world.now + SECOND, self._read_peak, now)
+
     def _measure(self, world: World, load: Load) -> None:
         samples = self.samples_
         world.at(samples.from_ns, samples.begin, world)
         self.usage_, self.queued_ = Counter(), 0
         self.settled_ns_ = max(samples.from_ns, world.now + round((self.settled_s or 0) * SECOND))
         world.at(self.settled_ns_, self._read_counters, world)
+        self.peak_usage_: Usage = Counter()
+        if load.workload.duration_s():
+            world.at(self.settled_ns_, self._read_peak)
         if self.whole_trace:
             samples.to_ns = NEVER
         else:

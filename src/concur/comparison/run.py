@@ -1,5 +1,6 @@
 """Run one protocol with one seed, and summarise the result for tables and charts."""
 
+import itertools
 import math
 from bisect import bisect_right
 from collections import Counter, defaultdict
@@ -9,7 +10,7 @@ import msgspec
 
 from concur._internal.gc_pause import gc_paused
 from concur.base import Protocol
-from concur.comparison.capacity import Bottleneck, bottleneck
+from concur.comparison.capacity import PIPELINE, Bottleneck, bottleneck, pipeline_share
 from concur.comparison.faults import fault_spans, spares_in
 from concur.comparison.measurement import Measurement
 from concur.comparison.phases import (
@@ -31,6 +32,7 @@ from concur.simulate.downtime import Downtime, longest_gaps_s, lowered_after_los
 from concur.simulate.metrics import Samples
 from concur.simulate.request import Request
 from concur.simulate.simulation import SECONDS_MAX
+from concur.workloads import Recorded
 
 BINS = 150
 """The number of bars in the timeline."""
@@ -120,6 +122,8 @@ class Run(msgspec.Struct, frozen=True):
     """The mean latency in the second half of the measured time, over that in the first."""
     calm_gap_s: dict[str, float] = {}
     """The longest wait of a region before any fault, for "read" and "write"."""
+    longest_gap_s: dict[str, float] = {}
+    """The same with the faults, even if it is too short to count as downtime."""
     gaps_s: dict[str, dict[str, list[float]]] = {}
     """The gaps in service after a loss, by region and kind."""
     successor: str | None = None
@@ -229,7 +233,6 @@ def _run_once(task: Task) -> Run:
         served = 1.0
         if saturated_at is not None:
             served = min(saturated_at / (given.offered() or math.inf), KEEPING_UP)
-    busiest = bottleneck(done.usage_, samples.to_ns - settled_ns, served)
     gaps_s: dict[str, dict[str, list[float]]] = {}
     for (region, kind), spans in sorted(downtime.outages.items()) if task.lost else ():
         gaps_s.setdefault(region, {})[kind] = [(b - a) / 1e9 for a, b in spans if b > fault_ns]
@@ -262,15 +265,35 @@ def _run_once(task: Task) -> Run:
         lost=task.lost,
         recovered=resumed,
         shortest_outage_s=downtime.shortest_s(),
-        bottleneck=busiest,
+        bottleneck=bottleneck(_shares(done, late), served),
         clients=given.clients,
         floor=None if faults else phase_of(late, placement.clients, FLOOR_ERRORS),
         growth=_growth(late),
         calm_gap_s=longest_gaps_s((r for r in measured if r.end_ns < fault_ns), placement.clients),
+        longest_gap_s=longest_gaps_s(measured, placement.clients) if faults else {},
         gaps_s=gaps_s,
         successor=task.successor,
         more_clients_may_help=queueing and bool(calm or saturated_at),
     )
+
+
+def _shares(done: Measurement, requests: list[Request]) -> dict[tuple[str, str], float]:
+    """Return the utilization of each resource; for a trace, in its busiest second."""
+    span_ns = max(done.samples_.to_ns - done.settled_ns_, 1)
+    shares = {
+        key: max(ns / span_ns, done.peak_usage_[key] / 1e9) for key, ns in done.usage_.items()
+    }
+    pipeline = pipeline_share(done.protocol, requests, span_ns)
+    return shares | {(PIPELINE, done.protocol.label): pipeline}
+
+
+def _in_recorded_shares(requests: list[Request], trace: Recorded, clients: int) -> list[Request]:
+    """Return the first requests of each client, in the proportions that the trace has."""
+    recorded = list(map(len, trace.recording().split(clients)))
+    sent = Counter(request.client for request in requests)
+    laps = min((count / recorded[client] for client, count in sent.items()), default=0)
+    turns = {client: itertools.count() for client in sent}
+    return [r for r in requests if next(turns[r.client]) < laps * recorded[r.client]]
 
 
 def _growth(requests: list[Request]) -> float:
@@ -301,6 +324,15 @@ def _around_faults(
     downtime = Downtime(samples, regions, outage_ns, task.setting.workload.open_loop)
     if not (resumed := recovered(measured, regions, lost, healed_ns, middle_ns)):
         return downtime, {}, resumed
+    if (
+        isinstance(load := task.setting.workload, Recorded)
+        and not load.open_loop
+        and load.repeat > 1
+    ):
+        # Near clients repeat their requests more often, which would flatter the percentiles.
+        measured = _in_recorded_shares(
+            [r for r in measured if r.due_ns >= middle_ns], load, len(regions)
+        )
     phase = settled(measured, regions, middle_ns, downtime)
     return (downtime, {}, None) if phase is None else (downtime, {"settled": phase}, True)
 

@@ -4,7 +4,7 @@ import statistics
 from collections import Counter
 
 from concur._internal.plural import listed
-from concur.comparison.capacity import FULL, Bottleneck, tightest
+from concur.comparison.capacity import FULL, HEADROOM_MAX, Bottleneck, tightest
 from concur.comparison.formatting import counted, figure
 from concur.comparison.losses import high, percentile_of, worst_loss
 from concur.comparison.results import Row, values_of
@@ -12,8 +12,6 @@ from concur.comparison.run import shortest_outage_s
 from concur.comparison.setting import Setting
 from concur.search_hints import two_digits
 
-HEADROOM_MAX = 100
-"""Beyond this multiple of the load, an extrapolation says only that there is plenty."""
 TRIALS_FOR_PERCENTILE = 4
 
 

@@ -282,6 +282,7 @@ class ProtocolSearch:
                 runs=evaluator.runs,
                 reused=evaluator.reused,
                 simulated_s=evaluator.simulated_s,
+                default_costs=costs is None,
                 **further,
             )
             if found.best is not None and found.best.effort.final:
@@ -449,7 +450,7 @@ def _notes(
 ) -> list[str]:
     """Return warnings about conditions under which the objective says little."""
     notes = []
-    if DOWNTIMES.keys() & goal.metrics and not faults:
+    if goal.metric in DOWNTIMES and not faults:
         notes.append("Without faults nothing is ever unavailable; add --survive 1 or --faults.")
     if given.spares:
         notes.append("Spares take part in the runs, but are not in the recommendation.")

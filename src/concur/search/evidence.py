@@ -10,14 +10,16 @@ What would exceed the budget becomes a doubt, and the requirement is then not co
 
 import math
 from collections.abc import Iterator, Sequence
+from itertools import product
 
 from msgspec.structs import replace
 
 from concur.comparison.capacity import FULL
 from concur.comparison.formatting import figure
-from concur.comparison.losses import is_repeatable, led_from, settling_s, worst_loss
+from concur.comparison.losses import high, is_repeatable, led_from, settling_s, worst_loss
 from concur.comparison.phases import LATENCIES, QUANTILES
 from concur.comparison.placement import read_share, requests_by_region
+from concur.comparison.results import Row
 from concur.comparison.run import Run, Task
 from concur.node import Config
 from concur.parts.membership import leader_candidates
@@ -34,6 +36,7 @@ from concur.search.objective import (
 )
 from concur.search.results import SURVIVE, Effort, Trial
 from concur.search_hints import two_digits
+from concur.simulate.downtime import KINDS, LOSS_MARGIN
 from concur.workloads import Recorded
 
 PROBES = 2
@@ -58,6 +61,9 @@ class Evidence:
     def __init__(self, evaluator: Evaluator, index: int) -> None:
         self.evaluator, self.index, given = evaluator, index, evaluator.given
         self.rate = given.offered() or evaluator.trials[index].row.throughput or 1.0
+        is_trace = isinstance(given.workload, Recorded)
+        if is_trace:  # once it is repeated, its slowest client no longer sets the pace
+            self.rate = max(self.rate, evaluator.candidates[index].commands_per_s)
         self.one = replace(evaluator.candidates[index], commands_per_s=self.rate)
         self.requirements = evaluator.objective.requirements
         self.on_latency = [one for one in self.requirements if one.metric in LATENCIES]
@@ -77,25 +83,27 @@ class Evidence:
         brief_s = max(min(settle_s, SETTLED_COMMANDS / self.rate), least_s)
         self.trial_s = max(settle_s, discovery_s), brief_s
         """The time to settle after a loss, and the time that is then measured, for an outage."""
-        self.needed_s = max(map(self._needed_s, self.on_latency), default=0.0)
+        self.needed_s = (
+            given.seconds if is_trace else max([0.0, *map(self._needed_s, self.on_latency)])
+        )
         wait_s = self.trial_s[0] + discovery_s * bool(self.on_latency)
         self.span_s = wait_s, max(brief_s, self.needed_s)
         """Likewise for latency, whose tail would show even one client that has yet to learn."""
         if isinstance(load := given.workload, Recorded) and not is_repeatable(load):
-            half_s = max((given.seconds - 2 * WARMUP_S_MAX - settle_s) / 2, settle_s)
-            self.trial_s = self.span_s = half_s, half_s
+            self.trial_s = settle_s, settle_s
+            self.span_s = settle_s, max(given.seconds - 2 * (WARMUP_S_MAX + settle_s), settle_s)
 
     def _needed_s(self, bound: Requirement) -> float:
         """Return for how long a run must measure to judge a bound on latency."""
         given = self.evaluator.given
-        if isinstance(given.workload, Recorded):
-            return given.seconds
         kind, _, statistic = LATENCIES[bound.metric].rpartition("_")
         clients = requests_by_region(given, given.region_of_clients())
         share = clients[bound.region] / clients.total() if bound.region else 1.0
         requests = max(REQUESTS_MIN, TAIL_REQUESTS_MIN / (1 - QUANTILES.get(statistic, 0.99)))
         needed_s = requests / max(self.rate * share * self._shares[kind], 1e-9)
         most_s = min(self.evaluator.commands_max / 2 / self.rate, MEASURED_S_MAX)
+        if self.evaluator.has_faults:  # such a run keeps its length, and must show the tail once
+            most_s = min(most_s, TAIL_REQUESTS_MIN * (given.seconds - given.warmup_s))
         if needed_s <= max(most_s, given.seconds - given.warmup_s):
             return needed_s
         self.doubts[str(bound)] = f"a run has under {requests:,.0f} such requests; raise --seconds"
@@ -148,6 +156,8 @@ class Evidence:
         for bound in self.requirements:
             if bound.is_close(trial.row):
                 self.doubts.setdefault(str(bound), "the seeds fall on both sides of the bound")
+            elif bound.metric in DOWNTIMES and (why := _unseen_downtime(bound, trial.row)):
+                self.doubts.setdefault(str(bound), why)
         growing = (Miss(f"its latency keeps growing{when}", 1.0) for when in self._growing(trial))
         trial = replace(trial, misses=trial.misses or tuple(growing), doubts=self.doubts)
         evaluator.trials[self.index] = trial
@@ -160,7 +170,8 @@ class Evidence:
         protocol, (wait_s, measured_s) = self.one.protocol, self.span_s
         movable = leader_candidates(protocol, Config.of(protocol.roles(), len(self.one.regions), 0))
         span_s = wait_s + settling_s(protocol, self.evaluator.given) / 2, measured_s
-        for task in self._tasks(seeds[0], self.span_s) if all(r.recovered for r in runs) else ():
+        fatal = any(run.recovered is False for run in runs)
+        for task in () if fatal else self._tasks(seeds[0], self.span_s):
             own = [run for run in runs if run.lost == task.lost]
             for region, host in successors(task).items():
                 won = len(list(led_from(region, own)))
@@ -175,7 +186,7 @@ class Evidence:
     def _outages(self, trial: Trial) -> Trial:
         """Add trials until the outages that matter have a high percentile."""
         evaluator, effort = self.evaluator, trial.effort
-        while self._may_pass(trial):
+        while self._may_pass(trial) and SURVIVE not in self.doubts:
             losses = (x for x in trial.row.losses if len(x.trials) < self._trials(trial, x.region))
             if loss := worst_loss(losses):
                 seeds = _seeds(effort, self._trials(trial, loss.region))[len(loss.trials) :]
@@ -266,10 +277,26 @@ class Evidence:
         commands = self.rate * 2 * sum(span_s)
         if commands <= self.evaluator.commands_max:
             return "; use a longer trace"
-        return f"; allow more with --budget-s {two_digits(commands / COMMANDS_PER_BUDGET_S):.0f}"
+        budget_s = two_digits(commands / COMMANDS_PER_BUDGET_S)
+        return f"; offer a lower load, or allow more with --budget-s {budget_s:.0f}"
 
     def _evaluate(self, effort: Effort) -> Trial:
         return self.evaluator.evaluate([self.index], effort, "finalists")[0]
+
+
+def _unseen_downtime(bound: Requirement, row: Row) -> str:
+    """Return why the runs cannot show that a bound on downtime holds, or ""."""
+    groups = [(row.runs, 0.0), *((x.trials, x.latency_ms.get("p999", 0) / 1e3) for x in row.losses)]
+    if not (groups := [group for group in groups if group[0][0].longest_gap_s]):
+        return "no failure was simulated; add --survive 1 or --faults"
+    calm_s = max(seconds for run in row.runs for seconds in run.calm_gap_s.values())
+    for (runs, settled_s), kind in product(groups, KINDS):
+        gaps = ((run.longest_gap_s[kind], run.shortest_outage_s.get(kind, 0.0)) for run in runs)
+        unseen_s = high([gap_s if gap_s <= shortest_s else 0.0 for gap_s, shortest_s in gaps])
+        applies = bound.metric.startswith((kind, "unavailable"))
+        if applies and unseen_s > max(bound.bound, LOSS_MARGIN * max(calm_s, settled_s)):
+            return f"waits of {figure(unseen_s)} s were too short to count as downtime"
+    return ""
 
 
 def commands_max(goal: Objective, budget_s: float | None) -> float:

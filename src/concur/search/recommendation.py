@@ -27,6 +27,8 @@ from concur.search.space import overloaded_servers, undeployable
 VIOLATIONS_MAX = 3
 """The most violations that are described; the rest are only counted."""
 COMMANDS_MIN = 100
+STEADY, CLEAR_MISS = ("p50", "throughput", "_per_command", "_per_cpu_s"), 0.2
+"""One short run can show that a metric with such a name misses its bound by this share."""
 MORE = "--details adds the latency by region, each loss, and a command that reproduces them."
 
 
@@ -42,7 +44,7 @@ def recommendation(found: SearchResult, details: bool = True) -> list[str]:
         latency = _aligned(_latency_table(best, found.gateway))
         lines += [*more, "", *latency, "", *_loss_lines(found, best)]
         return [*lines, *rivals(found, best), *reproduction(found), "", *conditions]
-    lines += [line for line in more if line.startswith(("Warning", "Note"))]
+    lines += [line for line in more if line.startswith(("Warning", "Note", "Judged"))]
     return [*lines, *rivals(found, best), "", *conditions, MORE]
 
 
@@ -55,7 +57,9 @@ def opening(found: SearchResult, best: Trial) -> list[str]:
     failure, assumed = plain.failure(best.row, "--survive"), []
     if SURVIVE in unsure:
         failure = f"Worst failure: {found.verdicts[SURVIVE]}."
-    if found.server is None:
+    if found.server is None and found.default_costs and not undeployable(best.deployment.protocol):
+        room = "Headroom on Concur's server: not measured, as the search ended early."
+    elif found.server is None:
         room = f"Headroom: {plain.headroom(best.row, losses=SURVIVE not in unsure)}."
     else:
         room = f"Headroom on Concur's server: {plain.headroom(found.server.row)}."
@@ -80,7 +84,12 @@ def verdicts(found: SearchResult, best: Trial) -> Iterator[str]:
         yield f"{verdict.capitalize()}: {one.judged(best.row)}{f', but {why}' if why else ''}."
     if server is not None:
         row = server.row
-        missed = [m.text for r in goal.requirements if r.rules_out(row) and (m := r.miss(row))]
+        missed = [
+            miss.text
+            for one in goal.requirements
+            if (miss := one.miss(row))
+            and (one.rules_out(row) or (one.metric.endswith(STEADY) and miss.share > CLEAR_MISS))
+        ]
         if any(run.saturated_at or run.recovered is False for run in row.all_runs):
             missed = ["it cannot carry this load" + " after a loss" * (not row.saturated_at)]
         for text in [row.reason] if row.reason else missed:
@@ -155,9 +164,6 @@ def _limits_of_requirements(found: SearchResult, best: Trial) -> Iterator[str]:
     if not (runs and DOWNTIMES.keys() & goal.metrics):
         return
     yield f"Downtime leaves out gaps shorter than {figure(shortest_outage_s(runs))} s."
-    for one in goal.requirements:
-        if one.metric in DOWNTIMES and one.bound < shortest_outage_s(runs, one.metric):
-            yield f"Warning: such a gap could break {one} unnoticed."
 
 
 def client_paths(protocol: Protocol, given: Setting, gateway: Trial | None) -> Iterator[str]:

@@ -191,6 +191,8 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     server : Trial or None
         The recommendation with the costs of Concur's server, for its headroom. None if the search
         was given costs, or the protocol can only be simulated.
+    default_costs : bool
+        Whether the search was given no costs.
     """
 
     objective: Objective
@@ -209,6 +211,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     command: str | None = None
     gateway: Trial | None = None
     server: Trial | None = None
+    default_costs: bool = False
 
     @property
     def best(self) -> Trial | None:
