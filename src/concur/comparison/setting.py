@@ -16,7 +16,7 @@ from concur.machines import Machine, machine
 from concur.sessions import IN_FLIGHT_MAX
 from concur.simulate import networks
 from concur.simulate.cost_file import read_costs, with_cpu_budget
-from concur.simulate.costs import Costs, Gateway
+from concur.simulate.costs import DEFAULT, Costs, Gateway
 from concur.simulate.networks import Network
 from concur.simulate.simulation import CLIENTS_MAX, SECONDS_MAX
 from concur.workloads import Mix, Recorded, Workload, default_workload, workload
@@ -52,7 +52,7 @@ class Setting(msgspec.Struct, frozen=True):
     check_s_max: float
     spares: int | None = None
     """Replicas that are not members at first. None: two if the membership is to change."""
-    costs: Costs = Costs()
+    costs: Costs = DEFAULT
     leader: str | None = None
     """The region of the leader. None: the best one for the clients."""
     replica_regions: tuple[str, ...] = ()
@@ -176,7 +176,7 @@ def _costs(
     """Return the cost model, in which the two options replace the values of a file."""
     if isinstance(given, str | os.PathLike):
         given = read_costs(given, where)
-    costs = Costs() if given is None else given
+    costs = DEFAULT if given is None else given
     if not isinstance(costs, Costs):
         raise BadInput(f"costs: {costs!r:.60}, expected the path of a file, or a Costs")
     if disk_sync_ms is not None:

@@ -139,19 +139,19 @@ class Evidence:
         steady = not isinstance(given.workload, Recorded) and not evaluator.has_faults
         if steady and given.warmup_s + self.needed_s > fresh.seconds:
             fresh = replace(fresh, seconds=round(given.warmup_s + self.needed_s, 2))
-        trial = self._medians(fresh)
+        trial = self.medians(fresh)
         if self.on_latency and (self._is_busy(trial) or any(self._growing(trial))):
             stretch = min(STRETCH, 0.8 * evaluator.commands_max / self.rate / sum(self.span_s))
             if stretch > 1 and not isinstance(given.workload, Recorded):
                 self.span_s = self.span_s[0] * stretch, self.span_s[1] * stretch
             if steady and (busy := trial.row.bottleneck) and busy.utilization >= FULL:
                 fresh = replace(fresh, seconds=round(STRETCH * fresh.seconds, 2))
-            trial = self._medians(fresh)
+            trial = self.medians(fresh)
         while len(fresh.seeds) < SEEDS_MAX and self._may_pass(trial) and (
             any(self._growing(trial)) or any(one.is_close(trial.row) for one in self.requirements)
         ):  # fmt: skip
             fresh = replace(fresh, seeds=_seeds(fresh, 2 * len(fresh.seeds)))
-            trial = self._medians(fresh)
+            trial = self.medians(fresh)
         trial = self._outages(trial)
         for bound in self.requirements:
             if bound.is_close(trial.row):
@@ -163,7 +163,7 @@ class Evidence:
         evaluator.trials[self.index] = trial
         return trial
 
-    def _medians(self, effort: Effort) -> Trial:
+    def medians(self, effort: Effort) -> Trial:
         """Run each loss, and make each server take over that has not done so often enough."""
         seeds = effort.seeds if self.on_latency else effort.seeds[:PROBES]
         runs, wanted = self._lose(seeds, self.span_s), len(seeds) if self.on_latency else 1

@@ -66,7 +66,7 @@ def through_gateway(evaluator: Evaluator, best: Trial) -> Trial | None:
     with evaluator.under(given, evaluator.faults) as behind:
         behind.evaluate([best.index], effort, "through the gateway")
         if goal.depends_on_losses:
-            Evidence(behind, best.index).probe(effort)
+            Evidence(behind, best.index).medians(effort)
     return behind.trials.get(best.index)
 
 
