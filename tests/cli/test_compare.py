@@ -126,3 +126,11 @@ def test_a_violation_of_a_weaker_model_is_named(capsys):
     printed = capsys.readouterr().out
     assert "ape VIOLATED its declared eventual consistency" in printed
     assert "EVENTUAL VIOLATED" in printed
+
+
+def test_a_report_does_not_replace_an_input(tmp_path):
+    (trace := tmp_path / "ops.csv").write_text("time_s,f,key\n0,get,k\n")
+    for command in ("compare", "search"):
+        assert "is also an input" in refused(
+            command, "--workload", f"{trace}:speed=2", "--html", str(trace)
+        )

@@ -80,15 +80,16 @@ def test_a_crash_is_injected_if_each_protocol_survives_it_in_its_own_way():
     assert all(task.schedule.faults for task in plan.tasks())
 
 
-def test_a_narrow_pipeline_limits_the_headroom():
-    where = {"network": "wan-3", "client_regions": "virginia"}
+@pytest.mark.parametrize("clients", ["virginia", "tokyo"])
+def test_a_narrow_pipeline_limits_the_headroom(clients):
+    where = {"network": "wan-3", "client_regions": clients, "leader": "virginia"}
     busiest = row("raft:batch_max=1,pipeline_max=16", ",rate_total=80", **where).bottleneck
     assert busiest.resource == "pipeline"
     assert busiest.headroom == pytest.approx(16 / 0.068 / 80, rel=0.2)
 
 
 def test_the_headroom_of_a_trace_is_that_of_its_busiest_second(tmp_path):
-    times = [*range(8), *(8 + i / 500 for i in range(1000)), 12]
+    times = [*range(8), *(8.02 + i / 550 for i in range(500))]
     (tmp_path / "t.csv").write_text("time_s,f,key\n" + "".join(f"{t},get,k\n" for t in times))
     slow = Costs(Cpu(500_000, 500_000))
     (found,) = compare("unreplicated", workload=tmp_path / "t.csv", costs=slow, n_jobs=1).rows

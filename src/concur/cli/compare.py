@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from concur._internal.output import check_target
 from concur._internal.text import shell_command
 from concur.cli import options
 from concur.cli.options import OUTPUT, PLACEMENT, RUN, WORLD
@@ -121,10 +120,7 @@ def compare(
             f"--table and --{'json' if json else 'details'}: both given, expected only one"
         )
     if html is not None:
-        from concur.comparison.report.page import require_matplotlib
-
-        require_matplotlib()
-        check_target("report", html)
+        options.check_report(html, network, workload, faults, costs, *protocols or ())
     plan = prepare(
         _candidates(protocols, settings),
         network=with_transport(with_one_way(network, one_way), transport),

@@ -1,10 +1,12 @@
 """Options that several commands share, and the parsing of their values."""
 
+import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from concur._internal.output import check_target
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -176,6 +178,17 @@ Jobs = Annotated[
 CheckSMax = Annotated[float, RUN.option("Seconds of real time for checking one history.")]
 Details = Annotated[bool, OUTPUT.option("Print all tables and conditions.", flag="--details")]
 Html = Annotated[Path | None, OUTPUT.option("Write a report with charts.", "FILE")]
+
+
+def check_report(html: Path, *inputs: object) -> None:
+    """Raise BadInput if the report cannot be written, or would replace one of the `inputs`."""
+    from concur.diagrams.canvas import require_matplotlib
+
+    require_matplotlib()
+    check_target("report", html)
+    for text in (str(one).removeprefix("@") for one in inputs if one and html.exists()):
+        if any(os.path.exists(f) and html.samefile(f) for f in (text, text.partition(":")[0])):
+            raise BadInput(f"report {html}: is also an input, expected another file")
 
 
 def seeds_of(seed: int | None, seeds: str | None) -> range:

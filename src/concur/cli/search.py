@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from concur._internal.output import check_target, write_whole
+from concur._internal.output import write_whole
 from concur._internal.text import shell_command
 from concur.cli import options
 from concur.cli.options import OUTPUT, PLACEMENT, RUN, WORLD, Panel
@@ -183,7 +183,9 @@ def search(
     from concur.simulate.networks import with_one_way
 
     network = with_one_way(network, one_way)
-    _check_outputs(protocols, emit_config, html, rehearse)
+    if html is not None:
+        options.check_report(html, network, workload, faults, costs, store, *protocols or ())
+    _check_outputs(protocols, emit_config, rehearse)
     if sweep_max is not None:
         between("--sweep-max", sweep_max, 1.0, 1e9)
     first = options.seeds_of(seed, seeds)
@@ -343,15 +345,8 @@ def _print(found: "SearchResult", sweep: Any, details: bool) -> None:
         console.print(line, soft_wrap=True)
 
 
-def _check_outputs(
-    protocols: list[str] | None, folder: Path | None, html: Path | None, rehearse: bool
-) -> None:
+def _check_outputs(protocols: list[str] | None, folder: Path | None, rehearse: bool) -> None:
     """Raise BadInput now if a result could not be written or run after the search."""
-    if html is not None:
-        from concur.diagrams.canvas import require_matplotlib
-
-        require_matplotlib()
-        check_target("report", html)
     if folder is not None or rehearse:
         from concur.comparison.candidates import candidate
         from concur.search.node_files import check_directory

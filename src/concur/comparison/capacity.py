@@ -2,13 +2,11 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from statistics import median
 
 import msgspec
 
 from concur.base import Protocol
 from concur.parts.parameters import BatchedProtocol
-from concur.simulate.request import Request
 from concur.simulate.world import World
 
 FULL = 0.85
@@ -87,12 +85,11 @@ def bottleneck(shares: Mapping[tuple[str, str], float], served: float | None) ->
     return Bottleneck("disk" if resource == SYNCS else resource, node, utilization, headroom)
 
 
-def pipeline_share(protocol: Protocol, requests: Iterable[Request], span_ns: int) -> float:
-    """Return how full the batches in flight can be at most, by Little's law; 0 if hardly."""
-    writes = [one.end_ns - one.due_ns for one in requests if not one.read]
-    if not (writes and isinstance(protocol, BatchedProtocol)):
+def pipeline_share(protocol: Protocol, writes_per_s: float, commit_s: float) -> float:
+    """Return how full the batches in flight are, by Little's law; 0 if hardly."""
+    if not isinstance(protocol, BatchedProtocol):
         return 0.0
-    share = len(writes) * median(writes) / span_ns / (protocol.pipeline_max * protocol.batch_max)
+    share = writes_per_s * commit_s / (protocol.pipeline_max * protocol.batch_max)
     return share if share * HEADROOM_MAX > 1 else 0.0
 
 

@@ -13,6 +13,7 @@ from concur.comparison.losses import TOO_FEW_REQUESTS
 from concur.comparison.phases import FAILED_SHARE_MAX
 from concur.comparison.results import SEEDS_TO_RANK, Results, Row, rank_groups
 from concur.comparison.run import shortest_outage_s
+from concur.comparison.summary import P99_COMMANDS_MIN
 from concur.faults.lasting import LASTING
 from concur.histories.verdict import NOTHING_COMPLETED
 from concur.sessions import IN_FLIGHT_MAX
@@ -29,8 +30,6 @@ RANKED = (
     ("cpu_us_per_command", "Least CPU per command (modelled)", "Modelled CPU per command", "µs"),
 )
 BRIEFLY_RANKED = ("throughput", "latency_ms_p99", "unavailable_s")
-P99_COMMANDS_MIN = 100
-"""With fewer commands in a run, its p99 is just its slowest command."""
 READS_DIFFER = 1.2
 """Reads and writes are ranked separately if one takes this many times as long in some protocol."""
 SURPRISE = 1.05

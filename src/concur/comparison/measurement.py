@@ -192,12 +192,13 @@ class Measurement(Simulation):
         self.usage_: Usage = usage(world) - self.usage_
         self.queued_: int = self.samples_.queued - self.queued_
 
-    def _read_peak(self, before: Usage | None) -> None:
-        world = self.world_
+    def _read_peak(self, world: World) -> None:
+        """Note the last second's usage, and call this again after the next."""
         now = usage(world)
-        self.peak_usage_ |= Counter() if before is None else now - before
-        if world.now + SECOND <= self.samples_.to_ns:
-            world.at(world.now + SECOND, self._read_peak, now)
+        self.peak_usage_ |= now - (self._second_ago or now)
+        self._second_ago: Usage = now
+        if world.now < self.samples_.to_ns:
+            world.at(min(world.now + SECOND, self.samples_.to_ns), self._read_peak, world)
 
     def _measure(self, world: World, load: Load) -> None:
         samples = self.samples_
@@ -206,8 +207,9 @@ class Measurement(Simulation):
         self.settled_ns_ = max(samples.from_ns, world.now + round((self.settled_s or 0) * SECOND))
         world.at(self.settled_ns_, self._read_counters, world)
         self.peak_usage_: Usage = Counter()
+        self._second_ago = Counter()
         if load.workload.duration_s():
-            world.at(self.settled_ns_, self._read_peak)
+            world.at(self.settled_ns_, self._read_peak, world)
         if self.whole_trace:
             samples.to_ns = NEVER
         else:
@@ -229,6 +231,7 @@ class Measurement(Simulation):
         if self.whole_trace:
             samples.end(world)
             self._read_counters(world)
+            self._read_peak(world)
             samples.to_ns = max(samples.from_ns, *samples.ends[-1:], *samples.due[-1:])
 
     def _run_closed_trace(self, world: World, load: Load) -> None:

@@ -5,6 +5,7 @@ import math
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable
+from statistics import median
 
 import msgspec
 
@@ -22,7 +23,7 @@ from concur.comparison.phases import (
     recovered,
     settled,
 )
-from concur.comparison.placement import Placement
+from concur.comparison.placement import Placement, round_trip_ns
 from concur.comparison.setting import Setting, with_more_clients
 from concur.comparison.transactions import transaction_metrics
 from concur.faults.schedule import Schedule
@@ -265,7 +266,7 @@ def _run_once(task: Task) -> Run:
         lost=task.lost,
         recovered=resumed,
         shortest_outage_s=downtime.shortest_s(),
-        bottleneck=bottleneck(_shares(done, late), served),
+        bottleneck=bottleneck(_shares(task, done, late), served),
         clients=given.clients,
         floor=None if faults else phase_of(late, placement.clients, FLOOR_ERRORS),
         growth=_growth(late),
@@ -277,14 +278,23 @@ def _run_once(task: Task) -> Run:
     )
 
 
-def _shares(done: Measurement, requests: list[Request]) -> dict[tuple[str, str], float]:
+def _shares(task: Task, done: Measurement, requests: list[Request]) -> dict[tuple[str, str], float]:
     """Return the utilization of each resource; for a trace, in its busiest second."""
     span_ns = max(done.samples_.to_ns - done.settled_ns_, 1)
     shares = {
         key: max(ns / span_ns, done.peak_usage_[key] / 1e9) for key, ns in done.usage_.items()
     }
-    pipeline = pipeline_share(done.protocol, requests, span_ns)
-    return shares | {(PIPELINE, done.protocol.label): pipeline}
+    if writes := [one for one in requests if not one.read]:
+        network, clients = task.setting.network, task.placement.clients
+        leader = (task.lost and done.leader_before_healing_) or done.leader_
+        servers = [leader] if leader else task.replica_regions
+        trip_ns = {c: min(round_trip_ns(network, c, s) for s in servers) for c in set(clients)}
+        commit_ns = median(r.end_ns - r.due_ns - trip_ns[clients[r.client]] for r in writes)
+        rate = len(writes) * 1e9 / span_ns
+        if done.peak_usage_:
+            rate = max(rate, *Counter(r.due_ns // 10**9 for r in writes).values())
+        shares[PIPELINE, task.protocol.label] = pipeline_share(task.protocol, rate, commit_ns / 1e9)
+    return shares
 
 
 def _in_recorded_shares(requests: list[Request], trace: Recorded, clients: int) -> list[Request]:

@@ -13,6 +13,8 @@ from concur.comparison.setting import Setting
 from concur.search_hints import two_digits
 
 TRIALS_FOR_PERCENTILE = 4
+P99_COMMANDS_MIN = 100
+"""With fewer commands in a run, its p99 is just its slowest command."""
 
 
 def placement(row: Row) -> str:
@@ -34,7 +36,10 @@ def latency(row: Row) -> str:
     text += f", 99% within {figure(row.latency_ms_p99)} ms"
     reads, writes = row.read_latency_ms_p99, row.write_latency_ms_p99
     kinds = f" (reads {figure(reads)}, writes {figure(writes)})" if reads and writes else ""
-    return f"{text}{kinds}."
+    few = f"; only {counted(row.commands or 0, 'request')}" * (
+        (row.commands or 0) < P99_COMMANDS_MIN
+    )
+    return f"{text}{kinds}{few}."
 
 
 def outage(values: list[float]) -> str:
@@ -85,6 +90,8 @@ def _room(busiest: Bottleneck, throughput: float | None = None) -> str:
     if room < 1:
         cause = str(busiest) if busiest.utilization >= FULL else "no CPU, disk or link is full"
         return f"none, it serves {room:.0%} of the requests ({cause})"
+    if two_digits(room) == 1:
+        return f"none ({busiest})"
     times = f"over {HEADROOM_MAX}" if room > HEADROOM_MAX else f"about {two_digits(room):g}"
     return f"{times} times this load ({busiest})"
 
@@ -92,9 +99,10 @@ def _room(busiest: Bottleneck, throughput: float | None = None) -> str:
 def assumed(given: Setting, *more: str) -> str:
     """Return the line on the load and the cost model."""
     costs, offered = given.costs, given.offered()
-    load = f"{counted(given.clients, 'client')} in a closed loop"
+    clients = counted(given.clients, "gateway client" if costs.gateway else "client")
+    rate = f"{figure(offered).removesuffix('.0')} requests a second"
     parts = (
-        load if offered is None else f"{figure(offered).removesuffix('.0')} requests a second",
+        f"{clients} in a closed loop" if offered is None else f"{rate} from {clients}",
         f"{figure(costs.disk.sync_ns / 1e6)} ms disk syncs",
         f"{costs.server.receive_ns / 1000:.3g} µs of CPU a message",
     )

@@ -50,6 +50,7 @@ REQUESTS_MIN, TAIL_REQUESTS_MIN = 50, 5
 SETTLED_COMMANDS, DISCOVERY_COMMANDS_MAX = 5000, 10_000
 DISCOVERY_S_MAX, MEASURED_S_MAX = 60.0, 1200.0
 WARMUP_S_MAX = 1.0
+PACE_MAX, IDLE = 5, 0.1
 STRETCH, GROWTH_MAX = 3, 1.05
 COMMANDS_PER_BUDGET_S = 200
 """At this size, some fifty runs fit into a time budget."""
@@ -62,8 +63,16 @@ class Evidence:
         self.evaluator, self.index, given = evaluator, index, evaluator.given
         self.rate = given.offered() or evaluator.trials[index].row.throughput or 1.0
         is_trace = isinstance(given.workload, Recorded)
-        if is_trace:  # once it is repeated, its slowest client no longer sets the pace
-            self.rate = max(self.rate, evaluator.candidates[index].commands_per_s)
+        self.given = replace(given, warmup_s=min(given.warmup_s, WARMUP_S_MAX))
+        if is_trace and not given.workload.open_loop:
+            # Once it is repeated, its slowest client no longer sets the pace. If the servers are
+            # idle anyway, a think time keeps the near clients within a multiple of its mean load.
+            free, most = evaluator.candidates[index].commands_per_s, PACE_MAX * self.rate
+            busiest = evaluator.trials[index].row.bottleneck
+            if free > most and busiest and busiest.utilization < IDLE:
+                think_s = max(given.workload.think_s, given.clients / most)
+                self.given = replace(self.given, workload=replace(given.workload, think_s=think_s))
+            self.rate = max(self.rate, min(free, most))
         self.one = replace(evaluator.candidates[index], commands_per_s=self.rate)
         self.requirements = evaluator.objective.requirements
         self.on_latency = [one for one in self.requirements if one.metric in LATENCIES]
@@ -240,8 +249,7 @@ class Evidence:
                     yield when
 
     def _tasks(self, seed: int, span_s: tuple[float, float]) -> list[Task]:
-        evaluator, given = self.evaluator, self.evaluator.given
-        given = replace(given, warmup_s=min(given.warmup_s, WARMUP_S_MAX))
+        evaluator, given = self.evaluator, self.given
         return loss_tasks(self.one, given, evaluator.survive, seed, span_s, evaluator.commands_max)
 
     def _lose(
@@ -266,7 +274,7 @@ class Evidence:
         runs = self.evaluator.run_all(list(new.values()), f"losses of {self.one.protocol.label}")
         for (key, task), run in zip(new.items(), runs, strict=True):
             self._runs[key] = run
-            if is_lighter(task.setting.workload, self.evaluator.given.workload):
+            if is_lighter(task.setting.workload, self.given.workload):
                 rates = figure(run.metrics["throughput"]), figure(self.rate)
                 why = f"the losses ran at {rates[0]} requests a second, not at {rates[1]}"
                 affected = [str(one) for one in self.requirements if one.metric in BY_REGION]

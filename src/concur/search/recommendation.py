@@ -37,7 +37,7 @@ def recommendation(found: SearchResult, details: bool = True) -> list[str]:
     best, lines = found.best, list(violations(found))
     conditions = [effort(found), *round_trips(found.setting.network), *found.notes]
     if best is None:
-        return [*lines, *nothing_found(found), "", *conditions]
+        return [*lines, *nothing_found(found), plain.assumed(found.setting), "", *conditions]
     lines += [*opening(found, best), "", *verdicts(found, best)]
     more = [*summary(found, best), *failures(found, best)]
     if details:
@@ -129,10 +129,12 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
     elif not overloaded_servers(protocol, regions, "region"):
         survives = f"It survives the loss of {lost}, or of any one region"
     elif len(found.setting.network.regions) > 1:
-        survives = f"It survives the loss of {lost}, but not of every region (--survive region)"
+        survives = (
+            f"Note that it survives the loss of {lost}, but not of every region (--survive region)"
+        )
     else:
         survives = f"It survives the loss of {lost}"
-    yield f"{survives}. Every history was {best.row.consistency}."
+    yield from (f"{survives}.", f"Every history was {best.row.consistency}.")
     if protocol.crash_tolerance(len(regions)) and not best.row.losses:
         yield "That follows from the size of its quorums; no loss was simulated."
     elif found.survive != "region" and survives.endswith("any one region"):
@@ -311,7 +313,7 @@ def _difference(found: SearchResult, other: Trial, best: Trial) -> str:
     text += f", {shown(metric, abs(gap))}{share} {'worse' if gap > 0 else 'better'}"
     exact = metric == "machines" or (metric in DOWNTIMES and best.row.losses)
     if not exact and not separated(best.row, other.row, metric):
-        text += ", which is too close to rank"
+        text += ", which is too close to rank" if best.row.spread else ", on one seed"
     if other.disturbed and not best.disturbed:
         return f"{text}, and a pause replaces its leader."
     return text + (

@@ -20,7 +20,7 @@ from concur.diagrams.canvas import (
 )
 from concur.errors import BadInput
 from concur.search import recommendation as words
-from concur.search.objective import shown, value_of
+from concur.search.objective import DOWNTIMES, shown, value_of
 from concur.search.placement_map import CAPTION, placement_map
 from concur.search.results import SearchResult, Trial
 from concur.simulate.named_metrics import METRICS
@@ -166,7 +166,8 @@ def _trials(found: SearchResult, trials: Sequence[Trial], *more: str) -> str:
         )
         yield _text(placement(trial.row))
         for metric in metrics:
-            value = value_of(trial.row, metric)
+            untried = metric in DOWNTIMES and not (trial.row.losses or trial.row.phases)
+            value = None if untried else value_of(trial.row, metric)
             yield f'<td data-value="{"" if value is None else value}">{figure(value)}</td>'
         fresh = " fresh" * trial.effort.final
         yield _text(f"{len(trial.row.runs)}{fresh} of {figure(trial.effort.seconds)} s")
