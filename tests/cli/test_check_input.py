@@ -265,6 +265,7 @@ def test_a_misspelt_value_is_rejected_where_a_result_is_optional(model, f, argum
     assert "'vaule'" in refused("check", "h", "--model", model)
 
 
-def test_a_write_that_completes_with_another_value_is_rejected():
+def test_a_write_that_completes_with_another_value_gets_a_note():
     edn("0 write 1 | 2")
-    assert "line 2: write of 1 completed with 2" in refused("check", "h", "--model", "register")
+    (note,) = concur_json("check", "h", "--model", "register")["notes"]
+    assert "the invoked value counts" in note

@@ -1,14 +1,14 @@
 """Errors as evidence, completions that differ from their invocations, and final reads."""
 
+import json
 from itertools import permutations
 from pathlib import Path
 
 import pytest
 
-from concur.errors import BadInput, InputWarning
 from concur.histories import History, check, check_stream, open_history, read_history
 from concur.histories.formats import write_history
-from concur.histories.verdict import NOT_USED
+from concur.histories.verdict import NOT_CHECKED, NOT_USED
 from tests.cli.helpers import concur, concur_json, refused
 
 ABSENT = ':error [:key-does-not-exist "no"]'
@@ -47,7 +47,7 @@ def final(value):
         ("kv", WRITE, f"cas [1 2] | fail [1 2] {ABSENT}"),
         ("kv", WRITE, f"cas [3 2] | fail [3 2] {DIFFERS}"),
         ("kv", WRITE, 'delete nil | fail nil :error "NoSuchKey: 0"'),
-        ("register", WRITE, "cas [1 2] | fail nil :error :not-found"),
+        ("register", WRITE, "cas [1 2] | fail nil :error :key-not-found"),
         ("register", WRITE, "read nil | fail :not-found"),
         ("multi-register", WRITE, "read nil | fail nil :error {:type :key-not-found}"),
         ("queue", "enqueue 1 | ok 1", "dequeue nil | fail nil :error :empty"),
@@ -85,6 +85,11 @@ def test_an_error_is_evidence_in_jepsens_text_format():
     [
         ("--model register", WRITE, "write 1 | fail 1 :error :key-already-exists", "already"),
         ("--model register", WRITE, "read nil | fail nil :error 20", "read: 20 (1)"),
+        ("--model register", WRITE, "cas [1 2] | fail nil :error :not-found", "cas: not-found"),
+        ("--model register", WRITE, "read nil | fail nil :error :node-not-found", "node"),
+        ("--model register", WRITE, 'read nil | fail nil :error "no leaderboard"', "board"),
+        ("--model register", WRITE, 'read nil | fail nil :error "key leader is unset"', "unset"),
+        ("--model register", WRITE, 'read nil | fail nil :error [:abort "no such key"]', "such"),
         ("--model register", WRITE, "cas [3 1] | fail nil", "no reason given"),
         ("--model register", WRITE, f"read nil | info nil {ABSENT}", "not-exist"),
         ("--model register --initial 0", WRITE, f"read nil | fail nil {ABSENT}", "not-exist"),
@@ -115,21 +120,45 @@ def test_a_transaction_that_completes_with_other_steps_never_passes(steps):
 
 @pytest.mark.parametrize(
     ("f", "options"),
-    [("write", "--model rw-register"), ("add", "--model set"), ("broadcast", "--checker set")],
-)
-def test_a_write_must_complete_with_its_own_value(f, options):
-    edn(f"{f} 1 | ok 2")
-    assert "of 1 completed with 2" in refused("check", "h", *options.split())
+    [("write", "--model rw-register"), ("write", "--model kv --consistency causal"),
+     ("put", "--model kv"), ("delete", "--model kv"), ("add", "--model set"),
+     ("add", "--model counter"), ("add", "--checker counter"), ("enqueue", "--checker queue")],
+)  # fmt: skip
+def test_the_verdict_names_a_write_that_completes_with_another_value(f, options):
+    edn(f"{f} {'nil' if f == 'delete' else 1} | ok 2", key=0)
+    assert f"{NOT_CHECKED}{f} (1)." in concur_json("check", "h", *options.split())["caveat"]
+    assert NOT_CHECKED in " ".join(concur("check", "h", "h", *options.split()).stdout.split())
 
 
 def test_another_value_is_noticed_in_a_cas_a_stream_and_a_built_history():
     edn(WRITE, "cas [3 4] | ok [3 5]")
     concur_json("check", "h", "--model", "register", status=1)
-    edn("write 1 | ok 2")
-    with pytest.raises(BadInput, match="line 2: write of 1 completed with 2"):
-        streamed("register")
-    with pytest.warns(InputWarning, match="the invoked value counts"):
-        check(History.of(read_history("h").operations()), "register")
+    edn("add 1 | ok 1", "add 1 | ok 2")
+    built = History.of(read_history("h").operations())
+    for verdict in (streamed("counter"), check(built, "counter")):
+        assert (verdict.valid, verdict.completed) == (True, 2)
+        assert verdict.caveat == (f"{NOT_CHECKED}add (1).",)
+
+
+@pytest.mark.parametrize(
+    ("operations", "digest", "status"),
+    [
+        ([f"read nil | fail nil {ABSENT}", WRITE], "0d54341f2befb08e4cba0a4142626c87", 0),
+        ([WRITE, f"read nil | fail nil {ABSENT}"], "61a5e956ea278de077ce424c9488d780", 1),
+        ([WRITE, f"cas [1 2] | fail nil {DIFFERS}"], "344ebd262cc77a35b45caa7cf51a74c9", 0),
+        ([WRITE, f"cas [3 2] | fail nil {DIFFERS}"], "0b0964c1308c2c7ec8ca43a44b930fa6", 1),
+        (["read nil | fail :not-found", WRITE], "3d35c36245d619013c30d7e427d755f4", 0),
+        (["read nil | fail nil :error {:type :not-found}", WRITE],
+         "a5d787851979f2b357e2fce199de722a", 0),
+    ],
+)  # fmt: skip
+def test_a_certificate_of_release_0_3_passes_only_if_the_errors_fit_too(operations, digest, status):
+    edn(*operations)
+    for order, expected in (([operations.index(WRITE)], status), ([], 3)):
+        proof = {"model": "register", "operations": 2, "digest": digest, "order": order}
+        Path("proof").write_text(json.dumps(proof))
+        done = concur("check", "h", "--model", "register", "--verify-certificate", "proof")
+        assert done.exit_code == expected
 
 
 @pytest.mark.parametrize("checker", ["set", "set-full", "broadcast"])

@@ -26,12 +26,13 @@ from concur._internal.inputs import OUTPUT_BYTES_MAX, read_json
 from concur._internal.output import write_whole
 from concur.errors import BadInput
 from concur.histories.explain import describe, phrase
-from concur.histories.history import History, Operation
+from concur.histories.history import History, Operation, filled
 from concur.histories.identity import identity
-from concur.histories.linearizability.admission import admitted, agrees
+from concur.histories.linearizability.admission import MISMATCH, admitted, agrees
 from concur.histories.linearizability.relevant import Relevant
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import Timeline
+from concur.histories.opaque import FileHistory
 from concur.histories.places import citing
 
 SHOWN_MAX = 24
@@ -62,6 +63,18 @@ def verify(history: History, machine: Specification, order: Sequence[int]) -> li
     operations = admitted(history, machine).operations()
     defects = _defects(operations, machine, order)
     return [defect for defect, _ in zip(defects, range(SHOWN_MAX), strict=False)]
+
+
+def holds_without_errors(history: History, machine: Specification, order: Sequence[int]) -> bool:
+    """Return whether `order` is a linearization if no error except `mismatch` is evidence.
+
+    That is all that a certificate of release 0.3 proves.
+    """
+    events = (
+        event if event.error in (None, MISMATCH) else msgspec.structs.replace(event, error=None)
+        for event in history.events()
+    )
+    return not verify(filled(FileHistory(history.model), events), machine, order)
 
 
 def _defects(

@@ -6,35 +6,46 @@ nothing about the state, so that an unfamiliar spelling cannot hide a claim.
 """
 
 import re
-import warnings
+from collections import Counter
+from collections.abc import Collection
 from functools import lru_cache
 from typing import Any
 
 from msgspec.structs import replace
 
-from concur.errors import InputWarning
-from concur.histories.explain import phrase
-from concur.histories.history import Event, History, Operation
+from concur.histories.history import Event, History
 from concur.histories.identity import identity
-from concur.histories.places import bad_event, is_citing_file
 
 MISMATCH = "mismatch"
 """The error of a compare-and-set that found another value."""
 ABSENT, EMPTY = "absent", "empty"
+NOT_FOUND = "not found"
+"""ABSENT for a read. A conditional write may also mean that nothing matched its condition."""
 CLAIMS = {
-    **dict.fromkeys(("keydoesnotexist", "keynotfound", "nosuchkey", "notfound"), ABSENT),
+    **dict.fromkeys(("keydoesnotexist", "keynotfound", "nosuchkey"), ABSENT),
+    "notfound": NOT_FOUND,
     **dict.fromkeys(("mismatch", "preconditionfailed"), MISMATCH),
     "empty": EMPTY,
 }
 """The claim of an error, by the letters of its name."""
-STATELESS = re.compile(
-    r"timed?out|deadline|unavailable|overloaded|connect|leader|quorum|abort|txnconflict|crash"
-    r"|nodenotfound|notsupported|malformed"
+_OUTAGE = (
+    "timed?out|deadline|unavailable|overloaded|connect(?:ion|ed)?|leader|quorum|abort(?:ed)?"
+    "|txnconflict|crash(?:ed)?|notsupported|malformed"
 )
-"""Matches the name of an error that is about the request or the service."""
+_QUALIFIER = (
+    "not?|net|socket|read|write|request|service|server|context|txn|transaction|temporarily|passed"
+    "|exceeded|refused|reset|closed|lost|changed|failed|error|exception|byconflictsatattempt"
+)
+STATELESS = re.compile(f"(?:{_QUALIFIER})*(?:{_OUTAGE})(?:{_OUTAGE}|{_QUALIFIER})*")
+"""Matches the whole name of an error that is about the request or the service."""
+STATEFUL = re.compile(
+    "exist|found|no.?such|missing|absent|empty|mismatch|condition|duplicate|insufficient", re.I
+)
+"""Finds a possible claim in the details of such an error, as in "aborted: no such key"."""
 UNUSED = "unused: "
 """The prefix of an `outcome` whose error was not used."""
-ALTERED = "a write completed with another value; the invoked value counts"
+ALTERED = "altered"
+"""Counts the writes that completed with another value, in addition to their `outcome`."""
 ACKS = (None, "", "ok", ":ok", "OK")
 """Results that only acknowledge a write."""
 
@@ -47,8 +58,13 @@ def _name(error: str | None) -> str:
 
 
 def claim_of(error: str | None) -> str:
-    """Return ABSENT, MISMATCH or EMPTY, or "" if the error makes no known claim."""
+    """Return ABSENT, NOT_FOUND, MISMATCH or EMPTY, or "" if the error makes no known claim."""
     return CLAIMS.get(_name(error), "")
+
+
+def finds_no_key(f: str, claim: str) -> bool:
+    """Return whether an `f` that failed with this claim shows that its key was absent."""
+    return claim == ABSENT or (claim == NOT_FOUND and f in ("read", "get"))
 
 
 def evidence(model: Any, f: str, error: str | None) -> str:
@@ -67,7 +83,8 @@ def as_null_read(event: Event, f: str) -> Event:
 def outcome(f: str, kind: str | None, error: str | None, model: Any = None) -> str | None:
     """Return a completion's type, or UNUSED and its error if `model` ignores a possible claim."""
     if kind == "fail" and (error or f == "cas"):  # Jepsen records a mismatch without an error
-        ignored = not evidence(model, f, error) and not STATELESS.search(_name(error))
+        stateless = STATELESS.fullmatch(_name(error)) and not STATEFUL.search(error or "")
+        ignored = not stateless and not evidence(model, f, error)
     else:
         ignored = kind == "info" and bool(claim_of(error))
     if not ignored:
@@ -76,8 +93,12 @@ def outcome(f: str, kind: str | None, error: str | None, model: Any = None) -> s
 
 
 def is_altered(f: str, value: Any, kind: str | None, result: Any) -> bool:
-    """Return whether an operation that returns nothing completed with another argument."""
-    if f == "delete" or result in ACKS or identity(result) == identity(value):
+    """Return whether an operation that returns nothing completed with another value.
+
+    That may be a recorder's mistake, or a result that the model lacks: a total, a revision, or the
+    previous value. The history cannot tell them apart, so the verdict reports it.
+    """
+    if result in ACKS or identity(result) == identity(value):
         return False
     if type(result) is bool and f in ("add", "remove"):
         return False  # a set says whether it changed
@@ -86,23 +107,8 @@ def is_altered(f: str, value: Any, kind: str | None, result: Any) -> bool:
     return result is not True or value is False
 
 
-def require_echo(op: Operation) -> None:
-    """Raise BadInput if `op`, which returns nothing, completed with another argument.
-
-    A history built in Python only gets a warning: `History.complete` takes a result, not an echo.
-    """
-    if not is_altered(op.f, op.value, op.type, op.result):
-        return
-    if is_citing_file():
-        problem = f"{op.f} of {phrase(op.value)} completed with {phrase(op.result)}"
-        raise bad_event(op.return_index, f"{problem}, expected the invoked value or null")
-    warnings.warn(ALTERED, InputWarning, stacklevel=2)
-
-
-def require_echoes(history: History, names: tuple[str, ...]) -> None:
-    """Apply `require_echo` to the operations called `names`."""
+def altered_in(history: History, names: Collection[str]) -> Counter[tuple[str, str | None]]:
+    """Count the operations called `names` that are altered, by their name and ALTERED."""
     rows = zip(history._fs, history._values, history._types, history._results, strict=True)
-    for number, row in enumerate(rows if names else ()):
-        if row[0] in names and row[1] is not row[3] and is_altered(*row):
-            require_echo(history.operations()[number])
-            return
+    writes = (row for row in rows if row[0] in names and row[1] is not row[3]) if names else ()
+    return Counter((row[0], ALTERED) for row in writes if is_altered(*row))

@@ -11,7 +11,7 @@ from typing import Any
 
 from concur.errors import BadInput
 from concur.histories import models
-from concur.histories.completions import ABSENT, claim_of
+from concur.histories.completions import ABSENT, NOT_FOUND, claim_of
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
 from concur.histories.linearizability.admission import admitted
@@ -39,7 +39,7 @@ def find_initial(
     """
     if not isinstance(machine, models.Model) or type(machine) not in models.MODELS.values():
         return models.UNSET
-    if machine.start is None and ABSENT in map(claim_of, history._errors.values()):
+    if machine.start is None and {ABSENT, NOT_FOUND} & {*map(claim_of, history._errors.values())}:
         return models.UNSET  # another value would only discard that evidence
     deadline = perf_counter() + budget_s
     operations = admitted(history, machine).operations()

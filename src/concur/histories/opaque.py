@@ -9,6 +9,9 @@ from concur.errors import BadInput
 from concur.histories.history import Event, History, deeper, filled, held
 from concur.histories.places import Located
 
+FROM_VALUE, FROM_MAP = " (from the value)", " (from a map)"
+"""The endings of an error whose name the reader took from the event's value, or from a map."""
+
 
 class Opaque(msgspec.Struct, frozen=True, order=True):
     """A value in canonical JSON, so that equal values have equal `text`.
@@ -55,5 +58,15 @@ class FileHistory(History, Located):
             yield FinalEvent(**msgspec.structs.asdict(event)) if is_final else event
 
     def digest(self) -> str:
-        """Leave out the final marks, on which no certificate depends."""
-        return filled(FileHistory(), self.events()).digest() if self.finals else super().digest()
+        """Leave out final marks and extracted errors, as the digests in stored certificates do."""
+        extracted = (error.endswith((FROM_VALUE, FROM_MAP)) for error in self._errors.values())
+        if not self.finals and not any(extracted):
+            return super().digest()
+        return filled(FileHistory(), map(_unextracted, self.events())).digest()
+
+
+def _unextracted(event: Event) -> Event:
+    for ending, error in ((FROM_VALUE, None), (FROM_MAP, "a map")):
+        if event.error and event.error.endswith(ending):
+            return msgspec.structs.replace(event, error=error)
+    return event

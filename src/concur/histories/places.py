@@ -101,11 +101,6 @@ def part(events: Sequence[int]) -> Iterator[None]:
         _current.reset(token)
 
 
-def is_citing_file() -> bool:
-    """Return whether the history that is being checked was read from a file."""
-    return _current.get()[0] is not _NO_FILE[0]
-
-
 def cite(event: int, last: int | None = None, between: str = "-") -> str:
     """Name an event, as in "event 3" or "line 14", or two of them, as in "lines 13-14"."""
     places, events = _current.get()

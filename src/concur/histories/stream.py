@@ -45,12 +45,13 @@ import msgspec
 from concur.errors import BadInput
 from concur.histories.check import LINEARIZABLE, STEPS_MAX, check, linearize
 from concur.histories.completions import (
+    ALTERED,
     MISMATCH,
     UNUSED,
     as_null_read,
     evidence,
+    is_altered,
     outcome,
-    require_echo,
 )
 from concur.histories.explain import on_key
 from concur.histories.formats.base import TIME_MIN
@@ -268,8 +269,9 @@ class _Stream:
         if how != event.type and len(self.outcomes) > OUTCOMES_MAX:
             how = f"{UNUSED}further errors"
         self.outcomes[event.f, how] += 1
-        if event.f in getattr(self.machine, "blind", ()) and event.value is not call.event.value:
-            require_echo(_operation(call, event, index))
+        is_blind = event.f in getattr(self.machine, "blind", ())
+        if is_blind and is_altered(event.f, call.event.value, event.type, event.value):
+            self.outcomes[event.f, ALTERED] += 1
         read = evidence(self.machine, event.f, event.error) if event.type == "fail" else ""
         if read and read != MISMATCH:
             event, asked = as_null_read(event, read), as_null_read(call.event, read)

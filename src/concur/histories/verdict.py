@@ -5,7 +5,7 @@ from typing import Literal, Self
 
 import msgspec
 
-from concur.histories.completions import UNUSED, outcome
+from concur.histories.completions import ALTERED, UNUSED, altered_in, outcome
 from concur.histories.history import History
 
 Valid = bool | Literal["unknown"]
@@ -13,6 +13,7 @@ Outcomes = Counter[tuple[str, str | None]]
 """The number of operations by name and `outcome`, which is None for an open one."""
 ERRORS_SHOWN_MAX = 8
 NOT_USED = "Errors that were not used as evidence of the state: "
+NOT_CHECKED = "Writes completed with another value, which was not checked; the invoked one counts: "
 
 NOTHING_COMPLETED = "undecided: no operation succeeded, so the history proves nothing"
 
@@ -23,7 +24,9 @@ def succeeded_in(outcomes: Outcomes) -> int:
 
 
 def thin_evidence(outcomes: Outcomes) -> tuple[str, ...]:
-    """Return the caveats for operations that never or seldom succeeded, and for unused errors."""
+    """Return the caveats for operations that never or seldom succeeded, and unused evidence."""
+    altered = [f"{name} ({count:,})" for (name, how), count in outcomes.items() if how == ALTERED]
+    outcomes = Outcomes({row: count for row, count in outcomes.items() if row[1] != ALTERED})
     succeeded = {name for name, outcome in outcomes if outcome == "ok"}
     never = sorted({name for name, _ in outcomes} - succeeded)
     lines = [f"Invoked but never succeeded: {', '.join(never)}."] if never else []
@@ -37,13 +40,15 @@ def thin_evidence(outcomes: Outcomes) -> tuple[str, ...]:
     if unused:
         more = ["others"] * (len(unused) > ERRORS_SHOWN_MAX)
         lines.append(f"{NOT_USED}{'; '.join(unused[:ERRORS_SHOWN_MAX] + more)}.")
+    if altered:
+        lines.append(f"{NOT_CHECKED}{'; '.join(altered)}.")
     return tuple(lines)
 
 
 def outcomes_in(history: History, model: object = None) -> Outcomes:
     """Return the number of operations by name and outcome, for a check against `model`."""
     rows = enumerate(zip(history._fs, history._types, strict=True))
-    return Counter(
+    return altered_in(history, getattr(model, "blind", ())) + Counter(
         row if row[1] == "ok" else (row[0], outcome(*row, history._errors.get(number), model))
         for number, row in rows
     )

@@ -13,7 +13,12 @@ from concur import histories
 from concur._internal.inputs import parse_json
 from concur.errors import BadInput
 from concur.histories import History, Specification, Valid, Verdict, check
-from concur.histories.certificate import read_certificate, verify, write_certificate
+from concur.histories.certificate import (
+    holds_without_errors,
+    read_certificate,
+    verify,
+    write_certificate,
+)
 from concur.histories.check import steps_within
 from concur.histories.formats import Format
 from concur.histories.formats.values import from_json, json_text
@@ -115,6 +120,10 @@ class VerifyCertificate(Mode):
         order = read_certificate(path, history, self.machine)
         started = perf_counter()
         faults = verify(history, self.machine, order)
+        if faults and holds_without_errors(history, self.machine, order):
+            note = f"{path} does not account for the history's errors, so they need a search"
+            print(f"concur: {note}; --certificate writes a complete one", file=sys.stderr)
+            return super().decide(history)
         proved = f"the order in {path} is a linearization of the history"
         return Verdict(
             valid="unknown" if faults else True,

@@ -23,7 +23,7 @@ from concur.histories import Event, History, Verdict, formats
 from concur.histories.formats import Source, format_of, open_history, plain, reading, writer
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.transactions.anomaly import TransactionVerdict
-from concur.histories.verdict import NOT_USED
+from concur.histories.verdict import NOT_CHECKED, NOT_USED
 
 if TYPE_CHECKING:
     from concur.histories import Explanation
@@ -116,7 +116,8 @@ def _report(case: "Case", json: bool) -> dict[str, Any]:
     try:
         verdict = case.run()
         report = _as_json(case, verdict, case.explain(verdict) if json else None)
-        line = ". ".join([verdict.headline, *(c for c in verdict.caveat if c.startswith(NOT_USED))])
+        unused = (line for line in verdict.caveat if line.startswith((NOT_USED, NOT_CHECKED)))
+        line = ". ".join([verdict.headline, *(line.removesuffix(".") for line in unused)])
     except BadInput as error:
         report = {"file": plain(case.file), "valid": None, "error": str(error)}
         line = f"unreadable: {str(error).removeprefix(f'{case.file}: ')}"

@@ -5,7 +5,7 @@ from itertools import pairwise
 from typing import Any
 
 from concur._internal.plural import listed
-from concur.histories.completions import ABSENT, claim_of
+from concur.histories.completions import claim_of, finds_no_key
 from concur.histories.explain import PHRASE_CHARS_MAX, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
@@ -184,7 +184,7 @@ def action(op: Operation) -> str:
     """Describe the call and its outcome, such as `read 4 from 'x'`."""
     if op.type == "info":
         return f"called {call_text(op)}"
-    if op.type == "fail" and claim_of(op.error) == ABSENT:
+    if op.type == "fail" and finds_no_key(op.f, claim_of(op.error)):
         return f"called {call_text(op)}, which read no value and failed (key-does-not-exist)"
     describe = ACTIONS.get(op.f)
     if describe is not None and (op.type == "ok" or op.f == "cas"):

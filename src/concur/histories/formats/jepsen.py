@@ -33,7 +33,7 @@ from concur.histories.formats.members import (
 )
 from concur.histories.formats.values import MAP, SCALARS, Form, from_edn, from_json
 from concur.histories.history import Event, EventType
-from concur.histories.opaque import FinalEvent
+from concur.histories.opaque import FROM_MAP, FROM_VALUE, FinalEvent
 
 ERROR_CHARS_MAX = 200
 TYPES: dict[Any, EventType] = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
@@ -86,8 +86,8 @@ def _events(source: Source, maps: Iterable[dict[str, Any]]) -> Iterator[Event]:
         error = members.get(":error")
         if kind == "info" and type(value) is str and value[:1] == ":" and ":key" not in members:
             error, value = value, None
-        elif kind == "fail" and not error and f in RETURNS_VALUE - TAKES_VALUE:
-            error = value if type(value) is str and claim_of(value) else error
+        elif kind == "fail" and error is None and f in RETURNS_VALUE - TAKES_VALUE:
+            error = value + FROM_VALUE if type(value) is str and claim_of(value) else None
         key = members.get(":key")
         if f == "add":
             sort_sets = False
@@ -153,7 +153,8 @@ def _error(error: Any) -> str:
     if type(error) is Form and error.tag == MAP:  # such as {:type :not-found, :key 3}
         members = zip(error.content[::2], error.content[1::2], strict=True)
         names = (x for key, x in members if key in (":type", ":name", ":error"))
-        error = next((x for x in names if type(x) is str and claim_of(x)), error)
+        if name := next((x for x in names if type(x) is str and claim_of(x)), ""):
+            return name.removeprefix(":")[:ERROR_CHARS_MAX] + FROM_MAP
     return repr(error)[:ERROR_CHARS_MAX]
 
 

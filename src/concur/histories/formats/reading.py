@@ -27,7 +27,7 @@ class Rules:
 
     def __init__(self, source: Source) -> None:
         self.source = source
-        self.open: dict[int, tuple[str, Any, int]] = {}  # process -> f, key, line
+        self.open: dict[int, tuple[str, Any, int, Any]] = {}  # process -> f, key, line, value
         self.gone: dict[int, int] = {}  # process -> line of its info
         self.clock: dict[int, int] = {}  # process -> time of its last event
 
@@ -54,11 +54,11 @@ class Rules:
                     f"expected process {self.name(process)} to complete its {self.of(process)} "
                     "before it invokes again"
                 )
-            self.open[process] = event.f, event.key, self.source.line
+            self.open[process] = event.f, event.key, self.source.line, event.value
             return
         if process not in self.open:
             raise bad(f"expected an invoke of process {self.name(process)} before its {event.type}")
-        f, key, _ = self.open[process]
+        f, key, _, value = self.open[process]
         if event.f != f:
             raise bad(f'expected f "{f}" to complete the {self.of(process)}, found "{event.f}"')
         same = event.key is None or (type(key) is str and event.key == key)
@@ -67,6 +67,8 @@ class Rules:
                 f"expected key {short_json(key)} to complete the {self.of(process)}, "
                 f"found {short_json(event.key)}"
             )
+        if f in ("write", "put") and event.type == "ok" and event.value not in (None, value):
+            self.source.note("writes complete with another value; the invoked value counts")
         del self.open[process]
         if event.type == "info":
             self.gone[process] = self.source.line
@@ -76,7 +78,7 @@ class Rules:
         return self.source.process_names.get(process, str(process))
 
     def of(self, process: int) -> str:
-        f, _, line = self.open[process]
+        f, _, line, _ = self.open[process]
         return f"{f} of line {line}"
 
 

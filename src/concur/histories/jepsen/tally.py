@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from concur.histories.completions import EMPTY, claim_of, outcome, require_echoes
+from concur.histories.completions import EMPTY, altered_in, claim_of, outcome
 from concur.histories.explain import describe, phrase
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
@@ -45,7 +45,7 @@ class Report:
                 self.operations[number] = msgspec.structs.replace(op, f="add")
             elif op.f not in known:
                 raise bad_operation(op.index, op, f"{op.f}, expected {', '.join(known)} ({name})")
-        require_echoes(history, ("add", "broadcast", "enqueue", "transfer"))
+        self._altered = altered_in(history, ("add", "broadcast", "enqueue", "transfer"))
         self.anomaly: list[str] = []
         self.caveat: list[str] = []
         self.unknown = ""
@@ -91,7 +91,7 @@ class Report:
             consistency=self.name,
             figures=figures,
             caveat=tuple(self.caveat[:SHOWN_MAX]) if valid is True else (),
-        ).given(Counter(map(self._outcome, self.operations)))
+        ).given(self._altered + Counter(map(self._outcome, self.operations)))
 
     def _outcome(self, op: Operation) -> tuple[str, str | None]:
         is_used = self.name == "total-queue" and op.type == "fail" and _saw_empty(op)

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from concur.histories.completions import MISMATCH as MISMATCH
-from concur.histories.completions import as_null_read, evidence, require_echoes
+from concur.histories.completions import as_null_read, evidence
 from concur.histories.history import Event, History, Operation, filled
 from concur.histories.identity import identity
 from concur.histories.linearizability.specification import Specification
@@ -50,7 +50,6 @@ def admitted(history: History, specification: Specification) -> History:
     """Return `history` normalised for `specification`. Raises BadInput for an unsupported event."""
     if isinstance(history, Admitted):
         return history
-    require_echoes(history, getattr(specification, "blind", ()))
     history = _with_null_reads(history, specification)
     whole: Callable[[History], Iterable[Event]] | None
     whole = getattr(specification, "admit_history", None)

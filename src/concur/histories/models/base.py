@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from concur.errors import BadInput
-from concur.histories.completions import ABSENT, EMPTY, MISMATCH, evidence
+from concur.histories.completions import EMPTY, MISMATCH, evidence, finds_no_key
 from concur.histories.explain import phrase
 from concur.histories.history import Event, History
 from concur.histories.identity import identity
@@ -115,7 +115,7 @@ class Model(Machine[Any, Any]):
 
     def failure_shows(self, f: str, claim: str) -> str:
         """Return what a failed `f` amounts to: MISMATCH, the name of a read of null, or ""."""
-        if claim == ABSENT and f in self.if_absent and self.start is None:
+        if finds_no_key(f, claim) and f in self.if_absent and self.start is None:
             return self.if_absent[f]  # with another initial value, no state means "absent"
         if f == "cas" and f in self.words and (claim == MISMATCH or self.failed_cas == EVIDENCE):
             return MISMATCH

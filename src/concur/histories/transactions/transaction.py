@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.errors import BadInput
-from concur.histories.completions import outcome, require_echo
+from concur.histories.completions import ALTERED, is_altered, outcome
 from concur.histories.explain import phrase
 from concur.histories.history import History, Operation
 from concur.histories.opaque import Opaque
@@ -129,6 +129,9 @@ class Transactions:
         """Return the verdict with `completed` and its caveats. It stays valid only if `tested`."""
         counted = ((t.op, t.op.type if t.steps or t.op.type != "ok" else None) for t in self.all)
         outcomes = Outcomes((op.f, outcome(op.f, kind, op.error)) for op, kind in counted)
+        for op in (one.op for one in self.all if KINDS.get(one.op.f, READ) != READ):
+            if _is_single(op) and is_altered(op.f, op.value, op.type, op.result):
+                outcomes[op.f, ALTERED] += 1
         verdict = verdict.given(outcomes)
         if verdict.valid is True and not self.tested:
             return replace(verdict, valid="unknown", reason=ONLY_SETUP, certificate=None, caveat=())
@@ -203,10 +206,8 @@ def _steps(op: Operation) -> list[Step]:
     given = op.result if committed and op.result is not None else op.value
     if not committed and _is_steps(op.result) and len(op.result) >= _length(op.value):
         given = op.result  # an interactive client may not know its steps or values in advance
-    if op.f in KINDS and (op.key is not None or not _is_steps(op.value)):
+    if _is_single(op):
         kind = KINDS[op.f]
-        if kind != READ:
-            require_echo(op)
         given = ((kind, op.key, op.result if kind == READ else op.value),)
     elif op.f != "txn" and not _is_steps(given):
         raise _bad(op, f"operation {phrase(op.f)}, expected a transaction (txn)")
@@ -246,6 +247,11 @@ def _require_invoked_steps(op: Operation) -> None:
         expected = show(asked) if asked else "no more steps"
         problem = f"the completion {found}, expected {expected} as in its invocation"
         raise bad_event(op.return_index, problem)
+
+
+def _is_single(op: Operation) -> bool:
+    """Return whether `op` is a plain read or write, rather than a list of steps."""
+    return op.f in KINDS and (op.key is not None or not _is_steps(op.value))
 
 
 def _is_bare(op: Operation) -> bool:
