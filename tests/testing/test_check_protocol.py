@@ -1,5 +1,8 @@
 """Each check rejects a protocol that breaks its rule, and accepts a correct one."""
 
+import inspect
+import subprocess
+import sys
 import warnings
 from pathlib import Path
 
@@ -104,3 +107,24 @@ class NoHandler(ClaimsMembership, HasAnOperator):
 def test_members_that_change_need_an_operator(protocol: type[Protocol], words: str) -> None:
     with pytest.raises(CheckFailed, match=words):
         check_protocol(protocol, only=["roles_are_well_formed"])
+
+
+@pytest.mark.parametrize(
+    ("observed", "expected"),
+    [("1", ""), ("hash('a')", "the same run differs"), ("LOCK.locked()", "CheckSkipped")],
+)
+def test_hash_seeds_are_compared_for_a_protocol_without_a_file(observed, expected):
+    program = f"""{inspect.getsource(inspect.getmodule(PrimaryBackup))}
+import threading, concur.testing
+LOCK = threading.Lock()
+class Observer(Replica):
+    def handle_append(self, source, m):
+        self.observe("seen", {observed})
+        super().handle_append(source, m)
+class Observed(PrimaryBackup):
+    def roles(self):
+        return (Role("replica", Observer, "r"), *super().roles()[1:])
+concur.testing.check_protocol(Observed, effort=0.1, only=["runs_are_the_same_under_two_hash_seeds"])
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+    assert expected in done.stderr if expected else (done.returncode, done.stderr) == (0, "")

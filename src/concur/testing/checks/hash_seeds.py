@@ -9,18 +9,18 @@ import contextlib
 import hashlib
 import pickle
 import subprocess
-import sys
 from functools import partial
 from typing import Any
 
 import msgspec
 
 from concur._internal.children import ChildFailed, under_hash_seeds
+from concur.backends.shipping import Packer
 from concur.base import Protocol
 from concur.effects import Effect, Event
 from concur.simulate.simulation import Simulation
 from concur.stepping.cluster import Violated
-from concur.testing.checks.subject import Subject
+from concur.testing.checks.subject import Inapplicable, Subject
 from concur.testing.walk import Walk
 from concur.workloads import default_machine, default_workload
 
@@ -49,12 +49,14 @@ class Report(msgspec.Struct, frozen=True):
 def runs_are_the_same_under_two_hash_seeds(subject: Subject) -> None:
     """Walks and a simulated run with faults take the same steps under PYTHONHASHSEED 1 and 2."""
     frozen = pickle.dumps(subject.protocol)
-    main = getattr(sys.modules.get("__main__"), "__file__", None)
-    subject.needs(
-        b"__main__" not in frozen or main is None,
-        "the protocol is defined in __main__, which other processes cannot import; move it to "
-        "its own module",
-    )
+    if b"__main__" in frozen:  # a script or a notebook, which the children cannot import
+        try:
+            frozen = Packer(ship=False).pack(subject.protocol).data
+        except (pickle.PicklingError, TypeError) as error:
+            raise Inapplicable(
+                f"the protocol is defined in __main__, and cannot be sent to other processes "
+                f"({error}); move it to its own module"
+            ) from None
     job = Job(frozen, subject.replicas, subject.times(WALKS))
     ours, theirs = _both(subject, job)
     for run, (one, other) in enumerate(zip(ours.digests, theirs.digests, strict=True)):
