@@ -407,7 +407,7 @@ def _search(
         caveat = ""
     if found.verdict == "holds" and any(scenario.asked()) and not system.any_answered():
         caveat = "no command is ever answered within these bounds; a timer may need to fire"
-    elif found.verdict == "holds" and processes == 1 and (never := system.unanswered()):
+    elif found.verdict == "holds" and (never := system.unanswered()):
         caveat = f"never succeeded within these bounds: {', '.join(never)}"
     symmetric = f"; interchangeable: {symmetry.words}" if symmetry and found.symmetry else ""
     return Verification(
