@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from concur import Paxos, Raft, Simulation
+from concur import CRAQ, Honu, Paxos, Raft, Simulation
 from concur._internal.moved import CLASSES, MOVED, RENAMED
 from concur.machines.kv import Put
 from concur.node import Config
@@ -130,6 +130,28 @@ def test_a_released_field_can_be_read_and_written():
     replica = Replica("r1", Raft(), Config.of(Raft().roles(), 3, 1))
     replica.under_way_bytes += 5
     assert (replica.in_flight_bytes, replica.under_way_bytes) == (5, 5)
+
+
+def test_a_craq_client_can_postpone_its_probe():
+    client = CRAQ.client("c1", CRAQ(), Config.of(CRAQ().roles(), 3, 1))
+    assert client.probe_at_ns == 0
+    client.probe_at_ns = 5
+    assert client.probe_at_ns == 5
+
+
+def test_a_honu_replica_keeps_the_hooks_of_its_pulls():
+    seen = set()
+
+    class OldReplica(Honu.replica):
+        def request_more(self, address, transfer):
+            seen.add((self.has_met_peer, self.is_removed()))
+            super().request_more(address, transfer)
+
+    class OldHonu(Honu):
+        replica = OldReplica
+
+    Simulation(OldHonu(), clients=1).run("uniform:think_s=0.1", seconds=2)
+    assert seen == {(True, False)}
 
 
 def test_replacing_the_log_tag_still_takes_effect():

@@ -208,10 +208,21 @@ class CRAQClient(RoutedClient[ChainReplication], ChainClient):
     probing: bool = False
     left: str = ""  # an earlier reader that has not answered a probe since
 
+    def probe_wait_ns(self) -> int:
+        return seconds(self.params.retry_s * (0.5 if self.left in self.replicas else PROBE_RETRIES))
+
+    @property
+    def probe_at_ns(self) -> int:
+        """The uptime from which a read starts the next probe."""
+        return 0 if self.probed_ns is None else self.probed_ns + self.probe_wait_ns()
+
+    @probe_at_ns.setter
+    def probe_at_ns(self, uptime: int) -> None:
+        self.probed_ns = uptime - self.probe_wait_ns()
+
     def choose_reader(self) -> str:
-        wait_s = self.params.retry_s * (0.5 if self.left in self.replicas else PROBE_RETRIES)
-        if self.probed_ns is None or self.uptime >= self.probed_ns + seconds(wait_s):
-            self.probed_ns = self.uptime
+        if self.uptime >= self.probe_at_ns:
+            self.probe_at_ns = self.uptime + self.probe_wait_ns()
             # Clients that probed at the same moment would all move to the same member.
             self.set_timer("probe", self.jitter(0, self.params.heartbeat_s))
         self.reader = self.reader or self.choose(self.initial_chain)

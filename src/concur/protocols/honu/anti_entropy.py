@@ -56,6 +56,7 @@ class AntiEntropy(Pulling):
 
     bandit: Bandit = Bandit()
     ticks: int = 0
+    has_met_peer: bool = False  # since this start; for subclasses
     departed: tuple[str, ...] = ()  # `State.removed`, for SWIM's handlers, which have no table
     exchanges: Map[int, Exchange] = Map()
     refusals: Map[str, str] = Map()  # by address: why the two replicas do not replicate
@@ -121,14 +122,14 @@ class AntiEntropy(Pulling):
         self.forget_departed()
         live = self.partners()
         self.bandit = self.bandit.over(live)
-        address = None if self.records.is_removed() else self.bandit.select(self)
+        address = None if self.is_removed() else self.bandit.select(self)
         if address is not None:
             self.greet(address)
             self.exchanges = self.exchanges.put(self.last_request, Exchange(address, self.clock()))
             self.set_timer(("give_up", self.last_request), seconds(self.params.exchange_timeout_s))
         if address is None or self.params.timing == "fixed-rate":
             self.set_timer("exchange", seconds(self.params.period_s))
-        if self.records.is_removed():
+        if self.is_removed():
             # It keeps asking, since the author of its removal may turn out to be removed.
             if self.ticks % ABSENT_EVERY == 0 and (others := self.roster.values()):
                 self.greet(self.choose(tuple(others)).address)
@@ -140,6 +141,9 @@ class AntiEntropy(Pulling):
             absent = sorted({*dead, *unheard, *self.config.members} - live - {self.id})
             if absent:
                 self.greet(self.choose(tuple(absent)))
+
+    def is_removed(self) -> bool:
+        return self.records.is_removed()
 
     def partners(self) -> set[str]:
         """Return the addresses among which the bandit picks."""
@@ -222,6 +226,7 @@ class AntiEntropy(Pulling):
             self.note_refusal(address, reason)
             return False
         self.refusals = self.refusals.discard(address)
+        self.has_met_peer = True
         name = peer.settings.replica
         unknown = records.unknown_grant(name, peer.grants)
         shares_writer = unknown is not None and unknown.writer == records.settings.writer
