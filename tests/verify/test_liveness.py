@@ -80,11 +80,18 @@ SMALL: dict[str, tuple[Protocol, dict[str, Any], tuple[int, int, int]]] = {
 }
 
 
+def without_violation(bounds: dict[str, Any]) -> tuple[str, bool, str]:
+    """Return the expected verdict, exhaustion and reason."""
+    if bounds["commands"] == NOTHING:
+        return "unknown", True, "undecided: no explored state had a command to answer and a quorum"
+    return "holds", True, ""
+
+
 @pytest.mark.parametrize("name", SMALL)
 def test_every_command_is_answered_from_every_state(name: str) -> None:
     protocol, bounds, counts = SMALL[name]
     answer = answered(protocol, **bounds)
-    assert (answer.verdict, answer.exhausted, answer.reason) == ("holds", True, ""), answer
+    assert (answer.verdict, answer.exhausted, answer.reason) == without_violation(bounds), answer
     assert (answer.states, answer.situations, answer.rounds_max) == counts
     assert answer.covered.startswith("exhausted")
     assert f"answered within {answer.rounds_max} timeout" in answer.covered
@@ -111,7 +118,7 @@ LARGE: dict[str, tuple[Protocol, dict[str, Any]]] = {
 def test_every_command_is_answered_from_every_state_of_larger_spaces(name: str) -> None:
     protocol, bounds = LARGE[name]
     answer = answered(protocol, **bounds)
-    assert (answer.verdict, answer.exhausted, answer.reason) == ("holds", True, ""), answer
+    assert (answer.verdict, answer.exhausted, answer.reason) == without_violation(bounds), answer
 
 
 def test_an_incomplete_search_gives_unknown() -> None:
