@@ -42,7 +42,7 @@ def problem(seed: int) -> tuple[dict[str, Any], dict[str, Any]]:
 
 def main() -> None:
     parser = Parser(__doc__)
-    parser.number("--first", 100, "the seed of the first problem")
+    parser.number("--first", 200, "the seed of the first problem")
     parser.number("--problems", 10, "how many problems", minimum=1)
     parser.number("--jobs", 2, "processes", minimum=1)
     args = parser.parse_args()

@@ -124,3 +124,12 @@ def test_a_bound_that_the_runs_could_not_have_failed_is_not_confirmed(faults, bo
     quick = f"{RAFT},heartbeat_s=0.02,retry_s=0.05,election_timeout_s=[0.1,0.15]"
     search = one(quick, LIGHT | {"network": "lan", "faults": faults}, survive=0, require=bound)
     assert why in search.result_.verdicts[bound]
+
+
+def test_finalists_that_were_lucky_in_screening_give_way():
+    conditions = {  # Sydney's writes are 1 % of the load, so a chain's p99 is 175 or 275 ms
+        "network": "aws-15:regions=oregon+virginia+sydney+frankfurt+ohio", "clients": 10,
+        "workload": "ycsb-b:rate_total=80,keys=300", "seconds": 15,
+    }  # fmt: skip
+    options = {"replicas": 5, "placements": 3, "seeds": range(4), "survive": "region"}
+    assert fit(["chain-replication", RAFT], conditions, **options).best_score_ < 205

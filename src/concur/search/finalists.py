@@ -24,6 +24,7 @@ DOUBTFUL_MAX = 3
 """After this many finalists that are too close to a bound to confirm, the best of them stands."""
 FOR_RUNNER_UP_MAX = 6
 """How many more candidates are tried once there is a finalist."""
+LUCK = 0.96
 PER_PROTOCOL_MAX = 12
 PROBED_MAX = 20
 TIMEOUT = "election_timeout_s"
@@ -31,7 +32,7 @@ LENGTHENINGS_MAX = 3
 
 
 def confirm(screening: Screening, resume: Callable[[Screening], None] | None = None) -> None:
-    """Find a confirmed winner and its runner-up. `resume` screens on after candidates drop out."""
+    """Find a confirmed winner and its runner-up. `resume` screens on as the figures change."""
     evaluator, full = screening.evaluator, screening.full
     first = max(full.seeds) + 1
     fresh = Effort(full.seconds, tuple(range(first, first + max(len(full.seeds), 4))), final=True)
@@ -46,20 +47,23 @@ def confirm(screening: Screening, resume: Callable[[Screening], None] | None = N
         if len(doubts) >= DOUBTFUL_MAX or any(SURVIVE in each for each in doubts):
             return  # the budget would not suffice for the losses of another candidate either
         finalists = [msgspec.structs.replace(t, doubts=None) for t in finalists if not t.doubts]
-        waiting: list[Trial] = []
-        if len(finalists) < (2 if resume else FINALISTS) and (patience or not finalists):
-            waiting = [
-                trial
-                for trial in ranking(evaluator.trials.values())
-                if not (trial.index in tried or trial.effort.final)
-                and families[trial.deployment.family] < PER_PROTOCOL_MAX
-                # A short run may have missed by chance, so the nearest misses get a try.
-                and (
-                    trial.acceptable
-                    or (misses_left and not finalists and trial.shortfall < math.inf)
-                )
-            ]
-        if waiting:
+        if resume is not None:
+            resume(screening)
+        # A finalist may have been lucky in screening, so a clearly better candidate still enters.
+        bar = math.inf
+        if len(finalists) >= (2 if resume else FINALISTS):
+            bar = LUCK * sorted(trial.loss for trial in finalists)[1] if resume else -math.inf
+        # A short run may also have missed by chance, so the nearest misses get a try.
+        may_miss = misses_left > 0 and not finalists
+        waiting = [
+            trial
+            for trial in ranking(evaluator.trials.values())
+            if not (trial.index in tried or trial.effort.final)
+            and families[trial.deployment.family] < PER_PROTOCOL_MAX
+            and (bar == math.inf or (trial.loss < bar and trial.effort.seconds >= full.seconds))
+            and (trial.acceptable or (may_miss and trial.shortfall < math.inf))
+        ]
+        if waiting and (patience or not finalists):
             trial = min(waiting, key=lambda trial: rank.get(trial.index, math.inf))
             tried.add(trial.index)
             families[trial.deployment.family] += 1
@@ -67,25 +71,22 @@ def confirm(screening: Screening, resume: Callable[[Screening], None] | None = N
             patience = patience - 1 if finalists else FOR_RUNNER_UP_MAX
             for index in _tested_with_noise(screening, [trial]):
                 tried.add(index)
-                if not _admit(screening, index, trial.effort, fresh) and resume is not None:
-                    resume(screening)
+                _admit(screening, index, trial.effort, fresh)
         elif finalists and not evaluator.trials[index := ranking(finalists)[0].index].confirmed:
-            if not Evidence(evaluator, index).confirm(fresh).acceptable and resume is not None:
-                resume(screening)
+            Evidence(evaluator, index).confirm(fresh)
         else:
             return
 
 
-def _admit(screening: Screening, index: int, screened: Effort, fresh: Effort) -> bool:
-    """Measure a candidate on the `fresh` seeds, and return whether it is still acceptable."""
+def _admit(screening: Screening, index: int, screened: Effort, fresh: Effort) -> None:
+    """Measure a candidate on the `fresh` seeds, unless it clearly fails after a loss."""
     evaluator, goal = screening.evaluator, screening.evaluator.objective
     if goal.depends_on_losses:
         evaluator.evaluate([index], screened, "finalists")
-        if goal.metric in DOWNTIMES:  # outages compare only at the same percentile
-            return Evidence(evaluator, index).confirm(fresh).acceptable
-        if Evidence(evaluator, index).fails_clearly(screened):
-            return False
-    return evaluator.evaluate([index], fresh, "finalists")[0].acceptable
+    if goal.metric in DOWNTIMES:  # outages compare only at the same percentile
+        Evidence(evaluator, index).confirm(fresh)
+    elif not (goal.depends_on_losses and Evidence(evaluator, index).fails_clearly(screened)):
+        evaluator.evaluate([index], fresh, "finalists")
 
 
 def _rank_by_outage(screening: Screening) -> dict[int, int]:
