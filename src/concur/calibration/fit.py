@@ -121,7 +121,7 @@ def _scaled(costs: Costs, message: float, command: float, sync: float, wake: flo
             send_ns=round(cpu.send_ns * message),
             command_ns=round(cpu.command_ns * command),
             wake_ns=round(cpu.wake_ns * wake),
-            work_ns=round(cpu.work_ns * command),
+            work_ns=round(cpu.work_ns * message),  # keeps the measured ratio of the two
         ),
         disk=replace(disk, sync_ns=round(disk.sync_ns * sync), cpu_ns=round(disk.cpu_ns * message)),
         gateway=Gateway(round(gateway.request_ns * command), round(gateway.client_ns * command)),

@@ -113,13 +113,17 @@ FREE = Costs(Cpu(0, 0, 0), Cpu(0, 0, 0), Cpu(0, 0, 0), Cpu(0, 0, 0), Disk(0, 0))
 """A model in which nothing takes time, for tests of ordering rather than speed."""
 
 SERVER = Costs(
-    server=Cpu(40_000, 40_000, 1000, command_ns=4000, wake_ns=30_000, work_ns=2000),
-    disk=Disk(200_000, 1000, cpu_ns=80_000, blocking=True),
-    gateway=Gateway(15_000),
+    server=Cpu(17_700, 17_700, 4_400, command_ns=2_700, wake_ns=9_000, work_ns=2_700),
+    disk=Disk(227_000, 11_000, cpu_ns=144_000, blocking=True),
+    gateway=Gateway(13_900),
 )
-"""The measured costs of `concur serve`, with a machine for each server: `--costs server`."""
+"""The measured costs of `concur serve`, with a machine for each server: `--costs server`.
 
-DEFAULT = Costs(Cpu(work_ns=100))
+They are a calibration of the compiled server on a virtual machine with two cores, rounded.
+docs/guides/calibrate.md says how well they predict it.
+"""
+
+DEFAULT = Costs(Cpu(work_ns=300))
 """The model of a run that is given no costs: `Costs()`, and a price for protocol work.
 
 A unit costs about the same share of a message as in `SERVER`. `Cpu.work_ns` itself defaults to 0,

@@ -92,7 +92,7 @@ DISTURBED = 5
 in proportion, so that the share of delayed commands stays the same.
 """
 
-INSTANCE_WORK = 40
+INSTANCE_WORK = 20
 """The units of work (`Node.count_work`) for an instance's votes, vectors and place in the graph."""
 
 NO_VOTE = Vote()
