@@ -95,7 +95,7 @@ def vary_conflicts(replicas: int, load: Load) -> None:
     crossings = [
         f"{a + (b - a) * (x - 1) / (x - y):.0%}" for (a, x), (b, y) in pairwise(gains) if x >= 1 > y
     ]
-    ours = f"at about {crossings[0]}" if crossings else "never"
+    ours = f"at about {crossings[0]}" if crossings else "at 0%" if gains[0][1] < 1 else "never"
     print(f"Multi-Paxos overtakes: {ours}; by Paxi's formula, at {paxi(replicas, 0) - 1:.0%}")
 
 

@@ -140,9 +140,9 @@ def _directed(
 
 
 EPAXOS_MUTANTS: tuple[Mutant, ...] = (
-    _directed(E1, "lone_accept", 13, seconds=0.46),
-    _directed(E2, "loss", 0),
-    _directed(E4, "partitions", 1, replicas=5),
+    _directed(E1, "lone_accept", 15, seconds=0.46),
+    _directed(E2, "loss", 1),
+    _directed(E4, "partitions", 4, replicas=5),
     _directed(E5, "crashes", 0),
     _directed(WipedPreAcceptsAtOnce, "wipes", 0),
 )

@@ -101,7 +101,7 @@ def calibrate(
 ) -> Calibration:
     """Run real clusters on this machine under several loads, and fit the simulator's costs to them.
 
-    With the defaults this takes about a minute, during which the machine should be idle.
+    With the defaults this takes a minute or two, during which the machine should be idle.
 
     Parameters
     ----------
@@ -156,7 +156,7 @@ def calibrate(
         raise BadInput("protocols: none writes to a disk, expected one that does, such as raft")
     points = [Point(one, replicas, *load) for one in chosen for load in FITTED_LOADS]
     runs = rounds * len(points)
-    between("seconds", seconds, runs / 10, 3600.0)
+    between("seconds", seconds, runs / 15, 3600.0)
     done = count(1)
 
     def advance(name: str) -> None:

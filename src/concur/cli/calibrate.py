@@ -52,8 +52,8 @@ def calibrate(
 ) -> int:
     """Measure a real cluster on this machine, and fit the simulator's costs to it.
 
-    This takes about a minute, during which the machine should be idle. Pass the file that it writes
-    to --costs.
+    This takes a minute or two, during which the machine should be idle. Pass the file that it
+    writes to --costs.
     """
     from concur.calibration import run
 
