@@ -107,12 +107,13 @@ bench: env-dev
 	done; \
 	if [ -n "$$failed" ]; then echo "error: failed:$$failed" >&2; exit 1; fi
 
-# Many short runs with random faults for each protocol.
+# Many short runs with random faults for each protocol, which must reach all of its situations.
 CAMPAIGN_SEEDS ?= 0:4000
 CAMPAIGN_PROTOCOLS ?= $$($(BIN)/python -c 'import concur; print(*(p.name for p in concur.all_protocols()))')
 campaign: env-dev
 	protocols="$(CAMPAIGN_PROTOCOLS)" || exit 1; for p in $$protocols; do \
-	  $(BIN)/concur simulate $$p --faults all --seeds $(CAMPAIGN_SEEDS) --jobs -1 || exit 1; done
+	  $(BIN)/concur simulate $$p --faults all --seeds $(CAMPAIGN_SEEDS) --jobs -1 \
+	    --require-situations || exit 1; done
 	$(BIN)/concur simulate raft --workload redis-queues:think_s=0.05 --faults all \
 	  --seeds $(CAMPAIGN_SEEDS) --jobs -1
 

@@ -56,6 +56,14 @@ class Parameter(msgspec.Struct, frozen=True):
     ascending: bool = False
     doc: str = ""
     kind: Any = None
+    test_values: tuple[Any, ...] = ()
+    test_ratios: tuple[Any, ...] = ()
+    untested: str = ""
+
+    @property
+    def declares_tests(self) -> bool:
+        """Whether it says which values a campaign tries, or why it has none."""
+        return bool(self.test_values or self.test_ratios or self.untested)
 
     def describe(self) -> str:
         """Describe the accepted values, for error messages and help."""
@@ -99,6 +107,9 @@ def parameter(
     one_of: Iterable[Any] = (),
     ascending: bool = False,
     doc: str = "",
+    test_values: Iterable[Any] = (),
+    test_ratios: Iterable[Any] = (),
+    untested: str = "",
 ) -> Any:
     """Declare a parameter of a protocol. Its annotation is the accepted type.
 
@@ -114,8 +125,24 @@ def parameter(
         Whether the numbers of a tuple must be in ascending order.
     doc : str, optional
         What the parameter does; `concur list` prints it.
+    test_values : iterable, optional
+        The values that a campaign tries, besides the default. A repeated one is more likely.
+        Default: values that follow from the type and bounds (docs/explanation/campaigns.md).
+    test_ratios : iterable, optional
+        The same for a duration, in multiples of a run's base timeout: its shortest election
+        timeout, which is at least three round trips. None stands for the default.
+    untested : str, optional
+        Why a campaign must keep the default.
+
+    Raises
+    ------
+    TypeError
+        If more than one of the last three is given.
     """
-    return Parameter(default, above, at_least, at_most, tuple(one_of), ascending, doc)
+    tests = tuple(test_values), tuple(test_ratios), untested
+    if sum(map(bool, tests)) > 1:
+        raise TypeError("a parameter takes only one of test_values, test_ratios and untested")
+    return Parameter(default, above, at_least, at_most, tuple(one_of), ascending, doc, None, *tests)
 
 
 class Tags(msgspec.Struct, frozen=True):
@@ -255,6 +282,9 @@ class Protocol(_Described):
     serves: ClassVar[Mapping[str, tuple[str, ...]] | None] = None
     """The class names of the commands that the protocol can execute, by the name of their machine.
     None means every command of every machine (docs/contract.md, rule 24)."""
+    situations: ClassVar[tuple[str, ...]] = ()
+    """What should happen in some run of a campaign: names that nodes pass to `observe`, or handlers
+    such as "Replica on Prepare". A campaign lists those that never did."""
     later_parameters: ClassVar[tuple[str, ...]] = ()
     """The parameters that clients of an earlier release do not know (docs/guides/upgrades.md)."""
     cluster_defaults: ClassVar[Mapping[str, Any]] = {}
@@ -275,6 +305,9 @@ class Protocol(_Described):
                     raise TypeError(f"{cls.__name__}.{name} needs a type annotation")
                 kind = _evaluated(annotations[name], cls)
                 own[name] = msgspec.structs.replace(declared, kind=kind)
+                if wrong := [v for v in declared.test_values if not own[name].accepts(v)]:
+                    expected = f"expected {own[name].describe()}"
+                    raise TypeError(f"{cls.__name__}.{name}: test value {wrong[0]!r}, {expected}")
                 setattr(cls, name, declared.default)
             elif name in inherited:  # a plain value is a new default with the inherited constraint
                 own[name] = msgspec.structs.replace(inherited[name], default=declared)

@@ -75,6 +75,13 @@ def simulate(
             "and then four times as long."
         ),
     ] = 0,
+    require_situations: Annotated[
+        bool,
+        RUN.option(
+            "Fail unless every situation that the protocol declares arose in some run.",
+            flag="--require-situations",
+        ),
+    ] = False,
     trace: Annotated[
         Path | None, OUTPUT.option("Write every step of the run, for concur replay.", "FILE")
     ] = None,
@@ -99,6 +106,9 @@ def simulate(
     With --faults all and --seeds the campaign is a swarm: each seed also draws the replicas,
     clients, network, load, length and protocol parameters of its run, and most runs steer their
     faults toward rare conditions, as --faults steered does. Options that you give stay fixed.
+
+    The result lists the handlers, commands, faults, parameters and situations that no run
+    exercised.
     """
     from concur.protocols import as_protocol
     from concur.simulate.campaign import case_of, swarm_fixed
@@ -143,7 +153,8 @@ def simulate(
     if trace is not None or history is not None:
         _record(case_of(case, fixed, numbers[0]), trace, history)
     pool = {"jobs": jobs, "backend": backend, "address": address}
-    found = _campaign(one, numbers, given, fixed, commands_min=commands_min, **pool)
+    demands = {"commands_min": commands_min, "require_situations": require_situations}
+    found = _campaign(one, numbers, given, fixed, **pool, **demands)
     if found.interrupted:
         print(f"concur: {_stopped(found, len(numbers))}", file=sys.stderr)
     if json:
@@ -262,6 +273,12 @@ COVERAGE_NOTES = {
     "runs made longer": "rerun to reach --commands-min; only the longer run is counted",
 }
 """Notes printed below the coverage table, for rows whose names are not self-explanatory."""
+OUTCOMES = {
+    "ok": "succeeded",
+    "fail": "failed",
+    "info": "had an unknown outcome",
+    "rejected by the client's queue": "could not be sent",
+}
 
 
 def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
@@ -269,6 +286,7 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
     from rich.table import Table
 
     from concur.comparison.formatting import counted, satisfies, undecided_advice
+    from concur.simulate.coverage import GROUPS
 
     console, model = out(), case.protocol.tags.consistency
     console.print(
@@ -289,6 +307,10 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
             if found.coverage.get(key):
                 console.print(f"{key}: {meaning}", style="dim")
     console.print()
+    for group, names in found.never.items():
+        if names:
+            shown = ", ".join(names) if found.runs > 1 else f"{len(names)} (--json lists them)"
+            console.print(f"{GROUPS[group]}: {shown}", style="dim", markup=False)
     for violation in found.violations:
         what = "VIOLATION IN ANARCHY" if violation.anarchy else "VIOLATION"
         console.print(f"{what}, seed {violation.seed}: {violation.property}", style="bold red")
@@ -307,20 +329,29 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
         console.print(f"To watch a failure, {first or 'run '}{explore}", soft_wrap=True)
     for needed in found.missing if found.runs >= found.required_from else ():
         console.print(f"NOT COVERED: {needed.key} ({needed.why})", style="bold red")
+    for name in found.unreached:
+        console.print(f"NOT COVERED: {name} (the protocol declares it)", style="bold red")
     if found.unknown:
         console.print(f"UNKNOWN, seeds {_listed(found.unknown)}: {found.unknown_reason}")
         console.print(undecided_advice(model))
     if found.too_short:
         console.print(f"too few commands: seeds {_listed(found.too_short)}")
     if found.exit_status == 0 and found.runs:
-        lasting = " and under the lasting faults" * bool(found.coverage.get("fault: Lasting"))
+        ended = sum(found.coverage.get(f"operations: {key}", 0) for key in OUTCOMES)
         console.print(
-            f"No violation: every history {satisfies(model)}, every property held, "
-            f"and every command was answered after healing{lasting}.",
-            style="green",
+            f"No violation: every history {satisfies(model)}, and every property held. "
+            f"{_outcomes(found.coverage)}",
+            style="green" if 2 * found.commands > ended else "yellow",
         )
     if trace is not None:
         err().print(f"wrote {trace}")
+
+
+def _outcomes(coverage: dict[str, int]) -> str:
+    """Return a sentence on how the operations ended."""
+    counts = {words: coverage.get(f"operations: {key}", 0) for key, words in OUTCOMES.items()}
+    parts = ", ".join(f"{count:,} {words}" for words, count in counts.items() if count)
+    return f"Of {sum(counts.values()):,} operations, {parts}."
 
 
 def _listed(seeds: tuple[int, ...]) -> str:

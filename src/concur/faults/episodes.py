@@ -16,7 +16,10 @@ from concur.base import Protocol
 from concur.faults.base import LEADER, Fault, followers
 from concur.faults.catalogue import (
     ClientCrash,
+    ClockSkew,
     Crash,
+    Duplication,
+    GcPause,
     Isolation,
     LeadershipTransfer,
     Loss,
@@ -25,6 +28,7 @@ from concur.faults.catalogue import (
     Partition,
     ProtocolSwitch,
     Reordering,
+    SlowDisk,
     SlowLink,
     Triggered,
     Wipe,
@@ -52,6 +56,10 @@ MINIMAL_CHANCES = (0.0, 0.15, 0.6)
 """How often partitions leave bare majorities, if none, one or more of the replicas may fail. In a
 small cluster, most partitions do anyway.
 """
+RACES = ((1.0, 0.02), (0.3, 0.1), (0.3, 0.1), (0.15, 0.3), (0.1, 1.0), (0.05, 4.0))
+"""The share of messages that a racing phase delays, and by up to how many failovers."""
+
+Phase = Callable[[Stream, Topology, Window, float], Iterator[Fault]]
 
 
 def failover_s(protocol: Protocol) -> float:
@@ -341,3 +349,38 @@ def reactive_phase(
         yield Interruption(**at(*moments, *led, scale=0.3), action="pause", hold_s=2 * period_s)
     if can("duplication", 0.3):
         yield Echo(**at("message", *led, *led), latest=True)
+
+
+def racing_phase(
+    stream: Stream, topology: Topology, window: Window, period_s: float
+) -> Iterator[Fault]:
+    """Yield delays on the scale of the timeouts, short outages, and some of the reactive faults.
+
+    On a quiet network a round is over long before another begins or a timer fires. Here rounds
+    overlap, and messages arrive after their transaction was recovered, expired or collected.
+    """
+    e, length = _Episode(stream, topology, window.at_s, period_s), window.for_s / period_s
+    whole, (rate, late) = asdict(window), stream.choice(RACES)
+    if e.can("reordering"):
+        yield Reordering(**whole, rate=rate, late_s=e.seconds(late))
+    if e.can("duplication") and stream.chance(0.5):
+        yield Duplication(**whole, rate=0.2)  # as late as the reordered messages
+    if e.can("loss") and stream.chance(0.2):
+        yield Loss(**whole, rate=stream.choice((0.03, 0.15)))
+    for host in (*topology.servers, *topology.clients):
+        # `interval()` widens to match, and with the last offset beyond all use.
+        if "bounded_clock" in topology.tags.needs and stream.chance(0.3):
+            offsets = (-0.2, 0.05, 0.2, *(-1, -1, -20) * (host in topology.clients))
+            yield ClockSkew(**whole, host=host, offset_s=e.seconds(stream.choice(offsets)))
+    if stream.chance(0.5):  # outages leave few commands to race
+        return
+    if stream.chance(0.2):
+        yield GcPause(**whole, pause_s=e.seconds(stream.choice((0.2, 1.5))))
+    for host in topology.with_disks if e.can("slow-disk") and stream.chance(0.3) else ():
+        yield SlowDisk(**whole, host=host, factor=1 + round(stream.uniform(0, 500) * period_s))
+    for kind in ("crash", "blackout", "switch-crash", "client-crash", "partition", "wipe"):
+        for _ in range(stream.between(1, 3) if e.can(kind) and stream.chance(0.3) else 0):
+            lasts = stream.choice((1, 3) if kind == "partition" else (0, 0, 0.2, 1.5))
+            when = Window(**e.when(stream.uniform(0, length), lasts))
+            yield KINDS[kind].draw(stream, topology, when)
+    yield from (f for f in reactive_phase(stream, topology, window, period_s) if stream.chance(0.4))

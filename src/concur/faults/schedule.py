@@ -7,7 +7,9 @@ A schedule specification is one of the following (docs/reference/faults.md):
 * `steered` or `steered:EPISODE`, a random schedule that aims at rare conditions
   (`concur.faults.episodes`);
 * `reactive`, random faults that strike at the nodes' own steps (`concur.faults.reactive`);
+* `races`, fewer of those, while all messages are late enough to race with each other and timers;
 * `byzantine`, a random schedule in which replicas lie, and which stays outside anarchy;
+* `lies`, the same, steered so that a view change follows each lie;
 * `kind[=count],...`, the named faults spread over the middle of the run, and then the lasting ones
   (`concur.faults.lasting`);
 * the path of a `.json` schedule file.
@@ -62,15 +64,18 @@ from concur.faults.catalogue import (
     Pause,
     ProtocolSwitch,
     RegionDown,
+    SlowLink,
     Wipe,
     hosts_of,
 )
 from concur.faults.episodes import (
     EPISODES,
     EPISODES_MAX,
+    Phase,
     episodes,
     failover_s,
     obstacle,
+    racing_phase,
     reactive_phase,
 )
 from concur.faults.kinds import (
@@ -88,7 +93,8 @@ from concur.faults.lies import Lie, Twins, twin_name
 from concur.parts.signatures import LIES
 from concur.runtime.tolerance import Tier, is_tolerated, tiers_of
 
-RANDOM = ("all", "reactive", "byzantine", "steered", *(f"steered:{name}" for name in EPISODES))
+STEERED = ("steered", *(f"steered:{name}" for name in EPISODES))
+RANDOM = ("all", "reactive", "races", "byzantine", "lies", *STEERED)
 """The specifications that draw from every fault kind that applies to the protocol."""
 NAMES = (*KINDS, *ON_REQUEST, *LASTING)
 """The kinds that a specification may list, apart from `region-down:REGION`."""
@@ -229,9 +235,13 @@ def _schedule(
     lies = LIES in tags.tolerates and Stream(seed, "fault", "lies").chance(BYZANTINE_CHANCE)
     if text == "byzantine" or (text == "all" and lies):
         return byzantine_schedule(seed, topology, world.protocol, seconds)
+    if text == "lies":
+        return lying_schedule(seed, topology, world.protocol, seconds)
     reconfigured = _reconfigured(topology, world)
     if text == "reactive":
         return reactive_schedule(seed, reconfigured, world.protocol, seconds)
+    if text == "races":
+        return racing_schedule(seed, reconfigured, world.protocol, seconds)
     if text == "all":
         return random_schedule(seed, topology, reconfigured, seconds)
     counts = parse(text)
@@ -303,7 +313,7 @@ def parse(spec: str) -> dict[str, int]:
         if name in ("none", *RANDOM) and spec.strip() != name:
             raise BadInput(f"faults {spec!r}: {name} cannot be combined, expected {_EXPECTED}")
         if name.startswith("steered:"):
-            raise BadInput(f"faults {spec!r}: unknown episode, expected {', '.join(RANDOM[3:])}")
+            raise BadInput(f"faults {spec!r}: unknown episode, expected {', '.join(STEERED)}")
         if name.rstrip(": ") == REGION_DOWN:
             raise BadInput(f"faults {spec!r}: no region is named, expected {REGION_DOWN}:REGION")
         if name not in NAMES and not name.startswith(f"{REGION_DOWN}:"):
@@ -324,7 +334,7 @@ def parse(spec: str) -> dict[str, int]:
     return counts
 
 
-_EXPECTED = "none, all, steered, reactive, byzantine, a .json file or kind[=count],..."
+_EXPECTED = "none, all, steered, reactive, races, byzantine, lies, a .json file or kind[=count],..."
 
 
 def obstacles(spec: "str | Schedule", topology: Topology) -> dict[str, str]:
@@ -507,7 +517,7 @@ def steered_schedule(
 
 
 def reactive_schedule(
-    seed: int, topology: Topology, protocol: Protocol, seconds: float
+    seed: int, topology: Topology, protocol: Protocol, seconds: float, phase: Phase = reactive_phase
 ) -> Schedule:
     """Return successive phases of reactive faults, many orders, and a few random faults."""
     stream = Stream(seed, "fault", "reactive")
@@ -517,7 +527,7 @@ def reactive_schedule(
     faults: list[Fault] = []
     for index in range(count):
         window = Window(_ms(heal * index / count), _ms(heal / count, least=0.001))
-        faults += reactive_phase(Stream(seed, "fault", "phase", index), topology, window, period_s)
+        faults += phase(Stream(seed, "fault", "phase", index), topology, window, period_s)
     clocks = (*topology.servers, *topology.clients)
     for host in clocks if "bounded_clock" in topology.tags.needs else ():
         offset_s = round(period_s * stream.uniform(-0.2, 0.2), 4)
@@ -529,6 +539,18 @@ def reactive_schedule(
             faults.append(_random_fault(kind, index, seed, topology, seconds, heal, []))
     faults.sort(key=lambda fault: fault.at_s)
     return Schedule(tuple(faults), heal)
+
+
+def racing_schedule(seed: int, topology: Topology, protocol: Protocol, seconds: float) -> Schedule:
+    """Return a reactive schedule of racing phases. It switches among a few tested loglets."""
+    tags, declared = topology.tags, protocol.parameters.get("loglet")
+    tested = declared.test_values if declared else ()
+    if loglets := [each for each in tested if each.partition(":")[0] in tags.loglets]:
+        few = tuple(Stream(seed, "fault", "loglets").shuffled(loglets)[:3])
+        topology = msgspec.structs.replace(
+            topology, tags=msgspec.structs.replace(tags, loglets=few)
+        )
+    return reactive_schedule(seed, topology, protocol, seconds, racing_phase)
 
 
 def byzantine_schedule(
@@ -564,6 +586,36 @@ def byzantine_schedule(
         faults.append(stream.choice(options))
     faults.sort(key=lambda fault: fault.at_s)
     return Schedule((*faults, *liveness_phase(seed, topology, protocol, heal, victims)), heal)
+
+
+def lying_schedule(seed: int, topology: Topology, protocol: Protocol, seconds: float) -> Schedule:
+    """Return lies that are each followed by a view change, and that stay outside anarchy.
+
+    A liar matters only until the others go on without it, so no other fault hits it first.
+    """
+    stream, members = Stream(seed, "fault", "lying"), topology.members
+    heal = _ms(0.9 * seconds, least=0.001)
+    unit_s, count = min(failover_s(protocol), heal / 8), max(topology.tolerance, 1)
+    kinds = [ON_REQUEST[name] for name in LYING if not ON_REQUEST[name].obstacle(topology)]
+    late = stream.choice(members)  # but within the bound on delays, so that the liar is heard first
+    faults: list[Fault] = [
+        SlowLink(at_s=0, host=late, extra_s=_ms(unit_s * stream.uniform(0, 0.06)))
+    ]
+    first_s = stream.uniform(0.1, 0.4) * heal
+    for host in stream.sample(members[: count + 1], count):  # they are active in the first view
+        at, alone = first_s, msgspec.structs.replace(topology, liars=(host,))
+        peers = [other for other in members if other != host]
+        if peers and stream.chance(0.4):  # so that one of the others lags
+            groups = (host,), (peers[-1],)
+            faults.append(Partition(at_s=_ms(at / 2), for_s=_ms(at / 2, 0.001), groups=groups))
+        for _ in range(3):
+            lasts = _ms(unit_s * stream.choice((0.1, 0.5, 1.5)), least=0.001)
+            faults.append(lie := stream.choice(kinds).draw(stream, alone, Window(_ms(at), lasts)))
+            if not lie.momentary and stream.chance(0.6):
+                ends = _ms(at + lasts * stream.choice((0.5, 1)) + 0.001)
+                faults.append(Crash(at_s=ends, for_s=0.001, host=host))
+            at += lasts + unit_s * stream.uniform(0.05, 1.5)
+    return Schedule(tuple(sorted(faults, key=lambda fault: fault.at_s)), heal)
 
 
 def _victims(seed: int, topology: Topology) -> tuple[str, ...]:

@@ -20,25 +20,33 @@ WORDS = (
 )  # fmt: skip
 INTS = (0, 1, 2, 3, 4, 5, 1, 2, 3, 1, 7, 10, -1, 100, 1 << 20, 1 << 40)
 
-TRIES_MAX = 100
+TRIES_MAX = 500
 """Attempts to generate one valid command before giving up."""
 
 Draw = Callable[[Stream], Any]
 
 
+class Pools(msgspec.Struct, frozen=True):
+    """The `words` for strings and bytes, and a source of scalars if they are not to be random."""
+
+    words: tuple[str, ...] = WORDS
+    scalar: Draw | None = None
+
+
 class Sampler:
     """Generates random commands for `machine`. Raises BadInput for an unsupported field type."""
 
-    def __init__(self, machine: Machine[Any, Any]) -> None:
+    def __init__(self, machine: Machine[Any, Any], pools: Pools | None = None) -> None:
         self.machine = machine
-        self._makers = [_struct(inspect.type_info(kind)) for kind in machine.commands]
+        pools = pools or Pools()
+        self._makers = {kind: _struct(inspect.type_info(kind), pools) for kind in machine.commands}
 
-    def draw(self, stream: Stream) -> Any:
-        """Return a command that passes the machine's validation."""
+    def draw(self, stream: Stream, kind: Any = None) -> Any:
+        """Return a command, of any `kind` by default, that passes the machine's validation."""
         problem = BadInput("")
         for _ in range(TRIES_MAX):
             try:
-                command = self._makers[stream.below(len(self._makers))](stream)
+                command = self._makers[kind or stream.choice(self.machine.commands)](stream)
                 # Encode and decode, to get the command as a replica would see it.
                 return self.machine.decode(msgspec.msgpack.encode(command))
             except BadInput as error:
@@ -53,16 +61,19 @@ class Sampler:
             yield self.draw(stream)
 
 
-def _struct(info: Any) -> Draw:
+def _struct(info: Any, pools: Pools) -> Draw:
     assert isinstance(info, inspect.StructType)
-    fields = [_maker(field.type, f"{info.cls.__name__}.{field.name}") for field in info.fields]
+    fields = [
+        _maker(field.type, f"{info.cls.__name__}.{field.name}", pools) for field in info.fields
+    ]
     return lambda stream: info.cls(*(field(stream) for field in fields))
 
 
-def _maker(info: inspect.Type, where: str) -> Draw:
+def _maker(info: inspect.Type, where: str, pools: Pools) -> Draw:
     if isinstance(info, inspect.AnyType):  # `Scalar` is `Any` at run time
         scalars = inspect.StrType(), inspect.IntType(), inspect.NoneType(), inspect.BoolType()
-        return _one_of([_maker(kind, where) for kind in (*scalars, inspect.BytesType())])
+        makers = [_maker(kind, where, pools) for kind in (*scalars, inspect.BytesType())]
+        return pools.scalar or _one_of(makers)
     if isinstance(info, inspect.NoneType):
         return lambda stream: None
     if isinstance(info, inspect.BoolType):
@@ -70,9 +81,9 @@ def _maker(info: inspect.Type, where: str) -> Draw:
     if isinstance(info, inspect.IntType):
         return _ints(info)
     if isinstance(info, inspect.StrType):
-        return _strings(info.min_length or 0, info.max_length)
+        return _strings(pools.words, info.min_length or 0, info.max_length)
     if isinstance(info, inspect.BytesType):
-        string = _strings(info.min_length or 0, info.max_length)
+        string = _strings(pools.words, info.min_length or 0, info.max_length)
         return lambda stream: string(stream).encode("ascii", "replace")
     if isinstance(info, inspect.LiteralType):
         literals = tuple(info.values)
@@ -81,17 +92,17 @@ def _maker(info: inspect.Type, where: str) -> Draw:
         members = tuple(info.cls)
         return lambda stream: stream.choice(members)
     if isinstance(info, inspect.UnionType):
-        return _one_of([_maker(kind, where) for kind in info.types])
+        return _one_of([_maker(kind, where, pools) for kind in info.types])
     if isinstance(info, inspect.TupleType):
-        items = [_maker(kind, where) for kind in info.item_types]
+        items = [_maker(kind, where, pools) for kind in info.item_types]
         return lambda stream: tuple(item(stream) for item in items)
     if isinstance(info, inspect.VarTupleType):
-        item = _maker(info.item_type, where)
+        item = _maker(info.item_type, where, pools)
         return lambda stream: tuple(item(stream) for _ in range(stream.below(4)))
     if isinstance(info, inspect.StructType):
-        return _struct(info)
+        return _struct(info, pools)
     if isinstance(info, inspect.Metadata):
-        return _maker(info.type, where)
+        return _maker(info.type, where, pools)
     raise BadInput(
         f"command field {where}: unsupported {type(info).__name__}, "
         "expected None, bool, int, str, bytes, tuples or Structs of these, or explicit commands"
@@ -118,8 +129,8 @@ def _ints(info: inspect.IntType) -> Draw:
     return draw
 
 
-def _strings(length_min: int, length_max: int | None) -> Draw:
+def _strings(words: tuple[str, ...], length_min: int, length_max: int | None) -> Draw:
     def draw(stream: Stream) -> str:
-        return stream.choice(WORDS).ljust(length_min, "x")[:length_max]
+        return stream.choice(words).ljust(length_min, "x")[:length_max]
 
     return draw

@@ -10,6 +10,9 @@ from typing import TYPE_CHECKING, ClassVar, Self
 from concur.base import Circumstances, Protocol, Role, parameter
 from concur.search_hints import SearchContext, SearchSpace, two_digits
 
+DEADLINE_RATIOS = (None, None, None, None, 3, 8)
+"""The test values of a deadline. Most runs keep the default, which the liveness check needs."""
+
 
 class LogProtocol(Protocol):
     """Base class of protocols that execute a log of client commands and take snapshots.
@@ -32,26 +35,41 @@ class LogProtocol(Protocol):
     """
 
     retry_s: float = parameter(
-        default=1.0, above=0, doc="a client tries another replica after this long; backs off"
+        default=1.0,
+        above=0,
+        test_ratios=(0.1, 0.1, 0.15, 0.4, 2),
+        doc="a client tries another replica after this long; backs off",
     )
     deadline_s: float = parameter(
-        default=10.0, above=0, doc="a client reports an unknown outcome after this long"
+        default=10.0,
+        above=0,
+        test_ratios=DEADLINE_RATIOS,
+        doc="a client reports an unknown outcome after this long",
     )
     snapshot_every: int = parameter(
-        default=1000, at_least=1, doc="commands between snapshots, which compact the log"
+        default=1000,
+        at_least=1,
+        test_values=(1, 2, 3, 5, 10, 30),
+        doc="commands between snapshots, which compact the log",
     )
     snapshot_every_bytes: int = parameter(
         default=1 << 22,
         at_least=1,
+        test_values=(500, *[1 << 22] * 7),
         doc="bytes of commands that trigger an earlier snapshot; bounds replay after a restart",
     )
     log_bytes_max: int = parameter(
         default=1 << 26,
         at_least=1,
+        test_values=(2000, *[1 << 26] * 7),
         doc="bytes of commands that the log accepts during a snapshot, and keeps for slow replicas",
     )
     chunk_bytes_max: int = parameter(
-        default=1 << 18, at_least=1, at_most=1 << 25, doc="bytes of a snapshot per message"
+        default=1 << 18,
+        at_least=1,
+        at_most=1 << 25,
+        test_values=(256, 1 << 18, 1 << 18),
+        doc="bytes of a snapshot per message",
     )
 
     def search_space(self, context: SearchContext) -> SearchSpace:
@@ -62,14 +80,22 @@ class BatchedProtocol(LogProtocol):
     """A `LogProtocol` whose leader groups commands into batches and pipelines them."""
 
     batch_max: int = parameter(
-        default=64, at_least=1, doc="commands per batch; 1 disables batching"
+        default=64, at_least=1, test_values=(1, 4), doc="commands per batch; 1 disables batching"
     )
     batch_delay_s: float = parameter(
-        default=0.0, at_least=0, doc="longest wait to fill a batch; 0: one turn"
+        default=0.0,
+        at_least=0,
+        test_ratios=(0, 0, 0, 0, 0, 0.02),
+        doc="longest wait to fill a batch; 0: one turn",
     )
-    pipeline_max: int = parameter(default=256, at_least=1, doc="batches in flight at a time")
+    pipeline_max: int = parameter(
+        default=256, at_least=1, test_values=(1, 4, 32), doc="batches in flight at a time"
+    )
     queue_max: int = parameter(
-        default=10_000, at_least=1, doc="commands, and reads, that a leader may queue"
+        default=10_000,
+        at_least=1,
+        test_values=(3, *[10_000] * 7),
+        doc="commands, and reads, that a leader may queue",
     )
 
     def search_space(self, context: SearchContext) -> SearchSpace:
@@ -103,13 +129,39 @@ def scaled_timeouts(protocol: Protocol, context: SearchContext) -> SearchSpace:
     return {name: values for name, values in space.items() if name in protocol.parameters}
 
 
-HEARTBEAT_S = parameter(default=0.1, above=0, doc="interval between a leader's heartbeats")
-ELECTION_TIMEOUT_S = parameter(
-    default=(0.5, 1.0), above=0, ascending=True, doc="silence after which a leader is replaced"
+HEARTBEAT_S = parameter(
+    default=0.1, above=0, test_ratios=(1 / 3, 1 / 5), doc="interval between a leader's heartbeats"
 )
-RESEND_S = parameter(default=0.5, above=0, doc="wait before an unanswered message is resent")
-LAG_MAX = parameter(default=256, at_least=0, doc="entries kept below a snapshot for slow replicas")
-LOG_ENTRIES_MAX = parameter(default=100_000, at_least=1, doc="entries at which the log is full")
+ELECTION_TIMEOUT_S = parameter(
+    default=(0.5, 1.0),
+    above=0,
+    ascending=True,
+    test_ratios=((1, 1.3), (1, 2), (1, 2)),
+    doc="silence after which a leader is replaced",
+)
+RESEND_S = parameter(
+    default=0.5, above=0, test_ratios=(0.4, 1), doc="wait before an unanswered message is resent"
+)
+LAG_MAX = parameter(
+    default=256,
+    at_least=0,
+    test_values=(0, 0, 1, 3, 10),
+    doc="entries kept below a snapshot for slow replicas",
+)
+LOG_ENTRIES_MAX = parameter(
+    default=100_000,
+    at_least=1,
+    test_values=(50, *[100_000] * 3),
+    doc="entries at which the log is full",
+)
+SHARED = BatchedProtocol.parameters | {
+    "heartbeat_s": HEARTBEAT_S,
+    "election_timeout_s": ELECTION_TIMEOUT_S,
+    "resend_s": RESEND_S,
+    "lag_max": LAG_MAX,
+    "log_entries_max": LOG_ENTRIES_MAX,
+}
+"""The declarations above. A protocol's own parameter of the same name has their test values."""
 
 
 class HeartbeatProtocol(BatchedProtocol):

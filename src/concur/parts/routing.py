@@ -94,7 +94,10 @@ class RoutedProtocol(Protocol):
         default="nearest", one_of=POLICIES, doc="how a client chooses the replica for a request"
     )
     hedge_s: float | None = parameter(
-        default=None, above=0, doc="wait before a hedged copy; None: the p95, up to 4 medians"
+        default=None,
+        above=0,
+        test_ratios=(None, 0.02),
+        doc="wait before a hedged copy; None: the p95, up to 4 medians",
     )
     hedge_budget: float = parameter(
         default=0.1, above=0, at_most=1, doc="largest share of requests that a client hedges"

@@ -466,7 +466,10 @@ class Hydra(NOPaxos):
 
     sequencers: int = parameter(default=2, at_least=1, at_most=64, doc="number of sequencers")
     flush_s: float = parameter(
-        default=0.002, above=0, doc="interval at which an idle sequencer announces its clock"
+        default=0.002,
+        above=0,
+        test_values=(0.005,),
+        doc="interval at which an idle sequencer announces its clock",
     )
     silence_s: float = parameter(
         default=0.1, above=0, doc="time after which a sequencer that blocks delivery is excluded"

@@ -386,7 +386,11 @@ class JITPaxos2020(Protocol):
         tolerates=("reordering",),
     )
 
-    repaired: tuple[str, ...] = parameter(default=(), doc="the defects to fix (J1 to J5, J8)")
+    repaired: tuple[str, ...] = parameter(
+        default=(),
+        untested="it selects the defects to exhibit",
+        doc="the defects to fix (J1 to J5, J8)",
+    )
     view_change_s: tuple[float, float] = parameter(
         default=(0.5, 5.0), above=0, ascending=True, doc="interval between view change requests"
     )

@@ -185,7 +185,10 @@ class MRTOM(NOPaxos):
 
     drop_after_s = 0.002
     again_s: float = parameter(
-        default=0.0005, above=0, doc="interval at which the switch resends unacknowledged messages"
+        default=0.0005,
+        above=0,
+        test_values=(0.002,),
+        doc="interval at which the switch resends unacknowledged messages",
     )
     again_max: int = parameter(default=8, at_least=1, doc="most retransmissions per message")
     kept_max: int = parameter(

@@ -228,7 +228,11 @@ class RAMP(CommitProtocol):
         doc="metadata of a version: its transaction's keys, nothing, or a Bloom filter",
     )
     bloom_bytes: int = parameter(
-        default=32, at_least=1, at_most=1024, doc="size of the hybrid variant's Bloom filter"
+        default=32,
+        at_least=1,
+        at_most=1024,
+        test_values=(1,),
+        doc="size of the hybrid variant's Bloom filter",
     )
     late_writes: str = parameter(
         default="accept",

@@ -27,6 +27,7 @@ from concur.protocols import as_protocol, split_settings
 from concur.simulate.anarchy import LABEL
 from concur.simulate.case import Case, FileReader, failures
 from concur.simulate.conditions import Conditions
+from concur.simulate.coverage import exercised, never
 from concur.simulate.swarm import FAULTS, draw_case
 
 SEEDS_MAX = 10_000_000
@@ -88,6 +89,8 @@ class Run(msgspec.Struct, frozen=True):
     coverage: dict[str, int]
     reason: str = ""
     """The explanation of the verdict on the history."""
+    exercised: dict[tuple[str, str], int] = {}
+    """The counts behind `Campaign.never`, by group and name."""
 
 
 class Campaign(msgspec.Struct, frozen=True, kw_only=True):
@@ -111,6 +114,11 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
         The coverage counters that should not be zero.
     missing : tuple of Needed
         Those of `required` that are zero. They fail a campaign of at least `required_from` runs.
+    never : dict
+        What no run exercised, under "handlers", "commands", "faults", "parameters" and
+        "situations". Each is a sorted tuple of names.
+    unreached : tuple of str
+        With `require_situations`, the situations that never arose. They fail the campaign.
     interrupted : bool
         Whether Ctrl-C ended the campaign early.
     seconds : float
@@ -130,6 +138,8 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
     seconds: float
     required_from: int = REQUIRED_FROM
     unknown_reason: str = ""
+    never: dict[str, tuple[str, ...]] = {}
+    unreached: tuple[str, ...] = ()
 
     @property
     def deliveries_per_second(self) -> float:
@@ -143,7 +153,7 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
             return 1
         if self.interrupted:
             return 130
-        if self.missing and self.runs >= self.required_from:
+        if self.unreached or (self.missing and self.runs >= self.required_from):
             return 1
         return 3 if self.unknown else 0
 
@@ -158,6 +168,7 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
             "unknown": list(self.unknown),
             "too_short": list(self.too_short),
             "missing": [msgspec.to_builtins(needed) for needed in self.missing],
+            "never": {group: list(names) for group, names in self.never.items()},
             "interrupted": self.interrupted,
             "seconds": round(self.seconds, 3),
         }
@@ -173,6 +184,7 @@ def campaign(
     backend: str = "local",
     address: str | None = None,
     commands_min: int = 0,
+    require_situations: bool = False,
     swarm: bool = False,
     fixed: Collection[str] = (),
     progress: Callable[[Run], None] | None = None,
@@ -199,6 +211,8 @@ def campaign(
     commands_min : int, default 0
         How many commands each run must complete. A seed that passes with fewer is rerun for twice
         and then four times as long, and its last run counts.
+    require_situations : bool, default False
+        Whether the campaign fails unless each of `Protocol.situations` arose in some run.
     swarm : bool, default False
         Whether each seed also draws the settings of its run. These stay fixed: `parameters`, the
         protocol's parameters that differ from their defaults, and, with `commands_min`, the load,
@@ -234,6 +248,7 @@ def campaign(
     protocol.validate(case.replicas)
     needed = required(case)
     coverage: Counter[str] = Counter()
+    counts: Counter[tuple[str, str]] = Counter()
     found: list[Found] = []
     unknown: dict[int, str] = {}
     too_short = []
@@ -255,6 +270,7 @@ def campaign(
             commands += run.commands
             deliveries += run.deliveries
             coverage.update(run.coverage)
+            counts.update(run.exercised)
             if commands_min and run.seconds != case.seconds:
                 coverage["runs made longer"] += 1
             if run.failures:
@@ -286,6 +302,8 @@ def campaign(
         too_short=tuple(too_short),
         required=needed,
         missing=tuple(need for need in needed if not coverage[need.key]),
+        never=never(counts),
+        unreached=never(counts)["situations"] if require_situations else (),
         interrupted=interrupted,
         seconds=time.perf_counter() - started_s,
         required_from=SWARM_REQUIRED_FROM if swarm else REQUIRED_FROM,
@@ -370,7 +388,7 @@ def _kinds(faults: "str | Schedule") -> tuple[str, ...]:
 def run_case(case: Case) -> Run:
     """Run and check one case. Any exception except BadInput is reported as a failure of the run."""
     try:
-        simulation = case.run(recorder=Conditions())
+        simulation = case.run(recorder=(conditions := Conditions()))
     except BadInput:
         raise
     except Exception as error:
@@ -387,6 +405,7 @@ def run_case(case: Case) -> Run:
         failures=failures(simulation),
         coverage=coverage,
         reason=simulation.verdict_.reason,
+        exercised=exercised(simulation, conditions.reach),
     )
 
 

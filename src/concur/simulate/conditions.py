@@ -6,10 +6,13 @@ conditions here relate two nodes, such as a read at a leader that does not know 
 
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from concur.effects import Deliver, Effect, Event, Observe, Start
 from concur.parts.client import Read, Request
 from concur.parts.reads import QuorumReads
 from concur.simulate.trace import Recorder
+from concur.stepping.reach import Reach
 
 if TYPE_CHECKING:
     from concur.simulate.hosts import NodeSlot
@@ -22,13 +25,18 @@ LEASE_RESTARTS = "rare: restarts within a lease"
 
 
 class Conditions(Recorder):
-    """A recorder that adds rare conditions to the coverage of a run, and writes no trace."""
+    """A recorder that counts the rare conditions and the handlers of a run, and writes no trace."""
 
     def __init__(self) -> None:
         self._leaders: set[str] = set()  # the nodes that believe they lead
+        self.reach = Reach()
 
     def begin(self, simulation: "Simulation", *_: Any, **__: Any) -> None:
         simulation.world_.on_observe = self._observe
+        slots = simulation.world_.places.values()
+        roles = {s.role.name: replace(s.role, node=self.reach.counting(s.role.node)) for s in slots}
+        for slot in slots:  # the nodes of a role must share one object
+            slot.role = roles[slot.role.name]
 
     def _observe(self, place: "NodeSlot", effect: Any, at: int) -> None:
         if type(effect) is not Observe:

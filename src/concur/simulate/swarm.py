@@ -4,7 +4,8 @@ Fixed settings hide bugs: with a snapshot every 1,000 commands a short run never
 under constant writes no replica recovers while idle. The method is swarm testing (Groce et al.,
 ISSTA 2012). The result is an ordinary `Case`, whose replay command lists every value drawn.
 
-Protocol parameters are matched by name. A value that the protocol rejects is not used.
+Commands, faults and parameters come from what the protocol declares. A value that it rejects is not
+used.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -20,10 +21,12 @@ from concur.faults.episodes import failover_s
 from concur.histories.declared import needs_registers
 from concur.machines.transactions import Transactions
 from concur.node import Config
-from concur.parts.signatures import CrossFaultTolerant
+from concur.parts.signatures import LIES
 from concur.simulate.case import Case
 from concur.simulate.networks import network
+from concur.simulate.parameters import suits_any_network, tested_parameters
 from concur.workloads import PLAIN, default_workload, transactional_workload, workload
+from concur.workloads.commands import every_command
 
 REPLICAS = (2, 3, 3, 3, 3, 3, 3, 4, 5, 5)
 CLIENTS = (1, 2, 3, 4, 4, 6, 6, 8)
@@ -33,41 +36,8 @@ FAILOVERS = (12, 16, 24)
 REACTIVE_FAILOVERS = 50
 """The same with reactive faults and three replicas. Those runs have a lighter load."""
 
-PARAMETERS: dict[str, tuple[Any, ...]] = {
-    "reads": ("quorum", "quorum", "lease", "lease", "log"),
-    "snapshot_every": (1, 2, 3, 5, 10, 30, 1000),
-    "lag_max": (0, 0, 1, 3, 10, 256),
-    "chunk_bytes_max": (256, 1 << 18, 1 << 18),
-    "sync_every": (1, 10, 1000),
-    "batch_max": (1, 4, 64),
-    "pipeline_max": (1, 4, 32, 32),
-    "window_max": (1, 4, 256, 256),
-    "pre_vote": (True, True, True, False),
-    "check_quorum": (True, True, False),
-    "acknowledge_first": (False, False, True),
-    "heartbeats": ("pull", "pull", "push"),
-    "log_entries_max": (50, 100_000, 100_000, 100_000),
-    "log_slots": (64, 2048, 2048),
-    "batchers": (0, 0, 2),
-    "proxy_leaders": (0, 1, 2, 2),
-    "unbatchers": (0, 2),
-    "shards": (1, 2, 2, 3, 4),
-    "versions_max": (1, 2, 4, 32),
-    "variant": ("fast", "small", "hybrid"),
-    "bloom_bytes": (1, 32),
-    "attempts_max": (1, 10),
-    "outbox_max": (4, 10_000, 10_000),
-    "grid_rows": (2, 2, 2, 3),
-    "grid_columns": (2, 2, 2, 3),
-    "loglet": (
-        *("raft", "raft:reads=lease", "multi-paxos", "multi-paxos:reads=log", "zab", "epaxos"),
-        *("viewstamped-replication-on-disk", "native-loglet", "native-loglet"),
-    ),
-}
-"""Values of protocol parameters; a repeated value is more likely."""
-
-ELECTION_TIMEOUTS_S = (0.04, 0.1, 0.25)
-"""The shortest election timeout, unless the network needs a longer one."""
+BASE_TIMEOUTS_S = (0.04, 0.1, 0.25)
+"""The unit of `test_ratios`, and so the shortest election timeout, unless the network needs more."""
 ROUND_TRIPS_MIN = 3
 """An election timeout is at least this many round trips, or elections would never end."""
 WAN_ROUND_TRIP_S, WAN_WINDOW_MIN = 0.01, 16
@@ -79,6 +49,7 @@ PAUSES = (0.05, 0.1, 0.1, 0.3, 0.3, 1.0, 8.0)
 PLAIN_WORKLOADS = (
     "uniform:keys=1,reads=0.7,updates=0.3,",
     "uniform:keys=2,reads=0.9,updates=0.1,",
+    "uniform:keys=4,",
 )
 WRITES = "uniform:keys=1,reads=0.3,updates=0.7,"
 RATES = (3, 6)
@@ -91,8 +62,9 @@ KV_WORKLOADS = (
 TRANSACTION_MIXES = (
     "keys=3,",
     "keys=6,read_keys=2,",
+    "keys=4,read_keys=2,write_keys=1,",
     "keys=6,reads=0.3,writes=0.7,",
-    "keys=20,read_keys=8,",
+    "keys=12,read_keys=6,",
 )
 
 FOCUS: dict[str, dict[str, tuple[Any, ...]]] = {
@@ -102,23 +74,36 @@ FOCUS: dict[str, dict[str, tuple[Any, ...]]] = {
         "reads": (*("lease",) * 5, "quorum", "quorum", "log"),
         "snapshot_every": (2, 5, 30, 1000, 1000),
         "think": (0.05, 0.1, 0.1, 0.2, 0.4, 2.0),
-        "retry": (0.15, 0.15, 0.4),
+        "retry_s": (0.15, 0.15, 0.4),
         "spares": (0, 0, None),
-        "heartbeat": (3,),
+        "heartbeat_s": (1 / 3,),
+    },
+    "races": {
+        "replicas": (2, 3, 3, 3),
+        "clients": (4, 6),
+        "network": ("lan", "datacenter"),
+        "think": (0.02, 0.05, 0.1, 0.2),
+        "retry_s": (0.15, 0.4),
+    },
+    "lies": {
+        "replicas": (3, 3, 3, 5),
+        "snapshot_every": (3, 10, 30, 1000, 1000),
+        "clients": (2, 4, 6),
+        "think": (0.02, 0.05, 0.2),
     },
     "steered:deposed-leader": {
         "replicas": (3, 3, 3, 3, 3, 5),
         "clients": (6, 8),
         "reads": ("quorum", "quorum", "lease"),
         "think": (0.05, 0.1),
-        "retry": (0.1, 0.4),
+        "retry_s": (0.1, 0.4),
     },
     "steered:restart-within-lease": {
         "replicas": (3, 3, 3, 5),
         "clients": (4, 6),
         "reads": ("lease",),
         "think": (0.05, 0.1),
-        "retry": (0.1,),
+        "retry_s": (0.1,),
     },
     "steered:conflicting-log": {
         "replicas": (3, 3, 3, 5),
@@ -139,7 +124,7 @@ FOCUS: dict[str, dict[str, tuple[Any, ...]]] = {
         "pipeline_max": (32,),
         "window_max": (256,),
         "think": (0.02, 0.05, 0.1),
-        "retry": (0.1,),
+        "retry_s": (0.1,),
     },
 }
 """Narrower choices for runs that aim at one rare condition: the settings under which it arises."""
@@ -157,7 +142,8 @@ FAULTS = (
     "all",
     *("reactive",) * 4,
     "all",
-    *("reactive",) * 4,
+    "reactive",
+    *("races",) * 3,
 )
 """Consecutive seeds cycle through these, so that even a short campaign includes each."""
 FOR_LEADERS = ("steered:restart-within-lease", "steered:slow-quorum")
@@ -172,11 +158,14 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
     random stream, so fixing one changes only the settings derived from it.
     """
     protocol = case.protocol.clone()
-    declared = type(protocol).parameters
-    free = {name for name in declared if getattr(protocol, name) == declared[name].default}
-    free -= set(fixed)
+    given, declared = protocol.get_params(), tested_parameters(protocol)
+    free = {
+        name: each
+        for name, each in declared.items()
+        if given[name] == each.default and {name, name.partition("__")[0]}.isdisjoint(fixed)
+    }
 
-    faults = FAULTS[case.seed % len(FAULTS)] if case.faults == "all" else case.faults
+    faults = _faults(case) if case.faults == "all" else case.faults
     focus = FOCUS.get(faults, {}) if isinstance(faults, str) else {}
     is_egalitarian = protocol.tags.ordering == "partial" and not protocol.tags.leader
     if case.faults == "all" and faults in FOR_LEADERS and is_egalitarian:
@@ -199,57 +188,53 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
     replicas = field("replicas", REPLICAS, lambda count: _accepts(protocol, count, {}))
     if faults != case.faults and len(Config.of(protocol.roles(), replicas, 1, 0).members) < 2:
         faults = "all"  # episodes need a follower
-    for name in PARAMETERS:
-        if name in free:
-            value = pick(name, PARAMETERS[name], partial(_accepts_value, protocol, replicas, name))
-            if value is not None:
-                protocol.set_params(**{name: value})
+    for name, each in declared.items():  # a focus only narrows what a parameter declares
+        own = (each.default, *each.test_values) if each.test_values else each.test_ratios
+        focus = focus | {name: tuple(value for value in focus.get(name, ()) if value in own)}
 
     # Durations depend on each other and on the network: if one is fixed, they all stay.
-    durations = {name for name in declared if name.endswith("_s")} - {"retry_s"}
-    timed = "election_timeout_s" in durations and durations <= free
-    where = field("network", NETWORKS) if timed and not protocol.tags.needs else case.network
-    if timed:
-        shortest = max(pick("election", ELECTION_TIMEOUTS_S), ROUND_TRIPS_MIN * _round_trip(where))
-        timing = {
-            "election_timeout_s": (_ms(shortest), _ms(shortest * pick("spread", (1.3, 2.0, 2.0)))),
-            "heartbeat_s": _ms(shortest / pick("heartbeat", (3, 5))),
-            "resend_s": _ms(shortest * pick("resend", (0.4, 1.0))),
-            "retry_s": _ms(shortest * pick("retry", (0.1, 0.1, 0.4, 2.0))),
-        }
-        timing = {name: value for name, value in timing.items() if name in free}
+    where, base_s = case.network, 0.0
+    if {name for name in declared if name.endswith("_s")} - {"retry_s"} <= free.keys():
+        wanted = field("network", NETWORKS) if suits_any_network(protocol) else where
+        timeout_s = max(pick("election", BASE_TIMEOUTS_S), ROUND_TRIPS_MIN * _round_trip(wanted))
+        ratios = {n: pick(n, each.test_ratios) for n, each in free.items() if each.test_ratios}
+        timing = {n: _scaled(ratio, timeout_s) for n, ratio in ratios.items() if ratio is not None}
+        timing = {name: value for name, value in timing.items() if free[name].accepts(value)}
         if _accepts(protocol, replicas, timing):
             protocol.set_params(**timing)
+            where, base_s = wanted, timeout_s
 
-    if case.machine == Transactions.name and not timed and durations | {"retry_s"} <= free:
-        where = field("network", NETWORKS)
-        _time_transactions(protocol, free, _round_trip(where), pick)
-
-    if isinstance(protocol, CrossFaultTolerant) and durations <= free:
-        where = field("network", NETWORKS)
-        delta_s = max(pick("election", ELECTION_TIMEOUTS_S) / 4, _round_trip(where))
-        protocol.set_params(delta_s=_ms(delta_s))
-        if "retry_s" in free:
-            protocol.set_params(retry_s=_ms(4 * delta_s * pick("retry", (0.1, 0.1, 0.4, 1.0))))
+    for name, each in free.items():
+        if values := each.test_values:
+            values += (each.default,) * (each.default not in values)
+            is_valid = partial(_accepts_value, protocol, replicas, name)
+            protocol.set_params(**{name: pick(name, values, is_valid)})
 
     if "window_max" in free and _round_trip(where) > WAN_ROUND_TRIP_S:
         window = max(protocol.get_params()["window_max"], WAN_WINDOW_MIN)
         if _accepts_value(protocol, replicas, "window_max", window):
             protocol.set_params(window_max=window)
 
-    unit_s = failover_s(protocol)
+    unit_s = max(failover_s(protocol), base_s)
     lengths: tuple[int, ...] = FAILOVERS
-    if faults == "reactive":  # a failover costs more in a larger cluster
+    if faults in ("reactive", "races"):  # a failover costs more in a larger cluster
         lengths = (REACTIVE_FAILOVERS * 3 // max(replicas, 3),)
+        lengths = lengths if protocol.tags.crash_tolerant else (2 * lengths[0],)  # no heartbeats
+    elif faults == "lies":
+        lengths = FAILOVERS[:1]
     seconds = field("seconds", [_ms(unit_s * count) for count in lengths])
     pace_s = max(unit_s, seconds / max(lengths))  # a run that must be long gets a lighter load
     think = f"think_s={_ms(pace_s * pick('think', PAUSES))}"
     loads = [start + think for start in _workloads(case)]
-    if faults == "reactive" and any(load.startswith(PLAIN_WORKLOADS) for load in loads):
+    if faults in ("reactive", "races") and any(load.startswith(PLAIN_WORKLOADS) for load in loads):
         # One command at a time cannot keep up with more while a server is sick for good.
         is_serial = getattr(protocol, "batch_max", 0) == getattr(protocol, "pipeline_max", 0) == 1
         rate = f"rate_total={(1 if is_serial else pick('rate', RATES)) / pace_s:.3g}"
         loads += [WRITES + think, WRITES + think, WRITES + rate, PLAIN_WORKLOADS[0] + rate]
+        if protocol.tags.ordering == "none":  # keys have states of their own, and compete for room
+            loads += [
+                f"uniform:keys={keys},reads=0.7,updates=0.3,{think}" for keys in (2, 3, 5) * 4
+            ]
     return msgspec.structs.replace(
         case,
         protocol=protocol,
@@ -263,19 +248,22 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
     )
 
 
-def _time_transactions(
-    protocol: Protocol, free: set[str], round_trip_s: float, pick: Callable[..., Any]
-) -> None:
-    """Shorten the timeouts of a transaction protocol, so that recovery races with live clients."""
-    unit_s = max(pick("election", ELECTION_TIMEOUTS_S), ROUND_TRIPS_MIN * round_trip_s)
-    values = {
-        "retry_s": _ms(unit_s * pick("retry", (0.2, 0.5))),
-        "recovery_s": _ms(unit_s * pick("recovery", (0.02, 0.3, 1.0))),
-        "raft__election_timeout_s": (_ms(unit_s), _ms(2 * unit_s)),
-        "raft__heartbeat_s": _ms(unit_s / 3),
-        **{f"raft__{name}": pick(name, PARAMETERS[name]) for name in ("snapshot_every", "lag_max")},
-    }
-    protocol.set_params(**{n: v for n, v in values.items() if n.partition("__")[0] in free})
+def _faults(case: Case) -> str:
+    """Return the seed's entry of `FAULTS`, or what suits the protocol better."""
+    tags, faults = case.protocol.tags, FAULTS[case.seed % len(FAULTS)]
+    has_gateway = isinstance(case.costs, str) or case.costs.gateway or case.costs.thrifty_ns
+    if LIES in tags.tolerates and case.seed % 2 and not has_gateway:  # twins cannot have one
+        return "byzantine" if case.seed % 10 == 9 else "lies"
+    has_other_races = tags.ordering == "none" or tags.loglets  # than those for the leadership
+    if has_other_races and faults.startswith("steered:") and faults != "steered:deposed-leader":
+        return "races"
+    return faults
+
+
+def _scaled(ratio: Any, base_s: float) -> Any:
+    if isinstance(ratio, tuple):
+        return tuple(_scaled(each, base_s) for each in ratio)
+    return _ms(ratio * base_s) if ratio else 0.0
 
 
 def _accepts(protocol: Protocol, replicas: int, values: dict[str, Any]) -> bool:
@@ -304,13 +292,17 @@ def _workloads(case: Case) -> tuple[str, ...]:
     def is_served(start: str) -> bool:
         return not protocol.unserved(name, workload(f"{start}think_s=0").command_types())
 
+    if name == "kv" and needs_registers(protocol.tags.consistency):
+        return tuple(filter(is_served, PLAIN_WORKLOADS))
+    usual, every = f"{default_workload(name).name}:", f"{every_command(protocol, name)},"
     if name == "kv":
-        plain = needs_registers(protocol.tags.consistency)
-        return tuple(filter(is_served, PLAIN_WORKLOADS if plain else KV_WORKLOADS))
+        return (*filter(is_served, KV_WORKLOADS), every)
     if name == Transactions.name:
-        return tuple(f"{transactional_workload(protocol)}:{mix}" for mix in TRANSACTION_MIXES)
-    usual = f"{default_workload(name).name}:"
-    return (usual if is_served(usual) or name not in PLAIN else f"{PLAIN[name]},",)
+        mixes = [f"{transactional_workload(protocol)}:{mix}" for mix in TRANSACTION_MIXES]
+        # An absent value names no writer. Without real time, the check must then try too many.
+        deletes = "deletes=0.3," * (protocol.tags.consistency == "strict-serializable")
+        return (*filter(is_served, mixes), f"{every}keys=4,", f"{every}keys=10,{deletes}")
+    return (usual if is_served(usual) or name not in PLAIN else f"{PLAIN[name]},", every)
 
 
 def _ms(time_s: float) -> float:

@@ -44,6 +44,7 @@ from concur.simulate.networks import Network
 from concur.values import encode_collection
 from concur.workloads import (
     CounterMix,
+    EveryCommand,
     HotKey,
     LockCycle,
     Mix,
@@ -243,6 +244,7 @@ _WORKLOADS: dict[str, type[Workload]] = {
     kind.__name__: kind
     for kind in (
         CounterMix,
+        EveryCommand,
         HotKey,
         LockCycle,
         Mix,

@@ -16,6 +16,7 @@ import msgspec
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.protocols import as_protocol
+from concur.simulate.coverage import never
 from concur.testing.checks import crashes, hash_seeds, model_check, simulation, static, walks, wire
 from concur.testing.checks.subject import CheckFailed, CheckUndecided, Inapplicable, Places, Subject
 from concur.testing.mutants import Mutant, alarms, caught_with, hunt
@@ -63,6 +64,8 @@ BEHAVIOUR_CHECKS: tuple[Check, ...] = (
     simulation.duplication_is_tolerated,
     simulation.reordering_is_tolerated,
     simulation.every_machine_stays_linearizable,
+    simulation.every_served_command_is_correct,
+    simulation.drawn_settings_are_safe,
     simulation.wiped_replicas_recover,
     simulation.states_and_messages_stay_bounded,
     walks.every_handler_is_reached,  # last, because it counts the handlers that the others ran
@@ -97,6 +100,8 @@ class Report(msgspec.Struct, frozen=True):
         The seed or check that killed each mutant.
     completed : int
         The number of successful operations in the histories that were checked.
+    never : dict of str to tuple of str
+        As `Campaign.never`, for the runs with every command and with drawn settings.
     """
 
     passed: tuple[str, ...]
@@ -105,6 +110,7 @@ class Report(msgspec.Struct, frozen=True):
     unreached_marks: tuple[str, ...] = ()
     killed: dict[str, str] = {}
     completed: int = 0
+    never: dict[str, tuple[str, ...]] = {}
 
 
 def check_protocol(
@@ -195,6 +201,7 @@ def check_protocol(
         reached.missing_marks(subject.protocol) if reached else (),
         {mutant.name: _killed(subject, mutant) for mutant in mutants},
         subject.completed,
+        never(subject.exercised) if subject.exercised else {},
     )
 
 

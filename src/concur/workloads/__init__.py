@@ -20,6 +20,7 @@ from concur.machines import Machine, all_machines
 from concur.tables.cells import one_line, shown
 from concur.tables.text import is_decoration, open_text, warn
 from concur.workloads.base import ClientScript, Workload
+from concur.workloads.commands import EveryCommand
 from concur.workloads.kv import HotKey, Mix, Mixed
 from concur.workloads.others import CounterMix, Drawn, LockCycle, QueueMix, RegisterMix
 from concur.workloads.recorded import ENDINGS, Recorded, RecordedFrame
@@ -32,6 +33,7 @@ __all__ = [
     "ClientScript",
     "CounterMix",
     "Drawn",
+    "EveryCommand",
     "HotKey",
     "LockCycle",
     "Mix",
@@ -77,6 +79,7 @@ _PRESETS: dict[str, tuple[type[Workload], dict[str, Any]]] = {
     "uniform": (Mix, {"keys_drawn": "uniform"}),
     "hot-key": (HotKey, {}),
     "mixed": (Mixed, {}),
+    "every-command": (EveryCommand, {}),
     "register": (RegisterMix, {}),
     "counter": (CounterMix, {}),
     "lock": (LockCycle, {}),

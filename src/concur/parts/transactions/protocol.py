@@ -10,7 +10,7 @@ from concur.exercises import Exercise, standard_exercises
 from concur.machines.base import Machine
 from concur.messages import digest
 from concur.node import Config, Node
-from concur.parts.parameters import LogProtocol, scaled_timeouts
+from concur.parts.parameters import DEADLINE_RATIOS, LogProtocol, scaled_timeouts
 from concur.parts.transactions.messages import ABORTED, COMMITTED
 from concur.properties import Broken, Property
 from concur.search_hints import SearchContext, SearchSpace
@@ -20,7 +20,11 @@ PREFIXES = "rstuvwxy"
 """The replicas of the first shard are r1, r2 ..., those of the second s1, s2 ..., and so on."""
 
 SHARDS = parameter(
-    default=2, at_least=1, at_most=len(PREFIXES), doc="shards; each has its own replicas"
+    default=2,
+    at_least=1,
+    at_most=len(PREFIXES),
+    test_values=(1, 2, 2, 2, 3, 4),
+    doc="shards; each has its own replicas",
 )
 VERSIONS_MAX = parameter(default=32, at_least=1, doc="versions of a key that a server keeps")
 
@@ -58,10 +62,16 @@ class ShardedProtocol(Protocol):
     serves = {"transactions": ("ReadOnly", "Write", "WriteOnly", "ReadWrite")}
 
     retry_s: float = parameter(
-        default=LogProtocol.retry_s, above=0, doc="unanswered requests are repeated after this long"
+        default=LogProtocol.retry_s,
+        above=0,
+        test_ratios=(0.15, 0.2, 0.4),
+        doc="unanswered requests are repeated after this long",
     )
     deadline_s: float = parameter(
-        default=LogProtocol.deadline_s, above=0, doc="a client gives up after this long"
+        default=LogProtocol.deadline_s,
+        above=0,
+        test_ratios=DEADLINE_RATIOS,
+        doc="a client gives up after this long",
     )
 
     interactive: ClassVar[bool] = False
@@ -118,7 +128,10 @@ class CommitProtocol(ShardedProtocol):
     """
 
     recovery_s: float = parameter(
-        default=1.0, above=0, doc="servers finish a transaction that stays prepared this long"
+        default=1.0,
+        above=0,
+        test_ratios=(0.02, 0.3, 0.5, 1),
+        doc="servers finish a transaction that stays prepared this long",
     )
     attempts_max: int = parameter(
         default=10, at_least=1, doc="aborts after which a transaction fails"

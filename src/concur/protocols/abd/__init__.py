@@ -69,7 +69,7 @@ from typing import Any, ClassVar
 from concur.base import Circumstances, Protocol, Role, Tags, parameter
 from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
-from concur.parts.parameters import RESEND_S, LogProtocol, scaled_timeouts
+from concur.parts.parameters import DEADLINE_RATIOS, RESEND_S, LogProtocol, scaled_timeouts
 from concur.properties import Property
 from concur.protocols.abd.audit import audit
 from concur.protocols.abd.client import Client
@@ -126,7 +126,10 @@ class ABD(Protocol):
         default=LogProtocol.retry_s, above=0, doc="a client repeats a phase after this long"
     )
     deadline_s: float = parameter(
-        default=LogProtocol.deadline_s, above=0, doc="a client gives up after this long"
+        default=LogProtocol.deadline_s,
+        above=0,
+        test_ratios=DEADLINE_RATIOS,
+        doc="a client gives up after this long",
     )
     resend_s: float = RESEND_S
     chunk_bytes_max: int = parameter(

@@ -105,13 +105,20 @@ class AdaptiveLog(VirtualLog):
         default="latency_ms_mean", one_of=OBJECTIVES, doc="what to minimise, as clients measure it"
     )
     arms: tuple[str, ...] = parameter(
-        default=("raft", "epaxos"), doc='the loglets to choose from, such as "raft:reads=lease"'
+        default=("raft", "epaxos"),
+        test_values=[("multi-paxos", "zab", "native-loglet")],
+        doc='the loglets to choose from, such as "raft:reads=lease"',
     )
     leaders: tuple[str, ...] = parameter(
-        default=(), doc="the replicas that it may choose as leader; empty: every member"
+        default=(),
+        test_values=[("r1", "r2")],
+        doc="the replicas that it may choose as leader; empty: every member",
     )
     priors: tuple[float, ...] = parameter(
-        default=(), above=0, doc="each arm's objective under the first load, as a search found it"
+        default=(),
+        above=0,
+        test_values=[(2.0, 1.0)],
+        doc="each arm's objective under the first load, as a search found it",
     )
     advise: bool = parameter(default=False, doc="only report the choice; never switch")
     epoch_s: float = parameter(default=2.0, at_least=0.01, doc="time between two choices")
@@ -136,10 +143,13 @@ class AdaptiveLog(VirtualLog):
     survive: int | str | None = parameter(
         default=None,
         at_least=0,
+        test_values=(None, None, 1),
         doc='move the voters, but survive the loss of this many, or of a "region"; None: no moves',
     )
     regions: tuple[str, ...] = parameter(
-        default=(), doc='where the replicas are, such as ["r1=paris"]; default: as in the network'
+        default=(),
+        untested="the network gives them",
+        doc='where the replicas are, such as ["r1=paris"]; default: as in the network',
     )
     leases: bool = parameter(
         default=False, doc="assume bounded clock drift, and add Raft and CRAQ with leases to arms"

@@ -134,6 +134,7 @@ class ChainReplication(shared.BatchedProtocol):
         default=200,
         at_least=0,
         at_most=100_000,
+        test_values=(200, 200, 50_000),
         doc="bound on clock drift that leases assume, in parts per million",
     )
     heartbeat_s: float = parameter(default=0.1, above=0, doc="interval between heartbeats")

@@ -119,7 +119,11 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
     later_parameters = (*shared.PreVoteProtocol.later_parameters, *RoutedProtocol.later_parameters)
 
     leaders: int = parameter(
-        default=2, at_least=1, at_most=SERVERS_MAX, doc="proposers; one leads, the others stand by"
+        default=2,
+        at_least=1,
+        at_most=SERVERS_MAX,
+        test_values=(2, 2, 3),
+        doc="proposers; one leads, the others stand by",
     )
     batchers: int = parameter(
         default=0,
@@ -131,15 +135,21 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
         default=2,
         at_least=0,
         at_most=SERVERS_MAX,
+        test_values=(0, 1, 2, 2),
         doc="servers that run phase 2 for the leader; 0: the leader runs it",
     )
     grid_rows: int = parameter(
-        default=2, at_least=1, at_most=SERVERS_MAX, doc="rows of acceptors; a read asks one row"
+        default=2,
+        at_least=1,
+        at_most=SERVERS_MAX,
+        test_values=(2, 2, 2, 3),
+        doc="rows of acceptors; a read asks one row",
     )
     grid_columns: int = parameter(
         default=2,
         at_least=1,
         at_most=SERVERS_MAX,
+        test_values=(2, 2, 2, 3),
         doc="columns of acceptors; a write needs the votes of one column",
     )
     unbatchers: int = parameter(

@@ -68,7 +68,7 @@ from typing import Any, ClassVar
 
 from concur.base import Protocol, Role, Tags, parameter
 from concur.node import Node
-from concur.parts.parameters import LogProtocol, scaled_timeouts
+from concur.parts.parameters import DEADLINE_RATIOS, LogProtocol, scaled_timeouts
 from concur.properties import Property
 from concur.protocols.dynamo.client import Client
 from concur.protocols.dynamo.replica import Replica
@@ -139,7 +139,10 @@ class Dynamo(Protocol):
         default=LogProtocol.retry_s, above=0, doc="a client suspects a silent replica after this"
     )
     deadline_s: float = parameter(
-        default=LogProtocol.deadline_s, above=0, doc="a client gives up after this long"
+        default=LogProtocol.deadline_s,
+        above=0,
+        test_ratios=DEADLINE_RATIOS,
+        doc="a client gives up after this long",
     )
     siblings_max: int = parameter(
         default=16, at_least=1, doc="concurrent versions of a key that its coordinator keeps"

@@ -78,7 +78,7 @@ from concur.base import Circumstances, Role, Tags, parameter
 from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts.bandits import EPSILON_MIN, STRATEGIES
-from concur.parts.parameters import RESEND_S, LogProtocol, scaled_timeouts
+from concur.parts.parameters import DEADLINE_RATIOS, RESEND_S, LogProtocol, scaled_timeouts
 from concur.parts.routing import POLICIES, RoutedProtocol
 from concur.parts.swim import SwimProtocol
 from concur.properties import Property
@@ -185,7 +185,9 @@ class Honu(RoutedProtocol, SwimProtocol):
         default="paper", one_of=("paper", "priced"), doc="priced also charges cross-region bytes"
     )
     regions: tuple[str, ...] = parameter(
-        default=(), doc="the replicas' regions, dealt out in turn, for the priced reward"
+        default=(),
+        test_values=[("east", "west")],
+        doc="the replicas' regions, dealt out in turn, for the priced reward",
     )
     exchange_timeout_s: float = parameter(
         default=2.0, above=0, doc="a replica stops waiting for an exchange after this long"
@@ -213,7 +215,10 @@ class Honu(RoutedProtocol, SwimProtocol):
         default=LogProtocol.retry_s, above=0, doc="a client tries another replica after this long"
     )
     deadline_s: float = parameter(
-        default=LogProtocol.deadline_s, above=0, doc="a client gives up after this long"
+        default=LogProtocol.deadline_s,
+        above=0,
+        test_ratios=DEADLINE_RATIOS,
+        doc="a client gives up after this long",
     )
 
     # Mutants replace one of these and nothing else.

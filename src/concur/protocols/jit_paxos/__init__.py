@@ -139,7 +139,10 @@ class JITPaxos(ViewstampedReplication):
     cluster_defaults: ClassVar[Mapping[str, Any]] = {"patience_min_s": 0.02}
 
     sync_s: float = parameter(
-        default=0.001, above=0, doc="delay until the primary announces the end of its log"
+        default=0.001,
+        above=0,
+        test_values=(0.0002, 0.005),
+        doc="delay until the primary announces the end of its log",
     )
     ahead_s: float = parameter(
         default=0.05, at_least=0, doc="how far a timestamp may be ahead of a replica's clock"

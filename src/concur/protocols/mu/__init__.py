@@ -136,19 +136,27 @@ class Mu(shared.BatchedProtocol):
         default=(0.00004, 0.002, 0.02),
         above=0,
         ascending=True,
+        test_values=[(1e-4, 0.005, 0.02)],
         doc="polling interval for heartbeats and the log: leader suspected, busy, idle",
     )
     permission_s: float = parameter(
         default=0.00012,
         at_least=0,
+        test_values=(0.0, 0.001),
         doc="how long a network card takes to revoke a permission, or to grant one",
     )
     silence_s: float = parameter(
-        default=0.5, above=0, doc="time after which an unanswered request to a memory fails"
+        default=0.5,
+        above=0,
+        test_values=(0.1,),
+        doc="time after which an unanswered request to a memory fails",
     )
     lag_max: int = shared.LAG_MAX
     log_slots: int = parameter(
-        default=2048, at_least=1, doc="number of cells in the circular log of each memory"
+        default=2048,
+        at_least=1,
+        test_values=(64, 2048, 2048),
+        doc="number of cells in the circular log of each memory",
     )
 
     # Mutants replace these node classes.

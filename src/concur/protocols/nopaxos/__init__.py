@@ -115,10 +115,14 @@ class NOPaxos(LogProtocol):
     drop_after_s: float = parameter(
         default=0.001,
         above=0,
+        test_values=(0.0001, 0.005),
         doc="time after a later message arrives until a missing one counts as dropped",
     )
     sync_every: int = parameter(
-        default=1000, at_least=1, doc="commands after which a leader synchronizes the logs"
+        default=1000,
+        at_least=1,
+        test_values=(1, 10),
+        doc="commands after which a leader synchronizes the logs",
     )
     heartbeat_s: float = parameter(
         default=0.05, above=0, doc="longest interval between synchronizations"

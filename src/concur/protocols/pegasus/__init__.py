@@ -57,9 +57,10 @@ from typing import Any, ClassVar, Self
 from concur.base import Protocol, Role, Tags, parameter
 from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
-from concur.parts.parameters import LogProtocol
+from concur.parts.parameters import DEADLINE_RATIOS, LogProtocol
 from concur.properties import Property
 from concur.protocols.abd import ABD
+from concur.protocols.pegasus.audit import audit
 from concur.protocols.pegasus.client import Client
 from concur.protocols.pegasus.directory import Directory
 from concur.protocols.pegasus.replica import Server
@@ -110,23 +111,35 @@ class Pegasus(Protocol):
     tags = Tags(
         ordering="none", crash_tolerant=False, recovers_wiped=False, needs=("programmable_switch",)
     )
+    audit = staticmethod(audit)
     serves = ABD.serves
     cluster_defaults: ClassVar[Mapping[str, Any]] = {"directory": "process"}
 
     hot_keys_max: int = parameter(
-        default=64, at_least=0, at_most=4096, doc="keys in the directory; 0 is plain hashing"
+        default=64,
+        at_least=0,
+        at_most=4096,
+        test_values=(0, *[1, 1, 1, 2] * 3),
+        doc="keys in the directory; 0 is plain hashing",
     )
     promote_after: int = parameter(
-        default=8, at_least=1, doc="count of requests at which a key enters the directory"
+        default=8,
+        at_least=1,
+        test_values=(1, 1, 1, 2, 2, 3),
+        doc="count of requests at which a key enters the directory",
     )
     window: int = parameter(
         default=2000,
         at_least=1,
         at_most=1 << 20,
+        test_values=(40, *[2, 3, 4, 8] * 3),
         doc="requests after which cooled keys leave, and all counts are halved",
     )
     reads_per_copy: int = parameter(
-        default=8, at_least=1, doc="reads of a hot key that pay for one more copy"
+        default=8,
+        at_least=1,
+        test_values=(1, 1, 1, 2),
+        doc="reads of a hot key that pay for one more copy",
     )
     directory: str = parameter(
         default="switch",
@@ -137,7 +150,10 @@ class Pegasus(Protocol):
         default=0.1, above=0, doc="a client repeats a request after this long"
     )
     deadline_s: float = parameter(
-        default=LogProtocol.deadline_s, above=0, doc="a client gives up after this long"
+        default=LogProtocol.deadline_s,
+        above=0,
+        test_ratios=DEADLINE_RATIOS,
+        doc="a client gives up after this long",
     )
     resend_s: float = parameter(
         default=0.1, above=0, doc="a recovering directory asks again after this long"

@@ -96,6 +96,7 @@ class PigPaxos(MultiPaxos):
     relay_timeout_s: float | None = parameter(
         default=None,
         above=0,
+        test_ratios=(None, None, 0.05),
         doc="a relay gives up on slow members after this long; None: half of heartbeat_s",
     )
 

@@ -159,12 +159,14 @@ class Raft(shared.HeartbeatProtocol):
     reads: str = parameter(
         default="quorum",
         one_of=("quorum", "lease", "log"),
+        test_values=("quorum", "quorum", "lease", "lease", "log"),
         doc="how reads are made linearizable: a heartbeat round, a lease, or a log entry",
     )
     clock_drift_ppm_max: int = parameter(
         default=200,
         at_least=0,
         at_most=500_000,
+        test_values=(200, 200, 50_000),
         doc="bound on clock drift that leases assume, in parts per million",
     )
     pre_vote: bool = parameter(
@@ -177,7 +179,10 @@ class Raft(shared.HeartbeatProtocol):
     heartbeat_s: float = shared.HEARTBEAT_S
     election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
     window_max: int = parameter(
-        default=256, at_least=1, doc="maximum unacknowledged entries per follower"
+        default=256,
+        at_least=1,
+        test_values=(1, 4, 256, 256),
+        doc="maximum unacknowledged entries per follower",
     )
     acknowledge_first: bool = parameter(
         default=False,

@@ -48,11 +48,14 @@ needs an older one starts again. Members and the number of shards are fixed.
  `concur.protocols.raft` and `concur.parts.transactions` have the other limits.
 """
 
-from typing import Self
+from collections.abc import Iterable, Mapping
+from typing import Any, Self
 
+from concur.audits import Memory, of_class
 from concur.base import Tags, parameter
 from concur.exercises import Exercise, standard_exercises
 from concur.messages import Message
+from concur.parts.transactions.messages import COMMITTED
 from concur.parts.transactions.protocol import SHARDS, CommitProtocol
 from concur.properties import LeaderUniqueness, Property
 from concur.protocols.raft import Raft
@@ -108,10 +111,16 @@ class TwoPhaseCommit(CommitProtocol):
         default=4096, at_least=1, doc="most versions of a key that a group keeps"
     )
     history_s: float = parameter(
-        default=10.0, above=0, doc="old versions and records are collected after this long"
+        default=10.0,
+        above=0,
+        test_ratios=(None, 1, 1, 2, 4),
+        doc="old versions and records are collected after this long",
     )
     clock_error_s_max: float = parameter(
-        default=0.5, at_least=0, doc="a server whose clock may err by more refuses transactions"
+        default=0.5,
+        at_least=0,
+        test_values=(2.0,),
+        doc="a server whose clock may err by more refuses transactions",
     )
     raft: Raft = parameter(default=Raft(), doc="the consensus protocol of each shard")
 
@@ -131,6 +140,15 @@ class TwoPhaseCommit(CommitProtocol):
 
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         return self.raft.stalled_by(replicas)
+
+    def audit(self, nodes: Mapping[str, Any], memory: Memory, /) -> Iterable[str]:
+        """A commit is no earlier than its prepares, below which the cohorts have served reads."""
+        states = {s.shard: s.data for s in of_class(nodes, Server).values() if s.group.leads()}
+        for cohort in states.values():
+            for txn, part in cohort.prepared.items():
+                own, final = cohort.record(txn), states.get(part.shards[0], cohort).record(txn)
+                if own and final and final.state == COMMITTED and final.time < own.time:
+                    yield f"{txn} committed at {final.time}, before its prepare at {own.time}"
 
     def properties(self) -> tuple[Property, ...]:
         return (*super().properties(), LeaderUniqueness())

@@ -133,7 +133,15 @@ class VirtualLog(shared.HeartbeatProtocol):
     audit = staticmethod(audit)
 
     loglet: str = parameter(
-        default="raft", doc="the protocol of the first segment, such as zab or raft:reads=lease"
+        default="raft",
+        test_values=(
+            *LOGLETS,
+            "native-loglet",
+            "raft:reads=lease",
+            "craq:reads=lease",
+            "multi-paxos:reads=log",
+        ),
+        doc="the protocol of the first segment, such as zab or raft:reads=lease",
     )
     heartbeat_s: float = shared.HEARTBEAT_S
     election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S

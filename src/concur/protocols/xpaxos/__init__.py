@@ -64,15 +64,17 @@ beyond Crashes" (OSDI 2016).
 | `log_entries_max` | batches in the primary's log | no new ones until a checkpoint |
 """
 
-from collections.abc import Iterable
-from typing import ClassVar
+from collections.abc import Iterable, Mapping
+from typing import Any, ClassVar
 
+from concur.audits import Memory, of_class
 from concur.base import Role, Tags
 from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.signatures import LIES, SIGNATURES, CrossFaultTolerant
 from concur.protocols.xpaxos.client import XPaxosClient
+from concur.protocols.xpaxos.evidence import holds
 from concur.protocols.xpaxos.promises import promises
 from concur.protocols.xpaxos.replica import Replica
 from concur.status import Cell
@@ -123,6 +125,14 @@ class XPaxos(CrossFaultTolerant):
         if replicas < 3 or replicas % 2 == 0:
             yield f"{replicas} replicas, expected 2t+1 for a t of at least 1: 3, 5, 7, ..."
         yield from shared.log_size_problems(self, "snapshot_every")
+
+    def audit(self, nodes: Mapping[str, Any], memory: Memory, /) -> Iterable[str]:
+        """A correct replica has the log that was signed, and is never found guilty."""
+        for replica in of_class(nodes, Replica).values():
+            if not holds(replica.log, replica.certificate):
+                yield f"the log of {replica.id} is not the one that its certificate was signed for"
+            for accused in filter(nodes.__contains__, replica.detected):
+                yield f"{replica.id} has found {accused} faulty, which has not lied"
 
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         return ()

@@ -11,10 +11,14 @@ from concur.faults.schedule import Schedule
 from concur.histories.declared import needs_registers
 from concur.logs import Log
 from concur.machines import Machine
+from concur.simulate.campaign import case_of, run_case
+from concur.simulate.case import Case
+from concur.simulate.liveness import PROPERTY as LIVENESS
 from concur.simulate.simulation import Simulation
-from concur.testing.checks.subject import Subject
+from concur.testing.checks.subject import CheckUndecided, Subject
 from concur.values import Map, Set
 from concur.workloads import Workload, default_workload
+from concur.workloads.commands import every_command, served_commands
 
 CLIENTS = 3
 THINK_S = 0.01
@@ -26,6 +30,9 @@ NETWORKS: dict[str, Fault] = {
     "duplication": Duplication(at_s=0.0, for_s=LASTS_S, rate=0.3, late_s=LATE_S),
     "reordering": Reordering(at_s=0.0, for_s=LASTS_S, rate=0.3, late_s=LATE_S),
 }
+SWARM_RUNS = 20
+COMMANDS_MIN = 15
+"""The fewest commands that a client sends to one machine."""
 GROWTH_S = 4.0
 GROWTH_MIN = 600
 """A field with at most this many items is not checked for growth."""
@@ -53,6 +60,41 @@ def every_machine_stays_linearizable(subject: Subject) -> None:
     for machine in subject.machines():
         for seed in range(subject.times(2)):
             _run(subject, machine, seed=seed, faults="all")
+
+
+def every_served_command_is_correct(subject: Subject) -> None:
+    """Without faults, every kind of command that the protocol serves has the right result."""
+    protocol = subject.protocol
+    subject.needs(protocol.tags.runs_machine, SINGLE)
+    is_checkable = not needs_registers(protocol.tags.consistency)
+    subject.needs(is_checkable, "its consistency model is defined only for reads and writes")
+    for machine in subject.machines():
+        load = f"{every_command(protocol, machine.name)},think_s=0.01"
+        each = max(subject.times(10) * len(served_commands(protocol, machine)), COMMANDS_MIN)
+        case = Case(protocol=protocol, replicas=subject.replicas, clients=CLIENTS, workload=load)
+        case = msgspec.structs.replace(case, machine=machine.name, seconds=round(0.012 * each, 3))
+        _run_case(subject, case, "fix that command, or leave it out of `serves`")
+
+
+def drawn_settings_are_safe(subject: Subject) -> None:
+    """Runs with the parameters' test values and all tolerated faults are safe, as in a campaign."""
+    subject.needs(subject.protocol.tags.runs_machine, SINGLE)
+    name = subject.machines("kv")[0].name
+    case = Case(protocol=subject.protocol, replicas=subject.replicas, machine=name, faults="all")
+    fix = "if a value is unsafe by design, reject it in problems(), or declare other test_values"
+    for seed in range(subject.times(SWARM_RUNS)):
+        _run_case(subject, case_of(case, ("replicas",), seed), fix, excused=LIVENESS)
+
+
+def _run_case(subject: Subject, case: Case, fix: str, excused: str = "") -> None:
+    run = run_case(case)
+    subject.completed += run.commands
+    subject.exercised.update(run.exercised)
+    for name, reason in run.failures:
+        if name != excused:
+            subject.fail(f"{name} does not hold: {reason}\n  to reproduce: {case.replay()}", fix)
+    if run.valid == "unknown":
+        raise CheckUndecided(f"{subject.name}: {run.reason}\n  to reproduce: {case.replay()}")
 
 
 def wiped_replicas_recover(subject: Subject) -> None:

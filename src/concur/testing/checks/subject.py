@@ -1,6 +1,7 @@
 """The argument of every check: the protocol under test, the effort, and shared random walks."""
 
 import unittest
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, NoReturn
@@ -82,6 +83,7 @@ class Subject:
         self.transcripts = None if transcripts is None else transcripts_in(transcripts)
         self.unreachable = dict(unreachable or {})
         self.completed = 0
+        self.exercised: Counter[tuple[str, str]] = Counter()
         self.undecided_walk: CheckUndecided | None = None
         self._replicas = replicas
         self._step_checker: StepChecker | None = None
