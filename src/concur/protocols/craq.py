@@ -260,6 +260,7 @@ class CRAQ(RoutedProtocol, ChainReplication):
 
     name = "craq"
     summary = "Chain replication in which every member serves reads, and asks the tail if in doubt."
+    situations = (*ChainReplication.situations, "dirty_read")
     paper = "Terrace and Freedman, Object Storage on CRAQ, USENIX ATC 2009"
 
     tags = Tags(leader=True, conflict_aware=True)

@@ -456,6 +456,7 @@ class Hydra(NOPaxos):
 
     name = "hydra"
     summary = "Several switches order commands by their clocks; the rest is NOPaxos."
+    situations = (*NOPaxos.situations, "sequencer_left_out")
     paper = "Choi and others, Hydra, NSDI 2023"
     tags = Tags(
         leader=True,

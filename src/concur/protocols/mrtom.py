@@ -169,6 +169,7 @@ class MRTOM(NOPaxos):
     summary = "A switch orders commands, retransmits lost ones and sends clients one reply."
     paper = "Mostly Reliable Totally Ordered Multicast"
     write_cost = ("1", "2N+2")
+    situations = (*NOPaxos.situations, "sent_again", "not_kept")
     tags = Tags(
         leader=True,
         durable=False,

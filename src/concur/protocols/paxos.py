@@ -476,6 +476,7 @@ class Paxos(Protocol):
     summary = "Single-decree Paxos, as in the textbook: chooses one value, and has no log."
     paper = "L. Lamport, Paxos Made Simple (2001), section 2"
     write_cost = ("3", "5N-3")
+    situations = ("ballot",)
     tags = Tags(log=False, recovers_wiped=False)
 
     ballot_s: float = parameter(

@@ -180,6 +180,7 @@ class PORT(ShardedProtocol):
     summary = "Read-only transactions over shards take one round and never wait; writes are simple."
     paper = "Lu, Sen and Lloyd, OSDI 2020"
     write_cost = ("1", "2")
+    situations = ("write_omitted", "version_collected")
     tags = Tags(
         consistency="strong-session-serializable",
         ordering="none",

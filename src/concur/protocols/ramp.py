@@ -213,6 +213,7 @@ class RAMP(CommitProtocol):
     summary = "Transactions over shards become visible atomically, without locks or waiting."
     paper = "Bailis et al., SIGMOD 2014"
     write_cost = ("2", "4")
+    situations = ("transaction_recovery", "version_collected", "Server on GetVersions")
     tags = Tags(
         consistency="strong-session-read-atomic",
         ordering="none",

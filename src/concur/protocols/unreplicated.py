@@ -113,6 +113,7 @@ class Unreplicated(LogProtocol):
     summary = "One durable server: an upper bound on speed, unavailable while it is down."
     paper = "none: the usual baseline"
     write_cost = ("1", "2")
+    situations = ("snapshots",)
     tags = Tags(leader=True, crash_tolerant=False, recovers_wiped=False)
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:

@@ -111,6 +111,11 @@ class ABD(Protocol):
     summary = "Clients read and overwrite single keys at majorities, with no leader and no log."
     paper = "Attiya, Bar-Noy and Dolev, JACM 1995; Lynch and Shvartsman, FTCS 1997"
     write_cost = ("2", "4N")
+    situations: ClassVar[tuple[str, ...]] = (
+        "read_in_one_round",
+        "read_written_back",
+        "reply_of_lost_disk_dropped",
+    )
     tags = Tags(ordering="none")
     promises = staticmethod(promises)
     audit = staticmethod(audit)

@@ -97,6 +97,7 @@ class AdaptiveLog(VirtualLog):
 
     name = "adaptive-log"
     summary = "A virtual log that learns which protocol and leader suit the present load."
+    situations = ("sealed", "seal_forced", "choice", "advice")
     paper = "Wu and others, BFTBrain, NSDI 2025"
     tags = replace(VirtualLog.tags, memoise=False, loglets=(*VirtualLog.tags.loglets, AUTO))
     covered_in_ = VirtualLog  # whose tests reach the inherited handlers

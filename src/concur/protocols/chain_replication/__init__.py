@@ -116,6 +116,14 @@ class ChainReplication(shared.BatchedProtocol):
     summary = "Writes pass from head to tail along a chain; the tail replies and serves reads."
     paper = "van Renesse and Schneider, Chain Replication, OSDI 2004"
     write_cost = ("(N+1)/2", "2N")
+    situations: ClassVar[tuple[str, ...]] = (
+        "head_removed",
+        "middle_removed",
+        "tail_removed",
+        "chain_extended",
+        "lease_awaited",
+        "suffix_discarded",
+    )
     tags = Tags(leader=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)

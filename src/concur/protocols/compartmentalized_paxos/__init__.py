@@ -113,6 +113,7 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
     summary = "Multi-Paxos split into roles that scale separately; reads bypass the leader."
     paper = "Whittaker et al., Scaling Replicated State Machines with Compartmentalization, 2021"
     write_cost = ("3", "N+7")
+    situations = ("slot_recovered", "acceptor_rejoined", "snapshot_installed")
     tags = Tags(leader=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)

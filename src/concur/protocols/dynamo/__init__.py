@@ -119,6 +119,7 @@ class Dynamo(Protocol):
     summary = "Eventually consistent keys on a hash ring, with sloppy quorums and repair."
     paper = "DeCandia et al., SOSP 2007"
     write_cost = ("2.5", "12")
+    situations = ("hints_delivered", "siblings_reconciled", "repaired_in_background")
     tags = Tags(consistency="eventual", ordering="none")
     # Each command reads one key, or overwrites one and returns nothing.
     serves = {

@@ -111,6 +111,7 @@ class EPaxos(RoutedProtocol, shared.HeartbeatProtocol):
     summary = "Any replica commits in one round trip; only conflicting commands are ordered."
     paper = "Moraru, Andersen and Kaminsky, SOSP 2013; Ryabinin, Gotsman and Sutra, OPODIS 2025"
     write_cost = ("2", "3N-1")
+    situations = ("slow_path", "cycle", "recovery: validated", "recovery: waited")
     tags = Tags(ordering="partial", conflict_aware=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)

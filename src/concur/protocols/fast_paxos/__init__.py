@@ -107,6 +107,7 @@ class FastPaxos(MultiPaxos):
     summary = "Clients send to all acceptors; two message delays to commit unless commands collide."
     paper = "Lamport, Fast Paxos, 2006"
     write_cost = ("1.5", "N(N+1)")
+    situations = ("collision", "collision_inherited", "fast_round_overdue", "proposed_again")
 
     losses_max: int = parameter(
         default=2, at_least=0, doc="collisions that a command may lose before rounds turn classic"

@@ -151,6 +151,7 @@ class Honu(RoutedProtocol, SwimProtocol):
     summary = "Any replica answers at once; anti-entropy with bandits makes them converge."
     paper = "Bengfort, Xirogiannopoulos and Keleher, ICDCS 2018"
     write_cost = ("1", "2")
+    situations = ("conflict", "declared_dead", "pull_abandoned", "predecessor_removed")
     tags = Tags(consistency="eventual", ordering="none")
     serves = {
         "kv": ("Get", "Put", "Delete"),
@@ -205,7 +206,11 @@ class Honu(RoutedProtocol, SwimProtocol):
     reclaim_address: bool = parameter(
         default=True, doc="a wiped replica removes the earlier members with its address"
     )
-    tickets: bool = parameter(default=False, doc="requests wait for the client's earlier writes")
+    tickets: bool = parameter(
+        default=False,
+        untested="by design, a client waits for ever once its write is lost with a disk",
+        doc="requests wait for the client's earlier writes",
+    )
     routing: str = parameter(
         default="nearest",
         one_of=(*POLICIES, "numbered", "rotating"),

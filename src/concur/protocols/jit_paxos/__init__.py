@@ -135,6 +135,7 @@ class JITPaxos(ViewstampedReplication):
     summary = "Client timestamps order commands; one round trip to commit if a quorum agrees."
     paper = "kuujo, Just-In-Time Paxos (a TLA+ specification), 2020"
     write_cost = ("1", "N+1")
+    situations = ("guessed_wrong", "guesses_kept", "agreed_after_repair", "came_late")
     tags = Tags(leader=True, needs=("synchronized_clock",))
     cluster_defaults: ClassVar[Mapping[str, Any]] = {"patience_min_s": 0.02}
 

@@ -117,6 +117,7 @@ class Mu(shared.BatchedProtocol):
     summary = "The leader writes to its followers' memory by RDMA; permissions replace promises."
     paper = "Aguilera et al., Microsecond Consensus for Microsecond Applications, 2020"
     write_cost = ("2", "2N")
+    situations = ("gave_up", "recovered", "snapshot_installed")
     tags = Tags(leader=True, durable=False, recovers_wiped=True, needs=("one_sided_memory",))
 
     retry_s = 0.05

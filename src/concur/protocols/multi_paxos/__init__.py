@@ -108,6 +108,12 @@ class MultiPaxos(shared.PreVoteProtocol):
     summary = "Paxos decides each slot of a log; a stable leader runs phase 1 once for all slots."
     paper = "Lamport, Paxos Made Simple, 2001; van Renesse and Altinbuken, 2015"
     write_cost = ("2", "2N")
+    situations: ClassVar[tuple[str, ...]] = (
+        "stepped_down",
+        "caught_up",
+        "overloaded",
+        "snapshot_installed",
+    )
     tags = Tags(leader=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)

@@ -102,6 +102,12 @@ class NOPaxos(LogProtocol):
     summary = "A switch orders commands and clients count replies; replicas coordinate on loss."
     paper = "Li and others, Just Say NO to Paxos Overhead, OSDI 2016"
     write_cost = ("1", "2N+1")
+    situations: ClassVar[tuple[str, ...]] = (
+        "drop_notification",
+        "gap_agreement",
+        "session",
+        "recovered",
+    )
     tags = Tags(leader=True, durable=False, recovers_wiped=True, needs=("sequencer",))
 
     cluster_defaults: ClassVar[Mapping[str, Any]] = {"sequencer": "process", "drop_after_s": 0.01}

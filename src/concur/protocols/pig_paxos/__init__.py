@@ -87,6 +87,7 @@ class PigPaxos(MultiPaxos):
     summary = "Multi-Paxos for large clusters: rotating relays forward requests and merge replies."
     paper = "Charapko, Ailijiang and Demirbas, PigPaxos, SIGMOD 2021"
     write_cost = ("3", "2N")
+    situations = (*MultiPaxos.situations, "bypassed", "relay_timeout")
 
     relay_groups: int | None = parameter(
         default=None,

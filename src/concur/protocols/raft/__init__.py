@@ -152,6 +152,7 @@ class Raft(shared.HeartbeatProtocol):
     summary = "A leader elected by majority replicates its log; commands commit in log order."
     paper = "Ongaro and Ousterhout, USENIX ATC 2014; Ongaro's dissertation, 2014"
     write_cost = ("2", "2N")
+    situations = ("snapshot_of_prefix", "snapshot_over_conflict", "configuration_overwritten")
     tags = Tags(leader=True, membership=True, learners=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)

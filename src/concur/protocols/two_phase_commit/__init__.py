@@ -100,6 +100,7 @@ class TwoPhaseCommit(CommitProtocol):
     summary = "Two-phase commit over Raft groups; commit wait lets reads go without locks."
     paper = "Corbett et al., OSDI 2012"
     write_cost = ("2", "2N")
+    situations = ("transaction_recovery", "version_collected", "Server on Ticketed")
     tags = Tags(
         leader=True, consistency="strict-serializable", ordering="none", needs=("bounded_clock",)
     )

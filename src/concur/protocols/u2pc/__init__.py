@@ -116,6 +116,7 @@ class U2PC(CommitProtocol):
     summary = "Transactions over shards commit in one round trip if every replica locks their keys."
     paper = "Jensen et al., PaPoC 2024"
     write_cost = ("1", "4N")
+    situations = ("transaction_recovery", "reconfigured", "recovered", "Replica on Unlock")
     tags = Tags(consistency="strict-serializable", ordering="none")
     server, client = Replica, Client
     master: ClassVar[type[Node["U2PC"]]] = Master

@@ -170,6 +170,7 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
     summary = "Primary-backup with view changes; no disk, so a replica recovers from its peers."
     paper = "Liskov and Cowling, Viewstamped Replication Revisited, 2012"
     write_cost = ("2", "2N")
+    situations = ("caught_up", "replaced", "change_given_up", "snapshot_installed")
     tags = Tags(leader=True, durable=False, recovers_wiped=True, membership=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)

@@ -122,6 +122,7 @@ class VirtualLog(shared.HeartbeatProtocol):
     summary = "A chain of logs, each with its own protocol, which can be switched while it runs."
     paper = "Balakrishnan and others, Virtual Consensus in Delos, OSDI 2020"
     write_cost = ("2", "2N")
+    situations = ("sealed", "seal_forced", "recovered", "Replica on MetaNack")
     tags = Tags(
         leader=True,
         membership=True,

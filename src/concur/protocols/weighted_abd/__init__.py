@@ -89,6 +89,7 @@ class WeightedABD(ABD):
 
     name = "weighted-abd"
     summary = "ABD with weighted quorums; slow replicas give weight to fast ones without consensus."
+    situations = (*ABD.situations, "weight_given", "weight_gained")
     paper = "Heydari, Silvestre and Bessani, How Hard is Asynchronous Weight Reassignment?, 2023"
 
     failures: int | None = parameter(

@@ -101,6 +101,7 @@ class XPaxos(CrossFaultTolerant):
     summary = "Survives lying replicas with 2t+1, while a majority is correct and synchronous."
     paper = "Liu, Viotti, Cachin, Quéma and Vukolić, XFT, OSDI 2016"
     write_cost = ("2", "(N+1)²/4+1")
+    situations = ("view_installed", "rolled_back", "fault_detected", "snapshot_installed")
     tags = Tags(
         leader=True,
         recovers_wiped=False,

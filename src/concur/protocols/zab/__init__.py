@@ -112,6 +112,7 @@ class Zab(shared.HeartbeatProtocol):
     summary = "ZooKeeper's atomic broadcast: each client's pipelined commands keep their order."
     paper = "Junqueira, Reed and Serafini, Zab, DSN 2011"
     write_cost = ("2", "2N")
+    situations = ("sync_snapshot", "sync_truncation", "epoch_for_rejoin", "epoch_overtaken")
     tags = Tags(leader=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)
