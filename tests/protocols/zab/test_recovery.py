@@ -122,3 +122,16 @@ def test_a_full_log_pauses_the_leader_until_it_is_compacted():
     table.save()
     table.settle()
     assert table.result(writes[-1]) is None
+
+
+def test_repeated_wipes_do_not_keep_a_stale_candidate_in_discovery():
+    table = cluster()
+    table.ask(Put("x", 1))
+    table.settle(cut=apart("r3"))
+    table.wipe("r2")
+    table.fire("r3", "election")
+    table.hand(("r2", "r3", FollowerInfo(1)))
+    for _ in range(20):
+        table.wipe("r2")
+        table.run(0.25)
+    assert leader(table) == "r1"

@@ -277,6 +277,8 @@ class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"], Rec
         if not self.is_latest_incarnation(source, m.born):
             return
         if m.recovering and m.born != self.epoch_reborn.get(source, 0):
+            if self.phase == DISCOVERY:
+                return  # it asks again; a new epoch would renew the deadline of a stale candidate
             self.observe("epoch_for_rejoin", source)
             self.start_discovery(self.accepted_epoch)  # see `counts_for_discovery`
         elif self.phase == DISCOVERY:
