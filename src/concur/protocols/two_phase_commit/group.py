@@ -30,6 +30,10 @@ class Group(Replica):
     def submit(self, command: MachineCommand) -> None:
         self.admit(self.id, consensus.Request(Command("", 0, self.machine.encode(command))))
 
+    def has_backlog(self) -> bool:
+        """Return whether a new command would wait for earlier ones before it is sent."""
+        return not self.has_room() or self.log.last_index - self.committed >= self.params.window_max
+
     def execute(self, command: Command) -> bytes:
         """Apply a command without a session, since a shard recognises repeated requests itself.
 

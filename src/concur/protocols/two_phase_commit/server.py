@@ -129,10 +129,12 @@ class Server(server.Server["TwoPhaseCommit"], Recovery["TwoPhaseCommit"], Router
             self.handle_reservation(source, m.reservation)
         elif isinstance(m, Get) and m.at == NOW:
             m = self.with_time(source, m)
+        is_repeated = self.waiting.get((source, m.round[0], m.round[1])) == m
         if self.serve(source, m):
             return
         if self.group.leads():
-            self.submit(m, ticket)
+            if not (is_repeated and self.group.has_backlog()):  # or retries would sustain it
+                self.submit(m, ticket)
         elif isinstance(m, Inquire | Resolve) and self.group_of(source):
             self.relay(source, m)
 
@@ -412,6 +414,9 @@ class Server(server.Server["TwoPhaseCommit"], Recovery["TwoPhaseCommit"], Router
 
     def collect(self, horizon: int) -> None:
         """Log a `Collect` if it would drop anything, and confirm old commits with their cohorts."""
+        queued = (self.group.machine.recall(each[1].body) for each in self.group.queue)
+        if any(type(command) is not Apply for command in queued):
+            return  # the commands of an earlier sweep are still behind a backlog
         state, running = self.data, {task.txn for task in self.tasks.values()}
         old = state.old_transactions(horizon)
         if state.has_versions_below(horizon) or not all(old.values()):
