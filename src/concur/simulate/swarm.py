@@ -19,6 +19,7 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.faults.episodes import failover_s
 from concur.histories.declared import needs_registers
+from concur.machines.kv import Scan
 from concur.machines.transactions import Transactions
 from concur.node import Config
 from concur.parts.signatures import LIES
@@ -37,7 +38,7 @@ REACTIVE_FAILOVERS = 50
 """The same with reactive faults and three replicas. Those runs have a lighter load."""
 
 BASE_TIMEOUTS_S = (0.04, 0.1, 0.25)
-"""The unit of `test_ratios`, and so the shortest election timeout, unless the network needs more."""
+"""The unit of `test_ratios`, unless the network needs a longer one."""
 ROUND_TRIPS_MIN = 3
 """An election timeout is at least this many round trips, or elections would never end."""
 WAN_ROUND_TRIP_S, WAN_WINDOW_MIN = 0.01, 16
@@ -146,6 +147,9 @@ FAULTS = (
     *("races",) * 3,
 )
 """Consecutive seeds cycle through these, so that even a short campaign includes each."""
+CALM = ("none", "all")
+"""The faults that leave few outcomes unknown. Each of those doubles the search through a history
+with commands over several keys, so only these runs have such commands, and no short deadline."""
 FOR_LEADERS = ("steered:restart-within-lease", "steered:slow-quorum")
 """A leaderless protocol that orders conflicting commands gets reactive faults in place of these."""
 
@@ -198,6 +202,8 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
         wanted = field("network", NETWORKS) if suits_any_network(protocol) else where
         timeout_s = max(pick("election", BASE_TIMEOUTS_S), ROUND_TRIPS_MIN * _round_trip(wanted))
         ratios = {n: pick(n, each.test_ratios) for n, each in free.items() if each.test_ratios}
+        if faults in CALM or case.machine not in ("kv", Transactions.name):
+            ratios.pop("deadline_s", None)  # see `CALM`
         timing = {n: _scaled(ratio, timeout_s) for n, ratio in ratios.items() if ratio is not None}
         timing = {name: value for name, value in timing.items() if free[name].accepts(value)}
         if _accepts(protocol, replicas, timing):
@@ -210,10 +216,11 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
             is_valid = partial(_accepts_value, protocol, replicas, name)
             protocol.set_params(**{name: pick(name, values, is_valid)})
 
-    if "window_max" in free and _round_trip(where) > WAN_ROUND_TRIP_S:
-        window = max(protocol.get_params()["window_max"], WAN_WINDOW_MIN)
-        if _accepts_value(protocol, replicas, "window_max", window):
-            protocol.set_params(window_max=window)
+    for name in free if _round_trip(where) > WAN_ROUND_TRIP_S else ():
+        if name.rpartition("__")[2] == "window_max":
+            window = max(protocol.get_params()[name], WAN_WINDOW_MIN)
+            if _accepts_value(protocol, replicas, name, window):
+                protocol.set_params(**{name: window})
 
     unit_s = max(failover_s(protocol), base_s)
     lengths: tuple[int, ...] = FAILOVERS
@@ -225,7 +232,7 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
     seconds = field("seconds", [_ms(unit_s * count) for count in lengths])
     pace_s = max(unit_s, seconds / max(lengths))  # a run that must be long gets a lighter load
     think = f"think_s={_ms(pace_s * pick('think', PAUSES))}"
-    loads = [start + think for start in _workloads(case)]
+    loads = [start + think for start in _workloads(case, faults in CALM)]
     if faults in ("reactive", "races") and any(load.startswith(PLAIN_WORKLOADS) for load in loads):
         # One command at a time cannot keep up with more while a server is sick for good.
         is_serial = getattr(protocol, "batch_max", 0) == getattr(protocol, "pipeline_max", 0) == 1
@@ -235,14 +242,16 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
             loads += [
                 f"uniform:keys={keys},reads=0.7,updates=0.3,{think}" for keys in (2, 3, 5) * 4
             ]
+    load = field("workload", loads)
+    is_costly = faults in CALM and str(load).startswith("every-command")
     return msgspec.structs.replace(
         case,
         protocol=protocol,
         replicas=replicas,
         spares=field("spares", ()) if case.spares is None else case.spares,
         network=where,
-        clients=field("clients", CLIENTS),
-        workload=field("workload", loads),
+        clients=field("clients", (2, 3) if is_costly else CLIENTS),
+        workload=load,
         seconds=seconds,
         faults=faults,
     )
@@ -283,7 +292,7 @@ def _round_trip(where: Any) -> float:
     return 2 * max(map(max, network(where).one_way_ns)) / 1e9
 
 
-def _workloads(case: Case) -> tuple[str, ...]:
+def _workloads(case: Case, is_calm: bool) -> tuple[str, ...]:
     """Return the workload specifications for the case's machine, ready for a think time suffix."""
     name, protocol = case.machine, case.protocol
     if not isinstance(name, str) or ":" in name:
@@ -296,13 +305,15 @@ def _workloads(case: Case) -> tuple[str, ...]:
         return tuple(filter(is_served, PLAIN_WORKLOADS))
     usual, every = f"{default_workload(name).name}:", f"{every_command(protocol, name)},"
     if name == "kv":
-        return (*filter(is_served, KV_WORKLOADS), every)
+        is_per_key = bool(protocol.unserved(name, (Scan,)))
+        return (*filter(is_served, KV_WORKLOADS), *[every] * (5 if is_calm else is_per_key))
     if name == Transactions.name:
         mixes = [f"{transactional_workload(protocol)}:{mix}" for mix in TRANSACTION_MIXES]
         # An absent value names no writer. Without real time, the check must then try too many.
         deletes = "deletes=0.3," * (protocol.tags.consistency == "strict-serializable")
         return (*filter(is_served, mixes), f"{every}keys=4,", f"{every}keys=10,{deletes}")
-    return (usual if is_served(usual) or name not in PLAIN else f"{PLAIN[name]},", every)
+    usual = usual if is_served(usual) or name not in PLAIN else f"{PLAIN[name]},"
+    return (usual, every) if is_calm else (usual,)
 
 
 def _ms(time_s: float) -> float:

@@ -137,7 +137,7 @@ class VirtualLog(shared.HeartbeatProtocol):
         default="raft",
         test_values=(
             *LOGLETS,
-            "native-loglet",
+            *["native-loglet"] * 3,
             "raft:reads=lease",
             "craq:reads=lease",
             "multi-paxos:reads=log",
