@@ -89,6 +89,19 @@ class OneReplySuffices(XPaxos):
     client = BelievesOne
 
 
+class TrustsReportedEntries(Replica):
+    def is_valid(self, report: ViewChange) -> bool:
+        return self.verify(report.certificate) and report.certificate.view < self.view
+
+
+class HashUnchecked(XPaxos):
+    """A reported log is not compared with the hash in its certificate."""
+
+    name = "mutant-xpaxos-hash-unchecked"
+    replica = TrustsReportedEntries
+
+
 XPAXOS_MUTANTS: tuple[Mutant, ...] = (
     SwarmMutant(LongestLogWins(), 3, ("promises_are_kept", *SAFETY), 6, XPaxos()),
+    SwarmMutant(HashUnchecked(), 3, ("cluster_invariants_hold",), 11, XPaxos()),
 )

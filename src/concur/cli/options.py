@@ -64,7 +64,7 @@ Workload = Annotated[
 Faults = Annotated[
     str,
     WORLD.option(
-        "none, all (a random schedule from the seed), steered, reactive, byzantine, "
+        "none, all (a random schedule from the seed), steered, reactive, races, byzantine, lies, "
         "kind=count,... such as leader-crash,partition=2 or region-down:tokyo, or a .json "
         "schedule. A kind that a protocol does not support is rejected; a comparison omits "
         "it with a note.",

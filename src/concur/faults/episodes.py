@@ -378,7 +378,7 @@ def racing_phase(
         yield GcPause(**whole, pause_s=e.seconds(stream.choice((0.2, 1.5))))
     for host in topology.with_disks if e.can("slow-disk") and stream.chance(0.3) else ():
         yield SlowDisk(**whole, host=host, factor=1 + round(stream.uniform(0, 500) * period_s))
-    for kind in ("crash", "blackout", "switch-crash", "client-crash", "partition", "wipe"):
+    for kind in ("crash", "blackout", *["switch-crash"] * 3, "client-crash", "partition", "wipe"):
         for _ in range(stream.between(1, 3) if e.can(kind) and stream.chance(0.3) else 0):
             lasts = stream.choice((1, 3) if kind == "partition" else (0, 0, 0.2, 1.5))
             when = Window(**e.when(stream.uniform(0, length), lasts))

@@ -103,7 +103,10 @@ class RoutedProtocol(Protocol):
         default=0.1, above=0, at_most=1, doc="largest share of requests that a client hedges"
     )
     probe_wait_s: float = parameter(
-        default=0.001, above=0, doc="wait for a probe's answer, beyond the round trip"
+        default=0.001,
+        above=0,
+        test_values=(0.0002,),
+        doc="wait for a probe's answer, beyond the round trip",
     )
     shard_size: int = parameter(
         default=0, at_least=0, doc="replicas that each tenant uses (shuffle sharding); 0: all"

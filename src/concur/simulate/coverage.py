@@ -8,7 +8,7 @@ from concur.faults.kinds import KINDS, LYING, ON_REQUEST, Window
 from concur.faults.lasting import LASTING, lasting_obstacle
 from concur.faults.schedule import topology_of
 from concur.parts.signatures import LIES
-from concur.simulate.parameters import tested_parameters
+from concur.simulate.parameters import parameters_to_draw
 from concur.simulate.simulation import Simulation
 from concur.stepping.reach import Reach
 from concur.workloads.commands import served_commands
@@ -35,7 +35,7 @@ def exercised(run: Simulation, reach: Reach) -> dict[tuple[str, str], int]:
         "handlers": handlers,
         "commands": {f"{machine.name}.{n}": sent[n] for n in served_commands(protocol, machine)},
         "faults": _faults(run),
-        "parameters": {n: values[n] != p.default for n, p in tested_parameters(protocol).items()},
+        "parameters": {n: values[n] != p.default for n, p in parameters_to_draw(protocol).items()},
         "situations": {name: seen[name] for name in protocol.situations},
     }
     return {(group, name): n for group, counts in groups.items() for name, n in counts.items()}

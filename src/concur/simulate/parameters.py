@@ -8,17 +8,17 @@ from concur.base import Parameter, Protocol
 from concur.parts.parameters import SHARED
 
 USUAL_TIMEOUT_S = 0.5
-"""The base timeout that the default of a duration is taken to suit."""
+"""The base timeout that defaults are taken to suit, unless one is below a tenth of it."""
 LONG_S = 2.0
 """A longer timer would seldom fire in a run, so it is also tried at two base timeouts."""
 
 
-def tested_parameters(protocol: Protocol) -> dict[str, Parameter]:
+def parameters_to_draw(protocol: Protocol) -> dict[str, Parameter]:
     """Return all parameters, nested ones as `outer__inner`, each with test values or a reason."""
     found = {}
     for name, declared in protocol.parameters.items():
         if isinstance(inner := getattr(protocol, name), Protocol) and not declared.declares_tests:
-            found |= {f"{name}__{key}": each for key, each in tested_parameters(inner).items()}
+            found |= {f"{name}__{key}": each for key, each in parameters_to_draw(inner).items()}
         elif declared.declares_tests:
             found[name] = declared
         else:
@@ -34,6 +34,17 @@ def suits_any_network(protocol: Protocol) -> bool:
     return (is_declared or "election_timeout_s" in protocol.parameters) and not is_local
 
 
+def _usual_s(protocol: Protocol) -> float:
+    """Return the base timeout that the defaults suit. Scaling from it keeps their proportions."""
+    shortest = {
+        name: min(each.default) if isinstance(each.default, tuple) else each.default
+        for name, each in protocol.parameters.items()
+        if name.endswith("_s") and each.default and not each.test_values
+    }
+    fitting = min([USUAL_TIMEOUT_S, *(10 * each for each in shortest.values())])
+    return float(shortest.get("election_timeout_s", fitting))
+
+
 def _defaults(protocol: Protocol, name: str, declared: Parameter) -> dict[str, Any]:
     default, like = declared.default, SHARED.get(name)
     if declared.one_of or type(default) is bool:
@@ -44,9 +55,9 @@ def _defaults(protocol: Protocol, name: str, declared: Parameter) -> dict[str, A
     if like and is_shared and (like.test_values or "election_timeout_s" in protocol.parameters):
         return {"test_values": like.test_values, "test_ratios": like.test_ratios}
     if name.endswith("_s") and default and isinstance(default, tuple):
-        return {"test_ratios": (tuple(each / USUAL_TIMEOUT_S for each in default),)}
+        return {"test_ratios": (tuple(each / _usual_s(protocol) for each in default),)}
     if name.endswith("_s") and default and isinstance(default, int | float):
-        return {"test_ratios": (default / USUAL_TIMEOUT_S, *[2.0] * (default > LONG_S))}
+        return {"test_ratios": (default / _usual_s(protocol), *[2.0] * (default > LONG_S))}
     if type(default) is float:
         return {"test_values": (default, default, default / 2, default * 2 or 0.001)}
     if type(default) is int or declared.kind == int | None:

@@ -25,7 +25,7 @@ from concur.node import Config
 from concur.parts.signatures import LIES
 from concur.simulate.case import Case
 from concur.simulate.networks import network
-from concur.simulate.parameters import suits_any_network, tested_parameters
+from concur.simulate.parameters import suits_any_network, parameters_to_draw
 from concur.workloads import PLAIN, default_workload, transactional_workload, workload
 from concur.workloads.commands import every_command
 
@@ -50,7 +50,6 @@ PAUSES = (0.05, 0.1, 0.1, 0.3, 0.3, 1.0, 8.0)
 PLAIN_WORKLOADS = (
     "uniform:keys=1,reads=0.7,updates=0.3,",
     "uniform:keys=2,reads=0.9,updates=0.1,",
-    "uniform:keys=4,",
 )
 WRITES = "uniform:keys=1,reads=0.3,updates=0.7,"
 RATES = (3, 6)
@@ -129,6 +128,14 @@ FOCUS: dict[str, dict[str, tuple[Any, ...]]] = {
     },
 }
 """Narrower choices for runs that aim at one rare condition: the settings under which it arises."""
+UNTHROTTLED: dict[str, tuple[Any, ...]] = {
+    "deadline_s": (None,),
+    "batch_delay_s": (0,),
+    "queue_max": (10_000,),
+    "log_bytes_max": (1 << 26,),
+    "clock_drift_ppm_max": (200,),
+}
+"""Added to the focus of an episode, whose timing counts on prompt commands and whole leases."""
 FAULTS = (
     "all",
     "steered:deposed-leader",
@@ -162,7 +169,7 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
     random stream, so fixing one changes only the settings derived from it.
     """
     protocol = case.protocol.clone()
-    given, declared = protocol.get_params(), tested_parameters(protocol)
+    given, declared = protocol.get_params(), parameters_to_draw(protocol)
     free = {
         name: each
         for name, each in declared.items()
@@ -171,6 +178,8 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
 
     faults = _faults(case) if case.faults == "all" else case.faults
     focus = FOCUS.get(faults, {}) if isinstance(faults, str) else {}
+    if focus and str(faults).startswith("steered:"):
+        focus = UNTHROTTLED | focus
     is_egalitarian = protocol.tags.ordering == "partial" and not protocol.tags.leader
     if case.faults == "all" and faults in FOR_LEADERS and is_egalitarian:
         # Concurrent coordinators, and the recovery of their commands, need a minority of two.
@@ -190,7 +199,8 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
         return getattr(case, name) if drawn is None else drawn
 
     replicas = field("replicas", REPLICAS, lambda count: _accepts(protocol, count, {}))
-    if faults != case.faults and len(Config.of(protocol.roles(), replicas, 1, 0).members) < 2:
+    is_alone = len(Config.of(protocol.roles(), replicas, 1, 0).members) < 2
+    if is_alone and faults not in (case.faults, "races"):
         faults = "all"  # episodes need a follower
     for name, each in declared.items():  # a focus only narrows what a parameter declares
         own = (each.default, *each.test_values) if each.test_values else each.test_ratios

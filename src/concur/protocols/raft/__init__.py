@@ -171,7 +171,9 @@ class Raft(shared.HeartbeatProtocol):
         doc="bound on clock drift that leases assume, in parts per million",
     )
     pre_vote: bool = parameter(
-        default=True, doc="check that an election can be won before raising the term"
+        default=True,
+        test_values=(True, True, True, False),
+        doc="check that an election can be won before raising the term",
     )
     check_quorum: bool = parameter(
         default=True,

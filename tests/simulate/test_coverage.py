@@ -1,0 +1,185 @@
+"""A campaign draws from what a protocol declares, and lists what never happened."""
+
+import pytest
+from msgspec.structs import replace
+
+from concur import Raft, all_protocols, parameter
+from concur.errors import BadInput
+from concur.machines import all_machines
+from concur.machines.kv import Scan
+from concur.protocols import two_phase_commit, unreplicated
+from concur.protocols.two_phase_commit.messages import Commit
+from concur.simulate.campaign import campaign, case_of, run_case
+from concur.simulate.case import Case, failures
+from concur.simulate.monitor import AUDIT, LEASES
+from concur.simulate.parameters import parameters_to_draw
+from concur.testing import CheckFailed, check_protocol
+from concur.workloads import workload
+from tests.cli.helpers import concur, concur_json
+from tests.mutants.hunt import MUTANTS
+from tests.mutants.pegasus import Unconfirmed
+
+
+def drawn(protocol, count=60, fixed=()):
+    return [case_of(Case(protocol=protocol, faults="all"), fixed, seed) for seed in range(count)]
+
+
+def values(cases, name):
+    return {case.protocol.get_params()[name] for case in cases}
+
+
+class Tunable(unreplicated.Unreplicated):
+    situations = ("leader", "Server on Request", "eclipse")
+
+    listed: int = parameter(default=9, test_values=(5,))
+    expiry_s: float = parameter(default=7.0, test_ratios=(None, 2))
+    pinned: bool = parameter(default=True, untested="unsafe by design")
+    kept: int = parameter(default=1000, at_least=3)
+    eager: bool = parameter(default=False)
+    collect_s: float = parameter(default=50.0)
+
+    def problems(self, replicas):
+        if self.kept == 6:
+            yield "kept: not 6"
+
+
+def test_parameters_get_their_declared_values_or_defaults():
+    cases = drawn(Tunable(), 100)
+    assert values(cases, "listed") == {5, 9}
+    assert values(cases, "expiry_s") == {7.0, 0.08, 0.2, 0.5}
+    assert values(cases, "pinned") == {True}
+    assert values(cases, "kept") == {3, 12, 1000}
+    assert values(cases, "eager") == {False, True}
+    assert values(cases, "collect_s") == {4.0, 10.0, 25.0, 0.08, 0.2, 0.5}
+
+
+def test_wrong_declarations_are_refused():
+    with pytest.raises(TypeError, match="only one of"):
+        parameter(default=1, test_values=(2,), untested="why")
+    with pytest.raises(TypeError, match="size: test value 0, expected a whole number at least 1"):
+
+        class Wrong(Raft):
+            size: int = parameter(default=1, at_least=1, test_values=(0,))
+
+
+@pytest.mark.parametrize("kind", all_protocols(), ids=lambda kind: kind.name)
+def test_every_shipped_parameter_is_varied_or_says_why_not(kind):
+    assert kind.situations
+    declared, case = parameters_to_draw(kind()), Case(protocol=kind(), faults="all")
+    assert not any("declares no" in each.untested for each in declared.values())
+    left = {name for name, each in declared.items() if not each.untested}
+    for seed in range(200):
+        given = case_of(case, (), seed).protocol.get_params()
+        if not (left := {name for name in left if given[name] == declared[name].default}):
+            break
+    assert not left
+
+
+def test_a_nested_parameter_can_be_fixed():
+    cases = drawn("two-phase-commit", 8, ("raft__lag_max",))
+    assert values(cases, "raft__lag_max") == {256}
+    assert len(values(cases, "raft__snapshot_every")) > 1
+
+
+def test_half_of_the_runs_have_lies_if_they_are_tolerated():
+    assert sum(case.faults in ("lies", "byzantine") for case in drawn("xpaxos", 20)) == 10
+
+
+@pytest.mark.parametrize("name", ["raft", "abd", "eiger", "u2pc"])
+def test_a_swarm_sends_exactly_the_served_commands(name):
+    cases = drawn(name, 40)
+    loads, protocol = [workload(case.workload) for case in cases], cases[0].protocol
+    state = loads[0].machine()
+    served = {kind for kind in state.commands if not protocol.unserved(state.name, [kind])}
+    assert {kind for load in loads for kind in load.command_types()} == served
+
+
+@pytest.mark.parametrize("state", all_machines(), ids=lambda state: state.name)
+def test_one_round_has_every_command(state):
+    script = workload("every-command", of=state.name).client(0, 1, 0)
+    assert {type(script.choose(None)) for _ in state.commands} == set(state.commands)
+
+
+@pytest.mark.parametrize("wrong", ["of=os:system", "only=Get+Fly", "keys=1", "deletes=1"])
+def test_a_wrong_workload_is_refused(wrong):
+    with pytest.raises(BadInput, match=wrong.partition("=")[0] + "="):
+        workload(f"every-command:{wrong}")
+
+
+def test_a_trace_with_every_command_and_races_replays(tmp_path):
+    words = "simulate raft --workload every-command:of=redis,think_s=0.05 --faults races"
+    trace = str(tmp_path / "run.trace")
+    concur_json(*words.split(), "--clients", "2", "--seconds", "1", "--trace", trace)
+    assert concur_json("replay", trace)["same"]
+
+
+def test_a_result_lists_what_never_happened():
+    given = {"workload": "ycsb-c:think_s=0.01", "faults": "crash", "seconds": 0.5, "clients": 1}
+    found = campaign(Tunable(listed=5), [0], **given)
+    never = found.to_json()["never"]
+    assert never["situations"] == ["eclipse"]
+    assert never["commands"] == ["kv.Append", "kv.Cas", "kv.Delete", "kv.Put", "kv.Scan"]
+    assert {"crash", "blackout", "twins"} & set(never["faults"]) == {"blackout"}
+    assert set(Tunable.parameters) - set(never["parameters"]) == {"listed"}
+    assert "Server on SnapshotSaved" in never["handlers"]
+    assert "Server on Request" not in never["handlers"]
+    assert found.exit_status == 0
+
+
+def test_required_situations_fail_the_command():
+    done = concur("simulate", "raft", "--seeds", "0:2", "--seconds", "0.1", "--require-situations")
+    assert done.exit_code == 1
+    assert "NOT COVERED: snapshot_of_prefix" in done.stdout
+    assert "commands that never succeeded: kv.Scan" in done.stdout
+
+
+def test_the_conclusion_counts_failed_operations():
+    load = "transactions:keys=3,reads=0,writes=0"
+    words = f"simulate u2pc --network wan-3 --workload {load} --seconds 1".split()
+    ok, failed = (concur_json(*words)["coverage"][f"operations: {k}"] for k in ("ok", "fail"))
+    text = " ".join(concur(*words).stdout.split())
+    assert text.endswith(f"Of {ok + failed} operations, {ok} succeeded, {failed} failed.")
+
+
+def test_counting_handlers_hides_no_violation():
+    mutant = next(each for each in MUTANTS if each.name == "mutant-restart-breaks-lease")
+    case = mutant.case(mutant.seed)
+    assert run_case(case).failures == (found := failures(case.run()))
+    assert LEASES in dict(found)
+
+
+class CommitsEarly(two_phase_commit.TwoPhaseCommit):
+    class server(two_phase_commit.Server):  # noqa: N801
+        def submit(self, m, ticket=None):
+            super().submit(replace(m, time=0) if isinstance(m, Commit) else m, ticket)
+
+
+@pytest.mark.parametrize("kind", [Unconfirmed, CommitsEarly])
+def test_races_and_audits_find_what_seldom_reaches_a_client(kind):
+    cases = (case for case in drawn(kind(), 20) if case.faults == "races")
+    assert any(AUDIT in dict(failures(case.run())) for case in cases)
+
+
+class Careless(unreplicated.Server):
+    def execute(self, command):
+        is_scan = command.body and type(self.machine.decode(command.body)) is Scan
+        if is_scan if self.params.scans_erase else self.params.kept < 1000:
+            self.machine_state = self.machine.initial()
+        return super().execute(command)
+
+
+class Erasing(Tunable):
+    scans_erase: bool = parameter(default=False, untested="it selects the bug")
+
+    def roles(self):
+        server, *others = super().roles()
+        return replace(server, node=Careless), *others
+
+
+def test_check_protocol_tries_every_command_and_parameter():
+    report = check_protocol(Erasing, effort=0.1, only=["every_served_command_is_correct"])
+    assert not {"kv.Scan", "redis.MGet"} & set(report.never["commands"])
+    with pytest.raises(CheckFailed, match="every-command:of=kv"):
+        check_protocol(Erasing(scans_erase=True), effort=0.1, only=report.passed)
+    with pytest.raises(CheckFailed, match="--param kept="):
+        check_protocol(Erasing, only=["drawn_settings_are_safe"])
