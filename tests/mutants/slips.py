@@ -142,11 +142,11 @@ ATOMIC = ("atomic_commitment", "strict-serializable")
 SLIP_MUTANTS = (
     SwarmMutant(LongestLog(), 3, (*SAFETY, "terms_never_decrease_along_the_log"), 5, raft.Raft()),
     SwarmMutant(StaleAppended(), 3, (AUDIT,), 14, raft.Raft()),
-    SwarmMutant(RejoinsEarly(), 3, (AUDIT,), 6, multi_paxos.MultiPaxos()),
-    SwarmMutant(ZabCountsWiped(), 3, (AUDIT,), 4, zab.Zab()),
+    SwarmMutant(RejoinsEarly(), 3, (AUDIT,), 18, multi_paxos.MultiPaxos()),
+    SwarmMutant(ZabCountsWiped(), 3, (AUDIT,), 16, zab.Zab()),
     SwarmMutant(ZabLastZxid(), 3, (PROMISES,), 2, zab.Zab()),
-    SwarmMutant(VolatileChainSeal(), 3, (PROMISES,), 0, chain_replication.ChainReplication()),
+    SwarmMutant(VolatileChainSeal(), 3, (PROMISES,), 5, chain_replication.ChainReplication()),
     SwarmMutant(EqualTags(), 3, (PROMISES,), 11, abd.ABD()),
-    SwarmMutant(CopyWithoutLocks(), 3, ATOMIC, 4, u2pc.U2PC()),
-    SwarmMutant(IgnoresEpochs(), 3, ATOMIC, 84, u2pc.U2PC()),
+    SwarmMutant(CopyWithoutLocks(), 3, ATOMIC, 0, u2pc.U2PC()),
+    SwarmMutant(IgnoresEpochs(), 3, ATOMIC, 21, u2pc.U2PC()),
 )

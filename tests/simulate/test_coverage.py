@@ -29,7 +29,7 @@ def values(cases, name):
 
 
 class Tunable(unreplicated.Unreplicated):
-    situations = ("leader", "Server on Request", "eclipse")
+    situations = ("leader", "Server on Read", "eclipse")
 
     listed: int = parameter(default=9, test_values=(5,))
     expiry_s: float = parameter(default=7.0, test_ratios=(None, 2))
@@ -122,7 +122,7 @@ def test_a_result_lists_what_never_happened():
     assert {"crash", "blackout", "twins"} & set(never["faults"]) == {"blackout"}
     assert set(Tunable.parameters) - set(never["parameters"]) == {"listed"}
     assert "Server on SnapshotSaved" in never["handlers"]
-    assert "Server on Request" not in never["handlers"]
+    assert "Server on Read" not in never["handlers"]
     assert found.exit_status == 0
 
 
@@ -161,11 +161,11 @@ def test_races_and_audits_find_what_seldom_reaches_a_client(kind):
 
 
 class Careless(unreplicated.Server):
-    def execute(self, command):
-        is_scan = command.body and type(self.machine.decode(command.body)) is Scan
+    def query(self, body):
+        is_scan = type(self.machine.decode(body)) is Scan
         if is_scan if self.params.scans_erase else self.params.kept < 1000:
             self.machine_state = self.machine.initial()
-        return super().execute(command)
+        return super().query(body)
 
 
 class Erasing(Tunable):

@@ -77,8 +77,9 @@ def test_a_wan_gets_a_window_with_which_followers_catch_up_in_time(cases):
 
 
 def test_another_machine_gets_its_own_workload():
-    names = {workload(c.workload).name for c in drawn(Raft(), seeds=range(5), machine="queue")}
-    assert names == {"queue"}
+    loads = [workload(c.workload) for c in drawn(Raft(), seeds=range(5), machine="queue")]
+    assert {load.name for load in loads} == {"queue", "every-command"}
+    assert {load.machine().name for load in loads} == {"queue"}
 
 
 def test_the_result_of_a_swarm_does_not_depend_on_the_number_of_jobs():

@@ -69,7 +69,8 @@ def test_every_check_has_a_protocol_that_breaks_it() -> None:
         "every_machine_stays_linearizable",
     }
     names = {check.__name__ for check in CHECKS}
-    assert names - set(BAD) == only_by_module | by_the_core | from_outside
+    in_test_coverage = {"every_served_command_is_correct", "drawn_settings_are_safe"}
+    assert names - set(BAD) == in_test_coverage | only_by_module | by_the_core | from_outside
 
 
 def test_a_report_names_what_passed() -> None:

@@ -37,7 +37,7 @@ class LogProtocol(Protocol):
     retry_s: float = parameter(
         default=1.0,
         above=0,
-        test_ratios=(0.1, 0.1, 0.15, 0.4, 2),
+        test_ratios=(0.1, 0.1, 0.1, 0.15, 0.4, 0.4, 2, 2),
         doc="a client tries another replica after this long; backs off",
     )
     deadline_s: float = parameter(

@@ -25,7 +25,7 @@ from concur.node import Config
 from concur.parts.signatures import LIES
 from concur.simulate.case import Case
 from concur.simulate.networks import network
-from concur.simulate.parameters import suits_any_network, parameters_to_draw
+from concur.simulate.parameters import parameters_to_draw, suits_any_network
 from concur.workloads import PLAIN, default_workload, transactional_workload, workload
 from concur.workloads.commands import every_command
 
@@ -150,10 +150,11 @@ FAULTS = (
     "all",
     *("reactive",) * 4,
     "all",
-    "reactive",
-    *("races",) * 3,
+    *("reactive", "reactive", "races", "reactive"),
 )
 """Consecutive seeds cycle through these, so that even a short campaign includes each."""
+MORE_RACES = (3, 4, 8, 9, 17, 19)
+"""The positions in `FAULTS` that get races if elections are only a small part of a protocol."""
 CALM = ("none", "all")
 """The faults that leave few outcomes unknown. Each of those doubles the search through a history
 with commands over several keys, so only these runs have such commands, and no short deadline."""
@@ -189,9 +190,10 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
 
     def pick(name: str, options: Sequence[Any], valid: Callable[[Any], bool] | None = None) -> Any:
         """Return one of the valid options, from the focus if it has any; None if none is valid."""
+        stream = "spread" if name == "election_timeout_s" else name.removesuffix("_s")
         for candidates in (focus.get(name, ()), options):
             if accepted := [value for value in candidates if valid is None or valid(value)]:
-                return Stream(case.seed, "swarm", name).choice(accepted)
+                return Stream(case.seed, "swarm", stream).choice(accepted)
         return None
 
     def field(name: str, options: Sequence[Any], valid: Callable[[Any], bool] | None = None) -> Any:
@@ -273,8 +275,7 @@ def _faults(case: Case) -> str:
     has_gateway = isinstance(case.costs, str) or case.costs.gateway or case.costs.thrifty_ns
     if LIES in tags.tolerates and case.seed % 2 and not has_gateway:  # twins cannot have one
         return "byzantine" if case.seed % 10 == 9 else "lies"
-    has_other_races = tags.ordering == "none" or tags.loglets  # than those for the leadership
-    if has_other_races and faults.startswith("steered:") and faults != "steered:deposed-leader":
+    if (tags.ordering == "none" or tags.loglets) and case.seed % len(FAULTS) in MORE_RACES:
         return "races"
     return faults
 

@@ -307,7 +307,7 @@ def test_a_simulated_lie_is_survived_and_detected(lie: LogLoss) -> None:
         assert list(run.world_.places[replica].node.detected) == [lie.host] or replica == lie.host
 
 
-@pytest.mark.parametrize("faults", ["byzantine", "reactive"])
+@pytest.mark.parametrize("faults", ["byzantine", "lies", "reactive"])
 def test_random_faults_break_nothing_and_no_correct_replica_is_accused(faults: str) -> None:
     for seed in range(scaled(1, 40)):
         run = draw_case(Case(protocol=XPaxos(), faults=faults, seed=seed)).run()
