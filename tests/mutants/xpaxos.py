@@ -103,5 +103,5 @@ class HashUnchecked(XPaxos):
 
 XPAXOS_MUTANTS: tuple[Mutant, ...] = (
     SwarmMutant(LongestLogWins(), 3, ("promises_are_kept", *SAFETY), 6, XPaxos()),
-    SwarmMutant(HashUnchecked(), 3, ("cluster_invariants_hold", *SAFETY), 33, XPaxos()),
+    SwarmMutant(HashUnchecked(), 3, ("cluster_invariants_hold", *SAFETY), 25, XPaxos()),
 )

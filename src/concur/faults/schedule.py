@@ -602,22 +602,22 @@ def lying_schedule(seed: int, topology: Topology, protocol: Protocol, seconds: f
     heal = _ms(0.9 * seconds, least=0.001)
     unit_s, count = min(failover_s(protocol), heal / 8), max(topology.tolerance, 1)
     kinds = [ON_REQUEST[name] for name in LYING if not ON_REQUEST[name].obstacle(topology)]
-    late = stream.choice(members)  # but within the bound on delays, so that the liar is heard first
-    faults: list[Fault] = [
-        SlowLink(at_s=0, host=late, extra_s=_ms(unit_s * stream.uniform(0, 0.06)))
-    ]
-    first_s = stream.uniform(0.1, 0.4) * heal
-    for host in stream.sample(members[: count + 1], count):  # they are active in the first view
+    active = members[: count + 1]  # in the first view; the earlier ones also in the next
+    witness = stream.choice((*active, active[-1], active[-1]))
+    # The one correct witness is heard last, but within the bound on delays.
+    extra_s = _ms(unit_s * stream.choice((0.0, 0.02, 0.04, 0.06)))
+    faults: list[Fault] = [SlowLink(at_s=0.0, host=witness, extra_s=extra_s)]
+    first_s, first = stream.uniform(0.1, 0.4) * heal, stream.choice(kinds)
+    for host in [each for each in active if each != witness] or members:
         at, alone = first_s, msgspec.structs.replace(topology, liars=(host,))
-        peers = [other for other in members if other != host]
-        if peers and stream.chance(0.4):  # so that one of the others lags
-            groups = (host,), (peers[-1],)
+        if host == active[-1] != members[-1] and stream.chance(0.5):  # so that a passive one lags
+            groups = (host,), (members[-1],)
             faults.append(Partition(at_s=_ms(at / 2), for_s=_ms(at / 2, 0.001), groups=groups))
-        for _ in range(3):
+        for kind in (first, stream.choice(kinds), stream.choice(kinds)):
             lasts = _ms(unit_s * stream.choice((0.1, 0.5, 1.5)), least=0.001)
-            faults.append(lie := stream.choice(kinds).draw(stream, alone, Window(_ms(at), lasts)))
+            faults.append(lie := kind.draw(stream, alone, Window(_ms(at), lasts)))
             if not lie.momentary and stream.chance(0.6):
-                ends = _ms(at + lasts * stream.choice((0.5, 1)) + 0.001)
+                ends = _ms(at + lasts * stream.choice((0.5, 1, 1)) + 0.001)
                 faults.append(Crash(at_s=ends, for_s=0.001, host=host))
             at += lasts + unit_s * stream.uniform(0.05, 1.5)
     return Schedule(tuple(sorted(faults, key=lambda fault: fault.at_s)), heal)

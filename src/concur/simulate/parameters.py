@@ -15,7 +15,7 @@ LONG_S = 2.0
 
 def parameters_to_draw(protocol: Protocol) -> dict[str, Parameter]:
     """Return all parameters, nested ones as `outer__inner`, each with test values or a reason."""
-    found = {}
+    found: dict[str, Parameter] = {}
     for name, declared in protocol.parameters.items():
         if isinstance(inner := getattr(protocol, name), Protocol) and not declared.declares_tests:
             found |= {f"{name}__{key}": each for key, each in parameters_to_draw(inner).items()}

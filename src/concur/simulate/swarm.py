@@ -34,6 +34,8 @@ CLIENTS = (1, 2, 3, 4, 4, 6, 6, 8)
 NETWORKS = ("lan", "lan", "datacenter", "wan-3")
 FAILOVERS = (12, 16, 24)
 """Length of a run, in failovers."""
+LYING_FAILOVERS = 8
+"""The same with steered lies, whose liar soon loses its place."""
 REACTIVE_FAILOVERS = 50
 """The same with reactive faults and three replicas. Those runs have a lighter load."""
 
@@ -88,8 +90,8 @@ FOCUS: dict[str, dict[str, tuple[Any, ...]]] = {
     "lies": {
         "replicas": (3, 3, 3, 5),
         "snapshot_every": (3, 10, 30, 1000, 1000),
-        "clients": (2, 4, 6),
-        "think": (0.02, 0.05, 0.2),
+        "clients": (4, 6),
+        "think": (0.02, 0.02, 0.05),
     },
     "steered:deposed-leader": {
         "replicas": (3, 3, 3, 3, 3, 5),
@@ -240,7 +242,7 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
         lengths = (REACTIVE_FAILOVERS * 3 // max(replicas, 3),)
         lengths = lengths if protocol.tags.crash_tolerant else (2 * lengths[0],)  # no heartbeats
     elif faults == "lies":
-        lengths = FAILOVERS[:1]
+        lengths = (LYING_FAILOVERS,)
     seconds = field("seconds", [_ms(unit_s * count) for count in lengths])
     pace_s = max(unit_s, seconds / max(lengths))  # a run that must be long gets a lighter load
     think = f"think_s={_ms(pace_s * pick('think', PAUSES))}"

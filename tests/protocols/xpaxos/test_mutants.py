@@ -11,7 +11,6 @@ from concur.messages import NOOP
 from concur.protocols.xpaxos import XPaxos
 from concur.protocols.xpaxos.messages import Certificate, Result, VCFinal
 from concur.simulate.case import Case, failures
-from concur.simulate.swarm import draw_case
 from tests.mutants import xpaxos as mutants
 from tests.protocols.harness import Table
 from tests.protocols.xpaxos.helpers import DELTA_S, cluster, link, node, settle_but
@@ -108,7 +107,24 @@ def test_one_reply_lets_a_primary_make_up_a_result(kind: type[XPaxos], value: in
 
 def test_random_lies_catch_the_missing_wait() -> None:
     def broken(protocol: XPaxos) -> set[str]:
-        run = draw_case(Case(protocol=protocol, faults="byzantine", seed=57)).run()
+        protocol.set_params(
+            retry_s=0.079,
+            snapshot_every=1,
+            chunk_bytes_max=256,
+            pipeline_max=1,
+            delta_s=0.197,
+            log_entries_max=50,
+        )
+        run = Case(
+            protocol=protocol,
+            replicas=3,
+            clients=6,
+            network="wan-3",
+            workload="uniform:keys=1,reads=0.7,updates=0.3,think_s=0.118",
+            faults="byzantine",
+            seconds=28.368,
+            seed=57,
+        ).run()
         return set(dict(failures(run)))
 
     assert broken(mutants.NoWait()) == {"agreement", "linearizable"}
