@@ -34,9 +34,9 @@ class Conditions(Recorder):
     def begin(self, simulation: "Simulation", *_: Any, **__: Any) -> None:
         simulation.world_.on_observe = self._observe
         slots = simulation.world_.places.values()
-        roles = {s.role.name: replace(s.role, node=self.reach.counting(s.role.node)) for s in slots}
+        roles = {s.role: replace(s.role, node=self.reach.counting(s.role.node)) for s in slots}
         for slot in slots:  # the nodes of a role must share one object
-            slot.role = roles[slot.role.name]
+            slot.role = roles[slot.role]
 
     def _observe(self, place: "NodeSlot", effect: Any, at: int) -> None:
         if type(effect) is not Observe:
