@@ -94,13 +94,19 @@ class RoutedProtocol(Protocol):
         default="nearest", one_of=POLICIES, doc="how a client chooses the replica for a request"
     )
     hedge_s: float | None = parameter(
-        default=None, above=0, doc="wait before a hedged copy; None: the p95, up to 4 medians"
+        default=None,
+        above=0,
+        test_ratios=(None, 0.02),
+        doc="wait before a hedged copy; None: the p95, up to 4 medians",
     )
     hedge_budget: float = parameter(
         default=0.1, above=0, at_most=1, doc="largest share of requests that a client hedges"
     )
     probe_wait_s: float = parameter(
-        default=0.001, above=0, doc="wait for a probe's answer, beyond the round trip"
+        default=0.001,
+        above=0,
+        test_values=(0.0002,),
+        doc="wait for a probe's answer, beyond the round trip",
     )
     shard_size: int = parameter(
         default=0, at_least=0, doc="replicas that each tenant uses (shuffle sharding); 0: all"

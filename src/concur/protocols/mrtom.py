@@ -169,6 +169,7 @@ class MRTOM(NOPaxos):
     summary = "A switch orders commands, retransmits lost ones and sends clients one reply."
     paper = "Mostly Reliable Totally Ordered Multicast"
     write_cost = ("1", "2N+2")
+    situations = (*NOPaxos.situations, "sent_again", "not_kept")
     tags = Tags(
         leader=True,
         durable=False,
@@ -185,7 +186,10 @@ class MRTOM(NOPaxos):
 
     drop_after_s = 0.002
     again_s: float = parameter(
-        default=0.0005, above=0, doc="interval at which the switch resends unacknowledged messages"
+        default=0.0005,
+        above=0,
+        test_values=(0.002,),
+        doc="interval at which the switch resends unacknowledged messages",
     )
     again_max: int = parameter(default=8, at_least=1, doc="most retransmissions per message")
     kept_max: int = parameter(

@@ -213,6 +213,7 @@ class RAMP(CommitProtocol):
     summary = "Transactions over shards become visible atomically, without locks or waiting."
     paper = "Bailis et al., SIGMOD 2014"
     write_cost = ("2", "4")
+    situations = ("transaction_recovery", "version_collected", "Server on GetVersions")
     tags = Tags(
         consistency="strong-session-read-atomic",
         ordering="none",
@@ -228,7 +229,11 @@ class RAMP(CommitProtocol):
         doc="metadata of a version: its transaction's keys, nothing, or a Bloom filter",
     )
     bloom_bytes: int = parameter(
-        default=32, at_least=1, at_most=1024, doc="size of the hybrid variant's Bloom filter"
+        default=32,
+        at_least=1,
+        at_most=1024,
+        test_values=(1,),
+        doc="size of the hybrid variant's Bloom filter",
     )
     late_writes: str = parameter(
         default="accept",

@@ -4,7 +4,8 @@ Fixed settings hide bugs: with a snapshot every 1,000 commands a short run never
 under constant writes no replica recovers while idle. The method is swarm testing (Groce et al.,
 ISSTA 2012). The result is an ordinary `Case`, whose replay command lists every value drawn.
 
-Protocol parameters are matched by name. A value that the protocol rejects is not used.
+Commands, faults and parameters come from what the protocol declares. A value that it rejects is not
+used.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -18,56 +19,28 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.faults.episodes import failover_s
 from concur.histories.declared import needs_registers
+from concur.machines.kv import Scan
 from concur.machines.transactions import Transactions
 from concur.node import Config
-from concur.parts.signatures import CrossFaultTolerant
+from concur.parts.signatures import LIES
 from concur.simulate.case import Case
 from concur.simulate.networks import network
+from concur.simulate.parameters import parameters_to_draw, suits_any_network
 from concur.workloads import PLAIN, default_workload, transactional_workload, workload
+from concur.workloads.commands import every_command
 
 REPLICAS = (2, 3, 3, 3, 3, 3, 3, 4, 5, 5)
 CLIENTS = (1, 2, 3, 4, 4, 6, 6, 8)
 NETWORKS = ("lan", "lan", "datacenter", "wan-3")
 FAILOVERS = (12, 16, 24)
 """Length of a run, in failovers."""
+LYING_FAILOVERS = 8
+"""The same with steered lies, whose liar soon loses its place."""
 REACTIVE_FAILOVERS = 50
 """The same with reactive faults and three replicas. Those runs have a lighter load."""
 
-PARAMETERS: dict[str, tuple[Any, ...]] = {
-    "reads": ("quorum", "quorum", "lease", "lease", "log"),
-    "snapshot_every": (1, 2, 3, 5, 10, 30, 1000),
-    "lag_max": (0, 0, 1, 3, 10, 256),
-    "chunk_bytes_max": (256, 1 << 18, 1 << 18),
-    "sync_every": (1, 10, 1000),
-    "batch_max": (1, 4, 64),
-    "pipeline_max": (1, 4, 32, 32),
-    "window_max": (1, 4, 256, 256),
-    "pre_vote": (True, True, True, False),
-    "check_quorum": (True, True, False),
-    "acknowledge_first": (False, False, True),
-    "heartbeats": ("pull", "pull", "push"),
-    "log_entries_max": (50, 100_000, 100_000, 100_000),
-    "log_slots": (64, 2048, 2048),
-    "batchers": (0, 0, 2),
-    "proxy_leaders": (0, 1, 2, 2),
-    "unbatchers": (0, 2),
-    "shards": (1, 2, 2, 3, 4),
-    "versions_max": (1, 2, 4, 32),
-    "variant": ("fast", "small", "hybrid"),
-    "bloom_bytes": (1, 32),
-    "attempts_max": (1, 10),
-    "outbox_max": (4, 10_000, 10_000),
-    "grid_rows": (2, 2, 2, 3),
-    "grid_columns": (2, 2, 2, 3),
-    "loglet": (
-        *("raft", "raft:reads=lease", "multi-paxos", "multi-paxos:reads=log", "zab", "epaxos"),
-        *("viewstamped-replication-on-disk", "native-loglet", "native-loglet"),
-    ),
-}
-"""Values of protocol parameters; a repeated value is more likely."""
-
-ELECTION_TIMEOUTS_S = (0.04, 0.1, 0.25)
-"""The shortest election timeout, unless the network needs a longer one."""
+BASE_TIMEOUTS_S = (0.04, 0.1, 0.25)
+"""The unit of `test_ratios`, unless the network needs a longer one."""
 ROUND_TRIPS_MIN = 3
 """An election timeout is at least this many round trips, or elections would never end."""
 WAN_ROUND_TRIP_S, WAN_WINDOW_MIN = 0.01, 16
@@ -91,8 +64,9 @@ KV_WORKLOADS = (
 TRANSACTION_MIXES = (
     "keys=3,",
     "keys=6,read_keys=2,",
+    "keys=4,read_keys=2,write_keys=1,",
     "keys=6,reads=0.3,writes=0.7,",
-    "keys=20,read_keys=8,",
+    "keys=12,read_keys=6,",
 )
 
 FOCUS: dict[str, dict[str, tuple[Any, ...]]] = {
@@ -102,23 +76,36 @@ FOCUS: dict[str, dict[str, tuple[Any, ...]]] = {
         "reads": (*("lease",) * 5, "quorum", "quorum", "log"),
         "snapshot_every": (2, 5, 30, 1000, 1000),
         "think": (0.05, 0.1, 0.1, 0.2, 0.4, 2.0),
-        "retry": (0.15, 0.15, 0.4),
+        "retry_s": (0.15, 0.15, 0.4),
         "spares": (0, 0, None),
-        "heartbeat": (3,),
+        "heartbeat_s": (1 / 3,),
+    },
+    "races": {
+        "replicas": (2, 3, 3, 3),
+        "clients": (4, 6),
+        "network": ("lan", "datacenter"),
+        "think": (0.02, 0.05, 0.1, 0.2),
+        "retry_s": (0.15, 0.4),
+    },
+    "lies": {
+        "replicas": (3, 3, 3, 5),
+        "snapshot_every": (3, 10, 30, 1000, 1000),
+        "clients": (4, 6),
+        "think": (0.02, 0.02, 0.05),
     },
     "steered:deposed-leader": {
         "replicas": (3, 3, 3, 3, 3, 5),
         "clients": (6, 8),
         "reads": ("quorum", "quorum", "lease"),
         "think": (0.05, 0.1),
-        "retry": (0.1, 0.4),
+        "retry_s": (0.1, 0.4),
     },
     "steered:restart-within-lease": {
         "replicas": (3, 3, 3, 5),
         "clients": (4, 6),
         "reads": ("lease",),
         "think": (0.05, 0.1),
-        "retry": (0.1,),
+        "retry_s": (0.1,),
     },
     "steered:conflicting-log": {
         "replicas": (3, 3, 3, 5),
@@ -139,10 +126,18 @@ FOCUS: dict[str, dict[str, tuple[Any, ...]]] = {
         "pipeline_max": (32,),
         "window_max": (256,),
         "think": (0.02, 0.05, 0.1),
-        "retry": (0.1,),
+        "retry_s": (0.1,),
     },
 }
 """Narrower choices for runs that aim at one rare condition: the settings under which it arises."""
+UNTHROTTLED: dict[str, tuple[Any, ...]] = {
+    "deadline_s": (None,),
+    "batch_delay_s": (0,),
+    "queue_max": (10_000,),
+    "log_bytes_max": (1 << 26,),
+    "clock_drift_ppm_max": (200,),
+}
+"""Added to the focus of an episode, whose timing counts on prompt commands and whole leases."""
 FAULTS = (
     "all",
     "steered:deposed-leader",
@@ -157,9 +152,14 @@ FAULTS = (
     "all",
     *("reactive",) * 4,
     "all",
-    *("reactive",) * 4,
+    *("reactive", "reactive", "races", "reactive"),
 )
 """Consecutive seeds cycle through these, so that even a short campaign includes each."""
+MORE_RACES = (3, 4, 8, 9, 17, 19)
+"""The positions in `FAULTS` that get races if elections are only a small part of a protocol."""
+CALM = ("none", "all")
+"""The faults that leave few outcomes unknown. Each of those doubles the search through a history
+with commands over several keys, so only these runs have such commands, and no short deadline."""
 FOR_LEADERS = ("steered:restart-within-lease", "steered:slow-quorum")
 """A leaderless protocol that orders conflicting commands gets reactive faults in place of these."""
 
@@ -172,12 +172,17 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
     random stream, so fixing one changes only the settings derived from it.
     """
     protocol = case.protocol.clone()
-    declared = type(protocol).parameters
-    free = {name for name in declared if getattr(protocol, name) == declared[name].default}
-    free -= set(fixed)
+    given, declared = protocol.get_params(), parameters_to_draw(protocol)
+    free = {
+        name: each
+        for name, each in declared.items()
+        if given[name] == each.default and {name, name.partition("__")[0]}.isdisjoint(fixed)
+    }
 
-    faults = FAULTS[case.seed % len(FAULTS)] if case.faults == "all" else case.faults
+    faults = _faults(case) if case.faults == "all" else case.faults
     focus = FOCUS.get(faults, {}) if isinstance(faults, str) else {}
+    if focus and str(faults).startswith("steered:"):
+        focus = UNTHROTTLED | focus
     is_egalitarian = protocol.tags.ordering == "partial" and not protocol.tags.leader
     if case.faults == "all" and faults in FOR_LEADERS and is_egalitarian:
         # Concurrent coordinators, and the recovery of their commands, need a minority of two.
@@ -187,9 +192,10 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
 
     def pick(name: str, options: Sequence[Any], valid: Callable[[Any], bool] | None = None) -> Any:
         """Return one of the valid options, from the focus if it has any; None if none is valid."""
+        stream = "spread" if name == "election_timeout_s" else name.removesuffix("_s")
         for candidates in (focus.get(name, ()), options):
             if accepted := [value for value in candidates if valid is None or valid(value)]:
-                return Stream(case.seed, "swarm", name).choice(accepted)
+                return Stream(case.seed, "swarm", stream).choice(accepted)
         return None
 
     def field(name: str, options: Sequence[Any], valid: Callable[[Any], bool] | None = None) -> Any:
@@ -197,85 +203,89 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
         return getattr(case, name) if drawn is None else drawn
 
     replicas = field("replicas", REPLICAS, lambda count: _accepts(protocol, count, {}))
-    if faults != case.faults and len(Config.of(protocol.roles(), replicas, 1, 0).members) < 2:
+    is_alone = len(Config.of(protocol.roles(), replicas, 1, 0).members) < 2
+    if is_alone and faults not in (case.faults, "races"):
         faults = "all"  # episodes need a follower
-    for name in PARAMETERS:
-        if name in free:
-            value = pick(name, PARAMETERS[name], partial(_accepts_value, protocol, replicas, name))
-            if value is not None:
-                protocol.set_params(**{name: value})
+    for name, each in declared.items():  # a focus only narrows what a parameter declares
+        own = (each.default, *each.test_values) if each.test_values else each.test_ratios
+        focus = focus | {name: tuple(value for value in focus.get(name, ()) if value in own)}
 
     # Durations depend on each other and on the network: if one is fixed, they all stay.
-    durations = {name for name in declared if name.endswith("_s")} - {"retry_s"}
-    timed = "election_timeout_s" in durations and durations <= free
-    where = field("network", NETWORKS) if timed and not protocol.tags.needs else case.network
-    if timed:
-        shortest = max(pick("election", ELECTION_TIMEOUTS_S), ROUND_TRIPS_MIN * _round_trip(where))
-        timing = {
-            "election_timeout_s": (_ms(shortest), _ms(shortest * pick("spread", (1.3, 2.0, 2.0)))),
-            "heartbeat_s": _ms(shortest / pick("heartbeat", (3, 5))),
-            "resend_s": _ms(shortest * pick("resend", (0.4, 1.0))),
-            "retry_s": _ms(shortest * pick("retry", (0.1, 0.1, 0.4, 2.0))),
-        }
-        timing = {name: value for name, value in timing.items() if name in free}
+    where, base_s = case.network, 0.0
+    if {name for name in declared if name.endswith("_s")} - {"retry_s"} <= free.keys():
+        wanted = field("network", NETWORKS) if suits_any_network(protocol) else where
+        timeout_s = max(pick("election", BASE_TIMEOUTS_S), ROUND_TRIPS_MIN * _round_trip(wanted))
+        ratios = {n: pick(n, each.test_ratios) for n, each in free.items() if each.test_ratios}
+        if faults in CALM or case.machine not in ("kv", Transactions.name):
+            ratios.pop("deadline_s", None)  # see `CALM`
+        timing = {n: _scaled(ratio, timeout_s) for n, ratio in ratios.items() if ratio is not None}
+        timing = {name: value for name, value in timing.items() if free[name].accepts(value)}
         if _accepts(protocol, replicas, timing):
             protocol.set_params(**timing)
+            where, base_s = wanted, timeout_s
 
-    if case.machine == Transactions.name and not timed and durations | {"retry_s"} <= free:
-        where = field("network", NETWORKS)
-        _time_transactions(protocol, free, _round_trip(where), pick)
+    for name, each in free.items():
+        if values := each.test_values:
+            values += (each.default,) * (each.default not in values)
+            is_valid = partial(_accepts_value, protocol, replicas, name)
+            protocol.set_params(**{name: pick(name, values, is_valid)})
 
-    if isinstance(protocol, CrossFaultTolerant) and durations <= free:
-        where = field("network", NETWORKS)
-        delta_s = max(pick("election", ELECTION_TIMEOUTS_S) / 4, _round_trip(where))
-        protocol.set_params(delta_s=_ms(delta_s))
-        if "retry_s" in free:
-            protocol.set_params(retry_s=_ms(4 * delta_s * pick("retry", (0.1, 0.1, 0.4, 1.0))))
+    for name in free if _round_trip(where) > WAN_ROUND_TRIP_S else ():
+        if name.rpartition("__")[2] == "window_max":
+            window = max(protocol.get_params()[name], WAN_WINDOW_MIN)
+            if _accepts_value(protocol, replicas, name, window):
+                protocol.set_params(**{name: window})
 
-    if "window_max" in free and _round_trip(where) > WAN_ROUND_TRIP_S:
-        window = max(protocol.get_params()["window_max"], WAN_WINDOW_MIN)
-        if _accepts_value(protocol, replicas, "window_max", window):
-            protocol.set_params(window_max=window)
-
-    unit_s = failover_s(protocol)
+    unit_s = max(failover_s(protocol), base_s)
     lengths: tuple[int, ...] = FAILOVERS
-    if faults == "reactive":  # a failover costs more in a larger cluster
+    if faults in ("reactive", "races"):  # a failover costs more in a larger cluster
         lengths = (REACTIVE_FAILOVERS * 3 // max(replicas, 3),)
+        lengths = lengths if protocol.tags.crash_tolerant else (2 * lengths[0],)  # no heartbeats
+    elif faults == "lies":
+        lengths = (LYING_FAILOVERS,)
     seconds = field("seconds", [_ms(unit_s * count) for count in lengths])
     pace_s = max(unit_s, seconds / max(lengths))  # a run that must be long gets a lighter load
     think = f"think_s={_ms(pace_s * pick('think', PAUSES))}"
-    loads = [start + think for start in _workloads(case)]
-    if faults == "reactive" and any(load.startswith(PLAIN_WORKLOADS) for load in loads):
+    loads = [start + think for start in _workloads(case, faults in CALM)]
+    if faults in ("reactive", "races") and any(load.startswith(PLAIN_WORKLOADS) for load in loads):
         # One command at a time cannot keep up with more while a server is sick for good.
         is_serial = getattr(protocol, "batch_max", 0) == getattr(protocol, "pipeline_max", 0) == 1
         rate = f"rate_total={(1 if is_serial else pick('rate', RATES)) / pace_s:.3g}"
         loads += [WRITES + think, WRITES + think, WRITES + rate, PLAIN_WORKLOADS[0] + rate]
+        if protocol.tags.ordering == "none":  # keys have states of their own, and compete for room
+            loads += [
+                f"uniform:keys={keys},reads=0.7,updates=0.3,{think}" for keys in (2, 3, 5) * 4
+            ]
+    load = field("workload", loads)
+    is_costly = faults in CALM and str(load).startswith("every-command")
     return msgspec.structs.replace(
         case,
         protocol=protocol,
         replicas=replicas,
         spares=field("spares", ()) if case.spares is None else case.spares,
         network=where,
-        clients=field("clients", CLIENTS),
-        workload=field("workload", loads),
+        clients=field("clients", (2, 3) if is_costly else CLIENTS),
+        workload=load,
         seconds=seconds,
         faults=faults,
     )
 
 
-def _time_transactions(
-    protocol: Protocol, free: set[str], round_trip_s: float, pick: Callable[..., Any]
-) -> None:
-    """Shorten the timeouts of a transaction protocol, so that recovery races with live clients."""
-    unit_s = max(pick("election", ELECTION_TIMEOUTS_S), ROUND_TRIPS_MIN * round_trip_s)
-    values = {
-        "retry_s": _ms(unit_s * pick("retry", (0.2, 0.5))),
-        "recovery_s": _ms(unit_s * pick("recovery", (0.02, 0.3, 1.0))),
-        "raft__election_timeout_s": (_ms(unit_s), _ms(2 * unit_s)),
-        "raft__heartbeat_s": _ms(unit_s / 3),
-        **{f"raft__{name}": pick(name, PARAMETERS[name]) for name in ("snapshot_every", "lag_max")},
-    }
-    protocol.set_params(**{n: v for n, v in values.items() if n.partition("__")[0] in free})
+def _faults(case: Case) -> str:
+    """Return the seed's entry of `FAULTS`, or what suits the protocol better."""
+    tags, faults = case.protocol.tags, FAULTS[case.seed % len(FAULTS)]
+    has_gateway = isinstance(case.costs, str) or case.costs.gateway or case.costs.thrifty_ns
+    if LIES in tags.tolerates and case.seed % 2 and not has_gateway:  # twins cannot have one
+        return "byzantine" if case.seed % 10 == 9 else "lies"
+    if (tags.ordering == "none" or tags.loglets) and case.seed % len(FAULTS) in MORE_RACES:
+        return "races"
+    return faults
+
+
+def _scaled(ratio: Any, base_s: float) -> Any:
+    if isinstance(ratio, tuple):
+        return tuple(_scaled(each, base_s) for each in ratio)
+    return _ms(ratio * base_s) if ratio else 0.0
 
 
 def _accepts(protocol: Protocol, replicas: int, values: dict[str, Any]) -> bool:
@@ -295,7 +305,7 @@ def _round_trip(where: Any) -> float:
     return 2 * max(map(max, network(where).one_way_ns)) / 1e9
 
 
-def _workloads(case: Case) -> tuple[str, ...]:
+def _workloads(case: Case, is_calm: bool) -> tuple[str, ...]:
     """Return the workload specifications for the case's machine, ready for a think time suffix."""
     name, protocol = case.machine, case.protocol
     if not isinstance(name, str) or ":" in name:
@@ -304,13 +314,19 @@ def _workloads(case: Case) -> tuple[str, ...]:
     def is_served(start: str) -> bool:
         return not protocol.unserved(name, workload(f"{start}think_s=0").command_types())
 
+    if name == "kv" and needs_registers(protocol.tags.consistency):
+        return tuple(filter(is_served, PLAIN_WORKLOADS))
+    usual, every = f"{default_workload(name).name}:", f"{every_command(protocol, name)},"
     if name == "kv":
-        plain = needs_registers(protocol.tags.consistency)
-        return tuple(filter(is_served, PLAIN_WORKLOADS if plain else KV_WORKLOADS))
+        is_per_key = bool(protocol.unserved(name, (Scan,)))
+        return (*filter(is_served, KV_WORKLOADS), *[every] * (5 if is_calm else is_per_key))
     if name == Transactions.name:
-        return tuple(f"{transactional_workload(protocol)}:{mix}" for mix in TRANSACTION_MIXES)
-    usual = f"{default_workload(name).name}:"
-    return (usual if is_served(usual) or name not in PLAIN else f"{PLAIN[name]},",)
+        mixes = [f"{transactional_workload(protocol)}:{mix}" for mix in TRANSACTION_MIXES]
+        # An absent value names no writer. Without real time, the check must then try too many.
+        deletes = "deletes=0.3," * (protocol.tags.consistency == "strict-serializable")
+        return (*filter(is_served, mixes), f"{every}keys=4,", f"{every}keys=10,{deletes}")
+    usual = usual if is_served(usual) or name not in PLAIN else f"{PLAIN[name]},"
+    return (usual, every) if is_calm else (usual,)
 
 
 def _ms(time_s: float) -> float:

@@ -113,13 +113,18 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
     summary = "Multi-Paxos split into roles that scale separately; reads bypass the leader."
     paper = "Whittaker et al., Scaling Replicated State Machines with Compartmentalization, 2021"
     write_cost = ("3", "N+7")
+    situations = ("slot_recovered", "acceptor_rejoined", "snapshot_installed")
     tags = Tags(leader=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)
     later_parameters = (*shared.PreVoteProtocol.later_parameters, *RoutedProtocol.later_parameters)
 
     leaders: int = parameter(
-        default=2, at_least=1, at_most=SERVERS_MAX, doc="proposers; one leads, the others stand by"
+        default=2,
+        at_least=1,
+        at_most=SERVERS_MAX,
+        test_values=(2, 2, 3),
+        doc="proposers; one leads, the others stand by",
     )
     batchers: int = parameter(
         default=0,
@@ -131,15 +136,21 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
         default=2,
         at_least=0,
         at_most=SERVERS_MAX,
+        test_values=(0, 1, 2, 2),
         doc="servers that run phase 2 for the leader; 0: the leader runs it",
     )
     grid_rows: int = parameter(
-        default=2, at_least=1, at_most=SERVERS_MAX, doc="rows of acceptors; a read asks one row"
+        default=2,
+        at_least=1,
+        at_most=SERVERS_MAX,
+        test_values=(2, 2, 2, 3),
+        doc="rows of acceptors; a read asks one row",
     )
     grid_columns: int = parameter(
         default=2,
         at_least=1,
         at_most=SERVERS_MAX,
+        test_values=(2, 2, 2, 3),
         doc="columns of acceptors; a write needs the votes of one column",
     )
     unbatchers: int = parameter(

@@ -78,7 +78,7 @@ from concur.base import Circumstances, Role, Tags, parameter
 from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts.bandits import EPSILON_MIN, STRATEGIES
-from concur.parts.parameters import RESEND_S, LogProtocol, scaled_timeouts
+from concur.parts.parameters import DEADLINE_RATIOS, RESEND_S, LogProtocol, scaled_timeouts
 from concur.parts.routing import POLICIES, RoutedProtocol
 from concur.parts.swim import SwimProtocol
 from concur.properties import Property
@@ -151,6 +151,7 @@ class Honu(RoutedProtocol, SwimProtocol):
     summary = "Any replica answers at once; anti-entropy with bandits makes them converge."
     paper = "Bengfort, Xirogiannopoulos and Keleher, ICDCS 2018"
     write_cost = ("1", "2")
+    situations = ("conflict", "declared_dead", "pull_abandoned", "predecessor_removed")
     tags = Tags(consistency="eventual", ordering="none")
     serves = {
         "kv": ("Get", "Put", "Delete"),
@@ -185,7 +186,9 @@ class Honu(RoutedProtocol, SwimProtocol):
         default="paper", one_of=("paper", "priced"), doc="priced also charges cross-region bytes"
     )
     regions: tuple[str, ...] = parameter(
-        default=(), doc="the replicas' regions, dealt out in turn, for the priced reward"
+        default=(),
+        test_values=[("east", "west")],
+        doc="the replicas' regions, dealt out in turn, for the priced reward",
     )
     exchange_timeout_s: float = parameter(
         default=2.0, above=0, doc="a replica stops waiting for an exchange after this long"
@@ -203,7 +206,11 @@ class Honu(RoutedProtocol, SwimProtocol):
     reclaim_address: bool = parameter(
         default=True, doc="a wiped replica removes the earlier members with its address"
     )
-    tickets: bool = parameter(default=False, doc="requests wait for the client's earlier writes")
+    tickets: bool = parameter(
+        default=False,
+        untested="by design, a client waits for ever once its write is lost with a disk",
+        doc="requests wait for the client's earlier writes",
+    )
     routing: str = parameter(
         default="nearest",
         one_of=(*POLICIES, "numbered", "rotating"),
@@ -213,7 +220,10 @@ class Honu(RoutedProtocol, SwimProtocol):
         default=LogProtocol.retry_s, above=0, doc="a client tries another replica after this long"
     )
     deadline_s: float = parameter(
-        default=LogProtocol.deadline_s, above=0, doc="a client gives up after this long"
+        default=LogProtocol.deadline_s,
+        above=0,
+        test_ratios=DEADLINE_RATIOS,
+        doc="a client gives up after this long",
     )
 
     # Mutants replace one of these and nothing else.

@@ -135,11 +135,15 @@ class JITPaxos(ViewstampedReplication):
     summary = "Client timestamps order commands; one round trip to commit if a quorum agrees."
     paper = "kuujo, Just-In-Time Paxos (a TLA+ specification), 2020"
     write_cost = ("1", "N+1")
+    situations = ("guessed_wrong", "guesses_kept", "agreed_after_repair", "came_late")
     tags = Tags(leader=True, needs=("synchronized_clock",))
     cluster_defaults: ClassVar[Mapping[str, Any]] = {"patience_min_s": 0.02}
 
     sync_s: float = parameter(
-        default=0.001, above=0, doc="delay until the primary announces the end of its log"
+        default=0.001,
+        above=0,
+        test_values=(0.0002, 0.005),
+        doc="delay until the primary announces the end of its log",
     )
     ahead_s: float = parameter(
         default=0.05, at_least=0, doc="how far a timestamp may be ahead of a replica's clock"

@@ -102,6 +102,12 @@ class NOPaxos(LogProtocol):
     summary = "A switch orders commands and clients count replies; replicas coordinate on loss."
     paper = "Li and others, Just Say NO to Paxos Overhead, OSDI 2016"
     write_cost = ("1", "2N+1")
+    situations: ClassVar[tuple[str, ...]] = (
+        "drop_notification",
+        "gap_agreement",
+        "session",
+        "recovered",
+    )
     tags = Tags(leader=True, durable=False, recovers_wiped=True, needs=("sequencer",))
 
     cluster_defaults: ClassVar[Mapping[str, Any]] = {"sequencer": "process", "drop_after_s": 0.01}
@@ -115,10 +121,14 @@ class NOPaxos(LogProtocol):
     drop_after_s: float = parameter(
         default=0.001,
         above=0,
+        test_values=(0.0001, 0.005),
         doc="time after a later message arrives until a missing one counts as dropped",
     )
     sync_every: int = parameter(
-        default=1000, at_least=1, doc="commands after which a leader synchronizes the logs"
+        default=1000,
+        at_least=1,
+        test_values=(1, 10),
+        doc="commands after which a leader synchronizes the logs",
     )
     heartbeat_s: float = parameter(
         default=0.05, above=0, doc="longest interval between synchronizations"

@@ -87,6 +87,7 @@ class PigPaxos(MultiPaxos):
     summary = "Multi-Paxos for large clusters: rotating relays forward requests and merge replies."
     paper = "Charapko, Ailijiang and Demirbas, PigPaxos, SIGMOD 2021"
     write_cost = ("3", "2N")
+    situations = (*MultiPaxos.situations, "bypassed", "relay_timeout")
 
     relay_groups: int | None = parameter(
         default=None,
@@ -96,6 +97,7 @@ class PigPaxos(MultiPaxos):
     relay_timeout_s: float | None = parameter(
         default=None,
         above=0,
+        test_ratios=(None, None, 0.05),
         doc="a relay gives up on slow members after this long; None: half of heartbeat_s",
     )
 

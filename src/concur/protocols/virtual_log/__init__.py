@@ -122,6 +122,7 @@ class VirtualLog(shared.HeartbeatProtocol):
     summary = "A chain of logs, each with its own protocol, which can be switched while it runs."
     paper = "Balakrishnan and others, Virtual Consensus in Delos, OSDI 2020"
     write_cost = ("2", "2N")
+    situations = ("sealed", "seal_forced", "recovered", "Replica on MetaNack")
     tags = Tags(
         leader=True,
         membership=True,
@@ -133,7 +134,15 @@ class VirtualLog(shared.HeartbeatProtocol):
     audit = staticmethod(audit)
 
     loglet: str = parameter(
-        default="raft", doc="the protocol of the first segment, such as zab or raft:reads=lease"
+        default="raft",
+        test_values=(
+            *LOGLETS,
+            *["native-loglet"] * 3,
+            "raft:reads=lease",
+            "craq:reads=lease",
+            "multi-paxos:reads=log",
+        ),
+        doc="the protocol of the first segment, such as zab or raft:reads=lease",
     )
     heartbeat_s: float = shared.HEARTBEAT_S
     election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
