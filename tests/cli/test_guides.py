@@ -38,8 +38,8 @@ def test_the_guide_to_choosing_a_protocol_compares_and_loses_regions(tmp_path):
         protocols = f"{protocols.rstrip()} --seconds 4 --jobs 1"
         region = f"{region.rstrip()} --seconds 8 --seeds 0:1 --jobs 1"
     _, protocols, region = run_guide([table, protocols, region], tmp_path)
-    assert "Leader in Frankfurt (best for these clients)" in protocols
-    assert re.match(r"- Lowest median latency: raft:reads=lease", protocols)
+    assert "with the leader in Frankfurt" in protocols
+    assert re.match(r"Lowest median latency: raft:reads=lease", protocols)
     # A narrow terminal splits the table, and the outages are in its first part.
     outages = dict(re.findall(r"raft:reads=lease - (\w+) (\S+)", region)[:3])
     assert outages["Dublin"] == outages["Virginia"] == "0/0" != outages["Frankfurt"]

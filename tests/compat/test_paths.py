@@ -73,7 +73,7 @@ def path_parameters():
                 yield pytest.param(function, name, id=label)
 
 
-ALSO = {"rehearse:network": "regions", "open:tls": "peers"}
+ALSO = {"rehearse:network": "regions", "rehearse:workload": "regions", "open:tls": "peers"}
 """The optional arguments without which a path is not used."""
 QUICK = {"seconds": 0.2, "clients": 1}
 

@@ -47,7 +47,7 @@ def worst_latency(row, metric):
 
 def test_met_requirements_hold_and_those_with_slack_are_confirmed(tmp_path):
     count, worst_ratio = Counter(), 0.0
-    for number in range(scaled(1, 8)):
+    for number in range(scaled(1, 10)):
         draw = random.Random(number)
         protocol, conditions = deployment(number, draw)
         (row,) = compare(

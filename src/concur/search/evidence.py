@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from concur.comparison.capacity import FULL
 from concur.comparison.formatting import figure
-from concur.comparison.losses import high, is_repeatable, led_from, settling_s, worst_loss
+from concur.comparison.losses import Loss, high, is_repeatable, led_from, settling_s, worst_loss
 from concur.comparison.phases import LATENCIES, QUANTILES
 from concur.comparison.placement import read_share, requests_by_region
 from concur.comparison.results import Row
@@ -51,7 +51,7 @@ SETTLED_COMMANDS, DISCOVERY_COMMANDS_MAX = 5000, 10_000
 DISCOVERY_S_MAX, MEASURED_S_MAX = 60.0, 1200.0
 WARMUP_S_MAX = 1.0
 PACE_MAX, IDLE = 5, 0.1
-STRETCH, GROWTH_MAX = 3, 1.05
+STRETCH, GROWTH_MAX, DRAINING = 3, 1.05, 0.8
 COMMANDS_PER_BUDGET_S = 200
 """At this size, some fifty runs fit into a time budget."""
 
@@ -72,7 +72,8 @@ class Evidence:
             if free > most and busiest and busiest.utilization < IDLE:
                 think_s = max(given.workload.think_s, given.clients / most)
                 self.given = replace(self.given, workload=replace(given.workload, think_s=think_s))
-            self.rate = max(self.rate, min(free, most))
+                free = most
+            self.rate = max(self.rate, free)
         self.one = replace(evaluator.candidates[index], commands_per_s=self.rate)
         self.requirements = evaluator.objective.requirements
         self.on_latency = [one for one in self.requirements if one.metric in LATENCIES]
@@ -127,7 +128,8 @@ class Evidence:
         """Return whether a few losses rule the candidate out. If not, they are forgotten."""
         for count, slack in ((1, 1.0), (PROBES, NEAR)):
             trial = self.probe(effort, count)
-            if trial.row.valid is not True or any(x.survived is False for x in trial.row.losses):
+            fatal = any(loss.survived is False for loss in trial.row.losses)
+            if trial.row.valid is not True or (fatal and not self._is_busy(trial)):
                 return True
             saturated = any(all(run.saturated_at for run in x.runs) for x in trial.row.losses)
             if not trial.misses or (self._is_busy(trial) and not saturated):
@@ -149,19 +151,15 @@ class Evidence:
         if steady and given.warmup_s + self.needed_s > fresh.seconds:
             fresh = replace(fresh, seconds=round(given.warmup_s + self.needed_s, 2))
         trial = self.medians(fresh)
-        if self.on_latency and (self._is_busy(trial) or any(self._growing(trial))):
-            stretch = min(STRETCH, 0.8 * evaluator.commands_max / self.rate / sum(self.span_s))
-            if stretch > 1 and not isinstance(given.workload, Recorded):
-                self.span_s = self.span_s[0] * stretch, self.span_s[1] * stretch
-            if steady and (busy := trial.row.bottleneck) and busy.utilization >= FULL:
+        if self._is_busy(trial) or any(self._growing(trial)):
+            self._stretch(measured=bool(self.on_latency) and steady)
+            busy = trial.row.bottleneck
+            if self.on_latency and steady and busy and busy.utilization >= FULL:
                 fresh = replace(fresh, seconds=round(STRETCH * fresh.seconds, 2))
-            trial = self.medians(fresh)
-        while len(fresh.seeds) < SEEDS_MAX and self._may_pass(trial) and (
-            any(self._growing(trial)) or any(one.is_close(trial.row) for one in self.requirements)
-        ):  # fmt: skip
-            fresh = replace(fresh, seeds=_seeds(fresh, 2 * len(fresh.seeds)))
-            trial = self.medians(fresh)
-        trial = self._outages(trial)
+        trial = self._decide(fresh)
+        if trial.misses and self._is_busy(trial) and any(map(_settles_late, trial.row.losses)):
+            self._stretch(measured=False)
+            trial = self._decide(fresh)
         for bound in self.requirements:
             if bound.is_close(trial.row):
                 self.doubts.setdefault(str(bound), "the seeds fall on both sides of the bound")
@@ -171,6 +169,24 @@ class Evidence:
         trial = replace(trial, misses=trial.misses or tuple(growing), doubts=self.doubts)
         evaluator.trials[self.index] = trial
         return trial
+
+    def _stretch(self, measured: bool) -> None:
+        """Give losses more time to settle, and perhaps to be `measured`, as the budget allows."""
+        factor = min(STRETCH, 0.8 * self.evaluator.commands_max / self.rate / sum(self.span_s))
+        load = self.given.workload
+        if factor > 1 and (not isinstance(load, Recorded) or is_repeatable(load)):
+            self.trial_s = self.trial_s[0] * factor, self.trial_s[1]
+            self.span_s = self.span_s[0] * factor, self.span_s[1] * (factor if measured else 1)
+
+    def _decide(self, effort: Effort) -> Trial:
+        """Add seeds while a median is undecided, and then trials for the outages."""
+        trial = self.medians(effort)
+        while len(effort.seeds) < SEEDS_MAX and self._may_pass(trial) and (
+            any(self._growing(trial)) or any(one.is_close(trial.row) for one in self.requirements)
+        ):  # fmt: skip
+            effort = replace(effort, seeds=_seeds(effort, 2 * len(effort.seeds)))
+            trial = self.medians(effort)
+        return self._outages(trial)
 
     def medians(self, effort: Effort) -> Trial:
         """Run each loss, and make each server take over that has not done so often enough."""
@@ -290,6 +306,12 @@ class Evidence:
 
     def _evaluate(self, effort: Effort) -> Trial:
         return self.evaluator.evaluate([self.index], effort, "finalists")[0]
+
+
+def _settles_late(loss: Loss) -> bool:
+    """Return whether some runs still had a backlog, although the cluster can work it off."""
+    keeps_up = [run.recovered and not run.saturated_at for run in loss.runs]
+    return any(keeps_up) and (not all(keeps_up) or any(r.growth < DRAINING for r in loss.runs))
 
 
 def _unseen_downtime(bound: Requirement, row: Row) -> str:
