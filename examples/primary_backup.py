@@ -137,10 +137,14 @@ class PrimaryBackup(LogProtocol):
     summary = "A fixed primary orders commands and waits for a majority; there is no failover."
     tags = Tags(leader=True, crash_tolerant=False, recovers_wiped=False)
 
-    repeat_s: float = parameter(default=0.05, above=0, doc="time between retransmissions")
-    repeat_max: int = parameter(default=100, at_least=1, doc="commands per retransmission")
+    repeat_s: float = parameter(
+        default=0.05, above=0, test_ratios=(None, 0.1), doc="time between retransmissions"
+    )
+    repeat_max: int = parameter(
+        default=100, at_least=1, test_values=(20,), doc="commands per retransmission"
+    )
     log_entries_max: int = parameter(
-        default=10_000, at_least=1, doc="log length at which requests get Overloaded"
+        default=10_000, at_least=1, test_values=(50,), doc="log length that causes Overloaded"
     )
 
     def problems(self, replicas: int) -> Iterable[str]:

@@ -98,6 +98,16 @@ class Parameter(msgspec.Struct, frozen=True):
         return not self.ascending or list(numbers) == sorted(numbers)
 
 
+def _is_ratio(ratio: Any, declared: Parameter) -> bool:
+    """Return whether `ratio` is None, or scales to a duration of the declared type."""
+    parts = ratio if isinstance(ratio, tuple) else (ratio,)
+    if not all(type(each) in (int, float) for each in parts):
+        return ratio is None
+    above = 0 if declared.above == 0 else None  # other bounds depend on the base timeout
+    unscaled = msgspec.structs.replace(declared, above=above, at_least=0, at_most=None)
+    return unscaled.accepts(tuple(map(float, parts)) if parts is ratio else float(ratio))
+
+
 def parameter(
     *,
     default: Any,
@@ -308,10 +318,18 @@ class Protocol(_Described):
                 if wrong := [v for v in declared.test_values if not own[name].accepts(v)]:
                     expected = f"expected {own[name].describe()}"
                     raise TypeError(f"{cls.__name__}.{name}: test value {wrong[0]!r}, {expected}")
+                if wrong := [v for v in declared.test_ratios if not _is_ratio(v, own[name])]:
+                    raise TypeError(
+                        f"{cls.__name__}.{name}: test ratio {wrong[0]!r} cannot give "
+                        f"{own[name].describe()}; ratios scale to fractions of a second"
+                    )
                 setattr(cls, name, declared.default)
             elif name in inherited:  # a plain value is a new default with the inherited constraint
                 own[name] = msgspec.structs.replace(inherited[name], default=declared)
         cls.parameters = {**inherited, **own}
+        situations: object = cls.situations
+        if isinstance(situations, str):
+            raise TypeError(f"{cls.__name__}.situations: a string, expected a tuple of names")
 
     def __init__(self, **params: Any) -> None:
         known = type(self).parameters

@@ -202,3 +202,9 @@ def test_a_counter_needs_a_final_read_and_never_exceeds_its_adds():
     concur_json("check", "h", "--checker", "g-counter", status=3)
     edn("add 1 | ok 1", "read nil | ok 2", final(1))
     concur_json("check", "h", "--checker", "g-counter", status=1)
+
+
+def test_a_counter_needs_a_successful_add_and_is_no_model():
+    edn("add 1 | fail 1", "add 1 | info 1", final(0))
+    concur_json("check", "h", "--checker", "g-counter", status=3)
+    assert "use --checker g-counter" in concur("check", "h", "--model", "g-counter").stderr

@@ -1,16 +1,21 @@
 """A campaign draws from what a protocol declares, and lists what never happened."""
 
+import shlex
+
 import pytest
 from msgspec.structs import replace
 
 from concur import Raft, all_protocols, parameter
+from concur.effects import Indefinite
 from concur.errors import BadInput
 from concur.machines import all_machines
 from concur.machines.kv import Scan
+from concur.parts.client import FORGOTTEN
 from concur.protocols import two_phase_commit, unreplicated
 from concur.protocols.two_phase_commit.messages import Commit
 from concur.simulate.campaign import campaign, case_of, run_case
 from concur.simulate.case import Case, failures
+from concur.simulate.liveness import PROPERTY
 from concur.simulate.monitor import AUDIT, LEASES
 from concur.simulate.parameters import parameters_to_draw
 from concur.testing import CheckFailed, check_protocol
@@ -170,6 +175,7 @@ class Careless(unreplicated.Server):
 
 class Erasing(Tunable):
     scans_erase: bool = parameter(default=False, untested="it selects the bug")
+    kept: int = parameter(default=1000, test_values=(3, 12))
 
     def roles(self):
         server, *others = super().roles()
@@ -183,3 +189,93 @@ def test_check_protocol_tries_every_command_and_parameter():
         check_protocol(Erasing(scans_erase=True), effort=0.1, only=report.passed)
     with pytest.raises(CheckFailed, match="--param kept="):
         check_protocol(Erasing, only=["drawn_settings_are_safe"])
+
+
+class Undeclared(Erasing):
+    kept: int = parameter(default=1000, at_least=3)
+
+
+def test_a_failure_that_needs_a_guess_is_a_warning():
+    words = f"simulate {__name__}:Undeclared --faults all --seeds 0:4 --seconds 0.5".split()
+    found = concur_json(*words)
+    assert found["violations"] == []
+    assert {name for each in found["warnings"] for name in each["parameters"]} == {"kept"}
+    assert concur(*shlex.split(found["warnings"][0]["replay"])[1:]).exit_code == 1
+    text = concur(*words).stdout
+    assert "fails with the guessed kept=" in text
+    assert "No violation" not in text
+    assert concur_json(*words, "-p", "kept=3", status=1)["warnings"] == []
+    with pytest.warns(UserWarning, match="guessed kept="):
+        assert check_protocol(Undeclared, effort=0.2, only=["drawn_settings_are_safe"]).warnings
+
+
+def having(**declared):
+    kinds = {name: kind for name, (kind, _) in declared.items()}
+    body = {name: parameter(default=default) for name, (_, default) in declared.items()}
+    return type("Own", (unreplicated.Unreplicated,), body | {"__annotations__": kinds})()
+
+
+@pytest.mark.parametrize(
+    "declared",
+    [
+        (tuple[float, float], (0.0, 0.01)),
+        (float | str, "auto"),
+        (float, -0.01),
+        (tuple[tuple[str, float], ...], (("r1", 0.1),)),
+    ],
+)
+def test_odd_durations_keep_their_defaults(declared):
+    assert values(drawn(having(wait_s=declared), 5), "wait_s") == {declared[1]}
+
+
+@pytest.mark.parametrize("lease", [(float, 3.0), (int, 3), (float, 0.0001)])
+def test_guessed_durations_keep_their_order_and_size(lease):
+    cases = drawn(having(lease_s=lease, wait_s=(float, 4.0), tokens_per_s=(float, 8.0)), 30)
+    assert all(case.protocol.lease_s < case.protocol.wait_s <= 4 for case in cases)
+    assert values(cases, "tokens_per_s") == {4, 8, 16}
+
+
+@pytest.mark.parametrize(("kind", "ratio"), [(int, 1), (float, -1), (float, "1"), (float, (1, 2))])
+def test_wrong_ratios_are_refused(kind, ratio):
+    with pytest.raises(TypeError, match="wait_s: test ratio"):
+
+        class Wrong(Raft):
+            wait_s: kind = parameter(default=1, test_ratios=(ratio,))
+
+
+def test_situations_are_a_tuple_and_match_subclasses():
+    assert campaign(Erasing(), [0], seconds=0.1).never["situations"] == ("eclipse",)
+    with pytest.raises(TypeError, match="expected a tuple"):
+        type("Wrong", (Raft,), {"situations": "leader"})
+
+
+def test_an_audit_sees_the_exact_classes():
+    class Audited(unreplicated.Unreplicated):
+        def audit(self, nodes, memory):
+            return ["seen" for node in nodes.values() if type(node) is unreplicated.Server]
+
+    assert AUDIT in dict(run_case(Case(protocol=Audited(), faults="crash", seconds=1)).failures)
+
+
+def test_a_swarm_runs_the_coordination_machine():
+    found = campaign("raft", range(2), swarm=True, machine="coordination", seconds=1)
+    assert found.exit_status == 0
+    assert found.commands
+
+
+@pytest.mark.parametrize("history", [None, 1e-9])
+@pytest.mark.parametrize("error", ["gave up", FORGOTTEN])
+def test_a_short_history_does_not_excuse_failing_for_good(error, history):
+    server, client = unreplicated.Unreplicated().roles()
+
+    class Failing(client.node):
+        def complete(self, op, outcome):
+            super().complete(op, Indefinite(error))
+
+    class Stuck(unreplicated.Unreplicated):
+        history_s: float | None = parameter(default=history)
+
+        def roles(self):
+            return server, replace(client, node=Failing)
+
+    assert error in dict(failures(Case(protocol=Stuck(), clients=1, seconds=0.1).run()))[PROPERTY]

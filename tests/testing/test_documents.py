@@ -79,3 +79,10 @@ def test_the_guide_holds_exactly_the_example_that_is_checked() -> None:
     assert f"```python\n{example}```\n" in guide, (
         "docs/add-a-protocol.md and examples/primary_backup.py differ: copy one into the other"
     )
+
+
+def test_the_campaign_of_the_tutorial_passes() -> None:
+    page = (ROOT / "docs" / "add-a-protocol.md").read_text("utf-8")
+    (line,) = re.findall(r"^concur (simulate .*)", page, re.M)
+    done = concur(*line.replace("my_protocol", "examples.primary_backup").split())
+    assert "No violation" in done.stdout

@@ -105,7 +105,9 @@ def simulate(
 
     With --faults all and --seeds the campaign is a swarm: each seed also draws the replicas,
     clients, network, load, length and protocol parameters of its run, and most runs steer their
-    faults toward rare conditions, as --faults steered does. Options that you give stay fixed.
+    faults toward rare conditions, as --faults steered does. Options that you give stay fixed,
+    and a duration other than retry_s also fixes the other timeouts and the network. A run that
+    fails only with guessed values of your own parameters gives a warning.
 
     The result lists the handlers, commands, faults, parameters and situations that no run
     exercised.
@@ -313,6 +315,8 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
         if names:
             shown = ", ".join(names) if found.runs > 1 else f"{len(names)} (--json lists them)"
             console.print(f"{GROUPS[group]}: {shown}", style="dim", markup=False)
+    for warning in found.warnings:
+        console.print(f"WARNING, {warning}", style="yellow", soft_wrap=True, markup=False)
     for violation in found.violations:
         what = "VIOLATION IN ANARCHY" if violation.anarchy else "VIOLATION"
         console.print(f"{what}, seed {violation.seed}: {violation.property}", style="bold red")
@@ -338,7 +342,13 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
         console.print(undecided_advice(model))
     if found.too_short:
         console.print(f"too few commands: seeds {_listed(found.too_short)}")
-    if found.exit_status == 0 and found.runs:
+    if found.warnings:
+        failed = counted(len({each.seed for each in found.warnings}), "run")
+        console.print(
+            f"WARNING: {failed} failed with guessed values, and passed with the defaults.",
+            style="bold yellow",
+        )
+    elif found.exit_status == 0 and found.runs:
         ended = sum(found.coverage.get(f"operations: {key}", 0) for key in OUTCOMES)
         console.print(
             f"No violation: every history {satisfies(model)}, and every property held. "

@@ -28,6 +28,7 @@ from concur.simulate.anarchy import LABEL
 from concur.simulate.case import Case, FileReader, failures
 from concur.simulate.conditions import Conditions
 from concur.simulate.coverage import exercised, never
+from concur.simulate.guesses import FailedGuess, fewest_guesses, guesses_in, without_guesses
 from concur.simulate.swarm import FAULTS, draw_case
 
 SEEDS_MAX = 10_000_000
@@ -91,6 +92,17 @@ class Run(msgspec.Struct, frozen=True):
     """The explanation of the verdict on the history."""
     exercised: dict[tuple[str, str], int] = {}
     """The counts behind `Campaign.never`, by group and name."""
+    guess: "tuple[Protocol, Run] | None" = None
+    """The protocol with guessed values, and its failed run, that this run replaces."""
+
+    def warnings(self, case: Case, given: Protocol) -> list[FailedGuess]:
+        """Describe the failures in `guess`, for the `case` that was drawn for `given`."""
+        if self.guess is None:
+            return []
+        protocol, failed = self.guess
+        case = msgspec.structs.replace(case, protocol=protocol, seconds=failed.seconds)
+        values = guesses_in(case, given)
+        return [FailedGuess(self.seed, values, *each, case.replay()) for each in failed.failures]
 
 
 class Campaign(msgspec.Struct, frozen=True, kw_only=True):
@@ -119,6 +131,9 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
         "situations". Each is a sorted tuple of names.
     unreached : tuple of str
         With `require_situations`, the situations that never arose. They fail the campaign.
+    warnings : tuple
+        The runs that failed only with guessed values of parameters that declare none. Each has
+        `seed`, `parameters`, `property`, `reason`, `replay` and `advice`.
     interrupted : bool
         Whether Ctrl-C ended the campaign early.
     seconds : float
@@ -140,6 +155,7 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
     unknown_reason: str = ""
     never: dict[str, tuple[str, ...]] = {}
     unreached: tuple[str, ...] = ()
+    warnings: tuple[FailedGuess, ...] = ()
 
     @property
     def deliveries_per_second(self) -> float:
@@ -163,6 +179,7 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
             "runs": self.runs,
             "commands": self.commands,
             "violations": [msgspec.to_builtins(found) for found in self.violations],
+            "warnings": [msgspec.to_builtins(each) for each in self.warnings],
             "coverage": self.coverage,
             "deliveries_per_second": round(self.deliveries_per_second),
             "unknown": list(self.unknown),
@@ -250,6 +267,7 @@ def campaign(
     coverage: Counter[str] = Counter()
     counts: Counter[tuple[str, str]] = Counter()
     found: list[Found] = []
+    warnings: list[FailedGuess] = []
     unknown: dict[int, str] = {}
     too_short = []
     runs = commands = deliveries = 0
@@ -261,7 +279,8 @@ def campaign(
             cases = map(draw, numbers)
             if pool.remote:
                 cases = map(FileReader().without_files, cases)
-            yield from pool.map(partial(_long_enough, commands_min), cases, ordered=True)
+            check = partial(run_drawn, partial(_long_enough, commands_min), case.protocol)
+            yield from pool.map(check, cases, ordered=True)
 
     stream = results()
     try:
@@ -273,6 +292,8 @@ def campaign(
             counts.update(run.exercised)
             if commands_min and run.seconds != case.seconds:
                 coverage["runs made longer"] += 1
+            if run.guess:
+                warnings += run.warnings(draw(run.seed), case.protocol)
             if run.failures:
                 replay = msgspec.structs.replace(draw(run.seed), seconds=run.seconds).replay()
                 found += [
@@ -295,6 +316,7 @@ def campaign(
         runs=runs,
         commands=commands,
         violations=tuple(found),
+        warnings=tuple(warnings),
         coverage={key: coverage[key] for key in sorted(coverage)},
         deliveries=deliveries,
         unknown=tuple(unknown),
@@ -407,6 +429,20 @@ def run_case(case: Case) -> Run:
         reason=simulation.verdict_.reason,
         exercised=exercised(simulation, conditions.reach),
     )
+
+
+def run_drawn(run: Callable[[Case], Run], given: Protocol, case: Case) -> Run:
+    """Run a case drawn for `given`. If it passes only without guessed values, return that run."""
+    first = run(case)
+    if not first.failures or not guesses_in(case, given):
+        return first
+    second = run(without_guesses(case, given))
+    if second.failures or second.valid is not True:
+        return first
+    broken = dict(first.failures).keys()
+    fewest = fewest_guesses(case, given, lambda each: broken <= dict(run(each).failures).keys())
+    failed = first if fewest is case else run(fewest)
+    return msgspec.structs.replace(second, guess=(fewest.protocol, failed))
 
 
 def _long_enough(commands_min: int, case: Case) -> Run:

@@ -12,7 +12,7 @@ from concur.effects import Deliver, Effect, Event, Observe, Start
 from concur.parts.client import Read, Request
 from concur.parts.reads import QuorumReads
 from concur.simulate.trace import Recorder
-from concur.stepping.reach import Reach
+from concur.stepping.reach import InstanceReach
 
 if TYPE_CHECKING:
     from concur.simulate.hosts import NodeSlot
@@ -29,7 +29,7 @@ class Conditions(Recorder):
 
     def __init__(self) -> None:
         self._leaders: set[str] = set()  # the nodes that believe they lead
-        self.reach = Reach()
+        self.reach = InstanceReach()
 
     def begin(self, simulation: "Simulation", *_: Any, **__: Any) -> None:
         simulation.world_.on_observe = self._observe

@@ -30,7 +30,9 @@ def exercised(run: Simulation, reach: Reach) -> dict[tuple[str, str], int]:
     handlers = {each.name: times.get(each, 0) for each in reach.handlers(protocol)}
     done = (op for op in run.history_.operations() if op.type == "ok" and op.call_ns > 0)
     sent = Counter(type(machine.command(op.f, op.key, op.value)).__name__ for op in done)
-    seen = Counter(run.coverage_ | {each.name: count for each, count in times.items()})
+    seen = Counter(run.coverage_)
+    for role, base in {(k.__name__, b.__name__) for k, _, _ in reach.runs for b in k.__mro__}:
+        seen.update({f"{base} on {h.trigger}": n for h, n in times.items() if h.role == role})
     groups: dict[str, Mapping[str, int]] = {
         "handlers": handlers,
         "commands": {f"{machine.name}.{n}": sent[n] for n in served_commands(protocol, machine)},

@@ -9,7 +9,7 @@ answered within the liveness bound. Five kinds of failure are not the protocol's
   take turns. One may time out while the others are answered slowly enough to explain its wait.
 * **Conflicts.** A transaction that aborted too often has its answer. A lock that is never released
   looks the same, so the run ends with a lone request, which has no such excuse (`refusal`).
-* **A short history.** A transaction that takes longer than `history_s` may end without an outcome.
+* **A short history.** A slow transaction may end as `FORGOTTEN`. A lone one must then succeed.
 * **A short deadline.** With `deadline_s` below its default, single timeouts are expected. The run
   is then in violation only if no request at all is answered for the whole bound. Even that is not
   checked if the deadline leaves no time to retry at another replica.
@@ -20,7 +20,7 @@ from typing import Any
 
 from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.node import seconds
-from concur.parts.client import CONFLICT, DEADLINE_PASSED, OVERLOADED
+from concur.parts.client import CONFLICT, DEADLINE_PASSED, FORGOTTEN, OVERLOADED
 from concur.parts.parameters import BatchedProtocol, LogProtocol
 from concur.sessions import SESSIONS_MAX
 from concur.simulate.metrics import Samples
@@ -57,7 +57,7 @@ class Liveness:
         self.violation: tuple[str, str] | None = None
         """The reason and the client of the first violation."""
         self.refusal: tuple[str, str] | None = None
-        """The same for the latest request that a full queue or a conflict has excused."""
+        """The same for the latest request that was excused as overloaded, aborted or forgotten."""
         self.had_conflicts = self.had_backlog = False
         protocol = world.protocol
         deadline_ns = seconds(getattr(protocol, "deadline_s", LogProtocol.deadline_s))
@@ -68,7 +68,6 @@ class Liveness:
         self._can_retry = deadline_ns >= retries_ns + ROUND_TRIPS_TO_RETRY * round_trip_ns
         # Servers cannot tell a distant client from a dead one, and abort it after `recovery_s`.
         self._aborts_all = seconds(getattr(protocol, "recovery_s", 1e6)) < round_trip_ns
-        self._history_ns = seconds(getattr(protocol, "history_s", 1e6))
         self._silent_from_ns: int | None = None
 
     def needs_more_requests(self) -> bool:
@@ -81,7 +80,6 @@ class Liveness:
         if not self.bound_ns or sent_ns < self.healed_ns:
             return
         is_conflict = isinstance(outcome, Definite) and outcome.error.startswith(CONFLICT)
-        is_forgotten = isinstance(outcome, Indefinite) and not is_timeout(outcome)
         if is_conflict and self._aborts_all:
             self.world.count["aborts with recovery_s below a round trip"] += 1
             self.had_conflicts = True
@@ -93,7 +91,9 @@ class Liveness:
         elif is_timeout(outcome) and self._waited_for_its_turn(sent_ns, time):
             self.world.count["timeouts behind a narrow pipeline"] += 1
             self.had_backlog = True
-        elif is_forgotten and time - sent_ns >= self._history_ns:
+        elif isinstance(outcome, Indefinite) and outcome.error.startswith(FORGOTTEN):
+            self.refusal = f"{command}, sent alone at {_s(sent_ns)}: {outcome.error}", client
+            self.had_backlog = True
             self.world.count["transactions that outlasted history_s"] += 1
         elif isinstance(outcome, Ok):
             self._report(client, command, sent_ns, f"was answered after {_s(time - sent_ns)}")

@@ -1,5 +1,6 @@
 """The values that a swarm tries for each parameter: those that it declares, or else defaults."""
 
+from math import inf
 from typing import Any
 
 from msgspec.structs import replace
@@ -11,6 +12,11 @@ USUAL_TIMEOUT_S = 0.5
 """The base timeout that defaults are taken to suit, unless one is below a tenth of it."""
 LONG_S = 2.0
 """A longer timer would seldom fire in a run, so it is also tried at two base timeouts."""
+STANDARD = (
+    *("election_timeout_s", "heartbeat_s", "resend_s", "retry_s"),
+    *("snapshot_every", "lag_max", "chunk_bytes_max", "batch_max", "pipeline_max"),
+)
+"""Names that mean the same in every protocol, so that their test values are not guesses."""
 
 
 def parameters_to_draw(protocol: Protocol) -> dict[str, Parameter]:
@@ -26,9 +32,55 @@ def parameters_to_draw(protocol: Protocol) -> dict[str, Parameter]:
     return found
 
 
+def guessed(protocol: Protocol) -> dict[str, Any]:
+    """Return the parameters from outside Concur that declare no test values, with their values."""
+    found: dict[str, Any] = {}
+    for name, declared in protocol.parameters.items():
+        if declared.declares_tests:
+            continue
+        if isinstance(value := getattr(protocol, name), Protocol):
+            found |= {f"{name}__{key}": each for key, each in guessed(value).items()}
+        elif not _is_known(protocol, name):
+            found[name] = value
+    return found
+
+
+def without_wild_guesses(protocol: Protocol, timing: dict[str, Any]) -> dict[str, Any]:
+    """Drop the guessed durations if they change their order, or one grows to the deadline."""
+    own = {name: old for name, old in guessed(protocol).items() if is_duration(name)}
+    pairs = [
+        pair
+        for name, old in own.items()
+        for pair in zip(_positive(old), _positive(timing.get(name, old)), strict=False)
+    ]
+    deadline = _positive(timing.get("deadline_s", getattr(protocol, "deadline_s", None)))
+    is_late = any(old < new >= min(deadline, default=inf) for old, new in pairs)
+    is_reordered = any((a < b) != (x < y) for a, x in pairs for b, y in pairs)
+    return {n: v for n, v in timing.items() if n not in own} if is_late or is_reordered else timing
+
+
+def is_duration(name: str) -> bool:
+    """Return whether a parameter's name says that it is in seconds."""
+    return name.endswith("_s") and not name.endswith("_per_s")
+
+
+def _is_known(protocol: Protocol, name: str) -> bool:
+    """Return whether Concur defines what a parameter means."""
+    if name in STANDARD and (not is_duration(name) or "election_timeout_s" in protocol.parameters):
+        return True
+    shipped = (kind for kind in type(protocol).__mro__ if kind.__module__.startswith("concur."))
+    return any(name in getattr(kind, "parameters", ()) for kind in shipped)
+
+
+def _positive(value: Any) -> tuple[float, ...]:
+    """Return a value's numbers, or () unless it consists of positive finite ones."""
+    parts = value if isinstance(value, tuple) else (value,)
+    return parts if all(type(each) in (int, float) and 0 < each < inf for each in parts) else ()
+
+
 def suits_any_network(protocol: Protocol) -> bool:
     """Return whether the protocol's durations are known to fit the round trips of any network."""
-    durations = [each for name, each in protocol.parameters.items() if name.endswith("_s")]
+    durations = [each for name, each in protocol.parameters.items() if is_duration(name)]
     is_declared = bool(durations) and all(each.declares_tests for each in durations)
     is_local = set(protocol.tags.needs) - {"signatures", "bounded_clock"}
     return (is_declared or "election_timeout_s" in protocol.parameters) and not is_local
@@ -37,9 +89,10 @@ def suits_any_network(protocol: Protocol) -> bool:
 def _usual_s(protocol: Protocol) -> float:
     """Return the base timeout that the defaults suit. Scaling from it keeps their proportions."""
     shortest = {
-        name: min(each.default) if isinstance(each.default, tuple) else each.default
+        name: min(numbers)
         for name, each in protocol.parameters.items()
-        if name.endswith("_s") and each.default and not each.test_values
+        if is_duration(name) and not each.test_values and _is_known(protocol, name)
+        if (numbers := _positive(each.default))
     }
     fitting = min([USUAL_TIMEOUT_S, *(10 * each for each in shortest.values())])
     return float(shortest.get("election_timeout_s", fitting))
@@ -54,10 +107,12 @@ def _defaults(protocol: Protocol, name: str, declared: Parameter) -> dict[str, A
     is_shared = like is not None and type(like.default) is type(default)
     if like and is_shared and (like.test_values or "election_timeout_s" in protocol.parameters):
         return {"test_values": like.test_values, "test_ratios": like.test_ratios}
-    if name.endswith("_s") and default and isinstance(default, tuple):
+    if is_duration(name) and _positive(default) and isinstance(default, tuple):
         return {"test_ratios": (tuple(each / _usual_s(protocol) for each in default),)}
-    if name.endswith("_s") and default and isinstance(default, int | float):
+    if is_duration(name) and _positive(default):
         return {"test_ratios": (default / _usual_s(protocol), *[2.0] * (default > LONG_S))}
+    if default and not _positive(default):
+        return {"untested": "it declares no test_values, and its default suggests none"}
     if type(default) is float:
         return {"test_values": (default, default, default / 2, default * 2 or 0.001)}
     if type(default) is int or declared.kind == int | None:

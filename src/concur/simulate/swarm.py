@@ -19,13 +19,19 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.faults.episodes import failover_s
 from concur.histories.declared import needs_registers
+from concur.machines import all_machines
 from concur.machines.kv import Scan
 from concur.machines.transactions import Transactions
 from concur.node import Config
 from concur.parts.signatures import LIES
 from concur.simulate.case import Case
 from concur.simulate.networks import network
-from concur.simulate.parameters import parameters_to_draw, suits_any_network
+from concur.simulate.parameters import (
+    is_duration,
+    parameters_to_draw,
+    suits_any_network,
+    without_wild_guesses,
+)
 from concur.workloads import PLAIN, default_workload, transactional_workload, workload
 from concur.workloads.commands import every_command
 
@@ -212,7 +218,7 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
 
     # Durations depend on each other and on the network: if one is fixed, they all stay.
     where, base_s = case.network, 0.0
-    if {name for name in declared if name.endswith("_s")} - {"retry_s"} <= free.keys():
+    if {name for name in declared if is_duration(name)} - {"retry_s"} <= free.keys():
         wanted = field("network", NETWORKS) if suits_any_network(protocol) else where
         timeout_s = max(pick("election", BASE_TIMEOUTS_S), ROUND_TRIPS_MIN * _round_trip(wanted))
         ratios = {n: pick(n, each.test_ratios) for n, each in free.items() if each.test_ratios}
@@ -220,6 +226,7 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
             ratios.pop("deadline_s", None)  # see `CALM`
         timing = {n: _scaled(ratio, timeout_s) for n, ratio in ratios.items() if ratio is not None}
         timing = {name: value for name, value in timing.items() if free[name].accepts(value)}
+        timing = without_wild_guesses(protocol, timing)
         if _accepts(protocol, replicas, timing):
             protocol.set_params(**timing)
             where, base_s = wanted, timeout_s
@@ -231,7 +238,7 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
             protocol.set_params(**{name: pick(name, values, is_valid)})
 
     for name in free if _round_trip(where) > WAN_ROUND_TRIP_S else ():
-        if name.rpartition("__")[2] == "window_max":
+        if name.rpartition("__")[2] == "window_max" and type(given[name]) is int:
             window = max(protocol.get_params()[name], WAN_WINDOW_MIN)
             if _accepts_value(protocol, replicas, name, window):
                 protocol.set_params(**{name: window})
@@ -326,7 +333,8 @@ def _workloads(case: Case, is_calm: bool) -> tuple[str, ...]:
         deletes = "deletes=0.3," * (protocol.tags.consistency == "strict-serializable")
         return (*filter(is_served, mixes), f"{every}keys=4,", f"{every}keys=10,{deletes}")
     usual = usual if is_served(usual) or name not in PLAIN else f"{PLAIN[name]},"
-    return (usual, every) if is_calm else (usual,)
+    has_every = any(each.name == name for each in all_machines())
+    return (usual, every) if is_calm and has_every else (usual,)
 
 
 def _ms(time_s: float) -> float:

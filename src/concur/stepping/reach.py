@@ -14,7 +14,8 @@ as `covered_in_` is held only to the handlers that its roles add.
 
 from collections import Counter
 from collections.abc import Callable, Iterable
-from typing import Any
+from types import MethodType
+from typing import Any, cast
 
 import msgspec
 
@@ -195,3 +196,24 @@ class Reach:
         roles = [role.node for role in protocol.roles()]
         children = [kind for kind, _, _ in self.runs if kind not in roles]
         return dict.fromkeys((*roles, *children))
+
+
+class InstanceReach(Reach):
+    """A `Reach` whose nodes keep their exact class, which audits may test.
+
+    Calling a counting class builds a node of the original class, with counting tables of its own.
+    """
+
+    def _subclass(self, kind: type[Node[Any]]) -> type[Node[Any]]:
+        counting: Any = super()._subclass(kind)
+
+        def build(_: type, *arguments: Any, **named: Any) -> Any:
+            node: Any = kind.__new__(kind)
+            for table in TABLES:
+                setattr(node, table, getattr(counting, table))
+            node.child = MethodType(counting.child, node)
+            node.__init__(*arguments, **named)
+            return node
+
+        counting.__new__ = staticmethod(build)
+        return cast("type[Node[Any]]", counting)

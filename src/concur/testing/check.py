@@ -18,6 +18,7 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.protocols import as_protocol
 from concur.simulate.coverage import never
+from concur.simulate.guesses import FailedGuess
 from concur.testing.checks import crashes, hash_seeds, model_check, simulation, static, walks, wire
 from concur.testing.checks.subject import CheckFailed, CheckUndecided, Inapplicable, Places, Subject
 from concur.testing.mutants import Mutant, alarms, caught_with, hunt
@@ -103,6 +104,8 @@ class Report(msgspec.Struct, frozen=True):
         The number of successful operations in the histories that were checked.
     never : dict of str to tuple of str
         As `Campaign.never`, for the runs with every command and with drawn settings.
+    warnings : tuple
+        As `Campaign.warnings`. Each is also issued as a `UserWarning`.
     """
 
     passed: tuple[str, ...]
@@ -112,6 +115,7 @@ class Report(msgspec.Struct, frozen=True):
     killed: dict[str, str] = {}
     completed: int = 0
     never: dict[str, tuple[str, ...]] = {}
+    warnings: tuple[FailedGuess, ...] = ()
 
 
 def check_protocol(
@@ -203,6 +207,7 @@ def check_protocol(
         {mutant.name: _killed(subject, mutant) for mutant in mutants},
         subject.completed,
         never(subject.exercised) if subject.exercised else {},
+        tuple(subject.warnings),
     )
 
 

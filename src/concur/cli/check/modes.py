@@ -22,7 +22,7 @@ from concur.histories.certificate import (
 from concur.histories.check import steps_within
 from concur.histories.formats import Format
 from concur.histories.formats.values import from_json, json_text
-from concur.histories.models import DROPPED, UNSET, model
+from concur.histories.models import DROPPED, MODELS, UNSET, model
 from concur.histories.verdict import outcomes_in
 
 LINEARIZABLE = "linearizable"
@@ -247,6 +247,11 @@ def choose_mode(options: Options) -> Mode:
             "--model: missing, expected a data type such as register or kv, or for "
             "transactions list-append or rw-register"
         )
+    if options.model not in MODELS:
+        from concur.histories.jepsen import CHECKERS
+
+        if options.model in CHECKERS:
+            raise BadInput(f"--model {options.model}: not a model, use --checker {options.model}")
     machine = model(
         options.model, initial=parse_initial(options.initial), failed_cas=options.failed_cas
     )

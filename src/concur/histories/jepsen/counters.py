@@ -103,8 +103,8 @@ def eventual_counter(history: History) -> Tally:
     Returns
     -------
     Tally
-        "unknown" without a final read, or if a marked one did not succeed. The figures are `adds`,
-        `final_reads` and `errors`.
+        "unknown" without a successful add or a final read, or if a marked one did not succeed. The
+        figures are `adds`, `final_reads` and `errors`.
 
     Raises
     ------
@@ -112,9 +112,11 @@ def eventual_counter(history: History) -> Tally:
         For any other operation, or an amount or result that is not an integer.
     """
     report = Report(history, "eventual-counter", ("add", "read"))
+    has_added = False
     figures = Counter[str]()
     for part in report.by_key():
         adds = [op for op in part if op.f == "add" and op.type != "fail"]
+        has_added |= any(op.type == "ok" for op in adds)
         low, high = (sum(bound(_number(op), 0) for op in adds) for bound in (min, max))
         reads = [op for op in part if op.f == "read" and op.type == "ok"]
         wrong = {op.index: op for op in reads if not low <= _number(op) <= high}
@@ -133,6 +135,8 @@ def eventual_counter(history: History) -> Tally:
         if not finals:
             report.unknown = "no final read succeeded, so convergence was not checked"
         figures.update(adds=len(adds), final_reads=len(finals), errors=len(wrong))
+    if not has_added:
+        report.unknown = "no add succeeded, so convergence was not checked"
     return report.tally("every final read has all acknowledged adds", "", dict(figures))
 
 

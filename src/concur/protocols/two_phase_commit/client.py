@@ -18,7 +18,7 @@ from concur.effects import Definite, Indefinite, Ok, Timer
 from concur.errors import BadInput
 from concur.messages import decode, encode
 from concur.node import on, seconds
-from concur.parts.client import CONFLICT, FULL
+from concur.parts.client import CONFLICT, FORGOTTEN, FULL
 from concur.parts.transactions import steps
 from concur.parts.transactions.client import CommitClient
 from concur.parts.transactions.messages import NOW, REFUSED, Stamp, Status, Values, Version
@@ -144,7 +144,7 @@ class Client(CommitClient["TwoPhaseCommit"], Router):
 
     def on_forgotten(self, task: Task) -> None:
         self.heard = None
-        error = "the coordinator has forgotten the transaction, which is older than history_s"
+        error = f"{FORGOTTEN}, which is older than history_s"
         super().on_forgotten(self.report(task, Indefinite(error)))
 
     @on(Refusal)

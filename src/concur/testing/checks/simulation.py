@@ -1,5 +1,6 @@
 """Checks that use the simulator: network faults, all machines, lost disks and bounded state."""
 
+import warnings
 from typing import Any
 
 import msgspec
@@ -11,7 +12,7 @@ from concur.faults.schedule import Schedule
 from concur.histories.declared import needs_registers
 from concur.logs import Log
 from concur.machines import Machine
-from concur.simulate.campaign import case_of, run_case
+from concur.simulate.campaign import Run, case_of, run_case, run_drawn
 from concur.simulate.case import Case
 from concur.simulate.liveness import PROPERTY as LIVENESS
 from concur.simulate.simulation import Simulation
@@ -87,12 +88,19 @@ def drawn_settings_are_safe(subject: Subject) -> None:
 
 
 def _run_case(subject: Subject, case: Case, fix: str, excused: str = "") -> None:
-    run = run_case(case)
+    def unexcused(each: Case) -> Run:
+        run = run_case(each)
+        failures = tuple(failure for failure in run.failures if failure[0] != excused)
+        return msgspec.structs.replace(run, failures=failures)
+
+    run = run_drawn(unexcused, subject.protocol, case)
+    for warning in run.warnings(case, subject.protocol):
+        subject.warnings.append(warning)
+        warnings.warn(f"{subject.name}: {warning}", stacklevel=2)
     subject.completed += run.commands
     subject.exercised.update(run.exercised)
     for name, reason in run.failures:
-        if name != excused:
-            subject.fail(f"{name} does not hold: {reason}\n  to reproduce: {case.replay()}", fix)
+        subject.fail(f"{name} does not hold: {reason}\n  to reproduce: {case.replay()}", fix)
     if run.valid == "unknown":
         raise CheckUndecided(f"{subject.name}: {run.reason}\n  to reproduce: {case.replay()}")
 

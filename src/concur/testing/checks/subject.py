@@ -12,6 +12,7 @@ from concur.histories import Verdict
 from concur.histories.declared import needs_registers
 from concur.machines import Machine, all_machines, machine
 from concur.protocols import as_protocol
+from concur.simulate.guesses import FailedGuess
 from concur.stepping.cluster import Violated
 from concur.stepping.reach import Reach
 from concur.stepping.transcripts import reached_by, transcripts_in
@@ -84,6 +85,7 @@ class Subject:
         self.unreachable = dict(unreachable or {})
         self.completed = 0
         self.exercised: Counter[tuple[str, str]] = Counter()
+        self.warnings: list[FailedGuess] = []
         self.undecided_walk: CheckUndecided | None = None
         self._replicas = replicas
         self._step_checker: StepChecker | None = None

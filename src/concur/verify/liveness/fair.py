@@ -13,14 +13,14 @@ violation.
 """
 
 import warnings
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from fnmatch import fnmatchcase
 from typing import Any, Literal
 
 import msgspec
 
 from concur._internal.plural import counted
-from concur.errors import InputWarning
+from concur.errors import BadInput, InputWarning
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
 from concur.verify.exploration import Moment, Trace, coverage
 from concur.verify.liveness.graph import Graph, Transition
@@ -197,11 +197,17 @@ def live(
     Liveness
         The verdict, which is partial after a limit, Ctrl-C or a `MemoryError`.
 
+    Raises
+    ------
+    BadInput
+        If the claim, one of its predicates or `fairness` has the wrong type.
+
     Examples
     --------
     >>> claim = LeadsTo(lambda state: state.hungry, lambda state: state.eating)
     >>> live(Philosophers(), claim, weakly_fair("p1 *", "p2 *")).verdict  # doctest: +SKIP
     """
+    _check_types(claim, fairness)
     meter = Meter(budget, progress, "liveness")
     graph = Graph(model, [fair.takes for fair in fairness], meter)
     suffix, why = claim.broken()
@@ -248,6 +254,18 @@ def live(
         covered=coverage(found, exhausted, graph.stopped_by),
         never=tuple(never),
     )
+
+
+def _check_types(claim: object, fairness: object) -> None:
+    if isinstance(claim, Claim):
+        for name, value in msgspec.structs.asdict(claim).items():
+            if name in ("holds", "cause", "effect", "desired", "matched") and not callable(value):
+                raise BadInput(f"claim: `{name}` is {value!r}, expected a function of a state")
+    elif isinstance(claim, type) or not hasattr(claim, "broken"):
+        expected = "Eventually, AlwaysEventually, LeadsTo or EventuallyStable"
+        raise BadInput(f"claim: {claim!r}, expected an instance of {expected}")
+    if not isinstance(fairness, Collection) or not all(isinstance(f, WeaklyFair) for f in fairness):
+        raise BadInput('fairness: expected a sequence of WeaklyFair, such as weakly_fair("*")')
 
 
 def _unmet_premise(graph: Graph[Any], claim: Claim) -> str:
