@@ -40,7 +40,7 @@ def confirm(screening: Screening, resume: Callable[[Screening], None] | None = N
     rank = _rank_by_outage(screening) if by_outage and evaluator.survive else {}
     tried: set[int] = set()
     families: Counter[str] = Counter()
-    misses_left, patience = FINALISTS, FOR_RUNNER_UP_MAX
+    misses_left, tries_left = FINALISTS, FOR_RUNNER_UP_MAX
     while True:
         finalists = [t for t in evaluator.trials.values() if t.acceptable and t.effort.final]
         doubts = [trial.doubts for trial in finalists if trial.doubts]
@@ -63,12 +63,12 @@ def confirm(screening: Screening, resume: Callable[[Screening], None] | None = N
             and (bar == math.inf or (trial.loss < bar and trial.effort.seconds >= full.seconds))
             and (trial.acceptable or (may_miss and trial.shortfall < math.inf))
         ]
-        if waiting and (patience or not finalists):
+        if waiting and (tries_left or not finalists):
             trial = min(waiting, key=lambda trial: rank.get(trial.index, math.inf))
             tried.add(trial.index)
             families[trial.deployment.family] += 1
             misses_left -= not trial.acceptable
-            patience = patience - 1 if finalists else FOR_RUNNER_UP_MAX
+            tries_left = tries_left - 1 if finalists else FOR_RUNNER_UP_MAX
             for index in _tested_with_noise(screening, [trial]):
                 tried.add(index)
                 _admit(screening, index, trial.effort, fresh)

@@ -15,6 +15,7 @@ LONG_S = 2.0
 STANDARD = (
     *("election_timeout_s", "heartbeat_s", "resend_s", "retry_s"),
     *("snapshot_every", "lag_max", "chunk_bytes_max", "batch_max", "pipeline_max"),
+    *("reads", "pre_vote", "check_quorum", "window_max", "log_entries_max", "sync_every"),
 )
 """Names that mean the same in every protocol, so that their test values are not guesses."""
 
