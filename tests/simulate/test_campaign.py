@@ -239,3 +239,9 @@ def test_keys_that_stayed_zero_are_printed_as_zero() -> None:
 def test_a_region_that_goes_down_must_crash_its_servers() -> None:
     case = Case(protocol=Solo(), clients=1, faults="region-down:here")
     assert keys(case) == {"crashes"}
+
+
+@pytest.mark.parametrize("seed", [380, 440])
+def test_a_drawn_run_in_which_nothing_succeeds_is_made_longer(seed):
+    found = campaign("paxos", range(seed, seed + 1), swarm=True)
+    assert (found.exit_status, found.commands > 0) == (0, True)

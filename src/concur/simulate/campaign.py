@@ -279,7 +279,9 @@ def campaign(
             cases = map(draw, numbers)
             if pool.remote:
                 cases = map(FileReader().without_files, cases)
-            check = partial(run_drawn, partial(_long_enough, commands_min), case.protocol)
+            # A drawn length may be too short for any command to succeed.
+            least = commands_min or int(swarm and "seconds" not in (*parameters, *fixed))
+            check = partial(run_drawn, partial(_long_enough, least), case.protocol)
             yield from pool.map(check, cases, ordered=True)
 
     stream = results()
