@@ -2,6 +2,7 @@
 
 import pytest
 
+from concur.effects import Invoke
 from concur.machines.kv import Put
 from concur.parts.client import Request
 from concur.parts.membership import Done, Refused
@@ -14,7 +15,7 @@ from concur.protocols.viewstamped_replication.messages import (
     Warm,
     WarmUp,
 )
-from tests.protocols.harness import Table, apart
+from tests.protocols.harness import KV, Table, apart
 from tests.protocols.viewstamped_replication.helpers import (
     group,
     obeyed,
@@ -338,3 +339,15 @@ def test_a_change_that_reached_only_replicas_that_leave_is_completed(on, primary
     table.run(3)
     assert [state(table, n).epoch for n in ("r3", "r4", "r5")] == [1, 1, 1]
     assert table.read() == "first"
+
+
+@pytest.mark.parametrize("on", ["memory", "disk"])
+def test_a_backup_that_expects_a_commit_still_fetches_the_entry_that_needs_its_vote(on):
+    table = group(2, on=on)
+    wanted = state(table, "r2").committed + 1
+    state(table, "r2").known_commit, state(table, "r2").commit_source = wanted, "r1"
+    table.ops += 1
+    table.step("c1", Invoke(table.ops, KV.encode(Put("x", "second"))))
+    table.settle(cut=apart("r2"))  # the Prepare is lost
+    table.run(3)
+    assert state(table, "r1").committed == wanted

@@ -789,7 +789,11 @@ class BaseReplica(
     def next_get_state(self) -> tuple[str, Message] | None:
         """Return the replica to ask and the request to send, or None if nothing is missing."""
         if self.committed < self.known_commit:
-            return self.commit_source, GetState(self.epoch, NO_VIEW, self.committed)
+            # `known_commit` may be too high. The next entry may then need this backup's vote, so
+            # a repeated request also asks for the uncommitted entries of its view.
+            lags = self.status == NORMAL and self.committed == self.op_number < self.primary_end
+            view = self.view if lags and self.fetch_timeouts > 0 else NO_VIEW
+            return self.commit_source, GetState(self.epoch, view, self.committed)
         if self.status == NORMAL:
             if self.op_number < self.primary_end and not self.leads():
                 return self.primary, GetState(self.epoch, self.view, self.op_number)
