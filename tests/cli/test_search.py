@@ -102,3 +102,9 @@ def test_the_same_command_resumes_after_kill_9(tmp_path):
 )
 def test_bad_input_gets_one_line(words, expected):
     assert expected in refused("search", *words.split())
+
+
+def test_a_repeated_goal_is_not_dropped_silently():
+    done = concur("search", "--survive", "region", *SMALL[1:], "--json")
+    assert done.exit_code == 0
+    assert "--survive takes one value, so only the last counts: 0" in " ".join(done.stderr.split())

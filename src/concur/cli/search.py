@@ -43,13 +43,13 @@ def search(
         ),
     ] = None,
     minimize: Annotated[
-        str | None,
+        list[str] | None,
         GOAL.option(
             "A metric of concur compare --json, or machines. Default: latency_ms_p99.", "METRIC"
         ),
     ] = None,
     maximize: Annotated[
-        str | None, GOAL.option("throughput or commands_per_cpu_s.", "METRIC")
+        list[str] | None, GOAL.option("throughput or commands_per_cpu_s.", "METRIC")
     ] = None,
     require: Annotated[
         list[str] | None,
@@ -60,13 +60,13 @@ def search(
         ),
     ] = None,
     survive: Annotated[
-        str,
+        list[str] | None,
         GOAL.option(
             "Stay available after the loss of any region, or N machines. These losses are "
-            "simulated for the winner.",
+            "simulated for the winner. Default: 1.",
             "region|N",
         ),
-    ] = "1",
+    ] = None,
     consistency: Annotated[
         str | None,
         GOAL.option(
@@ -190,8 +190,9 @@ def search(
         between("--sweep-max", sweep_max, 1.0, 1e9)
     first = options.seeds_of(seed, seeds)
     searcher = ProtocolSearch(
-        protocols or None, _grid(settings, vary), minimize=minimize, maximize=maximize,
-        require=require or (), survive=_number(survive), consistency=consistency,
+        protocols or None, _grid(settings, vary), minimize=_last("--minimize", minimize),
+        maximize=_last("--maximize", maximize), require=require or (),
+        survive=_number(_last("--survive", survive or ["1"]) or ""), consistency=consistency,
         replicas=None if replicas is None else [_number(n) for n in replicas.split(",")],
         placements=placements, strategy=strategy, trials=trials, tradeoff=tradeoff,
         seeds=first if seeds else range(first.start, first.start + 4), budget_s=budget_s,
@@ -247,6 +248,14 @@ def search(
         met = all(found.verdicts.get(str(one)) == "met" for one in found.objective.requirements)
         return 1 if found.violations else 0 if met else 3
     return 1 if found.complete and any(trial.misses for trial in found.trials) else 3
+
+
+def _last(option: str, values: list[str] | None) -> str | None:
+    """Return the last value of an option, with a warning if it overrides others."""
+    if values and len(set(values)) > 1:
+        note = f"{option} takes one value, so only the last counts: {values[-1]}"
+        warnings.warn(note, InputWarning, stacklevel=1)
+    return values[-1] if values else None
 
 
 def _number(text: str) -> Any:
