@@ -10,6 +10,10 @@ The error bound comes from the first of these that applies:
 A bound can be false, so the nodes compare their intervals every second. Two intervals that do not
 overlap are an alarm. The error counts as unknown at a node that most of its peers contradict, and
 at one that has not compared its clock since it started or since the clock was set.
+
+All clocks may leap ahead together, and a timestamp from that time would hold up every later commit.
+So after a large leap the error is unknown until the clock returns, a peer without a leap agrees, or
+the new time has lasted.
 """
 
 import asyncio
@@ -35,6 +39,8 @@ STEP_NS_MIN = 10_000
 """Smaller differences between the wall clock's and the uptime's progress are taken for rounding."""
 STEP_AHEAD_NS_MIN = 100_000_000
 """A smaller leap ahead may be a pause between the readings of the two clocks."""
+LEAP_NS_MIN, PROBATION_NS_MAX = seconds(10), seconds(300)
+"""A larger leap ahead is distrusted for its own length, up to this maximum."""
 
 Time = Annotated[int, msgspec.Meta(ge=-(1 << 62), le=1 << 62)]
 
@@ -52,6 +58,7 @@ class Reading(msgspec.Struct, frozen=True, array_like=True):
     latest: Time
     floor: Time
     machine: Annotated[str, msgspec.Meta(max_length=300)]
+    has_leapt: bool = False
 
 
 class BoundedClock(Service):
@@ -68,6 +75,8 @@ class BoundedClock(Service):
         self._doubt = ""  # why the comparisons do not support the bound
         self._last: tuple[int, int] | None = None  # the wall time, and the uptime just after it
         self._floor = self._steps = 0
+        self._boot_ns: int | None = None  # the highest trusted value of wall time less uptime
+        self._leapt_at: int | None = None  # the uptime at a leap that is not trusted yet
 
     @property
     def source(self) -> str:
@@ -79,7 +88,7 @@ class BoundedClock(Service):
     def interval(self) -> tuple[int, int]:
         """Return the earliest and the latest that the Unix time can be, in ns."""
         earliest, latest = self._claimed()
-        margin = UNKNOWN_ERROR_NS if self._doubt else 0
+        margin = UNKNOWN_ERROR_NS if self._doubt or self._leapt_at is not None else 0
         return earliest - margin, latest + margin
 
     def _claimed(self) -> tuple[int, int]:
@@ -91,13 +100,25 @@ class BoundedClock(Service):
         last, self._last = self._last, (now, env.uptime_ns())
         if last is not None:
             expected = last[0] + before - last[1]  # at most `now`, unless the clock was set back
+            trusted = expected if self._leapt_at is None else before + (self._boot_ns or 0)
             if source == "shared":
                 if now < expected - STEP_NS_MIN:
-                    self._floor = max(self._floor, expected)
+                    self._floor = max(self._floor, min(expected, trusted))
                     self.server.host.loop.call_soon(self._ask_all)  # a peer may have missed it
             elif not -2 * error - STEP_NS_MIN <= now - expected <= 2 * error + STEP_AHEAD_NS_MIN:
                 self._compare_again()
+        if error < UNKNOWN_ERROR_NS:
+            self._watch_leaps(*self._last)
         return now - error, max(now + error, self._floor if source == "shared" else 0)
+
+    def _watch_leaps(self, now: int, uptime: int) -> None:
+        boot_ns = now - uptime
+        leap_ns = 0 if self._boot_ns is None else max(boot_ns - self._boot_ns, 0)
+        since = uptime if self._leapt_at is None else self._leapt_at
+        if leap_ns > LEAP_NS_MIN and uptime - since < min(leap_ns, PROBATION_NS_MAX):
+            self._leapt_at = since
+        else:
+            self._leapt_at, self._boot_ns = None, max(boot_ns, self._boot_ns or boot_ns)
 
     # --- comparing --------------------------------------------------------------------------------
 
@@ -115,6 +136,7 @@ class BoundedClock(Service):
         reaches = self.server.transport.reaches
         linked = {peer: gap for peer, gap in self._gaps_ns.items() if reaches(peer)}
         self._gaps_ns = linked or self._gaps_ns
+        self._claimed()  # an idle node must notice a leap too
         self._update()
         for peer in self.server.nodes:
             self.link_up(peer)
@@ -132,7 +154,15 @@ class BoundedClock(Service):
         if peer in server.nodes and server.transport.reaches(peer):
             earliest, latest = self._claimed()
             echo = (question.asked, question.steps) if question else (earliest, self._steps)
-            own = Reading(bool(question), *echo, earliest, latest, self._floor, self._machine)
+            own = Reading(
+                bool(question),
+                *echo,
+                earliest,
+                latest,
+                self._floor,
+                self._machine,
+                self._leapt_at is not None,
+            )
             route = server.config.group + self.route
             server.transport.send(route, server.config.node, peer, "", encode(own))
             server.transport.flush()
@@ -155,6 +185,10 @@ class BoundedClock(Service):
         if theirs.steps == self._steps:  # the peer read its clock between `asked` and `latest`
             gap_ns = max(theirs.asked - theirs.latest, theirs.earliest - latest, 0)
             is_new, self._gaps_ns[source] = self._gaps_ns.get(source, 0) <= 0, gap_ns
+            is_witness = not theirs.has_leapt and theirs.latest - theirs.earliest < LEAP_NS_MIN
+            is_prompt = latest - theirs.asked < LEAP_NS_MIN  # so it was asked after the leap
+            if self._leapt_at is not None and is_witness and is_prompt and not gap_ns:
+                self._leapt_at = self._boot_ns = None
             if gap_ns and is_new:
                 log.error("%s", self._describe(source))
             self._update()
@@ -185,8 +219,13 @@ class BoundedClock(Service):
         limit_s = self.server.protocol.get_params().get("clock_error_s_max", UNKNOWN_ERROR_NS / 1e9)
         if latest - earliest >= UNKNOWN_ERROR_NS:
             return (
-                "the kernel has no bound on its clock's error; run chronyd with rtcsync, or state "
-                "a bound as clock_error_s in the node's configuration"
+                "the kernel has no bound on its clock's error (systemd-timesyncd gives none); run "
+                "chronyd with rtcsync, or state a bound as clock_error_s in the node file"
+            )
+        if self._leapt_at is not None:
+            return (
+                "its clock has leapt ahead, and no peer confirms the new time; correct the clock, "
+                f"or if it is right, restart the node or wait up to {PROBATION_NS_MAX / 1e9:.0f} s"
             )
         if error_s <= limit_s:
             return self._doubt

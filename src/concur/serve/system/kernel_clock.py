@@ -8,7 +8,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-STA_UNSYNC = 0x40
+STA_PLL, STA_UNSYNC = 0x01, 0x40
 TIME_OOP, TIME_ERROR = 3, 5
 UNSYNCHRONIZED_US = 16_000_000
 GROWTH_US = 500
@@ -46,6 +46,8 @@ def bound_of(state: int, found: Timex) -> int | None:
     if state < 0 or state in (TIME_OOP, TIME_ERROR) or found.status & STA_UNSYNC:
         return None
     error_us: int = found.maxerror
+    if found.status & STA_PLL and not found.esterror and not error_us % GROWTH_US:
+        return None  # an SNTP client, such as systemd-timesyncd, has set both errors to zero
     return (error_us + GROWTH_US) * 1000 if 0 <= error_us < UNSYNCHRONIZED_US else None
 
 
