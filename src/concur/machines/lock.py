@@ -12,11 +12,15 @@ import msgspec
 
 from concur.errors import BadInput
 from concur.machines.base import Machine, MachineCommand, int_error, length_error
+from concur.messages import decode
 
 __all__ = ["Acquire", "Holder", "Lock", "Release"]
 
 OWNER_LENGTH_MAX = 256
 """Maximum characters in an owner's name."""
+
+RESTORE_GAP = 10**9
+"""What a restore adds to the token if the clock is behind it. It is part of the storage format."""
 
 
 class Acquire(MachineCommand, frozen=True):
@@ -49,6 +53,16 @@ class LockState(msgspec.Struct, frozen=True, array_like=True):
     token: int = 0
 
 
+class _Restored(LockState, frozen=True):
+    """The state until the first grant after a restore, whose token will exceed `floor`."""
+
+    floor: int = 0
+
+
+def _last_token(state: LockState) -> int:
+    return state.floor if isinstance(state, _Restored) else state.token
+
+
 class Lock(Machine[LockState, LockCommand]):
     """A lock with one owner at a time and strictly increasing fencing tokens.
 
@@ -65,12 +79,12 @@ class Lock(Machine[LockState, LockCommand]):
         if isinstance(command, Acquire):
             if state.owner is not None:
                 return state, None
-            token = state.token + 1
+            token = _last_token(state) + 1
             return LockState(command.owner, token), token
         if isinstance(command, Release):
             if state.owner != command.owner or state.token != command.token:
                 return state, False
-            return LockState(None, state.token), True
+            return LockState(None, _last_token(state)), True
         return state, None if state.owner is None else (state.owner, state.token)
 
     def validate(self, command: LockCommand) -> None:
@@ -88,6 +102,18 @@ class Lock(Machine[LockState, LockCommand]):
 
     def read_only(self, command: LockCommand) -> bool:
         return type(command) is Holder
+
+    def restore(self, data: bytes) -> LockState:
+        state: _Restored = decode(data, _Restored)
+        return state if state.floor else LockState(state.owner, state.token)
+
+    def after_restore(self, state: LockState, now_ms: int) -> LockState:
+        """Make the next token exceed the time in microseconds. A holder keeps its token."""
+        if type(self) is not Lock:  # its seed does not show which release restored it
+            return state
+        last, now_us = _last_token(state), 1000 * now_ms
+        floor = now_us if now_us > max(last, RESTORE_GAP) else last + RESTORE_GAP
+        return _Restored(state.owner, state.token, floor)
 
     def digest_items(self, state: LockState) -> Iterable[Any]:
         return (state,)

@@ -2,6 +2,9 @@
 
 A sequence is one counter. A node reserves a block of values by adding to it, and hands them out
 only once that addition has committed. A reservation is never undone, so a crash leaves a gap.
+
+A restore takes the counter back, or loses it, but the store's revision jumps to the time in
+microseconds. A restored store therefore hands out no value below its revision.
 """
 
 import asyncio
@@ -12,12 +15,16 @@ from weakref import WeakKeyDictionary
 
 from concur.embedded.recipes.base import Recipe
 from concur.errors import whole
-from concur.machines.coordination import Add
+from concur.machines.coordination import Add, Compare, Put
 
 if TYPE_CHECKING:
     from concur.embedded.handle import AsyncNode
 
 CACHE_MAX = 1 << 32
+RESTORED = 10**12
+"""A store reaches this revision only through a restore."""
+RESTORED_CACHE_MAX = 1 << 16
+"""Larger blocks, which are mostly wasted, could outrun the time to which the next restore jumps."""
 
 
 @dataclass
@@ -34,7 +41,7 @@ class AsyncSequence(Recipe):
     """Unique integers from 1, with possible gaps: `node.sequence(name, cache=)`.
 
     The values that one node gets increase. Across nodes they are in real-time order only if
-    `cache` is 1.
+    `cache` is 1. After a restore they jump to about the Unix time in microseconds.
 
     Examples
     --------
@@ -61,5 +68,19 @@ class AsyncSequence(Recipe):
             return value
 
     async def _reserve(self) -> range:
-        _, last = await self._node.connection.propose(Add(self.prefix, self._cache))
-        return range(last - self._cache + 1, last + 1)
+        size = self._cache
+        if size > RESTORED_CACHE_MAX and await self._store.revision() >= RESTORED:
+            size = RESTORED_CACHE_MAX
+        while True:
+            revision, last = await self._node.connection.propose(Add(self.prefix, size))
+            if revision < RESTORED or last - size >= revision:
+                return range(last - size + 1, last + 1)
+            await self._raise_counter(revision)
+
+    async def _raise_counter(self, revision: int) -> None:
+        """Put the counter a block ahead of `revision`, unless another node has raised it."""
+        enough = revision + RESTORED_CACHE_MAX // 2
+        while (item := await self._store.get(self.prefix)) and int(item.value) < enough:
+            is_unchanged = Compare(self.prefix, "mod", "==", item.mod_revision)
+            raised = Put(self.prefix, b"%d" % (revision + RESTORED_CACHE_MAX))
+            await self._store.txn([is_unchanged], [raised])

@@ -4,6 +4,8 @@ concur backup 1\\n     the format's name and version
 {...}\\n               the `Header`, as one line of JSON
 STATE                 the result of `Machine.snapshot`
 CHECKSUM              32 bytes: SHA-256 of everything before them
+
+A file that begins with `concur seed 1` has the same layout (`concur.serve.backup.seed`).
 """
 
 import os
@@ -27,6 +29,7 @@ from concur.serve.system.environment import env
 
 FORMAT = 1
 CHECKSUM_BYTES = 32
+SEED_LINE = b"concur seed 1\n"
 
 
 class Corrupt(BadInput):
@@ -58,6 +61,8 @@ class Backup(NamedTuple):
     header: Header
     digest: str
     offset: int
+    is_marked: bool = False
+    """Whether the file begins with `SEED_LINE`."""
 
     def load(self, machine: Machine[Any, Any]) -> Any:
         """Return the state. Raises BadInput if `machine` cannot decode it."""
@@ -115,7 +120,7 @@ def verify(path: Path, name: object = None) -> Backup:
 
 
 def _verify(file: BinaryIO, path: Path, name: object) -> Backup:
-    first = re.fullmatch(rb"concur backup (\d+)\n", file.readline(32))
+    first = re.fullmatch(rb"concur (?:backup|seed) (\d+)\n", file.readline(32))
     if first is None:
         raise BadInput(f"{name}: not a backup, expected a file from concur admin backup")
     if int(first[1]) != FORMAT:
@@ -134,7 +139,7 @@ def _verify(file: BinaryIO, path: Path, name: object) -> Backup:
         checksum.update(file.read(min(PIECE_BYTES, header.state_bytes - at)))
     if file.read() != checksum.digest():
         raise Corrupt(f"{name}: altered: the checksum does not match; {advice}")
-    return Backup(path, header, checksum.hexdigest()[:32], offset)
+    return Backup(path, header, checksum.hexdigest()[:32], offset, first[0] == SEED_LINE)
 
 
 def check_target(path: Path, overwrite: bool, advice: str) -> None:

@@ -63,5 +63,5 @@ def _install_once(backup: Backup, directory: Path) -> None:
     present = seed.find(directory)
     if present is None:
         seed.install(backup, directory)
-    elif present.digest != backup.digest:
+    elif not seed.is_from(present, backup):
         raise BadInput(f"{present.path}: another backup is already restored here; remove it first")

@@ -12,12 +12,17 @@ Three rules prevent that:
 
 The ID begins with the time of founding, which gives `Machine.after_restore` the same input on all
 nodes.
+
+Up to release 0.3, the tokens of the `lock` machine did not jump, and a cluster that was restored
+then must replay its log in the same way. So the seed of a new `lock` cluster is *marked* by another
+first line, which those releases refuse.
 """
 
 import asyncio
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -25,6 +30,8 @@ from concur._internal.loggers import get_logger
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.machines.base import Machine
+from concur.machines.batch import Batch
+from concur.machines.lock import Lock
 from concur.messages import encode
 from concur.serve import cluster_id
 from concur.serve.backup import file as files
@@ -59,7 +66,11 @@ class Seed(NamedTuple):
     def state(self, machine: Machine[Any, Any]) -> Any:
         """Return the state before the first command of the log. Raises BadInput."""
         founded_ms = int(self.cluster_id[:_TIME_DIGITS], 16)
-        return machine.after_restore(self.backup.load(machine), founded_ms)
+        state = self.backup.load(machine)
+        inner = machine.inner if isinstance(machine, Batch) else machine
+        if type(inner) is Lock and not self.backup.is_marked:
+            return state
+        return machine.after_restore(state, founded_ms)
 
     def chunk(self, digest: str, offset: int) -> bytes:
         """Return part of the file for a peer; nothing at its end, or if this node lacks it."""
@@ -106,11 +117,27 @@ def check_fits(backup: Backup, protocol: Protocol, machine: str, groups: bool = 
         )
 
 
+def contents(backup: Backup) -> Iterator[bytes]:
+    """Yield the bytes of the seed that `backup` becomes, which are the same on every node."""
+    with backup.path.open("rb") as file:
+        if backup.header.machine == Lock.name:
+            data = files.SEED_LINE + file.read().partition(b"\n")[2][: -files.CHECKSUM_BYTES]
+            yield data + sha256(data).digest()
+        else:
+            yield from files.pieces_of(file)
+
+
+def is_from(seed: Backup, backup: Backup) -> bool:
+    """Return whether restoring `backup` gives `seed`."""
+    return seed.digest == backup.digest or (
+        seed.is_marked and next(contents(seed)) == next(contents(backup))
+    )
+
+
 def install(backup: Backup, directory: Path) -> None:
     """Copy `backup` into `directory` as its seed. Raises BadInput or OSError."""
     make_directories(directory)
-    with backup.path.open("rb") as file:
-        files.save(files.pieces_of(file), directory / FILE)
+    files.save(contents(backup), directory / FILE)
 
 
 def move_into_storage(directory: Path, storage: Path) -> None:

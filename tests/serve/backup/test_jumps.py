@@ -1,0 +1,79 @@
+"""Numbers that must be unique do not repeat after a restore."""
+
+import asyncio
+import shutil
+from pathlib import Path
+
+from concur import aio
+from concur.machines.lock import Acquire, Holder, Lock, LockState, Release
+from concur.serve.backup import file as files
+from concur.serve.backup import seed
+from concur.serve.backup.capture import write_backup
+from tests.serve.backup.clusters import play, restore
+from tests.serve.named import Named
+
+SEED = Path(__file__).parent / "data" / "lock-1.seed"
+"""A marked seed, in which ann holds the token 7."""
+
+
+def test_sequences_jump_and_counters_restore_exactly(tmp_path):
+    issued = {"early": [0], "late": [0], "cached": [0]}
+
+    async def draw(node, name):
+        sequence = node.sequence(name, cache=1 << 32 if name == "cached" else 1)
+        values = await asyncio.gather(*(sequence.next() for _ in range(20)))
+        assert len(set(values)) == 20
+        assert max(issued[name]) < min(values) <= max(values) < 2**53
+        issued[name] += values
+
+    async def scenario():
+        backup = None
+        for folder in "abc":  # the original, and the same backup twice
+            async with Named(tmp_path / folder, ("x",), machine="coordination") as cluster:
+                if backup:
+                    await asyncio.sleep(0.3)  # the time that the last cluster's blocks span
+                    restore(cluster, backup)
+                await cluster.start()
+                async with aio.connect(cluster.nodes) as node:
+                    if backup is None:
+                        await draw(node, "early")
+                        await node.counter("stock").add(5)
+                        backup = await write_backup(cluster["x"], tmp_path / "backup")
+                    assert await node.counter("stock").add(1) == 6
+                    for name in issued:
+                        await draw(node, name)
+
+    play(scenario)
+    assert sorted(issued["early"])[:41] == list(range(41))
+
+
+def test_a_restored_lock_keeps_its_holder_and_then_jumps(tmp_path):
+    async def scenario():
+        async with Named(tmp_path / "old", ("x",), machine="lock") as cluster:
+            await cluster.start()
+            assert await cluster.ask(Acquire("ann")) == 1
+            backup, tokens = await write_backup(cluster["x"], tmp_path / "backup"), []
+        for folder in ("new", "again", "earlier release"):
+            async with Named(tmp_path / folder, ("x",), machine="lock") as cluster:
+                restore(cluster, backup)
+                restore(cluster, backup)
+                if folder == "earlier release":
+                    shutil.copy(backup.path, tmp_path / folder / "x" / seed.FILE)
+                await cluster.start()
+                assert await cluster.ask(Release("ann", 1))
+                tokens.append(await cluster.ask(Acquire("bob")))
+                await cluster.crash("x")
+                await cluster.start()
+                assert await cluster.ask(Holder()) == ("bob", tokens[-1])
+        assert 10**15 < tokens[0] < tokens[1]
+        assert tokens[2] == 2
+
+    play(scenario)
+
+
+def test_a_stored_seed_jumps_also_through_a_snapshot():
+    lock = Lock()
+    state = seed.Seed(f"{10**12:012x}", files.verify(SEED)).state(lock)
+    state, released = lock.apply(lock.restore(lock.snapshot(state)), Release("ann", 7))
+    assert (released, lock.apply(state, Acquire("bob"))[1]) == (True, 10**15 + 1)
+    assert lock.restore(lock.snapshot(state)) == LockState(None, 10**15)
