@@ -10,11 +10,13 @@ still prepared can abort it.
 """
 
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
+from concur.errors import BadInput
 from concur.machines.base import Machine, MachineCommand
 from concur.messages import COUNT_MAX, digest, encode
 from concur.parts.transactions.messages import (
@@ -148,6 +150,27 @@ class ShardState(msgspec.Struct, frozen=True, array_like=True):
                 if seen >= PAGE_KEYS_MAX or size >= PAGE_BYTES_MAX:
                     return Page(m.round, tuple(items), key)
         return Page(m.round, tuple(items))
+
+
+def final_items(states: Sequence[ShardState]) -> Iterator[tuple[str, bytes]]:
+    """Yield the keys and encoded values of a stopped store, given the last state of each shard.
+
+    A prepared transaction takes effect if its coordinator has committed it. Raises BadInput if a
+    cohort lacks its part of a commit.
+    """
+    for state in states:
+        for lane, (number, cohorts) in state.unconfirmed.items():
+            for cohort in cohorts:
+                if states[cohort].record((*lane, number)) is None:
+                    raise BadInput(
+                        f"shard {cohort + 1} lacks its part of a committed transaction, so its "
+                        "storage is older than that of the others; stop all nodes before copying"
+                    )
+        values = {key: chain[-1].value for key, chain in state.versions.items()}
+        for txn, part in state.prepared.items():
+            if (record := states[part.shards[0]].record(txn)) and record.state == COMMITTED:
+                values |= {key: version.value for key, version in part.writes}
+        yield from (item for item in values.items() if item[1] != ABSENT)
 
 
 class Shard(Machine[ShardState, Apply | Collect | Finish]):

@@ -2,18 +2,25 @@
 
 Recovery turns the most advanced survivor into a backup, and restores that. The old files are moved
 into `set-aside-*` directories, and the new cluster has a new ID (`concur.serve.backup.seed`).
+
+A sharded store needs a majority of each shard, since a minority may lack its part of a transaction.
+As in an election, the most recent log among a majority has every committed entry.
 """
 
 from collections.abc import Iterable
 from pathlib import Path
 
+from msgspec import Raw, msgpack
+
 from concur.errors import BadInput
+from concur.protocols.two_phase_commit.shard import final_items
 from concur.serve import local
 from concur.serve.backup import file as files
+from concur.serve.backup import seed
 from concur.serve.backup.file import Backup, Header
 from concur.serve.backup.replay import Replayed, replay
 from concur.serve.backup.stopped import Storage
-from concur.serve.shards.layout import shards_of
+from concur.serve.shards.layout import shards_of, short_name
 from concur.serve.storage import layout
 from concur.serve.storage.disk import Disk
 from concur.serve.system.environment import env
@@ -30,6 +37,8 @@ class Recovery:
         The reason for each other storage.
     source : Storage
         The most advanced survivor.
+    shards : list of Storage
+        In a sharded store, the most advanced survivor of each shard.
     """
 
     def __init__(self, storages: Iterable[Storage]) -> None:
@@ -44,20 +53,42 @@ class Recovery:
             if not any(each.salvage for each in self.unusable):
                 advice += ", or add --salvage to use what is intact in damaged or set-aside files"
             raise BadInput(f"no usable survivor ({reasons}); {advice}")
+        first = next(iter(self.survivors))
+        self.shards = [*map(self._best_of_shard, shards_of(first.protocol, first.topology))]
+        self.source = self.shards[0] if self.shards else self._most_advanced()
+
+    def _best_of_shard(self, members: tuple[str, ...]) -> Storage:
+        intact = {
+            storage: (replayed.ballot, replayed.executed)
+            for storage, replayed in self.survivors.items()
+            if storage.owner.node in members
+            and not (replayed.recovering or storage.lost or "retired" in storage.facts)
+        }
+        names = sorted({storage.owner.node for storage in intact})
+        if 2 * len(names) <= len(members):
+            raise BadInput(
+                f"the shard of {', '.join(members)} has intact storage of "
+                f"{', '.join(names) or 'none'} here, expected a majority of each shard, because a "
+                "minority may lack its part of a transaction; name more nodes, or restore a backup"
+            )
+        return max(intact, key=intact.__getitem__)
+
+    def _most_advanced(self) -> Storage:
         # A survivor whose log ends before another's committed commands is behind, in any ballot.
         certain = max(replayed.committed for replayed in self.survivors.values())
         ranks = {
             s: (r.executed >= certain, r.ballot, r.executed) for s, r in self.survivors.items()
         }
-        self.source = max(ranks, key=ranks.__getitem__)
+        source = max(ranks, key=ranks.__getitem__)
         # In Paxos, a later ballot does not imply all earlier commands. A longer log that begins
         # with the same history loses nothing. The session table identifies a history.
         for storage, longer in sorted(self.survivors.items(), key=lambda item: item[1].executed):
-            best = self.survivors[self.source]
+            best = self.survivors[source]
             if longer.executed > best.executed and (
                 replay(storage, best.executed).sessions == best.sessions
             ):
-                self.source = storage
+                source = storage
+        return source
 
     def _add(self, storage: Storage) -> str:
         """Replay `storage`, or return why it is of no use."""
@@ -65,12 +96,8 @@ class Recovery:
             raise BadInput(f"{storage.given.node}: a cluster with [groups] cannot be recovered")
         if storage.problems or not storage.started:
             return "; ".join(storage.problems) or "it is restored, and has not run yet"
-        if shards_of(storage.protocol, storage.topology):
-            raise BadInput(
-                f"{storage.disk}: a sharded cluster cannot be recovered, because a minority of a "
-                "shard may lack its part of a transaction; restore a backup"
-            )
-        if storage.owner.node not in storage.topology.universe:
+        is_sharded = bool(shards_of(storage.protocol, storage.topology))
+        if not is_sharded and storage.owner.node not in storage.topology.universe:
             return "it is not a replica"
         for other in self.survivors:
             ids = {storage.cluster_id, other.cluster_id} - {""}
@@ -88,11 +115,15 @@ class Recovery:
         """Write the recovered state as a backup. Raises BadInput."""
         source, owner, replayed = self.source, self.source.owner, self.survivors[self.source]
         header = Header(
-            cluster=owner.cluster, cluster_id=source.cluster_id, node=owner.node,
+            cluster=short_name(owner.cluster), cluster_id=source.cluster_id, node=owner.node,
             protocol=owner.protocol, machine=owner.machine, executed=replayed.executed,
             nodes=source.facts.get("nodes", {}),
             followers=tuple(name for name in source.topology.universe if name != owner.node),
         )  # fmt: skip
+        if self.shards:
+            items = final_items([self.survivors[each].state for each in self.shards])
+            data = msgpack.encode([(key, Raw(value)) for key, value in items])
+            return files.save(files.framed(header, len(data), (data,)), path)
         return files.save([files.encode(header, source.machine, replayed.state)], path)
 
 
@@ -124,8 +155,7 @@ def _replace(directory: Path, names: list[str], backup: Backup) -> Path:
     folder = f"{layout.SET_ASIDE}{number}"
     disk.make_folder(folder)
     staged = f"{folder}/recovered.backup"
-    with backup.path.open("rb") as file:
-        files.save(files.pieces_of(file), directory / staged)
+    files.save(seed.contents(backup), directory / staged)
     moves = [(layout.SEED, f"{folder}/{layout.SEED}")] if layout.SEED in disk.names() else []
     for old, new in (*moves, (staged, layout.SEED), *((n, f"{folder}/{n}") for n in names)):
         disk.rename(old, new)

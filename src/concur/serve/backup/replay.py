@@ -12,6 +12,7 @@ from concur.effects import Effect, SaveSnapshot, SetTimer, SnapshotSaved, Start,
 from concur.errors import BadInput
 from concur.node import Node
 from concur.parts.recovery import Recoverable
+from concur.protocols.two_phase_commit.server import Server as ShardServer
 from concur.runtime.durable import restored
 from concur.serve.backup.seed import check_protocol
 from concur.serve.backup.stopped import Storage
@@ -67,7 +68,7 @@ def replay(storage: Storage, until: int | None = None) -> Replayed:
     root = storage.roles[id].node(
         id, protocol, storage.topology, storage.machine, durable=restored(storage.image, saved)
     )
-    if not protocol.tags.durable or not isinstance(root, Recoverable):
+    if not protocol.tags.durable or not isinstance(root, Recoverable | ShardServer):
         why = "does not store the log"
         if protocol.tags.durable:
             why += " or does not implement concur.parts.recovery.Recoverable"
@@ -79,18 +80,19 @@ def replay(storage: Storage, until: int | None = None) -> Replayed:
     if storage.seed is not None and "" not in saved:
         root.machine_state = storage.seed.state(storage.machine)
     _settle(root, root.deliver("", Start("restart", storage.facts["incarnation"], saved.get(""))))
-    status, committed = root.replica_status(), root.executed
+    replica = root.group if isinstance(root, ShardServer) else root
+    status, committed = root.replica_status(), replica.executed
     ballot = None
     # A virtual log reaches its next segment, and so a higher ballot, by executing the previous one.
-    while (log := root.stored_log()).ballot != ballot:
+    while (log := replica.stored_log()).ballot != ballot:
         ballot = log.ballot
         for command in chain.from_iterable(log.batches):
-            if until is None or root.executed < until:
-                root.execute(command)
+            if until is None or replica.executed < until:
+                replica.execute(command)
         _settle(root, root.deliver("", TurnEnd()))
     return Replayed(
-        root.machine_state, root.sessions, root.executed, committed, log.ballot, status.members,
-        status.recovering,
+        replica.machine_state, replica.sessions, replica.executed, committed, log.ballot,
+        status.members, status.recovering,
     )  # fmt: skip
 
 

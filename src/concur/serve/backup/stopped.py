@@ -185,7 +185,9 @@ class Storage:
         for (place, path), index in snapshots.newest(disk).items():
             with self._noting_damage():
                 name = snapshots.name_of(place, path, index)
-                snapshot = snapshots.read_snapshot(disk, name, self.machine)
+                snapshot = snapshots.read_snapshot(
+                    disk, name, stored_machine(self.protocol, self.machine)
+                )
                 self.facts["snapshots"][name] = disk.size(name)
                 if place == owner.node:
                     self.snapshots[path] = snapshot
@@ -214,7 +216,7 @@ class Storage:
         self.topology = topology_of(protocol, book.founders if book else config.founders, replicas)
         self.roles = dict(roles_of(config, self.topology))
         inner = machines.get(owner.machine) or machine_named(owner.machine)
-        self.machine = stored_machine(protocol, node_machine(protocol, Batch(inner)))
+        self.machine = node_machine(protocol, Batch(inner))
 
 
 def salvaged(

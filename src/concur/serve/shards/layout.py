@@ -35,6 +35,11 @@ def full_name(cluster: str, protocol: Protocol) -> str:
     return f"{cluster} (shards={shards})" if shards else cluster
 
 
+def short_name(name: str) -> str:
+    """Return the configured name in a result of `full_name`."""
+    return match[1] if (match := _NAME.fullmatch(name)) else name
+
+
 def parameters_in(name: str) -> dict[str, Any]:
     """Return the parameters that a result of `full_name` includes."""
     return {"shards": int(match[2])} if (match := _NAME.fullmatch(name)) else {}
