@@ -62,6 +62,7 @@ from concur.serve.shards.service import Shards
 from concur.serve.shutdown import drain
 from concur.serve.storage import snapshots
 from concur.serve.storage.disk import Disk, Mismatch
+from concur.serve.storage.fullness import Fullness
 from concur.serve.storage.layout import NODES
 from concur.serve.storage.store import SET_ASIDE, Identity, Store
 from concur.serve.submission import node_machine
@@ -123,8 +124,10 @@ class Server:
         self.lineage = Lineage(self)
         self.clock = Clock(self)
         self.commits = Commits(self)
+        self.space = Fullness(self)
         self.services: tuple[Service, ...] = (
             self.peers, self.lineage, self.upgrades, self.divergence, self.clock, self.commits,
+            self.space,
         )  # fmt: skip
         self.bounded_clock = BoundedClock(self) if needs_bound(self.protocol) else None
         self.shards = Shards(self) if shards_of(self.protocol, self.topology) else None
