@@ -1,6 +1,9 @@
 """The base class of the parts of a server that talk to its peers beside the protocol."""
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, ClassVar
+
+from concur.serve.findings import Finding
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -34,16 +37,25 @@ class Service:
         """Return this service's keys of `/status`."""
         return {}
 
+    def findings(self) -> Iterable[Finding]:
+        """Return what is wrong now. It is called every second and for each request, so is cheap."""
+        check = self.route[1:]
+        if why := self.why_not_ready():
+            yield Finding(check, "unready", why)
+        yield from (Finding(check, "alarm", line) for line in self.alarms())
+        yield from (Finding(check, "warning", line) for line in self.warnings())
+
+    def gauges(self) -> Iterable[tuple[str, str, float]]:
+        """Return the name (without `concur_`), help text and value of each of its metrics."""
+        return ()
+
     def why_not_ready(self) -> str:
-        """Return why this service keeps the node from serving, or ""."""
         return ""
 
     def warnings(self) -> list[str]:
-        """Return what an operator should put right. `concur status` prints each line."""
         return []
 
     def alarms(self) -> list[str]:
-        """Return what makes the cluster unhealthy although it serves. `concur status` fails."""
         return []
 
     def stop(self) -> None:

@@ -197,7 +197,7 @@ class Admin:
         group, why = readiness.server, "it is starting"
         if self.server.started:
             why = await readiness.why_no_write()
-        lines = [f"{group.config.node} is not ready: {why}"] if why else group.alarms()
+        lines = [f"{group.config.node} is not ready: {why}"] if why else group.status()["alarms"]
         return [f"group {group.config.group}: {line}" for line in lines]
 
     # --- POST -------------------------------------------------------------------------------------

@@ -58,6 +58,8 @@ class NodeCollector(Collector):
         yield from self._storage()
         yield from self._network()
         yield from self._clients()
+        for service in self.server.services:
+            yield from (_gauge(*each) for each in service.gauges())
 
     def _node(self) -> Iterator[Metric]:
         server = self.server

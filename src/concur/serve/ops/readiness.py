@@ -99,7 +99,9 @@ class Readiness:
             return "it is fetching a snapshot"
         if server.protocol.tags.leader and status.leader == "":
             return "it knows no leader"
-        return next(filter(None, (service.why_not_ready() for service in server.services)), "")
+        return next(
+            (str(f) for s in server.services for f in s.findings() if f.severity == "unready"), ""
+        )
 
     def _why_no_majority(self) -> str:
         """Name the members that cannot vote with this node, if the rest are no majority."""

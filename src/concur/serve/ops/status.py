@@ -6,6 +6,7 @@ from concur.base import Protocol
 from concur.serve.config import flat_parameters
 from concur.serve.members import book
 from concur.serve.ops import profiler
+from concur.serve.ops.health import Health
 from concur.serve.switching import chain_status
 
 if TYPE_CHECKING:
@@ -56,8 +57,8 @@ def status_of(server: "Server") -> dict[str, Any]:
         "counters": dict(sorted(server.host.counters.items())),
         "cpu_s": dict(sorted(profiler.cpu_s.items())),
         "failed": server.host.failed.done(),
-        "warnings": [line for service in server.services for line in service.warnings()],
-        "alarms": server.alarms(),
+        "warnings": Health(server).lines("warning"),
+        "alarms": Health(server).lines("alarm"),
         **{key: value for each in server.services for key, value in each.status().items()},
         **({"fast_path": {"fast": paths[0], "commands": paths[1]}} if paths else {}),
         **chain_status(server),

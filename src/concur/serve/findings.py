@@ -1,0 +1,26 @@
+"""What a health check reports. `concur.serve.ops.health` collects the findings of a node."""
+
+from typing import Literal, NamedTuple
+
+Severity = Literal["warning", "alarm", "unready"]
+"""| severity | meaning | `concur status` | `/ready` |
+| --- | --- | --- | --- |
+| warning | an operator should put it right | prints it | 200 |
+| alarm | the cluster is unhealthy, although this node serves | fails | 200 |
+| unready | this node cannot serve | fails | 503 |
+"""
+
+
+class Finding(NamedTuple):
+    """One thing that is wrong with a node or its surroundings."""
+
+    check: str
+    """What was checked, such as "disk". It labels a metric, so it holds no name or number."""
+    severity: Severity
+    cause: str
+    """What is wrong. A warning or an alarm names its node, since `concur status` merges them."""
+    advice: str = ""
+    """What an operator should do."""
+
+    def __str__(self) -> str:
+        return f"{self.cause}; {self.advice}" if self.advice else self.cause
