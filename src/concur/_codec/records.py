@@ -1,0 +1,309 @@
+"""`RecordClass`: one description of dataclasses and the classes of msgspec, attrs and pydantic.
+
+The classes of attrs and pydantic are recognised by their attributes, so neither is imported.
+"""
+
+import dataclasses
+from collections.abc import Callable, Collection, Iterator, Mapping
+from copy import deepcopy
+from decimal import Decimal
+from enum import Enum
+from functools import cached_property, lru_cache
+from typing import Any, NamedTuple, get_type_hints
+
+import msgspec
+
+from concur._codec.leaves import Unfit
+from concur.errors import BadInput
+
+
+@dataclasses.dataclass(frozen=True)
+class Formerly:
+    """Declares, in `Annotated`, that a field of a stored class had another name or type.
+
+    Parameters
+    ----------
+    name : str, optional
+        The field's first name. It is still stored under that name, so old code keeps working.
+    convert : callable, optional
+        A pure function that takes a stored value which does not fit the annotation, and returns
+        one that does.
+
+    Examples
+    --------
+    >>> from typing import Annotated
+    >>> @dataclasses.dataclass
+    ... class User:
+    ...     full_name: Annotated[str, Formerly("name")]
+    ...     postcode: Annotated[str, Formerly(convert=str)]
+    """
+
+    name: str | None = None
+    convert: Callable[[Any], Any] | None = None
+
+    def __post_init__(self) -> None:
+        if not isinstance(self.name, str | None) or not callable(self.convert or str):
+            raise BadInput(f"{self}: expected a field's name, and a function as convert=")
+
+
+@dataclasses.dataclass(frozen=True)
+class Added:
+    """Declares, in `Annotated`, that a field is new, and not another field under a new name.
+
+    It is needed only if stored values also have a field that the class lacks.
+
+    Examples
+    --------
+    >>> from typing import Annotated
+    >>> @dataclasses.dataclass
+    ... class User:
+    ...     banned: Annotated[bool, Added()] = False
+    """
+
+
+class Default(NamedTuple):
+    """`make` takes the earlier fields by name. Unless `is_constant`, its result must be stored."""
+
+    make: Callable[[dict[str, Any]], Any]
+    is_constant: bool
+
+
+class Field(NamedTuple):
+    """The attribute `name` of a record, which is stored under the name `stored`."""
+
+    name: str
+    stored: str
+    annotation: Any
+    default: Default | None
+    convert: Callable[[Any], Any] | None
+    is_added: bool
+
+
+class Renamed(Unfit):
+    """A stored record lacks a field and has an unknown one, and nothing declares why."""
+
+
+class RecordClass:
+    """Describes a dataclass, and is the base class for the other libraries.
+
+    `is_open` tells that instances hold any further fields themselves.
+    """
+
+    hook_name, is_open = "__post_init__", False
+    set_field: Any = staticmethod(object.__setattr__)
+
+    def __init__(self, cls: Any) -> None:
+        self.cls = cls
+
+    @cached_property
+    def hints(self) -> dict[str, Any]:
+        """The annotations. One that cannot be evaluated is replaced by its error."""
+        hints: dict[str, Any] = {}
+        for base in reversed(self.cls.__mro__):
+            inner = {k: v for k, v in vars(base).items() if isinstance(v, type)}
+            scope = inner | {x.__name__: x for x in (base, *getattr(base, "__type_params__", ()))}
+            for name, hint in getattr(base, "__annotations__", {}).items():
+                one = type("", (), {"__annotations__": {name: hint}, "__module__": base.__module__})
+                try:
+                    hints |= get_type_hints(one, None, scope, include_extras=True)
+                except Exception as error:  # an untyped write needs no annotations
+                    hints[name] = Unfit(f"cannot evaluate the annotation {hint!r}: {error}")
+        return hints
+
+    @cached_property
+    def fields(self) -> dict[str, Field]:
+        """The fields by name, in their order."""
+        fields = {}
+        for name, stored, default in self._declared():
+            hint = self.hints.get(name, Any)
+            marks = getattr(hint, "__metadata__", ())
+            was = next((mark for mark in marks if isinstance(mark, Formerly)), Formerly())
+            is_added = Added() in marks or Added in marks
+            fields[name] = Field(name, was.name or stored, hint, default, was.convert, is_added)
+        if len({field.stored for field in fields.values()}) < len(fields):
+            raise Unfit(f"two fields of {self.cls.__name__} are stored under one name")
+        return fields
+
+    def _declared(self) -> Iterator[tuple[str, str, Default | None]]:
+        infos = getattr(self.cls, "__pydantic_fields__", {})
+        for f in dataclasses.fields(self.cls):
+            default = _default(f.default, f.default_factory, dataclasses.MISSING)
+            yield f.name, f.name, _model_default(infos[f.name]) if f.name in infos else default
+
+    @cached_property
+    def init_vars(self) -> list[str]:
+        """The names of the constructor's arguments that are not stored."""
+        return [k for k, hint in self.hints.items() if dataclasses.InitVar in (hint, type(hint))]
+
+    @cached_property
+    def hooks(self) -> list[Callable[[Any], Any]]:
+        """The functions that may derive further attributes from an instance's fields."""
+        hook = getattr(self.cls, self.hook_name, None)
+        if hook is None or not all(hasattr(self.cls, name) for name in self.init_vars):
+            return []
+        return [lambda instance: hook(instance, *[getattr(self.cls, k) for k in self.init_vars])]
+
+    def values(self, instance: Any) -> dict[str, Any]:
+        """Return the fields of `instance` by name."""
+        try:
+            return {name: getattr(instance, name) for name in self.fields}
+        except AttributeError as error:
+            problem = Unfit("missing, expected a value for every field")
+            raise problem.inside(f".{error.name}") from None
+
+    def derived(self, instance: Any) -> dict[str, Any]:
+        """Return the attributes of `instance` that are not fields."""
+        return {k: v for k, v in getattr(instance, "__dict__", {}).items() if k not in self.fields}
+
+    def new(self, values: Mapping[str, Any]) -> Any:
+        """Return an instance with the fields `values`. No constructor or validator runs."""
+        instance = self._blank()
+        for name, value in values.items():
+            self.set_field(instance, name, value)
+        return instance
+
+    def _blank(self) -> Any:
+        return object.__new__(self.cls)
+
+    def match(self, stored: Collection[Any]) -> tuple[dict[str, str], list[Field], list[Any]]:
+        """Compare the names in a stored record with the fields.
+
+        Returns the stored name of each field that is present, the missing fields, and the unknown
+        names. Raises `Renamed` if a missing field may be one of the latter.
+        """
+        found = {f.name: f.stored for f in self.fields.values() if f.stored in stored}
+        if len(found) == len(stored) == len(self.fields):
+            return found, [], []
+        found = {k: k for k in self.fields if k in stored and k not in found.values()} | found
+        missing = [field for name, field in self.fields.items() if name not in found]
+        unknown = [name for name in stored if name not in found.values()]
+        if unknown and not self.is_open and (odd := [f.name for f in missing if not f.is_added]):
+            raise Renamed(
+                f"not stored, but {unknown!r:.80} is, which {self.cls.__name__} lacks; annotate "
+                f"the field with concur.Formerly({unknown[0]!r:.40}) if it was renamed, or else "
+                "with concur.Added()"
+            ).inside(f".{odd[0]}")
+        return found, missing, unknown
+
+
+class _Struct(RecordClass):
+    set_field = staticmethod(msgspec.structs.force_setattr)
+
+    def _declared(self) -> Iterator[tuple[str, str, Default | None]]:
+        for f in msgspec.structs.fields(self.cls):
+            yield f.name, f.encode_name, _default(f.default, f.default_factory, msgspec.NODEFAULT)
+
+    def _blank(self) -> Any:
+        # Every way in which msgspec creates an instance runs `__post_init__`.
+        return _allocator()(self.cls, 0) if self.hooks else self.cls(**dict.fromkeys(self.fields))
+
+
+@lru_cache(1)
+def _allocator() -> Any:
+    from ctypes import PYFUNCTYPE, c_ssize_t, py_object, pythonapi
+
+    return PYFUNCTYPE(py_object, py_object, c_ssize_t)(("PyType_GenericAlloc", pythonapi))
+
+
+class _Attrs(RecordClass):
+    hook_name = "__attrs_post_init__"
+
+    @cached_property
+    def hints(self) -> dict[str, Any]:
+        return {f.name: f.type or Any for f in self.cls.__attrs_attrs__} | super().hints
+
+    def _declared(self) -> Iterator[tuple[str, str, Default | None]]:
+        return ((f.name, f.name, self._default(f)) for f in self.cls.__attrs_attrs__)
+
+    def _default(self, field: Any) -> Default | None:
+        factory = getattr(field.default, "factory", None)
+
+        def make(values: dict[str, Any]) -> Any:
+            value = field.default
+            if factory:
+                value = factory(self.new(values)) if value.takes_self else factory()
+            return field.converter(value) if callable(field.converter) else deepcopy(value)
+
+        is_required = repr(field.default) == "NOTHING"
+        return None if is_required else Default(make, factory in (None, *_CONSTANT))
+
+    def _blank(self) -> Any:
+        instance = super()._blank()
+        code = getattr(self.cls.__hash__, "__code__", None)
+        if code and "_attrs_cached_hash" in code.co_names:  # cache_hash=True
+            self.set_field(instance, "_attrs_cached_hash", None)
+        return instance
+
+
+class Model(RecordClass):
+    """Describes a model of pydantic 2. Its private attributes count as derived."""
+
+    def __init__(self, cls: Any) -> None:
+        self.cls, self.is_open = cls, cls.model_config.get("extra") == "allow"
+
+    @cached_property
+    def hints(self) -> dict[str, Any]:
+        self.cls.model_rebuild(raise_errors=False)  # resolves forward references
+        return {name: info.rebuild_annotation() for name, info in self.cls.model_fields.items()}
+
+    def _declared(self) -> Iterator[tuple[str, str, Default | None]]:
+        return ((name, name, _model_default(self.cls.model_fields[name])) for name in self.hints)
+
+    @cached_property
+    def hooks(self) -> list[Callable[[Any], Any]]:
+        validators = self.cls.__pydantic_decorators__.model_validators.values()
+        after = [each.func for each in validators if each.info.mode == "after"]
+        first = [self.cls.model_post_init] if self.cls.__pydantic_post_init__ else []
+        return [_without_context(hook) for hook in first + after]
+
+    def values(self, instance: Any) -> dict[str, Any]:
+        return super().values(instance) | (instance.__pydantic_extra__ or {})
+
+    def derived(self, instance: Any) -> dict[str, Any]:
+        return dict(instance.__pydantic_private__ or {})
+
+    def new(self, values: Mapping[str, Any]) -> Any:
+        instance = self._blank()
+        vars(instance).update({k: values[k] for k in self.fields if k in values})
+        object.__setattr__(instance, "__pydantic_fields_set__", set(values))
+        if not self.cls.__pydantic_root_model__:
+            extra = {k: v for k, v in values.items() if k not in self.fields}
+            object.__setattr__(instance, "__pydantic_extra__", extra if self.is_open else None)
+            object.__setattr__(instance, "__pydantic_private__", None)
+        return instance
+
+    def set_field(self, instance: Any, name: str, value: Any) -> None:
+        (vars(instance) if name in self.fields else instance.__pydantic_extra__)[name] = value
+
+
+def _without_context(hook: Any) -> Callable[[Any], Any]:
+    return lambda instance: hook(instance, *[None] * (hook.__code__.co_argcount - 1))
+
+
+_CONSTANT = (list, dict, set, frozenset, tuple, str, bytes, int, float, bool, Decimal)
+
+
+def _default(value: Any, factory: Any, absent: Any) -> Default | None:
+    if factory is not absent:
+        return Default(lambda _: factory(), factory in _CONSTANT)
+    return None if value is absent else Default(lambda _: deepcopy(value), True)
+
+
+def _model_default(info: Any) -> Default | None:
+    if getattr(info, "default_factory_takes_validated_data", False):
+        return Default(info.default_factory, False)
+    return None if info.is_required() else _default(info.default, info.default_factory or ..., ...)
+
+
+@lru_cache(1024)
+def record_class(cls: Any) -> RecordClass | None:
+    """Return the description of `cls`, or None if it is not a record class."""
+    if not isinstance(cls, type) or issubclass(cls, Enum):
+        return None
+    if dataclasses.is_dataclass(cls):
+        return RecordClass(cls)
+    if issubclass(cls, msgspec.Struct):
+        return _Struct(cls)
+    if hasattr(cls, "__attrs_attrs__"):
+        return _Attrs(cls)
+    return Model(cls) if hasattr(cls, "__pydantic_root_model__") else None
