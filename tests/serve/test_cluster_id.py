@@ -10,8 +10,8 @@ from concur.machines.kv import Get, KeyValue, Put
 from concur.protocols import protocol
 from concur.serve import cluster_id
 from concur.serve.client import AsyncClient
-from concur.serve.cluster_id import Announcement, Record, conflict
-from concur.serve.lifecycle.peers import Peers, committed_id
+from concur.serve.cluster_id import Announcement, Record, committed_id, conflict
+from concur.serve.lifecycle.peers import Peers
 from concur.serve.lifecycle.remedies import Remedy, WrongCluster
 from concur.serve.local import make
 from concur.serve.ops.readiness import Readiness

@@ -5,6 +5,7 @@ replica group has its own. The ID is kept in a separate file, so that versions w
 open the storage.
 """
 
+import re
 from collections.abc import Collection
 from typing import Annotated, Literal
 
@@ -15,6 +16,8 @@ from concur.serve.config import NODES_MAX
 from concur.serve.storage.disk import Disk
 from concur.serve.storage.layout import CLUSTER_ID as FILE
 from concur.serve.storage.records import RecordFile
+from concur.serve.system.environment import env
+from concur.sessions import Sessions
 
 FORMAT = 2
 """Format 2 is written only for a restored cluster, which an earlier version must not open."""
@@ -46,6 +49,19 @@ class Announcement(Message, frozen=True):
     def includes(self, node: str, servers: Collection[str] = ()) -> bool:
         """Return whether quorums may depend on `node`: it is a member, or one of `servers`."""
         return node in self.members or node in servers
+
+
+def new_id(seed: str = "") -> str:
+    """Return the ID for a new cluster. `seed` is the digest of the backup that it starts from.
+
+    The ID of a restored cluster begins with the time of founding, so later ones sort higher.
+    """
+    return f"{env.wall_ns() // 1_000_000:012x}{env.token(10)}-{seed}" if seed else env.token()
+
+
+def founded_ms(id: str) -> int:
+    """Return the Unix time at which the restored cluster `id` was founded."""
+    return int(id[:12], 16)
 
 
 def seed_of(id: str) -> str:
@@ -81,6 +97,23 @@ def conflict(
     return ""
 
 
+# --- encodings, which earlier releases share ------------------------------------------------------
+
+
+def as_session(record: Record) -> str:
+    """Return the name of a session whose opening proposes the ID of `record` to the log."""
+    return f"cluster/{record.id}/{'founded' if record.founded else 'upgraded'}"
+
+
+def committed_id(sessions: Sessions) -> tuple[str, bool] | None:
+    """Return the first ID in the log and whether it founded the cluster; None if there is none."""
+    matches = filter(None, map(_SESSION.fullmatch, sessions.table))
+    first = min(matches, key=lambda match: int(match[3]), default=None)
+    return None if first is None else (first[1], first[2] == "founded")
+
+
+_SESSION = re.compile(r"cluster/([0-9a-f]{32})/(founded|upgraded)\.(\d+)")
+"""No client's name contains a slash. The session table appends the position in the log."""
 _FILE = RecordFile(FILE, "record", Record, FORMAT)
 read = _FILE.read
 

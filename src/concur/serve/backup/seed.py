@@ -44,7 +44,6 @@ from concur.serve.net.tls import client_context
 from concur.serve.shards.layout import is_interactive
 from concur.serve.storage import layout
 from concur.serve.storage.disk import Damaged, Disk, Mismatch, make_directories
-from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -54,7 +53,6 @@ log = get_logger("concur.serve")
 FILE = layout.SEED
 CHUNK_BYTES = 512 << 10  # nodes of release 0.2 accept answers of at most 1 MiB
 RETRY_S = 0.25
-_TIME_DIGITS = 12
 
 
 class Seed(NamedTuple):
@@ -65,7 +63,7 @@ class Seed(NamedTuple):
 
     def state(self, machine: Machine[Any, Any]) -> Any:
         """Return the state before the first command of the log. Raises BadInput."""
-        founded_ms = int(self.cluster_id[:_TIME_DIGITS], 16)
+        founded_ms = cluster_id.founded_ms(self.cluster_id)
         state = self.backup.load(machine)
         inner = machine.inner if isinstance(machine, Batch) else machine
         if type(inner) is Lock and not self.backup.is_marked:
@@ -78,13 +76,6 @@ class Seed(NamedTuple):
             file.seek(offset)
             return file.read(CHUNK_BYTES if digest == self.backup.digest else 0)
         return b""
-
-
-def new_id(digest: str) -> str:
-    """Return the ID for a new cluster. `digest` is that of its seed, or ""."""
-    if not digest:
-        return env.token()
-    return f"{env.wall_ns() // 1_000_000:0{_TIME_DIGITS}x}{env.token(10)}-{digest}"
 
 
 def left_out(backup: Backup, config: NodeConfig, nodes: Mapping[str, str]) -> dict[str, str]:

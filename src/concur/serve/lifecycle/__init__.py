@@ -2,7 +2,7 @@
 
 | module | job |
 | --- | --- |
-| `table` | what a starting node does, given its storage, its configuration and its peers' reports |
+| `table` | whether a node starts, waits or stops, given its storage, its file and its peers |
 | `startup`, `newcomer` | gather those facts from the disk and the peers, and act on them |
 | `lineage` | recognise a copy or an older state of a node's storage |
 | `admission` | judge each peer, and this node, in the handshake |

@@ -1,18 +1,14 @@
 """Judge a peer, and this node, by the credentials that they exchange in the handshake.
 
 The handshake precedes every message, so a rejected process neither votes nor displaces the links of
-its namesake. Both sides see both credentials, and the node that is at fault stops.
+its namesake. Both sides see both credentials. Evidence against this node goes to
+`concur.serve.lifecycle.table`. A link is rejected if:
 
-| evidence | the peer | this node |
-| --- | --- | --- |
-| another process with the peer's name is linked here | is rejected | |
-| the peer keeps hearing from another process with this node's name | | stops |
-| the peer's storage does not cover its mark here | is rejected | |
-| this storage does not cover its mark at the peer | | stops, and the storage is retired |
-| neither storage covers its mark: they are from two copies of a cluster | is rejected | warns |
-| one of them is in a restored cluster, and the other is not in that | is rejected | see `peers` |
+* another process with the name of either side is linked to the other;
+* the storage of either side does not cover its mark at the other;
+* one side is in a restored cluster, and the other is not in that.
 
-Clients and earlier releases present no credentials. Only the first row applies to them.
+Clients and earlier releases present no credentials, so only the first case applies to them.
 Marks do not count on the links of an end host, such as a sequencer, whose storage holds no state.
 A peer that passes must also be at a feature level that `concur.serve.upgrades` admits.
 """
@@ -24,8 +20,8 @@ import msgspec
 from concur.messages import decode, encode
 from concur.serve.cluster_id import Id
 from concur.serve.lifecycle.lineage import History, Mark
-from concur.serve.lifecycle.peers import Met
-from concur.serve.lifecycle.remedies import AlreadyRunning, Outdated, Remedy
+from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.lifecycle.table import Met
 from concur.serve.net.frames import Hello
 from concur.serve.system.environment import env
 from concur.serve.topology import end_hosts
@@ -128,17 +124,17 @@ class Admission:
                 "older state, and may lack acknowledged writes. Put the current storage back, or "
                 f"else {Remedy.REJOIN}"
             )
-            lineage.retire("outdated", Outdated(f"{group.store.disk}: {why}"))
+            group.peers.consult(outdated=why)
         if why:
             group.peers.reject(peer, why)
         return why
 
     def _on_namesake(self, peer: str, heard: int) -> str:
-        """Stop once the other process has proved to be alive. A dead one's link times out."""
+        """Report the other process once it has proved to be alive. A dead one's link times out."""
         node, now_s = self.server.config.node, env.monotonic()
         since_s, before = self._namesakes.get(peer, (now_s, 0))
         why = f"{peer} is connected to another process that runs as {node}"
         if before and heard > before:
-            self.server.halt(AlreadyRunning(f"{why}; {Remedy.STOP_ONE}"))
+            self.server.peers.consult(namesake=why)
         self._namesakes[peer] = since_s, heard if now_s >= since_s + LINGER_S else 0
         return why

@@ -17,31 +17,32 @@ messages; no vote overtakes a later one (`Transport.announce`). Messages from a 
 (`cluster_id.conflict`) are dropped. Clients and versions without IDs announce nothing and are
 admitted. The check is per group, because groups share links.
 
-**Stopping.** A node stops when its peers show that its own cluster is the wrong one
-(`_why_wrong`), so that not even local reads are served.
+**Stopping.** `consult` gives the evidence to `concur.serve.lifecycle.table`, and stops a node that
+is at fault, so that it does not even serve local reads.
 
 **Shards.** An ID takes a majority of every shard, and a node serves no client until it has one.
 A shard that was initialised again can thus never answer in place of the one that has the data.
 """
 
-import re
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
 from concur._internal.loggers import get_logger
+from concur.errors import ConcurError
 from concur.messages import Codec, encode
 from concur.parts.client import Request
 from concur.serve import cluster_id
-from concur.serve.cluster_id import Announcement, Record, conflict, seed_of
-from concur.serve.lifecycle.remedies import Remedy, WrongCluster
+from concur.serve.cluster_id import Announcement, Record, committed_id, conflict
+from concur.serve.lifecycle.remedies import Outdated, Remedy, WrongCluster
+from concur.serve.lifecycle.table import Action, Evidence, Met, first_rule, is_majority
 from concur.serve.lifecycle.twins import look_for_twins
 from concur.serve.service import Service
 from concur.serve.shards.layout import replica_groups
 from concur.serve.storage.disk import SyncFailed
 from concur.serve.system.environment import env
 from concur.serve.topology import processes
-from concur.sessions import Sessions, opening
+from concur.sessions import opening
 
 if TYPE_CHECKING:
     import asyncio
@@ -58,28 +59,6 @@ REMEMBER_S = 3.0
 """How long the result of a handshake counts without a link. Nodes redial every second."""
 
 _CODEC = Codec([Announcement])
-_SESSION = re.compile(r"cluster/([0-9a-f]{32})/(founded|upgraded)\.(\d+)")
-"""No client's name contains a slash. The session table appends the position in the log."""
-
-
-class Met(NamedTuple):
-    """A process that has shown its cluster ID outside an announcement.
-
-    `calls` says that it counts this node as one of its own. `separate` says that a restore keeps
-    the two from linking. `replaces` is the cluster from whose backup its own was restored.
-    """
-
-    id: str
-    calls: bool
-    separate: bool = False
-    replaces: str = ""
-
-
-def committed_id(sessions: Sessions) -> tuple[str, bool] | None:
-    """Return the first ID in the log and whether it founded the cluster; None if there is none."""
-    matches = filter(None, map(_SESSION.fullmatch, sessions.table))
-    first = min(matches, key=lambda match: int(match[3]), default=None)
-    return None if first is None else (first[1], first[2] == "founded")
 
 
 class Peers(Service):
@@ -112,9 +91,11 @@ class Peers(Service):
         server = self.server
         return server.nodes.keys() - set(() if server.shards else server.topology.universe)
 
-    def _quorum_groups(self) -> tuple[tuple[str, ...], ...]:
-        server = self.server
-        return replica_groups(server.protocol, server.topology) if server.shards else ()
+    def _voters(self) -> tuple[tuple[str, ...], ...]:
+        """Return the members of each shard, or of the only group."""
+        if self.server.shards:
+            return replica_groups(self.server.protocol, self.server.topology)
+        return (self._announcement().members,)
 
     def load(self) -> None:
         """Read the record from the open store, or create it. Raises OSError."""
@@ -171,7 +152,7 @@ class Peers(Service):
         self._met[peer] = met, env.monotonic()
         if met.separate:
             self.reject(peer, f"{peer} and {self._node} are in different clusters since a restore")
-        self._stop_if_wrong()
+        self.consult()
 
     def reject(self, peer: str, why: str) -> None:
         """Note that the handshake with `peer` has failed."""
@@ -241,7 +222,7 @@ class Peers(Service):
         process = processes(server.protocol, server.topology, server.nodes) if blocked else {}
         self.blocked = frozenset(id for id, peer in process.items() if peer in blocked)
         self._announce()
-        self._stop_if_wrong()
+        self.consult()
 
     def _find_conflicts(self) -> dict[str, str]:
         own = self._announcement()
@@ -262,7 +243,7 @@ class Peers(Service):
             if not id or id in rejected:
                 continue
             checked = theirs.includes(self._node, self._servers) and not self._has_lost_state()
-            if checked or _is_majority(self._holders(id), theirs.members):
+            if checked or is_majority(self._holders(id), theirs.members):
                 self._adopt(id, theirs.record.founded)
                 return
 
@@ -291,48 +272,21 @@ class Peers(Service):
             self.record = record
         return True
 
-    def _stop_if_wrong(self) -> None:
-        since_s, reaches = env.monotonic() - REMEMBER_S, self.server.transport.reaches
+    def consult(self, **news: Any) -> None:
+        """Stop this node if the table says so. `news` are further fields of `Evidence`."""
+        server = self.server
+        since_s, reaches = env.monotonic() - REMEMBER_S, server.transport.reaches
         self._met = {p: m for p, m in self._met.items() if m[1] > since_s or reaches(p)}
-        if why := self._why_wrong({peer: met for peer, (met, _) in self._met.items()}):
-            self.server.halt(WrongCluster(f"{self.server.store.disk}: {why}"))
-
-    def _why_wrong(self, met: dict[str, Met]) -> str:
-        """Return why this node's cluster is not the one that it should be in, or ""."""
-        server, node, own = self.server, self._node, self.record.id
-        for peer, theirs in met.items():
-            if not own or theirs.id in ("", own):
-                continue
-            # The ID of a restored cluster begins with the time of its founding.
-            later = seed_of(own) and seed_of(theirs.id) and own < theirs.id != server.replaces
-            if peer in self._others and (theirs.replaces == own or later):
-                return (
-                    f"{peer} is in a restored cluster that replaces this one. To give up this "
-                    f"cluster's later writes and enter that, {Remedy.REJOIN}. Otherwise, "
-                    f"{Remedy.STOP_STRAY}, and restart this node"
-                )
-            if theirs.calls and peer not in server.directory.book.entries and not seed_of(own):
-                return (
-                    f"{peer} counts {node} as a node of cluster {theirs.id}, but this storage has "
-                    f"{own}, and the two share no writes. If {peer} is left over, "
-                    f"{Remedy.STOP_STRAY}, and restart this node. To give up this cluster's "
-                    f"writes instead, {Remedy.REJOIN}"
-                )
-        linked = filter(server.transport.reaches, self.announced)
-        ids = {peer: self.announced[peer].record.id for peer in linked}
-        ids |= {peer: theirs.id for peer, theirs in met.items() if theirs.separate}
-        for peer, why in self.ignored.items():
-            holders = {other for other, id in ids.items() if id == ids.get(peer)}
-            groups = self._quorum_groups() or (self._members(),)
-            if ids.get(peer, "") not in ("", own) and any(_is_majority(holders, g) for g in groups):
-                return (
-                    f"this storage does not belong to the cluster of {', '.join(sorted(holders))}: "
-                    f"{why}. To enter that cluster, {Remedy.REJOIN}"
-                )
-        return ""
-
-    def _members(self) -> tuple[str, ...]:
-        return self._announcement().members
+        linked = {peer: theirs.record for peer, theirs in self.announced.items() if reaches(peer)}
+        action, why = first_rule(Evidence(
+            server.config, self.record, server.replaces, server.directory.book, self._voters(),
+            linked, {peer: met for peer, (met, _) in self._met.items()}, self.ignored, **news,
+        ))  # fmt: skip
+        error = why if isinstance(why, ConcurError) else WrongCluster(f"{server.store.disk}: {why}")
+        if action is Action.RETIRE:
+            server.lineage.retire("outdated", Outdated(str(error)))
+        elif action is not Action.RUN:
+            server.halt(error)
 
     # --- generating -------------------------------------------------------------------------------
 
@@ -361,21 +315,17 @@ class Peers(Service):
         )
 
     def _generate(self) -> None:
-        server, founded = self.server, self.record.origin == "new"
+        server = self.server
+        record = Record(self.record.origin, cluster_id.new_id(), self.record.origin == "new")
         if self._node not in server.topology.universe:
             return
         if server.protocol.tags.log and server.handles(Request):
             now_s = server.host.loop.time()
             if server.replica_status().leader in (None, self._node) and now_s >= self._propose_at_s:
                 self._propose_at_s = now_s + PROPOSE_AGAIN_S
-                name = f"cluster/{env.token()}/{'founded' if founded else 'upgraded'}"
-                server.host.receive(server.client, self._node, "", Request(opening(name, 1)))
+                request = Request(opening(cluster_id.as_session(record), 1))
+                server.host.receive(server.client, self._node, "", request)
         elif self._node == server.topology.members[0] and self.record.origin != "wiped":
             agreeing = {self._node, *self.announced} - self.conflicts.keys()
-            groups = self._quorum_groups() or (server.topology.members,)
-            if all(_is_majority(agreeing, group) for group in groups):
-                self._adopt(env.token(), founded)
-
-
-def _is_majority(nodes: set[str], members: tuple[str, ...]) -> bool:
-    return 2 * len(nodes.intersection(members)) > len(members)
+            if all(is_majority(agreeing, group) for group in self._voters()):
+                self._adopt(record.id, record.founded)

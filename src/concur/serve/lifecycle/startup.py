@@ -104,7 +104,7 @@ async def prepare(server: "Server") -> Arrival | None:
             stored = Stored(member.book, disks=member.disks)
         elif action is Action.FOUND:
             log.info("%s: every node is empty; founding %s", config.node, config.cluster)
-            book = replace(Book.of(config), id=seed.new_id(situation.own.seed))
+            book = replace(Book.of(config), id=cluster_id.new_id(situation.own.seed))
             stored = Stored(book, disks=situation.tokens)
         if stored and (member or action is Action.FOUND):
             books.write(disk, stored)

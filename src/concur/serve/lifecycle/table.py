@@ -1,7 +1,8 @@
-"""What a starting node does, given its storage, its configuration and what its peers say.
+"""What a node does, given its storage, its configuration and what its peers say.
 
 `RULES` is the whole decision: the first rule that applies wins. It performs no I/O, and
-docs/explanation/lifecycle.md shows the same rows.
+docs/explanation/lifecycle.md shows the same rows. A starting node presents its `Situation`, and a
+running one its `Evidence`.
 
 Starting as `new` is safe only for a disk that has never voted in that cluster. So an empty disk
 first stores a random *token*, which lasts until its storage is created, and the node then polls the
@@ -19,19 +20,19 @@ Creating the storage replaces the token atomically, and a node reports a cluster
 crash at any point therefore leaves either an empty node with its token, or a member.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from enum import Enum
 from string import digits
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from concur.base import Protocol
 from concur.errors import BadInput, ConcurError
-from concur.serve.cluster_id import seed_of
+from concur.serve.cluster_id import Record, seed_of
 from concur.serve.config import NodeConfig
 from concur.serve.description import Report
 from concur.serve.lifecycle.remedies import AlreadyRunning, Remedy, removed
-from concur.serve.members.book import Entry, State
+from concur.serve.members.book import Book, Entry, State
 from concur.serve.topology import in_order
 
 
@@ -59,6 +60,8 @@ class Action(Enum):
     FOUND = "founds the cluster"
     FOLLOW = "starts as a founder"
     INITIALISE = "creates its storage"
+    RETIRE = "stops, and never starts from that storage again"
+    RUN = "keeps running"
 
 
 @dataclass
@@ -108,7 +111,50 @@ class Situation:
         return bool(self.member and self.member.disks.get(self.config.node) == self.own.token)
 
 
-Applies = Callable[[Situation], "bool | str | ConcurError | None"]
+class Met(NamedTuple):
+    """A process that has shown its cluster ID outside an announcement.
+
+    `calls` says that it counts this node as one of its own. `separate` says that a restore keeps
+    the two from linking. `replaces` is the cluster from whose backup its own was restored.
+    """
+
+    id: str
+    calls: bool
+    separate: bool = False
+    replaces: str = ""
+
+
+@dataclass
+class Evidence:
+    """What a running node knows. The fields with defaults are set once, by what finds them."""
+
+    config: NodeConfig
+    own: Record
+    replaces: str
+    book: Book
+    voters: tuple[tuple[str, ...], ...]
+    linked: dict[str, Record]
+    met: dict[str, Met]
+    ignored: dict[str, str]
+    namesake: str = ""
+    """Which peer keeps hearing from another process with this node's name."""
+    outdated: str = ""
+    """Which peer has seen what this storage lacks."""
+    twin: str = ""
+    """Which node runs a cluster that was restored earlier from the same backup."""
+    other_founders: Collection[str] = ()
+    """The difference, for each peer whose book has other first voters."""
+    removed: bool = False
+
+    @property
+    def strangers(self) -> list[tuple[str, Met]]:
+        """The processes that have shown another ID than this node's."""
+        return [
+            (p, m) for p, m in self.met.items() if self.own.id and m.id not in ("", self.own.id)
+        ]
+
+
+Applies = Callable[[Any], "bool | str | ConcurError | None"]
 """Returns a false value if a rule does not apply, and otherwise True or the reason to give."""
 
 
@@ -118,18 +164,30 @@ class Rule(NamedTuple):
     condition: str
     action: Action
     applies: Applies
+    facts: type
 
 
 RULES: list[Rule] = []
 
 
-def _rule(condition: str, action: Action) -> Callable[[Applies], None]:
-    return lambda applies: RULES.append(Rule(condition, action, applies))
+def _rule(condition: str, action: Action, facts: type = Situation) -> Callable[[Applies], None]:
+    return lambda applies: RULES.append(Rule(condition, action, applies, facts))
+
+
+def first_rule(facts: Situation | Evidence) -> tuple[Action, object]:
+    """Return the action and the reason of the first rule that applies."""
+    return next(
+        (r.action, why) for r in RULES if r.facts is type(facts) and (why := r.applies(facts))
+    )
+
+
+def is_majority(nodes: set[str], members: tuple[str, ...]) -> bool:
+    return 2 * len(nodes.intersection(members)) > len(members)
 
 
 def decide(situation: Situation) -> tuple[Action, str]:
-    """Return what the node does, and why it waits. Raises BadInput or Damaged if it stops."""
-    action, reason = next((r.action, why) for r in RULES if (why := r.applies(situation)))
+    """Return a starting node's action, and why it waits. Raises BadInput or Damaged to stop."""
+    action, reason = first_rule(situation)
     if action is Action.STOP:
         raise reason if isinstance(reason, ConcurError) else BadInput(str(reason))
     return action, str(reason) if action is Action.WAIT else ""
@@ -362,6 +420,82 @@ def _found(s: Situation) -> bool:
     return s.settled
 
 
-@_rule("otherwise", Action.WAIT)
+@_rule("it is starting, and no row above applies", Action.WAIT)
 def _unsettled(s: Situation) -> str:
     return "listening for nodes of an existing cluster"
+
+
+# --- the node is running --------------------------------------------------------------------------
+
+
+@_rule("a peer keeps hearing from another process with its name", Action.STOP, Evidence)
+def _duplicate(e: Evidence) -> BadInput | None:
+    return AlreadyRunning(f"{e.namesake}; {Remedy.STOP_ONE}") if e.namesake else None
+
+
+@_rule("a peer has seen it with later or other storage", Action.RETIRE, Evidence)
+def _rolled_back(e: Evidence) -> str:
+    return e.outdated
+
+
+@_rule("the cluster removes it", Action.STOP, Evidence)
+def _left(e: Evidence) -> BadInput | None:
+    return removed(e.config.node, e.config.cluster) if e.removed else None
+
+
+@_rule("a peer's cluster was restored from this one's backup, or later", Action.STOP, Evidence)
+def _replaced(e: Evidence) -> str:
+    for peer, theirs in e.strangers:
+        later = seed_of(e.own.id) and seed_of(theirs.id) and e.own.id < theirs.id != e.replaces
+        if peer in e.book.nodes and (theirs.replaces == e.own.id or later):
+            return (
+                f"{peer} is in a restored cluster that replaces this one. To give up this "
+                f"cluster's later writes and enter that, {Remedy.REJOIN}. Otherwise, "
+                f"{Remedy.STOP_STRAY}, and restart this node"
+            )
+    return ""
+
+
+@_rule("a node that a restore left out has restored the same backup earlier", Action.STOP, Evidence)
+def _twin(e: Evidence) -> str:
+    return e.twin and (
+        f"{e.twin} runs another cluster from the same backup, and the two share no later writes; "
+        f"{Remedy.STOP_STRAY}, and restart this node"
+    )
+
+
+@_rule("it was not restored, and an unknown node with another ID claims it", Action.STOP, Evidence)
+def _claimed(e: Evidence) -> str:
+    for peer, theirs in e.strangers:
+        if theirs.calls and peer not in e.book.entries and not seed_of(e.own.id):
+            return (
+                f"{peer} counts {e.config.node} as a node of cluster {theirs.id}, but this storage "
+                f"has {e.own.id}, and the two share no writes. If {peer} is left over, "
+                f"{Remedy.STOP_STRAY}, and restart this node. To give up this cluster's "
+                f"writes instead, {Remedy.REJOIN}"
+            )
+    return ""
+
+
+@_rule("most nodes have other first voters", Action.STOP, Evidence)
+def _other_founders(e: Evidence) -> str | bool:
+    most = 2 * len(e.other_founders) > len(e.book.nodes)
+    return most and f"{min(e.other_founders)}; {Remedy.REJOIN}"
+
+
+@_rule("a majority of the members has another cluster ID", Action.STOP, Evidence)
+def _outvoted(e: Evidence) -> str:
+    ids = {p: r.id for p, r in e.linked.items()} | {p: m.id for p, m in e.met.items() if m.separate}
+    for peer, why in e.ignored.items():
+        holders = {other for other, id in ids.items() if id == ids.get(peer) not in ("", e.own.id)}
+        if any(is_majority(holders, group) for group in e.voters):
+            return (
+                f"this storage does not belong to the cluster of {', '.join(sorted(holders))}: "
+                f"{why}. To enter that cluster, {Remedy.REJOIN}"
+            )
+    return ""
+
+
+@_rule("it is running, and no row above applies", Action.RUN, Evidence)
+def _running(e: Evidence) -> bool:
+    return True

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 from concur.serve.backup.seed import Seed, left_out
 from concur.serve.cluster_id import seed_of
 from concur.serve.description import Question, ask
-from concur.serve.lifecycle.remedies import Remedy, WrongCluster
 from concur.serve.net.query import NoAnswer
 
 if TYPE_CHECKING:
@@ -21,7 +20,7 @@ ASK_S = 5.0
 
 
 async def look_for_twins(server: "Server", seed: Seed) -> None:
-    """Stop if a node that this cluster leaves out runs an earlier one from the same backup."""
+    """Report any node that this cluster leaves out, and that runs an earlier twin of it."""
     config, own = server.config, seed.cluster_id
     while nodes := left_out(seed.backup, config, server.nodes):
         for name, address in nodes.items():
@@ -30,10 +29,5 @@ async def look_for_twins(server: "Server", seed: Seed) -> None:
                 report = await ask(address, Question(), server.transport.client_tls)
                 id = report.book.id if report.cluster == config.cluster else ""
             if seed_of(id) == seed_of(own) and id < own:  # it begins with the time of founding
-                why = (
-                    f"{name} at {address} runs another cluster from the same backup, and the two "
-                    f"share no later writes; {Remedy.STOP_STRAY}, and restart this node"
-                )
-                server.halt(WrongCluster(why))
-                return
+                server.peers.consult(twin=f"{name} at {address}")
         await asyncio.sleep(ASK_S)

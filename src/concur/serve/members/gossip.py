@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.messages import decode, encode
-from concur.serve.lifecycle.peers import Met
-from concur.serve.lifecycle.remedies import Remedy, WrongCluster, removed
+from concur.serve.lifecycle.remedies import removed
+from concur.serve.lifecycle.table import Met
 from concur.serve.members import book as books
 from concur.serve.members.book import ROUTE, Book, Entry, Gossip, State, Stored
 from concur.serve.storage.disk import SyncFailed
@@ -42,7 +42,7 @@ class Directory:
         """The last book from each peer."""
         self.ignored: frozenset[str] = frozenset()
         """The ids whose messages are dropped: of nodes that are removed, or have other founders."""
-        self._foreign: set[str] = set()
+        self._foreign: dict[str, str] = {}
         self._clients: set[str] = set()
 
     @property
@@ -99,8 +99,7 @@ class Directory:
         if theirs.founders != self.book.founders:
             self._on_other_founders(source, theirs)
             return
-        if source in self._foreign:
-            self._foreign.remove(source)
+        if self._foreign.pop(source, ""):
             self._update_ignored()
         news = theirs != self.heard.get(source)
         self.heard[source] = theirs
@@ -120,7 +119,7 @@ class Directory:
                 service.link_up(source)
 
     def _on_other_founders(self, source: str, theirs: Book) -> None:
-        """Ignore a peer that computes other quorums, and stop if most peers do."""
+        """Ignore a peer that computes other quorums."""
         node, ours = self.server.config.node, self.book.founders
         why = (
             f"{source} has the first voters {', '.join(theirs.founders)}, but {node} has "
@@ -128,10 +127,9 @@ class Directory:
         )
         if source in self.nodes and source not in self._foreign:
             log.error("%s: ignoring %s: %s", node, source, why)
-            self._foreign.add(source)
+            self._foreign[source] = why
             self._update_ignored()
-        if 2 * len(self._foreign) > len(self.nodes):
-            self.server.halt(WrongCluster(f"{why}; {Remedy.REJOIN}"))
+        self.server.peers.consult(other_founders=self._foreign.values())
 
     def _update_ignored(self) -> None:
         names, roles = (
@@ -176,7 +174,7 @@ class Directory:
 
     async def _leave(self) -> None:
         await asyncio.sleep(LEAVE_S)
-        self.server.halt(removed(self.server.config.node, self.server.config.cluster))
+        self.server.peers.consult(removed=True)
 
     async def _listen(self, address: str) -> None:
         """Accept peers at this node's new address too, if that is on this machine."""
