@@ -45,6 +45,7 @@ from concur.serve.members.gossip import Directory
 from concur.serve.net.addresses import CannotListen
 from concur.serve.net.tls import client_context, endpoint_context, server_context
 from concur.serve.net.transport import Limits, Transport
+from concur.serve.ops.health import Health
 from concur.serve.ops.status import status_of
 from concur.serve.preferred_leader import keep_leadership
 from concur.serve.preflight import (
@@ -125,9 +126,10 @@ class Server:
         self.clock = Clock(self)
         self.commits = Commits(self)
         self.space = Fullness(self)
+        self.health = Health(self)
         self.services: tuple[Service, ...] = (
             self.peers, self.lineage, self.upgrades, self.divergence, self.clock, self.commits,
-            self.space,
+            self.space, self.health,
         )  # fmt: skip
         self.bounded_clock = BoundedClock(self) if needs_bound(self.protocol) else None
         self.shards = Shards(self) if shards_of(self.protocol, self.topology) else None
@@ -546,7 +548,7 @@ class Server:
 
     def alarms(self) -> list[str]:
         """Return what makes this group unhealthy although it serves."""
-        return [line for service in self.services for line in service.alarms()]
+        return self.health.lines("alarm")
 
     def status(self) -> dict[str, Any]:
         """Return this node's status, as served at `/status`."""

@@ -24,6 +24,7 @@ is at fault, so that it does not even serve local reads.
 A shard that was initialised again can thus never answer in place of the one that has the data.
 """
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -34,7 +35,8 @@ from concur.messages import Codec, encode
 from concur.parts.client import Request
 from concur.serve import cluster_id
 from concur.serve.cluster_id import Announcement, Record, committed_id, conflict
-from concur.serve.lifecycle.remedies import Outdated, Remedy, WrongCluster
+from concur.serve.findings import Finding
+from concur.serve.lifecycle.remedies import Outdated, WrongCluster
 from concur.serve.lifecycle.table import Action, Evidence, Met, first_rule, is_majority
 from concur.serve.lifecycle.twins import look_for_twins
 from concur.serve.service import Service
@@ -134,16 +136,10 @@ class Peers(Service):
             if at_s > since_s and not reaches(peer)
         }
 
-    def warnings(self) -> list[str]:
-        reaches = self.server.transport.reaches
-        present = {
-            p: why for p, why in self.ignored.items() if p not in self.conflicts or reaches(p)
-        }
-        down = [peer for peer in self._others if not reaches(peer) and peer not in present]
-        return [f"{peer} is ignored: {why}" for peer, why in present.items()] + [
-            f"{self._node} cannot reach {peer} at {self.server.nodes[peer]}; {Remedy.CHECK_ADDRESS}"
-            for peer in down
-        ]
+    def findings(self) -> Iterator[Finding]:
+        for peer, why in self.ignored.items():
+            if peer not in self.conflicts or self.server.transport.reaches(peer):
+                yield Finding("identity", "warning", f"{peer} is ignored: {why}")
 
     # --- handshakes -------------------------------------------------------------------------------
 
