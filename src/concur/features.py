@@ -10,13 +10,15 @@ COLLECTIONS = 2
 """Redis collections, transactions and scripts, paged snapshots, the address book and backups."""
 ANNOUNCED = 3
 """Announced levels, checked batches, digests, pre-votes in Paxos and forced seals."""
+QUOTAS = 4
+"""The Redis quota, and settings that belong to the cluster."""
 
 USES_LEVEL = "uses_feature_level"
 """A node observes this, with a level, before it stores or sends what an earlier level would
 misread. A real cluster then shuts the earlier releases out.
 """
 
-LATEST = ANNOUNCED
+LATEST = QUOTAS
 """The level of this release."""
 SNAPSHOTS = COLLECTIONS
 """The level of the newest snapshot format."""

@@ -26,6 +26,7 @@ from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, SNAPSHOTS
 from concur.messages import Command, Message, encode
 from concur.parts.transfer import TakeSnapshot
 from concur.serve import releases
+from concur.serve.findings import Finding
 from concur.serve.gate import Gate
 from concur.serve.net.frames import Hello
 from concur.serve.releases import UNANNOUNCED, Announcement, Known, Release, own_release
@@ -244,9 +245,10 @@ class Upgrades(Service, Gate):
             "source": source,
         }
 
-    def warnings(self) -> list[str]:
+    def findings(self) -> list[Finding]:
         refused = (self.too_old(node, self.known.level_of(node)) for node in self.server.nodes)
-        return [*filter(None, refused), *self._skipped.values()]
+        lines = (*filter(None, refused), *self._skipped.values())
+        return [Finding("release", "warning", line) for line in lines]
 
 
 def _commands_in(message: Message) -> Iterator[Command]:
