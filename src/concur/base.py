@@ -44,6 +44,8 @@ SWITCH_NEEDS = ("sequencer", "programmable_switch")
 """The `Tags.needs` that a server can meet in place of a switch."""
 _WEAK_READS = ("sequential", "causal", "eventual")
 
+Scope = Literal["node", "cluster"]
+
 
 class Parameter(msgspec.Struct, frozen=True):
     """One parameter's default, type and constraints."""
@@ -59,6 +61,7 @@ class Parameter(msgspec.Struct, frozen=True):
     test_values: tuple[Any, ...] = ()
     test_ratios: tuple[Any, ...] = ()
     untested: str = ""
+    scope: Scope | None = None
 
     @property
     def declares_tests(self) -> bool:
@@ -120,6 +123,7 @@ def parameter(
     test_values: Iterable[Any] = (),
     test_ratios: Iterable[Any] = (),
     untested: str = "",
+    scope: Scope | None = None,
 ) -> Any:
     """Declare a parameter of a protocol. Its annotation is the accepted type.
 
@@ -143,16 +147,23 @@ def parameter(
         timeout, which is at least three round trips. None stands for the default.
     untested : str, optional
         Why a campaign must keep the default.
+    scope : {"node", "cluster"}, optional
+        "node": nodes, clients included, may differ in it, and may restart with another value.
+        Campaigns test that. "cluster": all nodes need one value, for as long as their state lasts.
+        A real cluster enforces that. Default: undeclared, and a cluster only reports differences.
 
     Raises
     ------
     TypeError
-        If more than one of the last three is given.
+        If `scope` is unknown, or more than one of the three arguments about tests is given.
     """
     tests = tuple(test_values), tuple(test_ratios), untested
     if sum(map(bool, tests)) > 1:
         raise TypeError("a parameter takes only one of test_values, test_ratios and untested")
-    return Parameter(default, above, at_least, at_most, tuple(one_of), ascending, doc, None, *tests)
+    if scope not in (None, *typing.get_args(Scope)):
+        raise TypeError(f'scope: {scope!r}, expected "node" or "cluster"')
+    bounds = above, at_least, at_most
+    return Parameter(default, *bounds, tuple(one_of), ascending, doc, None, *tests, scope)
 
 
 class Tags(msgspec.Struct, frozen=True):
@@ -512,6 +523,61 @@ class Protocol(_Described):
             if deep and isinstance(value, Protocol):
                 params.update({f"{name}__{k}": v for k, v in value.get_params().items()})
         return params
+
+    def derived_params(self, replicas: int) -> dict[str, Any]:
+        """Return the effective value of each parameter that has several spellings; by default none.
+
+        An example is a quorum of None, which stands for a majority of `replicas`.
+        """
+        return {}
+
+    def scoped_params(self, scope: Scope | None, replicas: int) -> dict[str, Any]:
+        """Return the effective values of the parameters of `scope`; None selects undeclared ones.
+
+        Equivalent spellings give equal results for the same number of `replicas`. A nested protocol
+        appears by its name, and its parameters as `outer__inner` in their own scopes.
+
+        Examples
+        --------
+        >>> from concur import MultiPaxos
+        >>> MultiPaxos(phase2_quorum=2).scoped_params("cluster", replicas=5)
+        {'phase1_quorum': 4, 'phase2_quorum': 2}
+        """
+        found: dict[str, Any] = {}
+        for name, value in (self.get_params(deep=False) | self.derived_params(replicas)).items():
+            if self.parameters[name].scope == scope:
+                found[name] = value.label if isinstance(value, Protocol) else value
+            if isinstance(value, Protocol):
+                inner = value.scoped_params(scope, replicas)
+                found |= {f"{name}__{key}": each for key, each in inner.items()}
+        return found
+
+    def unsafe_beside(self, other: Self, replicas: int) -> str:
+        """Return why nodes with these parameters and with `other`'s are unsafe together, or "".
+
+        Both must be valid for `replicas`. Every difference in a cluster-scoped parameter counts,
+        except those that `tolerated_differences` names.
+        """
+        ours, theirs = (
+            p.get_params(deep=False) | p.derived_params(replicas) for p in (self, other)
+        )
+        tolerated = self.tolerated_differences(other, replicas)
+        for name, declared in self.parameters.items():
+            one, two = ours[name], theirs[name]
+            if isinstance(one, Protocol) and type(one) is type(two):
+                if why := one.unsafe_beside(two, replicas):
+                    return f"{name}__{why}"
+            elif declared.scope == "cluster" and one != two and name not in tolerated:
+                one, two = (v.label if isinstance(v, Protocol) else v for v in (one, two))
+                return f"{name} is {one!r} on one node and {two!r} on another"
+        return ""
+
+    def tolerated_differences(self, other: Self, replicas: int) -> Collection[str]:
+        """Return the cluster-scoped parameters whose values in `other` are safe beside these.
+
+        A cluster that already differs in them is not stopped. By default there are none.
+        """
+        return ()
 
     def set_params(self, **params: Any) -> Self:
         """Set parameters, nested ones as `outer__inner`, and return self.

@@ -36,36 +36,42 @@ class LogProtocol(Protocol):
 
     retry_s: float = parameter(
         default=1.0,
+        scope="node",
         above=0,
         test_ratios=(0.1, 0.1, 0.1, 0.15, 0.4, 0.4, 2, 2),
         doc="a client tries another replica after this long; backs off",
     )
     deadline_s: float = parameter(
         default=10.0,
+        scope="node",
         above=0,
         test_ratios=DEADLINE_RATIOS,
         doc="a client reports an unknown outcome after this long",
     )
     snapshot_every: int = parameter(
         default=1000,
+        scope="node",
         at_least=1,
         test_values=(1, 2, 3, 5, 10, 30),
         doc="commands between snapshots, which compact the log",
     )
     snapshot_every_bytes: int = parameter(
         default=1 << 22,
+        scope="node",
         at_least=1,
         test_values=(500, *[1 << 22] * 7),
         doc="bytes of commands that trigger an earlier snapshot; bounds replay after a restart",
     )
     log_bytes_max: int = parameter(
         default=1 << 26,
+        scope="node",
         at_least=1,
         test_values=(2000, *[1 << 26] * 7),
         doc="bytes of commands that the log accepts during a snapshot, and keeps for slow replicas",
     )
     chunk_bytes_max: int = parameter(
         default=1 << 18,
+        scope="node",
         at_least=1,
         at_most=1 << 25,
         test_values=(256, 1 << 18, 1 << 18),
@@ -80,19 +86,29 @@ class BatchedProtocol(LogProtocol):
     """A `LogProtocol` whose leader groups commands into batches and pipelines them."""
 
     batch_max: int = parameter(
-        default=64, at_least=1, test_values=(1, 4), doc="commands per batch; 1 disables batching"
+        default=64,
+        scope="node",
+        at_least=1,
+        test_values=(1, 4),
+        doc="commands per batch; 1 disables batching",
     )
     batch_delay_s: float = parameter(
         default=0.0,
+        scope="node",
         at_least=0,
         test_ratios=(0, 0, 0, 0, 0, 0.02),
         doc="longest wait to fill a batch; 0: one turn",
     )
     pipeline_max: int = parameter(
-        default=256, at_least=1, test_values=(1, 4, 32), doc="batches in flight at a time"
+        default=256,
+        scope="node",
+        at_least=1,
+        test_values=(1, 4, 32),
+        doc="batches in flight at a time",
     )
     queue_max: int = parameter(
         default=10_000,
+        scope="node",
         at_least=1,
         test_values=(3, *[10_000] * 7),
         doc="commands, and reads, that a leader may queue",
@@ -130,26 +146,37 @@ def scaled_timeouts(protocol: Protocol, context: SearchContext) -> SearchSpace:
 
 
 HEARTBEAT_S = parameter(
-    default=0.1, above=0, test_ratios=(1 / 3, 1 / 5), doc="interval between a leader's heartbeats"
+    default=0.1,
+    scope="node",
+    above=0,
+    test_ratios=(1 / 3, 1 / 5),
+    doc="interval between a leader's heartbeats",
 )
 ELECTION_TIMEOUT_S = parameter(
     default=(0.5, 1.0),
+    scope="node",
     above=0,
     ascending=True,
     test_ratios=((1, 1.3), (1, 2), (1, 2)),
     doc="silence after which a leader is replaced",
 )
 RESEND_S = parameter(
-    default=0.5, above=0, test_ratios=(0.4, 1), doc="wait before an unanswered message is resent"
+    default=0.5,
+    scope="node",
+    above=0,
+    test_ratios=(0.4, 1),
+    doc="wait before an unanswered message is resent",
 )
 LAG_MAX = parameter(
     default=256,
+    scope="node",
     at_least=0,
     test_values=(0, 0, 1, 3, 10),
     doc="entries kept below a snapshot for slow replicas",
 )
 LOG_ENTRIES_MAX = parameter(
     default=100_000,
+    scope="node",
     at_least=1,
     test_values=(50, *[100_000] * 3),
     doc="entries at which the log is full",
@@ -188,7 +215,7 @@ class PreVoteProtocol(HeartbeatProtocol):
     later_parameters: ClassVar[tuple[str, ...]] = ("pre_vote",)
 
     pre_vote: bool = parameter(
-        default=True, doc="check that an election can be won before starting a ballot"
+        default=True, scope="node", doc="check that an election can be won before starting a ballot"
     )
 
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:

@@ -91,28 +91,43 @@ class RoutedProtocol(Protocol):
     )  # fmt: skip
 
     routing: str = parameter(
-        default="nearest", one_of=POLICIES, doc="how a client chooses the replica for a request"
+        default="nearest",
+        scope="node",
+        one_of=POLICIES,
+        doc="how a client chooses the replica for a request",
     )
     hedge_s: float | None = parameter(
         default=None,
+        scope="node",
         above=0,
         test_ratios=(None, 0.02),
         doc="wait before a hedged copy; None: the p95, up to 4 medians",
     )
     hedge_budget: float = parameter(
-        default=0.1, above=0, at_most=1, doc="largest share of requests that a client hedges"
+        default=0.1,
+        scope="node",
+        above=0,
+        at_most=1,
+        doc="largest share of requests that a client hedges",
     )
     probe_wait_s: float = parameter(
         default=0.001,
+        scope="node",
         above=0,
         test_values=(0.0002,),
         doc="wait for a probe's answer, beyond the round trip",
     )
     shard_size: int = parameter(
-        default=0, at_least=0, doc="replicas that each tenant uses (shuffle sharding); 0: all"
+        default=0,
+        scope="node",
+        at_least=0,
+        doc="replicas that each tenant uses (shuffle sharding); 0: all",
     )
     tenant_size: int = parameter(
-        default=1, at_least=1, doc="consecutive simulated clients, or gateways, in one tenant"
+        default=1,
+        scope="node",
+        at_least=1,
+        doc="consecutive simulated clients, or gateways, in one tenant",
     )
 
     def problems(self, replicas: int) -> Iterable[str]:

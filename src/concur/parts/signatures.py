@@ -25,15 +25,22 @@ class CrossFaultTolerant(BatchedProtocol):
 
     delta_s: float = parameter(
         default=0.25,
+        scope="node",
         above=0,
         test_ratios=(1 / 3,),
         doc="bound on the delay between correct replicas, disk included",
     )
     sign_s: float = parameter(
-        default=25e-6, at_least=0, at_most=1, test_values=(0.0,), doc="CPU time to make a signature"
+        default=25e-6,
+        scope="node",
+        at_least=0,
+        at_most=1,
+        test_values=(0.0,),
+        doc="CPU time to make a signature",
     )
     verify_s: float = parameter(
         default=75e-6,
+        scope="node",
         at_least=0,
         at_most=1,
         test_values=(0.0,),

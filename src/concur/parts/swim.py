@@ -198,18 +198,24 @@ class SwimProtocol(Protocol):
     0.5
     """
 
-    probe_s: float = parameter(default=1.0, above=0, doc="time between a member's probes")
-    probe_timeout_s: float = parameter(
-        default=0.5, above=0, doc="wait for an ack before probing indirectly"
+    probe_s: float = parameter(
+        default=1.0, scope="node", above=0, doc="time between a member's probes"
     )
-    indirect_probes: int = parameter(default=3, at_least=0, doc="relays of an indirect probe")
+    probe_timeout_s: float = parameter(
+        default=0.5, scope="node", above=0, doc="wait for an ack before probing indirectly"
+    )
+    indirect_probes: int = parameter(
+        default=3, scope="node", at_least=0, doc="relays of an indirect probe"
+    )
     suspicion_periods: int = parameter(
-        default=4, at_least=1, doc="least periods from suspicion to death"
+        default=4, scope="node", at_least=1, doc="least periods from suspicion to death"
     )
     member_sync_periods: int = parameter(
-        default=30, at_least=1, doc="periods between exchanges of the member list"
+        default=30, scope="node", at_least=1, doc="periods between exchanges of the member list"
     )
-    lifeguard: bool = parameter(default=True, doc="guard against accusations by slow members")
+    lifeguard: bool = parameter(
+        default=True, scope="node", doc="guard against accusations by slow members"
+    )
 
     def problems(self, replicas: int) -> Iterable[str]:
         if self.probe_timeout_s >= self.probe_s:

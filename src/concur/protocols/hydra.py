@@ -465,15 +465,21 @@ class Hydra(NOPaxos):
         needs=("sequencer", "synchronized_clock"),
     )
 
-    sequencers: int = parameter(default=2, at_least=1, at_most=64, doc="number of sequencers")
+    sequencers: int = parameter(
+        default=2, scope="cluster", at_least=1, at_most=64, doc="number of sequencers"
+    )
     flush_s: float = parameter(
         default=0.002,
+        scope="node",
         above=0,
         test_values=(0.005,),
         doc="interval at which an idle sequencer announces its clock",
     )
     silence_s: float = parameter(
-        default=0.1, above=0, doc="time after which a sequencer that blocks delivery is excluded"
+        default=0.1,
+        scope="node",
+        above=0,
+        doc="time after which a sequencer that blocks delivery is excluded",
     )
 
     replica: ClassVar[type[Node["NOPaxos"]]] = HydraReplica

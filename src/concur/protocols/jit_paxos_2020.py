@@ -388,11 +388,16 @@ class JITPaxos2020(Protocol):
 
     repaired: tuple[str, ...] = parameter(
         default=(),
+        scope="cluster",
         untested="it selects the defects to exhibit",
         doc="the defects to fix (J1 to J5, J8)",
     )
     view_change_s: tuple[float, float] = parameter(
-        default=(0.5, 5.0), above=0, ascending=True, doc="interval between view change requests"
+        default=(0.5, 5.0),
+        scope="node",
+        above=0,
+        ascending=True,
+        doc="interval between view change requests",
     )
 
     def problems(self, replicas: int) -> Iterable[str]:

@@ -187,16 +187,25 @@ class MRTOM(NOPaxos):
     drop_after_s = 0.002
     again_s: float = parameter(
         default=0.0005,
+        scope="node",
         above=0,
         test_values=(0.002,),
         doc="interval at which the switch resends unacknowledged messages",
     )
-    again_max: int = parameter(default=8, at_least=1, doc="most retransmissions per message")
+    again_max: int = parameter(
+        default=8, scope="node", at_least=1, doc="most retransmissions per message"
+    )
     kept_max: int = parameter(
-        default=4096, at_least=1, doc="most messages that the switch keeps; it only orders the rest"
+        default=4096,
+        scope="node",
+        at_least=1,
+        doc="most messages that the switch keeps; it only orders the rest",
     )
     kept_bytes_max: int = parameter(
-        default=1400, at_least=1, doc="largest command that the switch keeps (one packet)"
+        default=1400,
+        scope="node",
+        at_least=1,
+        doc="largest command that the switch keeps (one packet)",
     )
 
     replica: ClassVar[type[Node["NOPaxos"]]] = MRTOMReplica

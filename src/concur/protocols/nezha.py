@@ -169,6 +169,7 @@ class Nezha(JITPaxos):
 
     hold_s: float = parameter(
         default=0.0002,
+        scope="node",
         at_least=0,
         test_values=(0.0, 0.001),
         doc="time from sending to the deadline: slightly above the client-to-replica delay",

@@ -480,19 +480,32 @@ class Paxos(Protocol):
     tags = Tags(log=False, recovers_wiped=False)
 
     ballot_s: float = parameter(
-        default=0.5, above=0, doc="a proposer tries a higher ballot after 1 to 2 times this"
+        default=0.5,
+        scope="node",
+        above=0,
+        doc="a proposer tries a higher ballot after 1 to 2 times this",
     )
     back_off_s: float = parameter(
-        default=0.05, above=0, doc="base wait of a rejected proposer; doubles with each attempt"
+        default=0.05,
+        scope="node",
+        above=0,
+        doc="base wait of a rejected proposer; doubles with each attempt",
     )
     retry_s: float = parameter(
-        default=1.0, above=0, doc="time after which a client tries the next replica"
+        default=1.0, scope="node", above=0, doc="time after which a client tries the next replica"
     )
     deadline_s: float = parameter(
-        default=10.0, above=0, doc="time after which a client reports an indefinite outcome"
+        default=10.0,
+        scope="node",
+        above=0,
+        doc="time after which a client reports an indefinite outcome",
     )
-    waiting_max: int = parameter(default=1000, at_least=1, doc="most pending requests per replica")
-    in_flight_max: int = parameter(default=8, at_least=1, doc="most commands in flight per client")
+    waiting_max: int = parameter(
+        default=1000, scope="node", at_least=1, doc="most pending requests per replica"
+    )
+    in_flight_max: int = parameter(
+        default=8, scope="node", at_least=1, doc="most commands in flight per client"
+    )
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return as symmetric the replicas that no client contacts.

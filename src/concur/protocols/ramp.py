@@ -225,11 +225,13 @@ class RAMP(CommitProtocol):
 
     variant: str = parameter(
         default="fast",
+        scope="cluster",
         one_of=("fast", "small", "hybrid"),
         doc="metadata of a version: its transaction's keys, nothing, or a Bloom filter",
     )
     bloom_bytes: int = parameter(
         default=32,
+        scope="cluster",
         at_least=1,
         at_most=1024,
         test_values=(1,),
@@ -237,6 +239,7 @@ class RAMP(CommitProtocol):
     )
     late_writes: str = parameter(
         default="accept",
+        scope="node",
         one_of=("accept", "retry"),
         doc="a write below the key's latest timestamp commits unseen, or is repeated",
     )

@@ -21,12 +21,15 @@ PREFIXES = "rstuvwxy"
 
 SHARDS = parameter(
     default=2,
+    scope="cluster",
     at_least=1,
     at_most=len(PREFIXES),
     test_values=(1, 2, 2, 2, 3, 4),
     doc="shards; each has its own replicas",
 )
-VERSIONS_MAX = parameter(default=32, at_least=1, doc="versions of a key that a server keeps")
+VERSIONS_MAX = parameter(
+    default=32, scope="node", at_least=1, doc="versions of a key that a server keeps"
+)
 
 
 class AtomicCommitment(Property):
@@ -63,12 +66,14 @@ class ShardedProtocol(Protocol):
 
     retry_s: float = parameter(
         default=LogProtocol.retry_s,
+        scope="node",
         above=0,
         test_ratios=(0.15, 0.2, 0.4),
         doc="unanswered requests are repeated after this long",
     )
     deadline_s: float = parameter(
         default=LogProtocol.deadline_s,
+        scope="node",
         above=0,
         test_ratios=DEADLINE_RATIOS,
         doc="a client gives up after this long",
@@ -129,12 +134,13 @@ class CommitProtocol(ShardedProtocol):
 
     recovery_s: float = parameter(
         default=1.0,
+        scope="node",
         above=0,
         test_ratios=(0.02, 0.3, 0.5, 1),
         doc="servers finish a transaction that stays prepared this long",
     )
     attempts_max: int = parameter(
-        default=10, at_least=1, doc="aborts after which a transaction fails"
+        default=10, scope="node", at_least=1, doc="aborts after which a transaction fails"
     )
 
     def properties(self) -> tuple[Property, ...]:

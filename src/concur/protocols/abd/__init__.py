@@ -128,10 +128,14 @@ class ABD(Protocol):
     }
 
     retry_s: float = parameter(
-        default=LogProtocol.retry_s, above=0, doc="a client repeats a phase after this long"
+        default=LogProtocol.retry_s,
+        scope="node",
+        above=0,
+        doc="a client repeats a phase after this long",
     )
     deadline_s: float = parameter(
         default=LogProtocol.deadline_s,
+        scope="node",
         above=0,
         test_ratios=DEADLINE_RATIOS,
         doc="a client gives up after this long",
@@ -139,6 +143,7 @@ class ABD(Protocol):
     resend_s: float = RESEND_S
     chunk_bytes_max: int = parameter(
         default=LogProtocol.chunk_bytes_max,
+        scope="node",
         at_least=1,
         at_most=1 << 25,
         doc="bytes of registers per message of a catch-up",

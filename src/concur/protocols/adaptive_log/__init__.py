@@ -103,57 +103,81 @@ class AdaptiveLog(VirtualLog):
     covered_in_ = VirtualLog  # whose tests reach the inherited handlers
 
     objective: str = parameter(
-        default="latency_ms_mean", one_of=OBJECTIVES, doc="what to minimise, as clients measure it"
+        default="latency_ms_mean",
+        scope="node",
+        one_of=OBJECTIVES,
+        doc="what to minimise, as clients measure it",
     )
     arms: tuple[str, ...] = parameter(
         default=("raft", "epaxos"),
+        scope="node",
         test_values=[("multi-paxos", "zab", "native-loglet")],
         doc='the loglets to choose from, such as "raft:reads=lease"',
     )
     leaders: tuple[str, ...] = parameter(
         default=(),
+        scope="node",
         test_values=[("r1", "r2")],
         doc="the replicas that it may choose as leader; empty: every member",
     )
     priors: tuple[float, ...] = parameter(
         default=(),
+        scope="node",
         above=0,
         test_values=[(2.0, 1.0)],
         doc="each arm's objective under the first load, as a search found it",
     )
-    advise: bool = parameter(default=False, doc="only report the choice; never switch")
-    epoch_s: float = parameter(default=2.0, at_least=0.01, doc="time between two choices")
+    advise: bool = parameter(
+        default=False, scope="node", doc="only report the choice; never switch"
+    )
+    epoch_s: float = parameter(
+        default=2.0, scope="node", at_least=0.01, doc="time between two choices"
+    )
     epoch_requests: int = parameter(
-        default=20, at_least=1, doc="an epoch with fewer requests lasts up to five times as long"
+        default=20,
+        scope="node",
+        at_least=1,
+        doc="an epoch with fewer requests lasts up to five times as long",
     )
     horizon_s: float = parameter(
-        default=30.0, above=0, doc="time within which a switch must repay its cost"
+        default=30.0, scope="node", above=0, doc="time within which a switch must repay its cost"
     )
     gain_min: float = parameter(
         default=0.03,
+        scope="node",
         at_least=0,
         at_most=1,
         doc="share of the objective that a switch must also gain",
     )
     exploration: float = parameter(
-        default=1.0, at_least=0, doc="optimism about an arm, in standard deviations; 0: no trials"
+        default=1.0,
+        scope="node",
+        at_least=0,
+        doc="optimism about an arm, in standard deviations; 0: no trials",
     )
     hold_epochs_max: int = parameter(
-        default=256, at_least=0, doc="longest wait between switches, which doubles on a steady load"
+        default=256,
+        scope="node",
+        at_least=0,
+        doc="longest wait between switches, which doubles on a steady load",
     )
     survive: int | str | None = parameter(
         default=None,
+        scope="node",
         at_least=0,
         test_values=(None, None, 1),
         doc='move the voters, but survive the loss of this many, or of a "region"; None: no moves',
     )
     regions: tuple[str, ...] = parameter(
         default=(),
+        scope="node",
         untested="the network gives them",
         doc='where the replicas are, such as ["r1=paris"]; default: as in the network',
     )
     leases: bool = parameter(
-        default=False, doc="assume bounded clock drift, and add Raft and CRAQ with leases to arms"
+        default=False,
+        scope="node",
+        doc="assume bounded clock drift, and add Raft and CRAQ with leases to arms",
     )
 
     replica: ClassVar[type[Node[VirtualLog]]] = AdaptiveReplica

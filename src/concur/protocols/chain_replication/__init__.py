@@ -130,24 +130,30 @@ class ChainReplication(shared.BatchedProtocol):
 
     chain_length: int | None = parameter(
         default=None,
+        scope="cluster",
         at_least=1,
         doc="members of the chain, at least a majority; the other replicas are spares; None: all",
     )
     reads: str = parameter(
         default="lease",
+        scope="node",
         one_of=("lease", "quorum"),
         doc="how a member knows that it has not been removed: a lease, or a heartbeat round",
     )
     clock_drift_ppm_max: int = parameter(
         default=200,
+        scope="node",
         at_least=0,
         at_most=100_000,
         test_values=(200, 200, 50_000),
         doc="bound on clock drift that leases assume, in parts per million",
     )
-    heartbeat_s: float = parameter(default=0.1, above=0, doc="interval between heartbeats")
+    heartbeat_s: float = parameter(
+        default=0.1, scope="node", above=0, doc="interval between heartbeats"
+    )
     election_timeout_s: tuple[float, float] = parameter(
         default=(0.5, 1.0),
+        scope="node",
         above=0,
         ascending=True,
         doc="silence after which a member is removed; a lease lasts the shorter time",
@@ -162,6 +168,9 @@ class ChainReplication(shared.BatchedProtocol):
     def length(self, replicas: int) -> int:
         """Return the number of members of a complete chain, in a cluster of `replicas`."""
         return self.chain_length or replicas
+
+    def derived_params(self, replicas: int) -> dict[str, object]:
+        return {"chain_length": self.length(replicas)}
 
     def problems(self, replicas: int) -> Iterable[str]:
         if not replicas // 2 < self.length(replicas) <= replicas:

@@ -121,6 +121,7 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
 
     leaders: int = parameter(
         default=2,
+        scope="cluster",
         at_least=1,
         at_most=SERVERS_MAX,
         test_values=(2, 2, 3),
@@ -128,12 +129,14 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
     )
     batchers: int = parameter(
         default=0,
+        scope="cluster",
         at_least=0,
         at_most=SERVERS_MAX,
         doc="servers that batch commands for the leader; 0: clients send to the leader",
     )
     proxy_leaders: int = parameter(
         default=2,
+        scope="cluster",
         at_least=0,
         at_most=SERVERS_MAX,
         test_values=(0, 1, 2, 2),
@@ -141,6 +144,7 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
     )
     grid_rows: int = parameter(
         default=2,
+        scope="cluster",
         at_least=1,
         at_most=SERVERS_MAX,
         test_values=(2, 2, 2, 3),
@@ -148,6 +152,7 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
     )
     grid_columns: int = parameter(
         default=2,
+        scope="cluster",
         at_least=1,
         at_most=SERVERS_MAX,
         test_values=(2, 2, 2, 3),
@@ -155,12 +160,14 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
     )
     unbatchers: int = parameter(
         default=0,
+        scope="cluster",
         at_least=0,
         at_most=SERVERS_MAX,
         doc="servers that send the replies of a batch; 0: replicas send them",
     )
     reads: str = parameter(
         default="quorum",
+        scope="node",
         one_of=("quorum", "log"),
         doc="how reads are made linearizable: a row of acceptors, or a log slot",
     )

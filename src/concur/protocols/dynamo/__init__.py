@@ -128,31 +128,51 @@ class Dynamo(Protocol):
         "register": ("Read", "Write"),
     }
 
-    n: int = parameter(default=3, at_least=1, doc="replicas that own each key")
-    r: int = parameter(default=2, at_least=1, doc="replies that a read waits for")
-    w: int = parameter(default=2, at_least=1, doc="hosts that store a write before it returns")
-    sloppy: bool = parameter(default=True, doc="other replicas stand in for unreachable owners")
-    read_repair: bool = parameter(default=True, doc="a read updates the stale replicas it finds")
+    n: int = parameter(default=3, scope="cluster", at_least=1, doc="replicas that own each key")
+    r: int = parameter(default=2, scope="node", at_least=1, doc="replies that a read waits for")
+    w: int = parameter(
+        default=2, scope="node", at_least=1, doc="hosts that store a write before it returns"
+    )
+    sloppy: bool = parameter(
+        default=True, scope="node", doc="other replicas stand in for unreachable owners"
+    )
+    read_repair: bool = parameter(
+        default=True, scope="node", doc="a read updates the stale replicas it finds"
+    )
     repair_s: float = parameter(
-        default=0.5, above=0, doc="interval between rounds of handoff and anti-entropy"
+        default=0.5,
+        scope="node",
+        above=0,
+        doc="interval between rounds of handoff and anti-entropy",
     )
     retry_s: float = parameter(
-        default=LogProtocol.retry_s, above=0, doc="a client suspects a silent replica after this"
+        default=LogProtocol.retry_s,
+        scope="node",
+        above=0,
+        doc="a client suspects a silent replica after this",
     )
     deadline_s: float = parameter(
         default=LogProtocol.deadline_s,
+        scope="node",
         above=0,
         test_ratios=DEADLINE_RATIOS,
         doc="a client gives up after this long",
     )
     siblings_max: int = parameter(
-        default=16, at_least=1, doc="concurrent versions of a key that its coordinator keeps"
+        default=16,
+        scope="node",
+        at_least=1,
+        doc="concurrent versions of a key that its coordinator keeps",
     )
     hints_max: int = parameter(
-        default=10_000, at_least=1, doc="objects that a replica keeps for unreachable owners"
+        default=10_000,
+        scope="node",
+        at_least=1,
+        doc="objects that a replica keeps for unreachable owners",
     )
     chunk_bytes_max: int = parameter(
         default=LogProtocol.chunk_bytes_max,
+        scope="node",
         at_least=1,
         at_most=1 << 25,
         doc="bytes per message of a handoff or of anti-entropy",

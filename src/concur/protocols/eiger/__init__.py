@@ -109,10 +109,13 @@ class Eiger(CommitProtocol):
     shards: int = SHARDS
     versions_max: int = VERSIONS_MAX
     outbox_max: int = parameter(
-        default=10_000, at_least=1, doc="writes that a server keeps for other datacenters"
+        default=10_000,
+        scope="node",
+        at_least=1,
+        doc="writes that a server keeps for other datacenters",
     )
     batch_max: int = parameter(
-        default=256, at_least=1, doc="writes in one message to another datacenter"
+        default=256, scope="node", at_least=1, doc="writes in one message to another datacenter"
     )
 
     def replicated_shards(self) -> int:

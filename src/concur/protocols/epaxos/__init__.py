@@ -117,20 +117,30 @@ class EPaxos(RoutedProtocol, shared.HeartbeatProtocol):
     audit = staticmethod(audit)
 
     heartbeat_s: float = parameter(
-        default=0.1, above=0, doc="interval at which replicas tell each other what is committed"
+        default=0.1,
+        scope="node",
+        above=0,
+        doc="interval at which replicas tell each other what is committed",
     )
     election_timeout_s: tuple[float, float] = parameter(
         default=(0.5, 1.0),
+        scope="node",
         above=0,
         ascending=True,
         doc="stall after which another replica recovers a coordinator's instances",
     )
     resend_s: float = shared.RESEND_S
     lag_max: int = parameter(
-        default=256, at_least=0, doc="committed instances per coordinator kept for slow replicas"
+        default=256,
+        scope="node",
+        at_least=0,
+        doc="committed instances per coordinator kept for slow replicas",
     )
     log_entries_max: int = parameter(
-        default=100_000, at_least=1, doc="uncompacted instances at which a coordinator pauses"
+        default=100_000,
+        scope="node",
+        at_least=1,
+        doc="uncompacted instances at which a coordinator pauses",
     )
 
     # Mutants replace one of these and nothing else.

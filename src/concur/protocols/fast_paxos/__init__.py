@@ -64,7 +64,7 @@ are in flight, and only the coordinator queues commands. A single replica uses o
 """
 
 from collections.abc import Mapping
-from typing import ClassVar
+from typing import ClassVar, Self
 
 from concur.base import Role, parameter
 from concur.exercises import CONFLICT, Exercise, standard_exercises
@@ -110,7 +110,10 @@ class FastPaxos(MultiPaxos):
     situations = ("collision", "collision_inherited", "fast_round_overdue", "proposed_again")
 
     losses_max: int = parameter(
-        default=2, at_least=0, doc="collisions that a command may lose before rounds turn classic"
+        default=2,
+        scope="node",
+        at_least=0,
+        doc="collisions that a command may lose before rounds turn classic",
     )
 
     replica: ClassVar[type[Node[MultiPaxos]]] = FastReplica
@@ -125,6 +128,11 @@ class FastPaxos(MultiPaxos):
         """
         classic = self.quorums([f"r{i + 1}" for i in range(replicas)]).phase1_size
         return max((2 * replicas - classic) // 2 + 1, classic)
+
+    def tolerated_differences(self, other: Self, replicas: int) -> tuple[str, ...]:
+        """Recovery counts the votes of a fast round by its own size of a fast quorum."""
+        is_same = self.fast_quorum(replicas) == other.fast_quorum(replicas)
+        return tuple(super().tolerated_differences(other, replicas)) if is_same else ()
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
         read, _ = super().request_paths(replicas)

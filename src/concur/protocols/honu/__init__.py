@@ -159,68 +159,93 @@ class Honu(RoutedProtocol, SwimProtocol):
         "register": ("Read", "Write"),
     }
 
-    period_s: float = parameter(default=0.125, above=0, doc="time between a replica's exchanges")
+    period_s: float = parameter(
+        default=0.125, scope="node", above=0, doc="time between a replica's exchanges"
+    )
     timing: str = parameter(
         default="serial",
+        scope="node",
         one_of=("serial", "fixed-rate"),
         doc="period_s counts from the end of an exchange, or from its start",
     )
     strategy: str = parameter(
         default="auto",
+        scope="node",
         one_of=("auto", *STRATEGIES),
         doc="how a replica picks its peer; auto: thompson, unless epsilon is changed",
     )
     epsilon: float = parameter(
         default=0.2,
+        scope="node",
         at_least=EPSILON_MIN,
         at_most=1,
         doc="share of random picks under epsilon-greedy",
     )
     memory: int = parameter(
         default=20,
+        scope="node",
         at_least=0,
         at_most=1_000_000,
         doc="exchanges per peer that the bandit remembers; 0: all",
     )
     reward: str = parameter(
-        default="paper", one_of=("paper", "priced"), doc="priced also charges cross-region bytes"
+        default="paper",
+        scope="node",
+        one_of=("paper", "priced"),
+        doc="priced also charges cross-region bytes",
     )
     regions: tuple[str, ...] = parameter(
         default=(),
+        scope="node",
         test_values=[("east", "west")],
         doc="the replicas' regions, dealt out in turn, for the priced reward",
     )
     exchange_timeout_s: float = parameter(
-        default=2.0, above=0, doc="a replica stops waiting for an exchange after this long"
+        default=2.0,
+        scope="node",
+        above=0,
+        doc="a replica stops waiting for an exchange after this long",
     )
     resend_s: float = RESEND_S
     chunk_bytes_max: int = parameter(
         default=LogProtocol.chunk_bytes_max,
+        scope="node",
         at_least=1,
         at_most=1 << 25,
         doc="bytes of versions per message",
     )
     sweep_s: float = parameter(
-        default=1.0, above=0, doc="time between sweeps for tombstones and expired versions"
+        default=1.0,
+        scope="node",
+        above=0,
+        doc="time between sweeps for tombstones and expired versions",
     )
     reclaim_address: bool = parameter(
-        default=True, doc="a wiped replica removes the earlier members with its address"
+        default=True,
+        scope="node",
+        doc="a wiped replica removes the earlier members with its address",
     )
     tickets: bool = parameter(
         default=False,
+        scope="node",
         untested="by design, a client waits for ever once its write is lost with a disk",
         doc="requests wait for the client's earlier writes",
     )
     routing: str = parameter(
         default="nearest",
+        scope="node",
         one_of=(*POLICIES, "numbered", "rotating"),
         doc="how a client chooses a replica; numbered: by its own number; rotating: all in turn",
     )
     retry_s: float = parameter(
-        default=LogProtocol.retry_s, above=0, doc="a client tries another replica after this long"
+        default=LogProtocol.retry_s,
+        scope="node",
+        above=0,
+        doc="a client tries another replica after this long",
     )
     deadline_s: float = parameter(
         default=LogProtocol.deadline_s,
+        scope="node",
         above=0,
         test_ratios=DEADLINE_RATIOS,
         doc="a client gives up after this long",

@@ -141,23 +141,28 @@ class JITPaxos(ViewstampedReplication):
 
     sync_s: float = parameter(
         default=0.001,
+        scope="node",
         above=0,
         test_values=(0.0002, 0.005),
         doc="delay until the primary announces the end of its log",
     )
     ahead_s: float = parameter(
-        default=0.05, at_least=0, doc="how far a timestamp may be ahead of a replica's clock"
+        default=0.05,
+        scope="node",
+        at_least=0,
+        doc="how far a timestamp may be ahead of a replica's clock",
     )
     patience_s: float = parameter(
         default=0.05,
+        scope="node",
         above=0,
         doc="a client's initial fast-path timeout; later 4 times the average latency",
     )
     patience_min_s: float = parameter(
-        default=0.0, at_least=0, doc="a client's shortest fast-path timeout"
+        default=0.0, scope="node", at_least=0, doc="a client's shortest fast-path timeout"
     )
     guesses_max: int = parameter(
-        default=4096, at_least=1, doc="maximum unconfirmed commands at a replica"
+        default=4096, scope="node", at_least=1, doc="maximum unconfirmed commands at a replica"
     )
     # Mutants replace only these two classes.
     replica: ClassVar[type[Node[ViewstampedReplication]]] = Replica

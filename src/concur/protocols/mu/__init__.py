@@ -125,16 +125,19 @@ class Mu(shared.BatchedProtocol):
 
     reads: str = parameter(
         default="quorum",
+        scope="node",
         one_of=("quorum", "log"),
         doc="linearizable reads: confirm the permission of a majority, or use a log slot",
     )
     heartbeats: str = parameter(
         default="pull",
+        scope="cluster",
         one_of=("pull", "push"),
         doc="replicas read the leader's counter, or the leader writes it into their memories",
     )
     look_s: tuple[float, float, float] = parameter(
         default=(0.00004, 0.002, 0.02),
+        scope="node",
         above=0,
         ascending=True,
         test_values=[(1e-4, 0.005, 0.02)],
@@ -142,12 +145,14 @@ class Mu(shared.BatchedProtocol):
     )
     permission_s: float = parameter(
         default=0.00012,
+        scope="node",
         at_least=0,
         test_values=(0.0, 0.001),
         doc="how long a network card takes to revoke a permission, or to grant one",
     )
     silence_s: float = parameter(
         default=0.5,
+        scope="node",
         above=0,
         test_values=(0.1,),
         doc="time after which an unanswered request to a memory fails",
@@ -155,6 +160,7 @@ class Mu(shared.BatchedProtocol):
     lag_max: int = shared.LAG_MAX
     log_slots: int = parameter(
         default=2048,
+        scope="cluster",
         at_least=1,
         test_values=(64, 2048, 2048),
         doc="number of cells in the circular log of each memory",

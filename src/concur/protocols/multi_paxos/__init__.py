@@ -64,7 +64,7 @@ deadline reports an indefinite outcome.
 """
 
 from collections.abc import Collection, Iterable
-from typing import ClassVar
+from typing import ClassVar, Self
 
 from concur.base import Circumstances, Role, Tags, parameter
 from concur.errors import BadInput
@@ -120,16 +120,19 @@ class MultiPaxos(shared.PreVoteProtocol):
 
     phase1_quorum: int | None = parameter(
         default=None,
+        scope="cluster",
         at_least=1,
         doc="promises that elect a leader; None: derived from phase2_quorum, or a majority",
     )
     phase2_quorum: int | None = parameter(
         default=None,
+        scope="cluster",
         at_least=1,
         doc="votes that choose a command; None: derived from phase1_quorum, or a majority",
     )
     reads: str = parameter(
         default="quorum",
+        scope="node",
         one_of=("quorum", "log"),
         doc="how reads are made linearizable: a heartbeat round, or a log slot",
     )
@@ -152,6 +155,16 @@ class MultiPaxos(shared.PreVoteProtocol):
         if one is None:
             one = n // 2 + 1 if two is None else max(1, n - two + 1)
         return flexible(members, one, max(1, n - one + 1) if two is None else two)
+
+    def derived_params(self, replicas: int) -> dict[str, object]:
+        sizes = self.quorums([f"r{i + 1}" for i in range(replicas)])
+        return {"phase1_quorum": sizes.phase1_size, "phase2_quorum": sizes.phase2_size}
+
+    def tolerated_differences(self, other: Self, replicas: int) -> Collection[str]:
+        """Quorums may differ if every phase-1 quorum still intersects every phase-2 quorum."""
+        both = [each.quorums([f"r{i + 1}" for i in range(replicas)]) for each in (self, other)]
+        intersect = all(a.phase1_size + b.phase2_size > replicas for a in both for b in both)
+        return ("phase1_quorum", "phase2_quorum") if intersect else ()
 
     def problems(self, replicas: int) -> Iterable[str]:
         try:

@@ -115,35 +115,51 @@ class NOPaxos(LogProtocol):
     retry_s = 0.1
     sequencer: str = parameter(
         default="switch",
+        scope="cluster",
         one_of=("switch", "process"),
         doc="what orders commands: a switch, or an ordinary server that sends unicast copies",
     )
     drop_after_s: float = parameter(
         default=0.001,
+        scope="node",
         above=0,
         test_values=(0.0001, 0.005),
         doc="time after a later message arrives until a missing one counts as dropped",
     )
     sync_every: int = parameter(
         default=1000,
+        scope="node",
         at_least=1,
         test_values=(1, 10),
         doc="commands after which a leader synchronizes the logs",
     )
     heartbeat_s: float = parameter(
-        default=0.05, above=0, doc="longest interval between synchronizations"
+        default=0.05, scope="node", above=0, doc="longest interval between synchronizations"
     )
     election_timeout_s: tuple[float, float] = parameter(
-        default=(0.25, 0.5), above=0, ascending=True, doc="silence after which a leader is replaced"
+        default=(0.25, 0.5),
+        scope="node",
+        above=0,
+        ascending=True,
+        doc="silence after which a leader is replaced",
     )
     resend_s: float = parameter(
-        default=0.1, above=0, doc="longest wait before an unanswered message is resent"
+        default=0.1,
+        scope="node",
+        above=0,
+        doc="longest wait before an unanswered message is resent",
     )
     lag_max: int = parameter(
-        default=1000, at_least=0, doc="slots kept below a snapshot for lagging replicas"
+        default=1000,
+        scope="node",
+        at_least=0,
+        doc="slots kept below a snapshot for lagging replicas",
     )
     log_entries_max: int = parameter(
-        default=100_000, at_least=1, doc="most slots in a log; a full log accepts no commands"
+        default=100_000,
+        scope="node",
+        at_least=1,
+        doc="most slots in a log; a full log accepts no commands",
     )
 
     # Variants and mutants replace these node classes.

@@ -118,6 +118,7 @@ class Pegasus(Protocol):
 
     hot_keys_max: int = parameter(
         default=64,
+        scope="node",
         at_least=0,
         at_most=4096,
         test_values=(0, *[1, 1, 1, 2] * 3),
@@ -125,12 +126,14 @@ class Pegasus(Protocol):
     )
     promote_after: int = parameter(
         default=8,
+        scope="node",
         at_least=1,
         test_values=(1, 1, 1, 2, 2, 3),
         doc="count of requests at which a key enters the directory",
     )
     window: int = parameter(
         default=2000,
+        scope="node",
         at_least=1,
         at_most=1 << 20,
         test_values=(40, *[2, 3, 4, 8] * 3),
@@ -138,26 +141,29 @@ class Pegasus(Protocol):
     )
     reads_per_copy: int = parameter(
         default=8,
+        scope="node",
         at_least=1,
         test_values=(1, 1, 1, 2),
         doc="reads of a hot key that pay for one more copy",
     )
     directory: str = parameter(
         default="switch",
+        scope="cluster",
         one_of=("switch", "process"),
         doc="where the directory runs: in a switch, or on an ordinary server",
     )
     retry_s: float = parameter(
-        default=0.1, above=0, doc="a client repeats a request after this long"
+        default=0.1, scope="node", above=0, doc="a client repeats a request after this long"
     )
     deadline_s: float = parameter(
         default=LogProtocol.deadline_s,
+        scope="node",
         above=0,
         test_ratios=DEADLINE_RATIOS,
         doc="a client gives up after this long",
     )
     resend_s: float = parameter(
-        default=0.1, above=0, doc="a recovering directory asks again after this long"
+        default=0.1, scope="node", above=0, doc="a recovering directory asks again after this long"
     )
 
     # Mutants replace one of these and nothing else.

@@ -91,11 +91,13 @@ class PigPaxos(MultiPaxos):
 
     relay_groups: int | None = parameter(
         default=None,
+        scope="node",
         at_least=1,
         doc="groups of followers, each with one relay; None: 2, or 1 with up to three replicas",
     )
     relay_timeout_s: float | None = parameter(
         default=None,
+        scope="node",
         above=0,
         test_ratios=(None, None, 0.05),
         doc="a relay gives up on slow members after this long; None: half of heartbeat_s",

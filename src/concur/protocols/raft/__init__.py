@@ -159,12 +159,14 @@ class Raft(shared.HeartbeatProtocol):
 
     reads: str = parameter(
         default="quorum",
+        scope="node",
         one_of=("quorum", "lease", "log"),
         test_values=("quorum", "quorum", "lease", "lease", "log"),
         doc="how reads are made linearizable: a heartbeat round, a lease, or a log entry",
     )
     clock_drift_ppm_max: int = parameter(
         default=200,
+        scope="node",
         at_least=0,
         at_most=500_000,
         test_values=(200, 200, 50_000),
@@ -172,23 +174,27 @@ class Raft(shared.HeartbeatProtocol):
     )
     pre_vote: bool = parameter(
         default=True,
+        scope="node",
         test_values=(True, True, True, False),
         doc="check that an election can be won before raising the term",
     )
     check_quorum: bool = parameter(
         default=True,
+        scope="node",
         doc="a leader without a majority steps down; its followers ignore candidates",
     )
     heartbeat_s: float = shared.HEARTBEAT_S
     election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
     window_max: int = parameter(
         default=256,
+        scope="node",
         at_least=1,
         test_values=(1, 4, 256, 256),
         doc="maximum unacknowledged entries per follower",
     )
     acknowledge_first: bool = parameter(
         default=False,
+        scope="node",
         doc="followers execute in a separate step, so acknowledgements do not wait for it",
     )
     lag_max: int = shared.LAG_MAX

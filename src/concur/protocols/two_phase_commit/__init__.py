@@ -109,21 +109,25 @@ class TwoPhaseCommit(CommitProtocol):
 
     shards: int = SHARDS
     versions_max: int = parameter(
-        default=4096, at_least=1, doc="most versions of a key that a group keeps"
+        default=4096, scope="cluster", at_least=1, doc="most versions of a key that a group keeps"
     )
     history_s: float = parameter(
         default=10.0,
+        scope="node",
         above=0,
         test_ratios=(None, 1, 1, 2, 4),
         doc="old versions and records are collected after this long",
     )
     clock_error_s_max: float = parameter(
         default=0.5,
+        scope="node",
         at_least=0,
         test_values=(2.0,),
         doc="a server whose clock may err by more refuses transactions",
     )
-    raft: Raft = parameter(default=Raft(), doc="the consensus protocol of each shard")
+    raft: Raft = parameter(
+        default=Raft(), scope="cluster", doc="the consensus protocol of each shard"
+    )
 
     def replicated_shards(self) -> int:
         return self.shards

@@ -124,25 +124,43 @@ class U2PC(CommitProtocol):
     shards: int = SHARDS
     members_min: int | None = parameter(
         default=None,
+        scope="cluster",
         at_least=1,
         doc="fewest members of a shard, and so copies of a commit; None: half, rounded up",
     )
     masters: int = parameter(
-        default=3, one_of=(1, 3, 5), doc="servers that agree on the members of the shards"
+        default=3,
+        scope="cluster",
+        one_of=(1, 3, 5),
+        doc="servers that agree on the members of the shards",
     )
     heartbeat_s: float = parameter(
-        default=0.1, above=0, doc="unanswered pings and proposals are repeated after this long"
+        default=0.1,
+        scope="node",
+        above=0,
+        doc="unanswered pings and proposals are repeated after this long",
     )
     election_timeout_s: tuple[float, float] = parameter(
-        default=(0.5, 1.0), above=0, ascending=True, doc="silence after which a member is removed"
+        default=(0.5, 1.0),
+        scope="node",
+        above=0,
+        ascending=True,
+        doc="silence after which a member is removed",
     )
     chunk_bytes_max: int = parameter(
-        default=1 << 18, at_least=1, at_most=1 << 22, doc="data in one message to a joining replica"
+        default=1 << 18,
+        scope="node",
+        at_least=1,
+        at_most=1 << 22,
+        doc="data in one message to a joining replica",
     )
 
     def members_needed(self, replicas: int) -> int:
         """Return the fewest members that a shard of `replicas` may have."""
         return self.members_min or (replicas + 1) // 2
+
+    def derived_params(self, replicas: int) -> dict[str, object]:
+        return {"members_min": self.members_needed(replicas)}
 
     def problems(self, replicas: int) -> Iterable[str]:
         if self.members_needed(replicas) > replicas:

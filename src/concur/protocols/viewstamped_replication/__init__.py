@@ -177,6 +177,7 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
 
     reads: str = parameter(
         default="quorum",
+        scope="node",
         one_of=("quorum", "log"),
         doc="linearizable reads: a round of Commit, or the log",
     )

@@ -135,6 +135,7 @@ class VirtualLog(shared.HeartbeatProtocol):
 
     loglet: str = parameter(
         default="raft",
+        scope="cluster",
         test_values=(
             *LOGLETS,
             *["native-loglet"] * 3,
@@ -227,6 +228,9 @@ class VirtualLog(shared.HeartbeatProtocol):
                 f"{loglet.name}.batch_delay_s: {delay_s:g} seconds, expected less than the "
                 f"clients' deadline_s of {self.deadline_s:g}"
             )
+
+    def derived_params(self, replicas: int) -> dict[str, object]:
+        return {"loglet": self.make_loglet(self.loglet, replicas)}
 
     def problems(self, replicas: int) -> Iterable[str]:
         yield from super().problems(replicas)

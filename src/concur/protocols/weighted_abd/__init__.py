@@ -94,14 +94,19 @@ class WeightedABD(ABD):
 
     failures: int | None = parameter(
         default=None,
+        scope="cluster",
         at_least=0,
         doc="replicas that may be down; None: one fewer than majorities tolerate, but not 0",
     )
     monitor_s: float = parameter(
-        default=1.0, above=0, doc="interval between measurements, and between transfers"
+        default=1.0,
+        scope="node",
+        above=0,
+        doc="interval between measurements, and between transfers",
     )
     margin: float = parameter(
         default=0.2,
+        scope="node",
         at_least=0,
         at_most=1,
         doc="share of its round trip by which a replica must be slower to give weight away",
@@ -123,6 +128,9 @@ class WeightedABD(ABD):
     def moves_weight(self, replicas: int) -> bool:
         """Return whether any weights give `replicas` other quorums than majorities."""
         return replicas > 2 * self.crash_tolerance(replicas) + 1
+
+    def derived_params(self, replicas: int) -> dict[str, object]:
+        return {"failures": self.crash_tolerance(replicas)}
 
     def problems(self, replicas: int) -> Iterable[str]:
         if 2 * self.crash_tolerance(replicas) >= replicas:

@@ -119,6 +119,7 @@ class Zab(shared.HeartbeatProtocol):
 
     reads: str = parameter(
         default="quorum",
+        scope="node",
         one_of=("quorum", "log"),
         doc="how reads are made linearizable: a heartbeat round, or a transaction",
     )
