@@ -4,7 +4,8 @@ Such storage is valid in every byte, but lacks votes and acknowledgements that t
 on. So each start of a node appends a *run* with a random token to the storage's `History`, and the
 node keeps sending its peers a `Mark`: the run, and how many syncs its journal has seen. A peer
 stores the last mark of each node. Storage that does not cover a mark has been rolled back, or has
-forked from the storage that sent it (`concur.serve.lifecycle.admission` compares them).
+forked from the storage that sent it (`concur.serve.lifecycle.admission` compares them). The node's own
+machine keeps the syncs of each run too (`concur.serve.lifecycle.witness`), which `vet` compares.
 
 A lost disk is different: its replacement starts as wiped, and the protocol readmits it safely.
 """
@@ -19,9 +20,10 @@ from concur._internal.loggers import get_logger
 from concur.errors import ConcurError
 from concur.messages import Count, decode, encode
 from concur.serve.config import NODES_MAX
-from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.lifecycle.remedies import Outdated, Remedy
+from concur.serve.lifecycle.witness import Witness
 from concur.serve.service import Service
-from concur.serve.storage.disk import Damaged, SyncFailed
+from concur.serve.storage.disk import Damaged, Disk, SyncFailed
 from concur.serve.storage.layout import LINEAGE as FILE
 from concur.serve.storage.records import RecordFile
 from concur.serve.system.environment import env
@@ -37,6 +39,8 @@ SEND_S, REPEAT_S, STORE_S = 0.1, 1.0, 10.0
 """A node sends a changed mark every `SEND_S`, and any mark every `REPEAT_S`. It stores its peers'
 marks every `STORE_S`, and at once when a run begins or its link ends.
 """
+
+ACCEPT_LOSS = "accept the loss with concur recover, or restore a backup"
 
 Token = Annotated[str, msgspec.Meta(max_length=32)]
 
@@ -97,6 +101,23 @@ _FILE = RecordFile(FILE, "record", Record, FORMAT)
 read = _FILE.read
 
 
+def vet(disk: Disk, syncs: int) -> None:
+    """Raise Outdated if this machine has seen the last run on `disk` go beyond `syncs`."""
+    try:
+        record = read(disk)
+    except Damaged:
+        return
+    for token, _ in record.history.runs[-1:] if record else ():
+        witness = Witness(token)
+        if (reached := witness.read()) > syncs:
+            rejoin = f"{Remedy.REJOIN}. If there is none, " if record and record.marks else ""
+            raise Outdated(
+                f"{disk}: this is a copy or an older state, taken while the node ran: it has "
+                f"{syncs} of {reached} syncs, and may lack acknowledged writes. Put the current "
+                f"storage back, or else {rejoin}{ACCEPT_LOSS}"
+            )
+
+
 class Update(msgspec.Struct, frozen=True, array_like=True):
     """What a node tells its peers. `founds_with` are the nodes that it would found a cluster with
     after losing its disk.
@@ -115,6 +136,7 @@ class Lineage(Service):
     def __init__(self, server: "Server") -> None:
         super().__init__(server)
         self.record: Record
+        self._witness: Witness
         self.marks: dict[str, Mark] = {}
         self.updates = 0
         self._heard: dict[str, tuple[bytes | None, int]] = {}  # the process, and `updates` then
@@ -153,11 +175,16 @@ class Lineage(Service):
         self._founds_with[config.node] = () if config.join else config.replicas
 
     def start(self) -> None:
+        self._witness = Witness(self.mark.token)
+        self._witness.open(self.server.store.syncs)
+        self.server.store.on_sync.append(self._witness.write)
         self._timer = self.server.host.loop.call_later(SEND_S, self._poll)
 
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
+            self._send(list(self.server.nodes), self._update())
+            self._witness.close()
         self._store_marks()
 
     def link_up(self, peer: str) -> None:
@@ -197,7 +224,7 @@ class Lineage(Service):
         """Stop with `error`, and record that no node may run on this storage again."""
         try:
             self._store(replace(self.record, verdict=verdict, why=str(error)))
-        except OSError as failure:
+        except (OSError, SyncFailed) as failure:
             error = SyncFailed(f"{error}; and writing {FILE} failed: {failure}")
         self.server.halt(error)
 
@@ -225,6 +252,7 @@ class Lineage(Service):
             del self._heard[peer]
         if ended or now_s >= self._stored_s + STORE_S:
             self._store_marks()
+            self._witness.open(server.store.syncs)  # a cleaner may have removed the file
         self._timer = server.host.loop.call_later(SEND_S, self._poll)
 
     def _store_marks(self) -> None:
@@ -232,10 +260,11 @@ class Lineage(Service):
         if self.marks != self.record.marks:
             try:
                 self._store(self.record)
-            except OSError as error:  # older marks are weaker evidence, but never wrong
+            except (OSError, SyncFailed) as error:  # older marks are weaker, but never wrong
                 log.warning("%s: cannot write %s: %s", self.server.store.disk, FILE, error)
 
     def _store(self, record: Record) -> None:
         record = replace(record, marks=dict(self.marks))
+        self.server.store.check_in_place()  # the directory may hold other storage by now
         _FILE.write(self.server.store.disk, record)
         self.record = record

@@ -27,6 +27,7 @@ from typing import Any
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput, ConcurError
 from concur.serve.storage import layout
+from concur.serve.storage.reserve import Reserve
 from concur.serve.system.environment import env
 
 SECTOR_BYTES = 512
@@ -85,6 +86,13 @@ class SyncFailed(ConcurError):
     """A write could not be made durable. The failure is permanent: the process must stop."""
 
 
+class Displaced(SyncFailed, BadInput):
+    """The open journal is no longer the one that a restart would find.
+
+    The node must not restart by itself: its directory may be empty, or half moved.
+    """
+
+
 class Disk:
     """The directory of one store.
 
@@ -98,6 +106,8 @@ class Disk:
     def __init__(self, directory: Path) -> None:
         self.directory = Path(os.path.abspath(directory))
         self._lock = -1
+        self.reserve = Reserve(self.directory / layout.RESERVE)
+        self._inodes: dict[int, os.stat_result] = {}  # of the files that `create` has opened
         self._spare: list[int] = []
         self._removing: list[threading.Thread] = []
 
@@ -130,8 +140,7 @@ class Disk:
             raise Locked(f"{folder}: in use by process {holder}; stop it or use another directory")
         self._lock = lock
         with contextlib.suppress(OSError):  # the process id is used only in error messages
-            os.ftruncate(lock, 0)
-            os.pwrite(lock, str(os.getpid()).encode(), 0)
+            os.ftruncate(lock, os.pwrite(lock, str(os.getpid()).encode(), 0))
         self._hold_spare()
 
     def release(self) -> None:
@@ -160,8 +169,8 @@ class Disk:
         return os.open(path, flags, 0o600)
 
     def names(self) -> list[str]:
-        """Return the sorted names in the directory, except the lock and system files."""
-        return sorted(set(os.listdir(self.directory)) - {LOCK, *layout.SYSTEM})
+        """Return the sorted names in the directory, except the lock, reserve and system files."""
+        return sorted(set(os.listdir(self.directory)) - {LOCK, layout.RESERVE, *layout.SYSTEM})
 
     def size(self, name: str) -> int:
         return os.stat(self.directory / name).st_size
@@ -185,12 +194,29 @@ class Disk:
 
     def create(self, name: str) -> int:
         """Create a new, empty file and return a descriptor for writing to it."""
-        return self._open_file(self.directory / name, os.O_RDWR | os.O_CREAT | os.O_EXCL)
+        flags = os.O_RDWR | os.O_CREAT | os.O_EXCL
+        file = self.reserve.cover(self._open_file, self.directory / name, flags)
+        self._inodes[file] = os.fstat(file)
+        return file
+
+    def is_in_place(self, file: int, name: str, data: bytes, at: int) -> bool:
+        """Return whether opening `name` now would give `file`, and that still has `data` at `at`.
+
+        The whole path is resolved again, through any link or mount. An open file keeps its inode
+        number from being reused. The data shows a file that was overwritten with an older copy.
+        """
+        if file not in self._inodes:  # an in-memory disk
+            return True
+        try:
+            found = os.stat(f"{self.directory}/{name}")
+        except (FileNotFoundError, NotADirectoryError):
+            return False
+        return os.path.samestat(found, self._inodes[file]) and os.pread(file, len(data), at) == data
 
     def write(self, file: int, data: Any, at: int) -> None:
         rest = memoryview(data)
         while rest:
-            written = os.pwrite(file, rest[:WRITE_BYTES_MAX], at)
+            written = self.reserve.cover(os.pwrite, file, rest[:WRITE_BYTES_MAX], at)
             rest = rest[written:]
             at += written
 
@@ -207,13 +233,16 @@ class Disk:
             self._hold_spare()
 
     def rename(self, old: str, new: str) -> None:
-        os.rename(self.directory / old, self.directory / new)
+        self.reserve.cover(os.rename, self.directory / old, self.directory / new)
 
     def make_folder(self, name: str) -> None:
         (self.directory / name).mkdir(exist_ok=True)
 
     def remove(self, name: str) -> None:
-        (self.directory / name).unlink(missing_ok=True)
+        with contextlib.suppress(FileNotFoundError):
+            freed = self.size(name) if self.reserve.short else 0
+            (self.directory / name).unlink()
+            self.reserve.adjust(freed)  # before the program that has filled the disk takes it
 
     def discard(self, names: Iterable[str]) -> None:
         """Remove files in a background thread, at the latest before `release` returns.

@@ -1,13 +1,187 @@
-"""Tell the peers when this node's disk is full, so that every node refuses growth."""
+"""Measure a node's disk, and have the cluster refuse growth while there is still room to shrink.
 
+Deleting data takes space before it frees any: a new snapshot is written beside the old one, and a
+new checkpoint beside the old journal. The snapshot may have grown by all that the journal holds. So
+the files have a *budget* of twice the snapshots, three times the journal, and a few preallocations.
+The `Reserve` holds the part of it that they do not use at present.
+
+The disk is *full* when less than a *headroom* is free beyond the budget. That absorbs the commands
+in flight. A replica must store whatever the others commit, so it tells them how much room it has.
+"""
+
+import asyncio
+from typing import TYPE_CHECKING, Any, Literal
+
+import msgspec
+
+from concur.effects import Ok, Outcome
+from concur.messages import Count, decode, encode
+from concur.parts.transfer import Snapshots, TakeSnapshot
+from concur.serve.maintenance import LAG_ENTRIES_MAX, SETTLE_S
+from concur.serve.ops.readiness import PROBE
 from concur.serve.service import Service
+from concur.serve.storage.disk import SyncFailed
+from concur.serve.system.environment import env
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+POLL_S = 0.25
+JOURNAL_COPIES, PREALLOCATIONS = 3, 4
+HEADROOM_SHARE, HEADROOM_BYTES_MAX = 8, 64 << 20
+RESERVE_STEP_BYTES = 32 << 20
+"""The most by which one measurement grows the reserve. Some file systems allocate slowly."""
+AMPLE_BYTES = 1 << 30
+"""More room than this is not announced."""
+REST_FACTOR = 5
+"""Unless the journal grows fast, a node rests this many times as long as a compaction took."""
+
+
+class Room(msgspec.Struct, frozen=True, array_like=True):
+    """How many more bytes of commands the sender can store; 0 if its disk is full."""
+
+    format: Literal[1]
+    size: Count
 
 
 class Fullness(Service):
-    """The free space of one group's nodes."""
+    """The disk space of one group, on this node and on the replicas that it is linked to."""
 
     route = "/space"
 
-    def refusal(self) -> str:
-        """Return why commands that add data must not be proposed now, or ""."""
+    def __init__(self, server: "Server") -> None:
+        super().__init__(server)
+        self._free = self._headroom = 0
+        self._spare = AMPLE_BYTES  # free beyond the budget and the headroom; negative when full
+        self._rooms: dict[str, int] = {}  # of the nodes that have less than ample room
+        self._admitted = 0  # bytes, since the last measurement
+        self._measured = range(0)  # the journal sizes for which that measurement holds
+
+    def refusal(self, size: int = 0) -> str:
+        """Return why commands that add `size` bytes must not be proposed now, or ""."""
+        for node, room in self._rooms.items():
+            if self._admitted + size >= room:
+                return f"the disk of {node} is {'too full for this write' if room else 'full'}"
+        self._admitted += size
         return ""
+
+    def start(self) -> None:
+        server, disk = self.server, self.server.store.disk
+        self._measure()
+        if not self._free:  # the admin token is written next, and not through `disk`
+            disk.reserve.adjust(-disk.reserve_bytes // 64)
+        server.store.on_sync.append(self._on_sync)
+        server.spawn(self._watch())
+        server.spawn(self._reclaim())
+
+    def link_up(self, peer: str) -> None:
+        if peer in self.server.nodes:
+            self._announce([peer])
+
+    def receive(self, source: str, data: bytes) -> None:
+        if source in self.server.nodes:
+            self._set_room(source, decode(data, Room).size)
+
+    def status(self) -> dict[str, Any]:
+        return {
+            "disk_free_bytes": self._free,
+            "disk_reserve_bytes": self.server.store.disk.reserve.size,
+            "disk_full": self._spare <= 0,
+        }
+
+    # --- measuring --------------------------------------------------------------------------------
+
+    async def _watch(self) -> None:
+        server = self.server
+        while not server.host.failed.done():
+            try:
+                server.store.check_in_place()  # an idle node never syncs
+            except SyncFailed as error:
+                server.halt(error)
+                return
+            for peer in self._rooms.keys() - {server.config.node}:
+                if peer not in server.nodes or not server.transport.reaches(peer):
+                    del self._rooms[peer]
+            self._measure()
+            await asyncio.sleep(POLL_S)
+
+    def _on_sync(self, syncs: int) -> None:
+        if self.server.store.bytes_on_disk not in self._measured:
+            self._measure()
+
+    def _measure(self) -> None:
+        """Resize the reserve, and work out the room that is left."""
+        server, store, disk = self.server, self.server.store, self.server.store.disk
+        try:
+            usage, (total, free) = store.usage(), env.disk_space(disk.directory)
+        except OSError:  # a file was removed meanwhile, or no descriptor is left
+            return
+        unit = disk.reserve_bytes
+        budget = 2 * usage.snapshots + JOURNAL_COPIES * usage.journal + PREALLOCATIONS * unit
+        lacking = max(budget - usage.total, unit) // unit * unit - disk.reserve.size
+        self._headroom = min(total // HEADROOM_SHARE, HEADROOM_BYTES_MAX)
+        self._free, self._admitted = free, 0
+        self._spare = free - lacking - self._headroom if total else AMPLE_BYTES
+        obtainable = max(free - self._headroom // 4, 0)  # the rest is left to other programs
+        disk.reserve.short = lacking > obtainable
+        disk.reserve.adjust(min(lacking, obtainable, RESERVE_STEP_BYTES))
+        step = max(unit // 4, min(self._spare, usage.journal) // 8)
+        self._measured = range(store.bytes_on_disk, store.bytes_on_disk + step)
+        room = (self._spare + self._headroom // 2) // JOURNAL_COPIES if total else AMPLE_BYTES
+        if self._spare <= 0:
+            room = 0
+            store.compact()  # deletes, probes and some reads still go through the journal
+        if self._set_room(server.config.node, room if server.gets_log else AMPLE_BYTES):
+            self._announce(list(server.nodes))
+
+    def _set_room(self, node: str, room: int) -> bool:
+        """Note the room of `node`, and return whether it is or was less than ample."""
+        if room >= AMPLE_BYTES:
+            return self._rooms.pop(node, None) is not None
+        self._rooms[node] = room
+        return True
+
+    def _announce(self, peers: list[str]) -> None:
+        config, transport = self.server.config, self.server.transport
+        body = encode(Room(1, self._rooms.get(config.node, AMPLE_BYTES)))
+        for peer in filter(transport.reaches, peers):
+            transport.send(config.group + self.route, config.node, peer, "", body, urgent=True)
+        transport.flush()
+
+    # --- freeing space ----------------------------------------------------------------------------
+
+    async def _reclaim(self) -> None:
+        """Compact whenever half of the room is used up, and after any change on a low disk."""
+        store, size, due_s = self.server.store, 0, 0.0
+        while not self.server.host.failed.done():
+            grown, now_s = store.bytes_on_disk - size, env.monotonic()
+            is_low = self._spare < self._headroom
+            is_large = store.bytes_on_disk + store.snapshot_bytes > store.disk.reserve_bytes // 2
+            is_urgent = grown > max(self._spare // JOURNAL_COPIES, store.disk.reserve_bytes)
+            if is_urgent or (is_low and is_large and grown and now_s >= due_s):
+                await self._compact(is_low)
+                size, due_s = store.bytes_on_disk, now_s + REST_FACTOR * (env.monotonic() - now_s)
+            await asyncio.sleep(POLL_S)
+
+    async def _compact(self, is_low: bool) -> None:
+        """Replace the log with a snapshot, and the journal with a checkpoint."""
+        server, store, node = self.server, self.server.store, self.server.config.node
+        if isinstance(server.replica, Snapshots):
+            if is_low and store.bytes_on_disk > store.disk.reserve_bytes:
+                await self._pad_log()
+            server.host.receive(node, node, "", TakeSnapshot())
+            await asyncio.sleep(POLL_S)
+            while server.replica.saving and not store.snapshot_error:
+                await asyncio.sleep(POLL_S)
+        steps = store.rewrite_journal()
+        while not server.host.failed.done() and next(steps, False):
+            await asyncio.sleep(0)
+
+    async def _pad_log(self) -> None:
+        """Push the large entries out of the tail that a replica keeps below its snapshot."""
+        server, outcomes = self.server, asyncio.Queue[Outcome]()
+        for _ in range(min(getattr(server.protocol, "lag_max", 0), LAG_ENTRIES_MAX)):
+            server.host.invoke(server.client, PROBE, outcomes.put_nowait)
+            if not isinstance(await outcomes.get(), Ok):
+                return
+        await asyncio.sleep(SETTLE_S)

@@ -29,6 +29,9 @@ complete checkpoint: if only the process crashed, unsynced writes are still read
 cache, and the node must not act on them before they are durable. As a result, a segment is never
 appended to after a restart, and synced data is never overwritten. The older segments do not refer
 to the new one, so they are durably removed before it receives any new record.
+
+**Displacement.** An open file accepts writes after it was deleted, moved or mounted over, and no
+restart would find them. So a group counts only if, after its sync, the segment is still in place.
 """
 
 import contextlib
@@ -42,7 +45,7 @@ import msgspec
 from concur.effects import Persist, patch
 from concur.errors import BadInput
 from concur.messages import encode
-from concur.serve.storage.disk import SECTOR_BYTES, Damaged, Disk, Mismatch, SyncFailed
+from concur.serve.storage.disk import SECTOR_BYTES, Damaged, Disk, Displaced, Mismatch, SyncFailed
 from concur.serve.storage.fields import Fields, Image, encode_record, encode_state
 from concur.serve.storage.identity import ADVICE, FORMAT, Identity
 from concur.serve.storage.sectors import BLANK, Broken, checksum_seed, from_format_1, seal, unseal
@@ -55,6 +58,8 @@ START_GROUP_BYTES = 2 << 20
 """Bytes per sync of the checkpoint after a restart. A group is copied several times."""
 SLACK_BYTES = 64 << 10
 """`compact` does nothing unless it would free more than this."""
+
+PUT_BACK = "put the storage in its place, and start the node again"
 
 _NAME = re.compile(r"journal-(\d{12})\.log")
 _HEAD, _RECORD, _SAVED, _CHECKPOINT_STATE, _CHECKPOINT_SAVED, _CHECKPOINT_END, _FULL = range(7)
@@ -124,6 +129,7 @@ class Journal:
         self._groups = 0  # counted over all segments
         self._first = 0  # the number of the newest segment's first group
         self._at = 0
+        self._tail = b""  # the last sector that was written, which ends at `_at`
         self._reserved = 0
         self._next_file = -1  # the next segment, once this one is about to be closed
 
@@ -264,7 +270,7 @@ class Journal:
             self._rotate()
             while self._checkpoint is not None:
                 self._add_checkpoint(START_GROUP_BYTES)
-                self._write()
+                self._write(f"{name}.part")
             self._publish(name)
             for old in self.old:
                 self.disk.remove(old)
@@ -322,16 +328,36 @@ class Journal:
                 self._add_checkpoint(
                     max(self.bytes_max // CHECKPOINT_SHARE, 2 * sum(map(len, self._items)))
                 )
-            self._write()
+            self._write(self._name)
             if self._checkpoint is None and self.old:
                 self._remove_old()
         except (OSError, OverflowError) as error:
+            if isinstance(error, FileNotFoundError):  # the next segment has no directory
+                self.check_in_place()
             raise self._fail(error) from None
 
     def compact(self) -> None:
         """Make an upcoming sync start a new segment, if that would free enough space."""
         if self._at > 2 * self._checkpoint_bytes + SLACK_BYTES:
             self._full = True
+
+    def rewrite(self) -> Iterator[bool]:
+        """Replace all segments with a new checkpoint. Yields True after each sync of it."""
+        number = self._number
+        while self._number == number or self._checkpoint is not None:
+            self._full, self.dirty = self._number == number, True
+            self.sync()
+            yield True
+
+    def check_in_place(self, name: str = "") -> None:
+        """Raise Displaced unless a restart would find what was written to the open segment."""
+        name, at = name or self._name, self._at - len(self._tail)
+        if not self.disk.is_in_place(self._file, name, self._tail, at):
+            self.failed = (
+                f"{self.disk}: {name} was deleted, moved or replaced while the node ran, so a "
+                f"restart would not find new writes; {PUT_BACK}"
+            )
+            raise Displaced(self.failed)
 
     def close(self) -> None:
         for file in (self._file, self._next_file):
@@ -354,7 +380,7 @@ class Journal:
     def segments(self) -> int:
         return len(self.old) + 1
 
-    def _write(self) -> None:
+    def _write(self, name: str) -> None:
         disk, at = self.disk, self._at
         group = seal(
             self._items, checksum_seed(self._key, self._number, self._groups - self._first, at)
@@ -364,7 +390,8 @@ class Journal:
             self._reserved = self._reserve(self._file, self._reserved, end)
         disk.write(self._file, group, at)
         disk.sync(self._file)
-        self._at = end
+        self.check_in_place(name)
+        self._at, self._tail = end, group[-SECTOR_BYTES:]
         self._groups += 1
         self._items.clear()
         self.dirty = False
@@ -404,7 +431,7 @@ class Journal:
         self._number += 1
         self._file, self._next_file = self._next_file, -1
         self._name = _segment_name(self._number)
-        self._at, self._reserved = 0, self.disk.reserve_bytes
+        self._at, self._tail, self._reserved = 0, b"", self.disk.reserve_bytes
         self._first = self._groups
         self._full = False
         head = encode(Head(FORMAT, self._number, self._follows, self._groups))

@@ -15,6 +15,8 @@ NODES = "nodes.json"
 """Not set aside with damaged storage: the node needs its peers' addresses in order to recover."""
 SEED = "restored.backup"
 """The initial state of a restored cluster. Storage that has nothing else is still empty."""
+RESERVE = "reserved.space"
+"""Like the lock, it holds no data, and says nothing about whether there is storage."""
 OUTGOING = "outgoing-backup-"
 TOKEN = "admin-token"
 SET_ASIDE = "set-aside-"
@@ -60,7 +62,7 @@ def foreign_file(directory: Path) -> str:
         elif name == IDENTITY or re.fullmatch(_SNAPSHOT, name):
             own = _has_signature(directory / name)
         else:
-            kept = (*SYSTEM, NODES, f"{NODES}.part", SEED)
+            kept = (*SYSTEM, NODES, f"{NODES}.part", SEED, RESERVE)
             own = name in kept or is_own(name) or is_set_aside(name)
         if not own:
             return name

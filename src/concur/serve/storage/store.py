@@ -13,6 +13,7 @@
 | `lineage.json` | this storage's runs, and what its peers have reached | `lifecycle.lineage` |
 | `journal-N.log` | records, and checkpoints to replay them from | `journal`, `sectors`, `fields` |
 | `snapshot-NODE-INDEX` | a state machine and its client sessions | `snapshots` |
+| `reserved.space` | nothing; it holds space for a full disk | `reserve`, `fullness` |
 | `restored.backup` | the initial state, if the cluster was restored | `concur.serve.backup` |
 | `set-aside-INCARNATION/` | the files found when the store was opened as wiped | this one |
 
@@ -30,10 +31,10 @@ that it reported durable. The node's peers do (`concur.serve.lifecycle.lineage`)
 """
 
 import errno
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from concur._internal.loggers import get_logger
 from concur.effects import Persist, SaveSnapshot, Snapshot
@@ -59,6 +60,14 @@ GIB = 1 << 30
 log = get_logger("concur.serve.store")
 
 Kinds = Mapping[str, type[Node[Any]]]
+
+
+class Usage(NamedTuple):
+    """Bytes on disk. Only `total` counts preallocated space, and files that replace others."""
+
+    snapshots: int
+    journal: int
+    total: int
 
 
 def _wall_s() -> int:
@@ -102,6 +111,8 @@ class Store:
         The size of the latest snapshot file.
     syncs_recovered : int
         The value of `syncs` that the journal held when it was opened.
+    on_sync : list of callable
+        Each is called with `syncs` before a successful `sync` returns.
     set_aside_bytes : int
         The total size of the `set-aside-*` directories. An operator may need them, so the store
         never removes them.
@@ -127,6 +138,8 @@ class Store:
         self.syncs_recovered = 0
         self.cluster: cluster_id.Record | None = None  # as read on opening
         self._dropped: list[str] = []  # snapshot files of dropped children, until the next sync
+        self.on_sync: list[Callable[[int], None]] = []
+        self._vet: Callable[[Disk, int], None] | None = None
         self._handed = True
         self._locked = False
         self._closed = False
@@ -146,6 +159,7 @@ class Store:
         segment_bytes_max: int = SEGMENT_BYTES_MAX,
         wall_s: Callable[[], int] = _wall_s,
         durable: bool | None = None,
+        vet: Callable[[Disk, int], None] | None = None,
     ) -> "Store":
         """Open and recover the storage in `directory`, and lock it until `close`.
 
@@ -171,6 +185,9 @@ class Store:
         durable : bool, optional
             The protocol's `Tags.durable`, which decides the start kind after a crash. By default,
             whether any of `kinds` has a durable field.
+        vet : callable, optional
+            Called with the disk and the recovered number of syncs, before existing storage is
+            changed. It may raise to reject the storage.
 
         Returns
         -------
@@ -194,6 +211,7 @@ class Store:
             raise BadInput("`initialise` and `wiped` are mutually exclusive")
         disk = directory if isinstance(directory, Disk) else Disk(Path(directory))
         store = cls(disk, identity, Fields(kinds), machine, segment_bytes_max)
+        store._vet = vet
         if durable is not None:
             store._fields.durable = durable
         prepare = store._initialise if initialise else store._wipe if wiped else store._restart
@@ -303,6 +321,8 @@ class Store:
         self.cluster = cluster_id.read(disk)
         journal.recover(found.format)
         self.syncs_recovered = journal.groups
+        if self._vet is not None:
+            self._vet(disk, journal.groups)
         self._read_snapshots()
         self.images = {place: dict(image) for place, image in journal.images.items()}
         self.kind = start_kind(
@@ -374,6 +394,8 @@ class Store:
         unsynced records may or may not be on disk, so the process must stop.
         """
         self._journal.sync()
+        for notify in self.on_sync:
+            notify(self._journal.groups)
         if self._dropped:
             self.disk.discard(self._dropped)
             self._dropped = []
@@ -383,6 +405,19 @@ class Store:
     def compact(self) -> None:
         """Start a new journal segment soon, if that would free space. Full ones rotate anyway."""
         self._journal.compact()
+
+    def rewrite_journal(self) -> Iterator[bool]:
+        """Compact the journal now, with one sync for each True. Raises SyncFailed."""
+        return self._journal.rewrite()
+
+    def check_in_place(self) -> None:
+        """Raise Displaced if the journal was deleted, moved or replaced. Each sync does so too."""
+        self._journal.check_in_place()
+
+    def missing_files(self) -> list[str]:
+        """Return the other files that a restart would need, and would not find. Raises OSError."""
+        needed = {FILE, *self._journal.old, *self._saved_names()}
+        return sorted(needed.difference(self.disk.names()))
 
     # --- snapshots --------------------------------------------------------------------------------
 
@@ -456,6 +491,16 @@ class Store:
             job.done()
 
     # --- size and closing -------------------------------------------------------------------------
+
+    def _saved_names(self) -> list[str]:
+        return [snapshots.name_of(*owner, index) for owner, index in self._journal.saved.items()]
+
+    def usage(self) -> Usage:
+        """Measure the snapshots and the journal. Raises OSError."""
+        names = (name for name in self.disk.names() if name.startswith(("journal-", "snapshot-")))
+        sizes, old = {name: self.disk.size(name) for name in names}, sum(self._journal.old.values())
+        saved = sum(sizes.get(name, 0) for name in self._saved_names())
+        return Usage(saved, max(old, self._journal.size - old), sum(sizes.values()))
 
     @property
     def bytes_on_disk(self) -> int:

@@ -7,14 +7,25 @@ deterministically, on virtual time.
 
 import asyncio
 import os
+import shutil
 import socket
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from concur.serve.system.kernel_clock import clock_error_ns, machine_id
 from concur.serve.system.uptime import uptime_ns
+
+
+def _disk_space(directory: Path) -> tuple[int, int]:
+    usage = shutil.disk_usage(directory)
+    return usage.total, usage.free
+
+
+def _witness_directory() -> str:
+    return os.environ.get("CONCUR_WITNESS_DIR") or f"/var/tmp/concur-{os.geteuid()}"
 
 
 @dataclass(slots=True)
@@ -35,6 +46,10 @@ class Environment:
     """Writes to a pipe whose other end the event loop may be watching."""
     connect: Callable[[tuple[str, int], float], socket.socket] = socket.create_connection
     """Opens a blocking connection with a timeout in seconds, for the command line."""
+    disk_space: Callable[[Path], tuple[int, int]] = _disk_space
+    """Returns the total and the free bytes of a directory's volume; a total of 0 if unknown."""
+    witness_directory: Callable[[], str] = _witness_directory
+    """Returns where this machine records its nodes' runs (`concur.serve.lifecycle.witness`)."""
 
     def wall_s(self) -> float:
         """Return the Unix time in seconds."""

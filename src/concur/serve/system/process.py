@@ -17,13 +17,13 @@ from concur.serve.config import NodeConfig
 from concur.serve.lifecycle.remedies import WrongCluster
 from concur.serve.ops import profiler
 from concur.serve.server import Server
-from concur.serve.storage.disk import SyncFailed
+from concur.serve.storage.disk import Displaced, SyncFailed
+from concur.serve.storage.reserve import FULL
 from concur.serve.system.fd_limits import raise_files_max
 from concur.serve.system.gc_tuning import collect_periodically
 
 log = get_logger("concur.serve")
 
-FULL = (errno.ENOSPC, errno.EDQUOT)
 EXIT_FAILED = 1
 """The exit status after a fatal error, such as a failed sync or an exception in a step."""
 
@@ -104,7 +104,7 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
             failed = next((failure for failure in server.failures if failure.done()), None)
             if failed is not None:
                 reason = failed.exception()
-                if isinstance(reason, WrongCluster):
+                if isinstance(reason, WrongCluster | Displaced):
                     raise reason
                 return _report_failure(server, reason)
             log.info("shutting down: %s", stop_reason.result())
