@@ -52,7 +52,8 @@ def pytest_runtest_setup() -> None:
 
 @pytest.fixture(autouse=True, scope="session")
 def private_cache(tmp_path_factory: pytest.TempPathFactory) -> None:
-    """Keep `concur search` away from the user's own store of runs."""
+    """Keep `concur search` and the nodes away from the user's own records of runs."""
+    os.environ["CONCUR_WITNESS_DIR"] = str(tmp_path_factory.mktemp("witness"))
     os.environ["XDG_CACHE_HOME"] = str(tmp_path_factory.mktemp("cache"))
 
 

@@ -19,6 +19,10 @@ def read_image(directory: Path):
     return {p.relative_to(directory): None if p.is_dir() else p.read_bytes() for p in paths}
 
 
+def used_bytes(directory: Path):
+    return sum(path.stat().st_size for path in directory.rglob("*") if path.is_file())
+
+
 def write_image(directory: Path, image):
     """Make `directory` equal to `image`, without touching the files that already are."""
     present = read_image(directory)

@@ -105,6 +105,8 @@ class Host:
     run: int = 0
     started_s: float = 0.0
     clock_error_s: int = 0
+    volume_bytes: int | None = None
+    """How much its storage can hold, while another program has filled the rest of the disk."""
     written_s: tuple = ()
     """When each write that its process has acknowledged was sent and answered."""
     seen: Any = None
@@ -120,6 +122,10 @@ class Host:
     @property
     def config(self):
         return self.directory.with_suffix(".toml")
+
+    @property
+    def witness(self):
+        return self.directory.with_suffix(".witness")
 
     @property
     def running(self):

@@ -25,6 +25,7 @@ class Process:
         self._child = subprocess.Popen(
             [sys.executable, "-m", "concur", *map(str, arguments)],
             stdin=subprocess.PIPE, stdout=self._file, stderr=self._file,
+            env=os.environ | ({"CONCUR_WITNESS_DIR": str(host.witness)} if host else {}),
         )  # fmt: skip
 
     @property

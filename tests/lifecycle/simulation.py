@@ -6,7 +6,9 @@ puts the image back, so that nothing survives which the server had not written b
 """
 
 import asyncio
+import errno
 import logging
+import os
 import time
 import traceback
 from contextlib import ExitStack, nullcontext
@@ -23,16 +25,18 @@ from concur.errors import BadInput
 from concur.node import SECOND
 from concur.serve.ops import profiler
 from concur.serve.server import Server
+from concur.serve.storage import disk as storage_disk
 from concur.serve.storage.disk import Disk
 from concur.serve.system import process as serving
 from concur.serve.system.environment import env
 from tests.lifecycle.earlier_release import lower_levels
-from tests.lifecycle.files import read_image, write_image
+from tests.lifecycle.files import read_image, used_bytes, write_image
 from tests.lifecycle.network import Clock, Network, NetworkLoop, Socket
 
 EPOCH_NS = 1_800_000_000 * SECOND
 INTERNAL_ERROR = 70
 KILLED = -9
+VOLUME_BYTES = 1 << 40
 
 _installed = cache(protocols._installed)  # scanning for plug-ins would take half of the CPU time
 
@@ -226,10 +230,13 @@ class Simulation(ExitStack):
                     "concurrent": False,
                     "write_pipe": wake,
                     "connect": self.connect,
+                    "disk_space": self._disk_space,
+                    "witness_directory": lambda: self.current.host.witness,
                     "thread_time": lambda: 0.0,
                 },
             ),
             (Disk, {"sync": sync, "sync_names": sync, "reserve_bytes": 8192}),
+            (storage_disk, {"os": SimpleNamespace(**vars(os) | {"pwrite": self._pwrite})}),
             (Server, {"start": note_server}),
             # A step takes no time, and the settings of the whole interpreter stay as they are.
             (time, {"thread_time": lambda: 0.0, "perf_counter_ns": lambda: clock.now}),
@@ -258,6 +265,17 @@ class Simulation(ExitStack):
         handlers[0].emit = self._emit
         self.callback(lambda: [process.kill() for process in self._processes])
         return self
+
+    def _disk_space(self, directory):
+        limit = self.current.host.volume_bytes
+        return VOLUME_BYTES, max(limit - used_bytes(directory), 0) if limit else VOLUME_BYTES
+
+    def _pwrite(self, file, data, at):
+        if self.current and self.current.host.volume_bytes:
+            _, free = self._disk_space(self.current.directory)
+            if at + len(data) - os.fstat(file).st_size > free:
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        return os.pwrite(file, data, at)
 
     def _clock_error_ns(self):
         return self.current.host.clock_error_s * SECOND if self.current else 0

@@ -149,8 +149,10 @@ class Site:
             return read_image(host.directory), storage
 
     def install(self, host, image):
+        """Put `image` in place as that of the whole machine, which then remembers no run."""
         files, storage = image
         self.kill(host)
+        shutil.rmtree(host.witness, ignore_errors=True)
         shutil.rmtree(host.directory, ignore_errors=True)
         write_image(host.directory, files)
         host.storage, host.process = replace(storage, met=dict(storage.met)), None

@@ -4,13 +4,15 @@ Such storage is valid in every byte, but lacks votes and acknowledgements that t
 on. So each start of a node appends a *run* with a random token to the storage's `History`, and the
 node keeps sending its peers a `Mark`: the run, and how many syncs its journal has seen. A peer
 stores the last mark of each node. Storage that does not cover a mark has been rolled back, or has
-forked from the storage that sent it (`concur.serve.lifecycle.admission` compares them). The node's own
-machine keeps the syncs of each run too (`concur.serve.lifecycle.witness`), which `vet` compares.
+forked from the storage that sent it (`concur.serve.lifecycle.admission` compares them).
+The node's own machine keeps each run's syncs too (`concur.serve.lifecycle.witness`), for `vet`.
 
 A lost disk is different: its replacement starts as wiped, and the protocol readmits it safely.
 """
 
 import asyncio
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import msgspec
@@ -20,6 +22,7 @@ from concur._internal.loggers import get_logger
 from concur.errors import ConcurError
 from concur.messages import Count, decode, encode
 from concur.serve.config import NODES_MAX
+from concur.serve.findings import Finding
 from concur.serve.lifecycle.remedies import Outdated, Remedy
 from concur.serve.lifecycle.witness import Witness
 from concur.serve.service import Service
@@ -170,12 +173,11 @@ class Lineage(Service):
         except Damaged:  # a new history covers no mark, so a peer that has one rejects it
             log.error("%s: %s is damaged, and is replaced", store.disk, FILE)
         runs = (*record.history.runs, (env.token(6), store.syncs_recovered))
-        self.marks = dict(record.marks)
+        self.marks, self._witness = dict(record.marks), Witness(runs[-1][0])
         self._store(replace(record, history=replace(record.history, runs=runs).latest(RUNS_MAX)))
         self._founds_with[config.node] = () if config.join else config.replicas
 
     def start(self) -> None:
-        self._witness = Witness(self.mark.token)
         self._witness.open(self.server.store.syncs)
         self.server.store.on_sync.append(self._witness.write)
         self._timer = self.server.host.loop.call_later(SEND_S, self._poll)
@@ -206,15 +208,29 @@ class Lineage(Service):
         linked = {peer: mark.token for peer, mark in self.marks.items() if self.last_heard(peer)}
         return {"runs": {self.server.config.node: self.mark.token} | linked}
 
-    def warnings(self) -> list[str]:
-        server = self.server
+    def findings(self) -> Iterator[Finding]:
+        server, node = self.server, self.server.config.node
         members = set(server.topology.members if server.shards else server.members)
-        return [
-            f"{name} lists only {', '.join(listed)}, so after losing its disk it may found a "
-            f"second cluster; {Remedy.LIST_MORE}"
-            for name, listed in sorted(self._founds_with.items())
-            if listed and name in members and 2 * len(members.intersection(listed)) <= len(members)
-        ]
+        for name, listed in sorted(self._founds_with.items()):
+            if listed and name in members and 2 * len(members.intersection(listed)) <= len(members):
+                cause = (
+                    f"{name} lists only {', '.join(listed)}, so after losing its disk it may found "
+                    "a second cluster"
+                )
+                yield Finding("lineage", "warning", cause, Remedy.LIST_MORE)
+        with suppress(OSError):  # without its directory, the node is about to stop
+            if missing := ", ".join(server.store.missing_files()):
+                cause = f"{node} could not restart: {server.store.disk} has lost {missing}"
+                advice = "put that back, or replace a snapshot with concur admin snapshot"
+                yield Finding("journal", "alarm", cause, advice)
+        if error := self._witness.error:
+            cause = f"only the peers of {node} could recognise a stale copy of its storage: {error}"
+            advice = f"make {self._witness.path.parent} writable, or set CONCUR_WITNESS_DIR"
+            yield Finding("journal", "warning", cause, advice)
+
+    def warnings(self) -> list[str]:
+        """Return the text of the findings that are warnings."""
+        return [str(found) for found in self.findings() if found.severity == "warning"]
 
     def condemn(self, why: str) -> None:
         """Stop this replica, whose state is wrong. Its next start sets the storage aside."""

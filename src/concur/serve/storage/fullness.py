@@ -10,6 +10,7 @@ in flight. A replica must store whatever the others commit, so it tells them how
 """
 
 import asyncio
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
@@ -17,6 +18,7 @@ import msgspec
 from concur.effects import Ok, Outcome
 from concur.messages import Count, decode, encode
 from concur.parts.transfer import Snapshots, TakeSnapshot
+from concur.serve.findings import Finding
 from concur.serve.maintenance import LAG_ENTRIES_MAX, SETTLE_S
 from concur.serve.ops.readiness import PROBE
 from concur.serve.service import Service
@@ -89,6 +91,20 @@ class Fullness(Service):
             "disk_full": self._spare <= 0,
         }
 
+    def gauges(self) -> Iterator[tuple[str, str, float]]:
+        yield "disk_free_bytes", "Free space on the storage's volume.", self._free
+        yield "disk_full", "1 while this node's disk is too full for more data.", self._spare <= 0
+
+    def findings(self) -> Iterator[Finding]:
+        if self._spare < self._headroom:
+            state = "full, so writes that add data are refused" if self._spare <= 0 else "filling"
+            cause = (
+                f"the disk of {self.server.config.node} is {state}: {self.server.store.disk} has "
+                f"{self._free / 1e6:.1f} MB free, and needs "
+                f"{max(self._free - self._spare, 0) / 1e6:.1f} MB"
+            )
+            yield Finding("disk", "warning", cause, "free some space there, or delete data")
+
     # --- measuring --------------------------------------------------------------------------------
 
     async def _watch(self) -> None:
@@ -131,7 +147,9 @@ class Fullness(Service):
         if self._spare <= 0:
             room = 0
             store.compact()  # deletes, probes and some reads still go through the journal
-        if self._set_room(server.config.node, room if server.gets_log else AMPLE_BYTES):
+        if room < AMPLE_BYTES and server.host.counters["turns"] and not server.gets_log:
+            room = AMPLE_BYTES  # it stores no commands, which it knows once it has handled `Start`
+        if self._set_room(server.config.node, room):
             self._announce(list(server.nodes))
 
     def _set_room(self, node: str, room: int) -> bool:
@@ -180,6 +198,8 @@ class Fullness(Service):
     async def _pad_log(self) -> None:
         """Push the large entries out of the tail that a replica keeps below its snapshot."""
         server, outcomes = self.server, asyncio.Queue[Outcome]()
+        if all(role.name != "client" for _, role in server.roles):
+            return
         for _ in range(min(getattr(server.protocol, "lag_max", 0), LAG_ENTRIES_MAX)):
             server.host.invoke(server.client, PROBE, outcomes.put_nowait)
             if not isinstance(await outcomes.get(), Ok):
