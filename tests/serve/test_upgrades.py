@@ -234,10 +234,10 @@ def test_an_unknown_message_of_a_later_release_is_reported_and_keeps_the_link(tm
                 cluster[name].transport.send("", name, "r1", "", encode(("Novel", 1)))
                 cluster[name].transport.flush()
                 if name == "r3":
-                    await until(lambda: cluster["r1"].upgrades.warnings())
+                    await until(lambda: cluster["r1"].upgrades.findings())
                     assert cluster["r1"].transport.counters["refused"] == refused
             await until(lambda: cluster["r1"].transport.counters["refused"] > refused)
-            assert cluster["r1"].upgrades.warnings() == [
+            assert [*map(str, cluster["r1"].upgrades.findings())] == [
                 "upgrade r1: it cannot read messages of r3"
             ]
 
