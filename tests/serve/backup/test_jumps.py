@@ -31,7 +31,7 @@ def test_sequences_jump_and_counters_restore_exactly(tmp_path):
         for folder in "abc":  # the original, and the same backup twice
             async with Named(tmp_path / folder, ("x",), machine="coordination") as cluster:
                 if backup:
-                    await asyncio.sleep(0.3)  # the time that the last cluster's blocks span
+                    await asyncio.sleep(0.05)  # more than `sequence.LEAD` microseconds
                     restore(cluster, backup)
                 await cluster.start()
                 async with aio.connect(cluster.nodes) as node:

@@ -4,7 +4,8 @@ A sequence is one counter. A node reserves a block of values by adding to it, an
 only once that addition has committed. A reservation is never undone, so a crash leaves a gap.
 
 A restore takes the counter back, or loses it, but the store's revision jumps to the time in
-microseconds. A restored store therefore hands out no value below its revision.
+microseconds. A restored store therefore hands out no value below its revision. Its blocks start at
+one value and double, so that unused values cannot outrun the time to which the next restore jumps.
 """
 
 import asyncio
@@ -23,14 +24,15 @@ if TYPE_CHECKING:
 CACHE_MAX = 1 << 32
 RESTORED = 10**12
 """A store reaches this revision only through a restore."""
-RESTORED_CACHE_MAX = 1 << 16
-"""Larger blocks, which are mostly wasted, could outrun the time to which the next restore jumps."""
+LEAD = 1 << 14
+"""How far a counter is raised above the revision, so that this is seldom needed."""
 
 
 @dataclass
 class _Block:
     values: Iterator[int] = field(default_factory=lambda: iter(()))
     refilling: asyncio.Lock = field(default_factory=asyncio.Lock)
+    size: int = 0
 
 
 _BLOCKS: "WeakKeyDictionary[AsyncNode, dict[tuple[str, int], _Block]]" = WeakKeyDictionary()
@@ -68,19 +70,23 @@ class AsyncSequence(Recipe):
             return value
 
     async def _reserve(self) -> range:
-        size = self._cache
-        if size > RESTORED_CACHE_MAX and await self._store.revision() >= RESTORED:
-            size = RESTORED_CACHE_MAX
+        block = self._block
+        if block.size:
+            size = min(2 * block.size, self._cache)
+        else:
+            is_restored = self._cache > 1 and await self._store.revision() >= RESTORED
+            size = 1 if is_restored else self._cache
         while True:
             revision, last = await self._node.connection.propose(Add(self.prefix, size))
             if revision < RESTORED or last - size >= revision:
+                block.size = size
                 return range(last - size + 1, last + 1)
             await self._raise_counter(revision)
 
     async def _raise_counter(self, revision: int) -> None:
-        """Put the counter a block ahead of `revision`, unless another node has raised it."""
-        enough = revision + RESTORED_CACHE_MAX // 2
+        """Put the counter ahead of `revision`, unless another node has raised it."""
+        enough = revision + LEAD // 2
         while (item := await self._store.get(self.prefix)) and int(item.value) < enough:
             is_unchanged = Compare(self.prefix, "mod", "==", item.mod_revision)
-            raised = Put(self.prefix, b"%d" % (revision + RESTORED_CACHE_MAX))
+            raised = Put(self.prefix, b"%d" % (revision + LEAD))
             await self._store.txn([is_unchanged], [raised])

@@ -111,7 +111,11 @@ def check_fits(backup: Backup, protocol: Protocol, machine: str, groups: bool = 
 def contents(backup: Backup) -> Iterator[bytes]:
     """Yield the bytes of the seed that `backup` becomes, which are the same on every node."""
     with backup.path.open("rb") as file:
-        if backup.header.machine == Lock.name:
+        if backup.header.machine in (
+            Lock.name,
+            "concur.machines:Lock",
+            "concur.machines.lock:Lock",
+        ):
             data = files.SEED_LINE + file.read().partition(b"\n")[2][: -files.CHECKSUM_BYTES]
             yield data + sha256(data).digest()
         else:
