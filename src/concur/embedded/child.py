@@ -131,7 +131,9 @@ async def report_progress(server: Server, writer: asyncio.StreamWriter) -> None:
     control.send(writer, control.Ready(server.describe()))
     told: list[str] = []
     while True:  # an embedded node has no admin endpoint at which `concur status` would see these
-        before, told = told, [*server.lineage.warnings(), *server.alarms()]
+        # Programs stop and start all the time, so a peer that is down is no news.
+        lasting = (f for f in server.health.lasting.values() if f.severity != "unready")
+        before, told = told, [str(found) for found in lasting if found.check != "peers"]
         for line in told:
             if line not in before:
                 control.send(writer, control.Notice(line))

@@ -17,6 +17,7 @@ the new time has lasted.
 """
 
 import asyncio
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
@@ -24,6 +25,7 @@ import msgspec
 from concur._internal.loggers import get_logger
 from concur.messages import decode, encode
 from concur.node import seconds
+from concur.serve.findings import Finding
 from concur.serve.host import UNKNOWN_ERROR_NS
 from concur.serve.net.addresses import is_loopback, split_address
 from concur.serve.service import Service
@@ -213,7 +215,7 @@ class BoundedClock(Service):
             "reads may have been stale; synchronize the clocks, or raise clock_error_s"
         )
 
-    def why_not_ready(self) -> str:
+    def _why_unbounded(self) -> str:
         earliest, latest = self._claimed()
         error_s = (latest - earliest) / 2e9
         limit_s = self.server.protocol.get_params().get("clock_error_s_max", UNKNOWN_ERROR_NS / 1e9)
@@ -233,10 +235,12 @@ class BoundedClock(Service):
             return f"the machine's clock was set back, and is still {2 * error_s:.3g} s behind"
         return f"its clock may err by {error_s:.3g} s, above clock_error_s_max ({limit_s:g} s)"
 
-    def alarms(self) -> list[str]:
-        return [
-            self._describe(peer) for peer, gap_ns in sorted(self._gaps_ns.items()) if gap_ns > 0
-        ]
+    def findings(self) -> Iterator[Finding]:
+        if why := self._why_unbounded():
+            yield Finding("clock", "unready", *why.split("; ", 1))
+        for peer, gap_ns in sorted(self._gaps_ns.items()):
+            if gap_ns > 0:
+                yield Finding("clock", "alarm", *self._describe(peer).split("; ", 1))
 
     def error_s(self) -> float | None:
         """Return the present error bound, or None if it is unknown."""

@@ -9,7 +9,7 @@ loses nothing, and no new expiry can be set, since it would pass at once if that
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -19,6 +19,7 @@ from concur.messages import Count, decode, encode
 from concur.parts.parameters import LogProtocol
 from concur.serve.batch_pacer import Done
 from concur.serve.direct import DISPUTED, Standing
+from concur.serve.findings import Finding
 from concur.serve.service import Service
 from concur.serve.submission import Submit
 from concur.serve.system.environment import env
@@ -129,14 +130,13 @@ class Clock(Service):
         if not self.settled.is_set() and peer in self._voters():
             self.server.host.loop.call_later(SETTLE_S, self.settled.set)
 
-    def warnings(self) -> list[str]:
-        if self.disputed or not (error_ms := self._error_ms()):
-            return []
-        node, side = self.server.config.node, "ahead of" if error_ms > 0 else "behind"
-        return [f"the clock of {node} is over {abs(error_ms) // 1000} s {side} its peers'"]
-
-    def alarms(self) -> list[str]:
-        return [DISPUTED] if self.disputed else []
+    def findings(self) -> Iterator[Finding]:
+        if self.disputed:
+            yield Finding("clock", "alarm", *DISPUTED.split("; ", 1))
+        elif error_ms := self._error_ms():
+            node, side = self.server.config.node, "ahead of" if error_ms > 0 else "behind"
+            cause = f"the clock of {node} is over {abs(error_ms) // 1000} s {side} its peers'"
+            yield Finding("clock", "warning", cause)
 
     def _error_ms(self) -> int:
         """Return how far this host's clock is ahead of the time in use; 0 if it is that time."""

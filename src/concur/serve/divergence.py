@@ -6,9 +6,12 @@ barrier (`concur.serve.digests`) to all nodes, and each node draws its own concl
 * Two members with different digests are an alarm, until the same two agree at a later barrier.
 * A replica stops if a majority of the members agrees on a digest other than its own, and if the
   cluster can spare it: it will lose its votes, as a wiped node does.
+* A replica that differs from a member, and that no majority agrees with, is *disputed*. It sends no
+  snapshot, since the receiver would copy its state, and could then outvote the right one.
 """
 
 import asyncio
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
@@ -19,6 +22,7 @@ from concur.features import ANNOUNCED
 from concur.machines.digest import DIGEST_BYTES, digest_of
 from concur.messages import Codec, Message, encode
 from concur.serve.digests import BARRIER, CPU_SHARE, FAILED, Digester
+from concur.serve.findings import Finding
 from concur.serve.ops.readiness import Readiness
 from concur.serve.service import Service
 from concur.serve.system.environment import env
@@ -37,6 +41,8 @@ OVERDUE = 3
 KEPT_MAX = 8
 """The digests that a node keeps of each member, for a member that lags."""
 COST_S_MAX = 600.0
+SNAPSHOT_TOPICS = ("offer", "snapshot")
+"""What a replica asks `Node.is_congested` before it sends any part of a snapshot."""
 
 _Hash = Annotated[bytes, msgspec.Meta(max_length=DIGEST_BYTES)]
 
@@ -74,6 +80,7 @@ class Divergence(Service):
         self._scheme, self._no_digest = b"", ""
         self._digests: dict[str, dict[bytes, StateDigest]] = {}  # by node and barrier, oldest first
         self._differing: set[tuple[str, str]] = set()
+        self._opponents: set[str] = set()  # the members that hold another state than this replica
         self._compared_s: dict[str, float] = {}  # by member: when it was, or else became a member
 
     def start(self) -> None:
@@ -127,6 +134,7 @@ class Divergence(Service):
         server, digester, readiness = self.server, self._digester, Readiness(self.server)
         while not server.host.failed.done():
             await asyncio.sleep(INTERVAL_S / POLLS)
+            self._hold_snapshots()
             now_s, members = env.monotonic(), () if self.why_off() else server.members
             self._compared_s = {name: self._compared_s.get(name, now_s) for name in members}
             if self._node not in members or not server.coordinates():
@@ -189,11 +197,36 @@ class Divergence(Service):
             self._compared_s[name] = self._compared_s[node] = env.monotonic()
             pair = min(name, node), max(name, node)
             (self._differing.discard if name in equal else self._differing.add)(pair)
+            if self._node in pair and FAILED not in (new.digest, others[name]):
+                peer = name if node == self._node else node
+                (self._opponents.discard if name in equal else self._opponents.add)(peer)
         if differing := ", ".join(sorted(others.keys() - equal)):
             self.mismatches += 1
             log.error("%s: the state of %s differs from that of %s", self._node, node, differing)
         elif {node, *equal}.issuperset(members):
             self.agreed_at_s = env.wall_s()
+        self._hold_snapshots()
+
+    def why_disputed(self) -> str:
+        """Return why this replica's state must not be copied, or ""."""
+        members = self.server.members
+        if not (opponents := ", ".join(sorted(self._opponents.intersection(members)))):
+            return ""
+        for barrier, own in reversed(self._digests[self._node].items()):
+            digests = [digest for name, digest in self._at(barrier).items() if name in members]
+            if own.digest != FAILED and 2 * digests.count(own.digest) > len(members):
+                return ""
+            if set(digests) - {own.digest, FAILED}:
+                break  # agreement at an earlier barrier proves nothing
+        return f"its state differs from that of {opponents}, and no majority confirms it"
+
+    def _hold_snapshots(self) -> None:
+        server = self.server
+        # A member that was wiped has given up its state, and needs a snapshot to agree again.
+        self._opponents -= {p for p, theirs in server.peers.announced.items() if theirs.recovering}
+        held = server.transport.held_topics
+        topics = {f"{server.config.group}/{topic}" for topic in SNAPSHOT_TOPICS}
+        (held.update if self.why_disputed() else held.difference_update)(topics)
 
     def _at(self, barrier: bytes) -> dict[str, bytes]:
         """Return the digests of the members and of this node at `barrier`."""
@@ -234,6 +267,13 @@ class Divergence(Service):
                 "interval_s": self.interval_s,
             }
         }
+
+    def findings(self) -> Iterator[Finding]:
+        yield from (Finding("digest", "alarm", line) for line in self.alarms())
+        yield from (Finding("digest", "warning", line) for line in self.warnings())
+        if why := self.why_disputed():
+            cause = f"{self._node} serves no snapshot or backup: {why}"
+            yield Finding("digest", "warning", cause, 'see "Ending an alarm" in the manual')
 
     def warnings(self) -> list[str]:
         since_s = env.monotonic() - OVERDUE * self.interval_s

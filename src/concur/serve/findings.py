@@ -1,5 +1,6 @@
 """What a health check reports. `concur.serve.ops.health` collects the findings of a node."""
 
+from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
 Severity = Literal["warning", "alarm", "unready"]
@@ -24,3 +25,13 @@ class Finding(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.cause}; {self.advice}" if self.advice else self.cause
+
+
+def lines_of(findings: Iterable[Finding], severity: Severity) -> list[str]:
+    """Return the text of each finding that has `severity`."""
+    return [str(found) for found in findings if found.severity == severity]
+
+
+def why_unready(findings: Iterable[Finding]) -> str:
+    """Return the first reason why the node cannot serve, or ""."""
+    return next(iter(lines_of(findings, "unready")), "")

@@ -20,6 +20,10 @@ class Remedy(StrEnum):
     MOVE = "run concur admin move"
     FREE_ADDRESS = "choose another address, or first move or remove that node"
     CHECK_ADDRESS = "start that node, or correct its address in [nodes]"
+    CHECK_NAME = "check the resolver (DNS), and the name in [nodes]"
+    CHECK_NETWORK = "check that machine, and the network and firewalls in between"
+    CHECK_CERTIFICATES = "replace the TLS files that are at fault, which needs no restart"
+    AWAIT_MAJORITY = "only if their storage is gone, see the runbook on a lost majority"
     NEW_NAME = "to use this machine again, join with a new name and an empty directory"
     OMIT_INIT = "start without --init"
     REJOIN = (

@@ -38,3 +38,16 @@ def is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return host == "localhost"
+
+
+def canonical_host(host: str) -> str:
+    """Return the one spelling of a host name or an IP address."""
+    return str(ipaddress.ip_address(host)) if is_numeric(host) else host.lower().removesuffix(".")
+
+
+def is_numeric(host: str) -> bool:
+    """Return whether `host` is an IP address, and so needs no resolver."""
+    try:
+        return bool(ipaddress.ip_address(host))
+    except ValueError:
+        return False

@@ -1,19 +1,28 @@
 """Keep an outgoing link to one peer, redialling with jittered exponential back-off."""
 
 import asyncio
+import errno
+import os
 import random
 import ssl
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from concur.serve.net.addresses import split_address
 from concur.serve.net.links import Link
-from concur.serve.net.resolve import dial
+from concur.serve.net.resolve import dial, why_unresolved
 from concur.serve.net.tls import describe_failure, on_bad_certificate
 
 if TYPE_CHECKING:
     from concur.serve.net.transport import Transport
+
+
+class Failure(NamedTuple):
+    """Why there is no link to a peer. "refused" includes a link that the peer has closed."""
+
+    kind: Literal["name", "certificate", "refused", "silent"]
+    why: str
 
 
 class Dialler:
@@ -45,10 +54,12 @@ class Dialler:
         least, most = self.owner.limits.back_off_s
         loop = self.owner.loop
         wait_s = least
+        if why := why_unresolved(self.host):  # the first attempt may wait long for the resolver
+            self.owner.failures[self.id] = Failure("name", why)
         while True:
             began = loop.time()
-            why = await self._attempt()
-            self.owner.lost(self, why)
+            failure = self.owner.failures[self.id] = await self._attempt()
+            self.owner.lost(self, failure.why)
             if loop.time() - began > most:
                 wait_s = least
             with suppress(TimeoutError):
@@ -57,29 +68,37 @@ class Dialler:
             self._wake.clear()
             wait_s = min(2 * wait_s, most)
 
-    async def _attempt(self) -> str:
+    async def _attempt(self) -> Failure:
         """Dial the peer, wait until the link ends, and return the reason."""
         owner = self.owner
         link = Link(owner, self.id)
         rejections: list[str] = []
         on_bad_certificate.set(rejections.append)
+        connect = partial(owner.loop.create_connection, lambda: link)
+        tls = owner.tls_arguments(owner.client_tls)
         try:
-            async with asyncio.timeout(owner.limits.handshake_s):
-                connect = partial(owner.loop.create_connection, lambda: link)
-                await dial(connect, self.host, self.port, **owner.tls_arguments(owner.client_tls))
+            await dial(connect, self.host, self.port, owner.limits.handshake_s, **tls)
         except OSError as error:
-            if rejections:
-                return rejections[0]
-            if isinstance(error, TimeoutError):
-                return f"no connection within {owner.limits.handshake_s:g} s"
-            if isinstance(error, ssl.SSLError):
-                return describe_failure(error)
-            return error.strerror or str(error) or "closed by the peer during the TLS handshake"
-        except ValueError as error:  # a malformed host name
-            return str(error)
+            return Failure("certificate", rejections[0]) if rejections else self._failure(error)
+        except ValueError as error:  # TLS rejects a malformed host name
+            return Failure("name", str(error))
         self.link = link
         try:
             await asyncio.shield(link.ended)  # the link may outlive this task
         finally:
             self.link = None
-        return link.why
+        if "certificate" in link.why:  # the peer sends its reason as text
+            return Failure("certificate", link.why)
+        return Failure("silent" if link.timed_out else "refused", link.why)
+
+    def _failure(self, error: OSError) -> Failure:
+        if isinstance(error, ssl.SSLError):
+            return Failure("certificate", describe_failure(error))
+        if why := why_unresolved(self.host):
+            return Failure("name", why)
+        if isinstance(error, TimeoutError | ConnectionAbortedError):  # the latter: in TLS
+            return Failure("silent", f"no connection within {self.owner.limits.handshake_s:g} s")
+        why = os.strerror(error.errno) if error.errno else str(error)
+        if error.errno in (errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN):
+            return Failure("silent", why)
+        return Failure("refused", why or "closed by the peer during the TLS handshake")

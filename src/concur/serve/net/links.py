@@ -125,6 +125,7 @@ class Link(asyncio.Protocol):
         self.queued = 0
         self.partial_bytes = 0
         self.rtt_s: float | None = None
+        self.timed_out = False
         self.why = ""
         """The reason why the link ended; "" until then."""
         self.ended: asyncio.Future[None] = owner.loop.create_future()
@@ -443,6 +444,7 @@ class Link(asyncio.Protocol):
         self._deadline.cancel()
         if isinstance(error, ssl.SSLError):  # in TLS 1.3, a rejection follows the handshake
             self.why = self.why or describe_failure(error)
+        self.timed_out |= isinstance(error, TimeoutError)
         self.why = self.why or (str(error) if error else "closed by the peer")
         self._down()
         self.owner.forget(self)
@@ -453,6 +455,7 @@ class Link(asyncio.Protocol):
         limits = self.owner.limits
         self._silent_rounds += 1
         if self._silent_rounds > limits.silent_pings_max:
+            self.timed_out = True
             self.drop(f"no data for {limits.silent_pings_max} ping intervals")
         elif self.dialled:
             if not self._paused:
@@ -502,6 +505,7 @@ class Link(asyncio.Protocol):
 
     def _on_handshake_timeout(self) -> None:
         self.owner.counters["late handshakes"] += 1
+        self.timed_out = True
         self.drop(f"no handshake within {self.owner.limits.handshake_s:g} s")
 
     def _abort_later(self) -> None:

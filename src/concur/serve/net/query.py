@@ -31,8 +31,8 @@ async def query(
     """
     host, port = split_address(address)
     try:
+        reader, writer = await dial(asyncio.open_connection, host, port, ANSWER_S_MAX, ssl=tls)
         async with asyncio.timeout(ANSWER_S_MAX):
-            reader, writer = await dial(asyncio.open_connection, host, port, ssl=tls)
             try:
                 names = certificate_names(writer.get_extra_info("peercert")) if tls else None
                 writer.write(control(Query(body)))

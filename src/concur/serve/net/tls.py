@@ -11,19 +11,30 @@ Python 3.13 on it rejects an authority created by plain `openssl req -x509`.
 """
 
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextvars import ContextVar
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from concur._internal.paths import FilePath, path_text
 from concur.errors import BadInput
 from concur.serve.net.addresses import is_loopback, split_address
+from concur.serve.net.certificates import Certificate
+from concur.serve.net.certificates import certificate_names as certificate_names
+from concur.serve.system.environment import env
 from concur.serve.system.paths import expand
 
 on_bad_certificate: ContextVar[Callable[[str], None]] = ContextVar("on_bad_certificate")
 """Receives the reason when a certificate fails the handshake of a peer connection. Connections
 inherit it from the task that dials or listens."""
+
+_SETTINGS = (
+    "check_hostname", "verify_mode", "verify_flags", "minimum_version", "maximum_version",
+    "options", "sslobject_class",
+)  # fmt: skip
+"""What a renewed context takes over."""
+
+C = TypeVar("C", bound=ssl.SSLContext)
 
 
 def describe_failure(error: ssl.SSLError) -> str:
@@ -65,6 +76,71 @@ class _Reporting(ssl.SSLObject):
             raise ssl.SSLWantReadError from error
 
 
+class Renewing(ssl.SSLContext):
+    """A context that reads its files again before a handshake, if they have changed.
+
+    New files go into a new context, because OpenSSL can neither forget an authority nor undo a
+    failed load. Files that cannot be used, such as a half-written pair, therefore change nothing.
+    Open connections are not affected.
+    """
+
+    certificate: Certificate
+    """The certificate in use."""
+    problem = ""
+    """Why the files as they are now cannot be used, or ""."""
+    _renewed: "Renewing | None" = None
+    _alpn: tuple[str, ...] = ()
+
+    def load(self, certificate: str | Path, key: str | Path, *authority: str | Path) -> "Renewing":
+        """Load the files for the first time, and return this context. Raises BadInput."""
+        # Links are not resolved: Kubernetes and certbot renew by replacing one.
+        self._files = [expand(file).absolute() for file in (certificate, key, *authority)]
+        self._contents = self._read()  # first, so that a change during the load is noticed
+        _load_certificate(self, certificate, key)
+        for file in authority:
+            _load_authority(self, file)
+        try:
+            self.certificate = Certificate.read(self._files[0], self.get_ca_certs())
+        except OSError as error:
+            raise BadInput(f"TLS certificate {certificate}: {error}, expected a PEM file") from None
+        return self
+
+    def _read(self) -> list[bytes]:
+        try:
+            return [file.read_bytes() for file in self._files if file.is_file()]
+        except OSError:
+            return []
+
+    def renew(self) -> ssl.SSLContext:
+        """Return the context with the latest files that could be used."""
+        self.problem = ""
+        if self._read() != self._contents:
+            try:
+                self._adopt(Renewing(self.protocol).load(*self._files))
+            except (BadInput, OSError) as error:
+                self.problem = str(error)
+        return self._renewed or self
+
+    def _adopt(self, new: "Renewing") -> None:
+        if not new.certificate.start_s <= env.wall_s() <= new.certificate.end_s:
+            raise BadInput(f"TLS certificate {self._files[0]}: has expired, or is not valid yet")
+        for name in _SETTINGS:
+            setattr(new, name, getattr(self, name))
+        if self._alpn:
+            new.set_alpn_protocols(self._alpn)
+        self._renewed, self._contents, self.certificate = new, new._contents, new.certificate
+
+    def set_alpn_protocols(self, alpn_protocols: Iterable[str]) -> None:
+        self._alpn = tuple(alpn_protocols)
+        ssl.SSLContext.set_alpn_protocols(self._renewed or self, self._alpn)
+
+    def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
+        return ssl.SSLContext.wrap_bio(self.renew(), *arguments, **options)
+
+    def wrap_socket(self, *arguments: Any, **options: Any) -> ssl.SSLSocket:
+        return ssl.SSLContext.wrap_socket(self.renew(), *arguments, **options)
+
+
 def server_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
     """Return a mutual-TLS context for accepting peers. Raises BadInput, naming the bad file."""
     return _context(ssl.PROTOCOL_TLS_SERVER, certificate, key, authority)
@@ -77,11 +153,9 @@ def endpoint_context(certificate: str | Path, key: str | Path, authority: str | 
     return context
 
 
-def listener_context(certificate: str | Path, key: str | Path) -> ssl.SSLContext:
+def listener_context(certificate: str | Path, key: str | Path) -> Renewing:
     """Return a context for an endpoint whose clients present no certificate. Raises BadInput."""
-    context = _new_context(ssl.PROTOCOL_TLS_SERVER)
-    _load_certificate(context, certificate, key)
-    return context
+    return _new_context(Renewing, ssl.PROTOCOL_TLS_SERVER).load(certificate, key)
 
 
 def verifying_context(
@@ -95,30 +169,17 @@ def verifying_context(
     """
     if authority is None:
         return ssl.create_default_context()
-    context = _new_context(ssl.PROTOCOL_TLS_CLIENT)
+    context = _new_context(ssl.SSLContext, ssl.PROTOCOL_TLS_CLIENT)
     _load_authority(context, authority, option)
     return context
 
 
 def client_context(certificate: FilePath, key: FilePath, authority: FilePath) -> Any:
-    """Return a mutual-TLS context for dialling peers. Raises BadInput, naming the bad file."""
+    """Return a mutual-TLS context for dialling peers. Raises BadInput, naming the bad file.
+
+    The context reads the files again when they are renewed.
+    """
     return _context(ssl.PROTOCOL_TLS_CLIENT, *map(path_text, (certificate, key, authority)))
-
-
-def certificate_names(certificate: "dict[str, Any] | None") -> frozenset[str]:
-    """Return the names in a verified certificate, as returned by `ssl.SSLSocket.getpeercert`."""
-    if not certificate:
-        return frozenset()
-    alternative = {
-        name for kind, name in certificate.get("subjectAltName", ()) if kind in ("DNS", "URI")
-    }
-    common = {
-        value
-        for part in certificate.get("subject", ())
-        for kind, value in part
-        if kind == "commonName"
-    }
-    return frozenset(alternative | common)
 
 
 def is_mutual(context: "ssl.SSLContext | None") -> bool:
@@ -151,16 +212,14 @@ def check_exposure(
 def _context(
     protocol: int, certificate: str | Path, key: str | Path, authority: str | Path
 ) -> ssl.SSLContext:
-    context = _new_context(protocol)
+    context = _new_context(Renewing, protocol)
     context.verify_mode = ssl.CERT_REQUIRED
     context.sslobject_class = _Reporting
-    _load_certificate(context, certificate, key)
-    _load_authority(context, authority)
-    return context
+    return context.load(certificate, key, authority)
 
 
-def _new_context(protocol: int) -> ssl.SSLContext:
-    context = ssl.SSLContext(protocol)
+def _new_context(kind: type[C], protocol: int) -> C:
+    context = kind(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.check_hostname = False  # certificates name ids, not hosts
     return context

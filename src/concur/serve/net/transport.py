@@ -18,7 +18,6 @@ implements one connection.
 
 import asyncio
 import logging
-import socket
 import ssl
 from collections import Counter
 from collections.abc import Callable
@@ -30,10 +29,11 @@ import msgspec
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
-from concur.serve.net.dialler import Dialler
+from concur.serve.net.dialler import Dialler, Failure
 from concur.serve.net.frames import Hello
 from concur.serve.net.handshake import Identity, format_ids
 from concur.serve.net.links import GOODBYE, Limits, Link
+from concur.serve.net.resolve import resolve
 from concur.serve.net.tls import check_exposure, is_mutual, on_bad_certificate
 from concur.serve.system.environment import env
 
@@ -124,6 +124,10 @@ class Transport:
     ----------
     counters : collections.Counter
         Counts of bytes, frames, links and drops, by name.
+    failures : dict
+        For each dialled peer without a link, why the last attempt or link has ended.
+    held_topics : set of str
+        The topics for which every link counts as congested, so that nodes do not send them.
     """
 
     def __init__(
@@ -157,6 +161,8 @@ class Transport:
         self.insecure = insecure
         self.log = log
         self.counters: Counter[str] = Counter()
+        self.failures: dict[str, Failure] = {}
+        self.held_topics: set[str] = set()
         self.loop = asyncio.get_running_loop()
         self.dirty: list[Link] = []
         self.partial_bytes = 0
@@ -185,10 +191,9 @@ class Transport:
         reporting = on_bad_certificate.set(self._log_bad_certificate)
         try:
             # Bind only the first address of a name, or port 0 would yield several ports.
-            found = await self.loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
             server = await self.loop.create_server(
                 lambda: Link(self),
-                str(found[0][4][0]),
+                (await resolve(host))[0],
                 port,
                 backlog=LISTEN_BACKLOG,
                 **self.tls_arguments(self.server_tls),
@@ -278,7 +283,7 @@ class Transport:
     def is_congested(self, id: str, topic: str = "") -> bool:
         """Return whether frames to `id` have been waiting for the socket (`Node.is_congested`)."""
         link = self._out.get(id)
-        return link is not None and link.is_congested(topic)
+        return topic in self.held_topics or (link is not None and link.is_congested(topic))
 
     def flush(self) -> None:
         """Write all queued frames, with one write per link."""
@@ -381,6 +386,7 @@ class Transport:
         if link.dialled:
             if link.dialled in self._diallers:
                 self._diallers[link.dialled].tried.set()
+            self.failures.pop(link.dialled, None)
             self._last_logged.pop(link.dialled, None)
             self.log.info("%s: connected", link.name)
             return
@@ -463,6 +469,7 @@ class Transport:
 
     def _hang_up(self, dialler: Dialler) -> None:
         link = dialler.link
+        self.failures.pop(dialler.id, None)
         dialler.stop()
         if link is not None and link.up:
             link.shut_down()

@@ -18,8 +18,7 @@
 
 **Authorisation.** A `POST` needs the header `Authorization: Bearer TOKEN` even on loopback, which
 every local program and web page can reach. Beyond loopback, `/metrics` and `/status` need it too.
-Every request must have a `Host` header that names this endpoint, which defeats DNS rebinding. Every
-`POST` is logged.
+A `Host` header must name this endpoint, which defeats DNS rebinding. Every `POST` is logged.
 
 **Status codes.** 200: done. 409: rejected; it did not and will not happen. 503: not possible now.
 504: the outcome is unknown; see `/status`. 501: the protocol does not support it.
@@ -32,6 +31,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
 from concur._internal.loggers import get_logger
@@ -41,13 +41,14 @@ from concur.errors import BadInput, CommandRefused, DefiniteError, IndefiniteErr
 from concur.parts.membership import ChangeMembers, Order, TransferLeadership
 from concur.parts.transfer import Snapshots, TakeSnapshot
 from concur.serve.backup.capture import open_backup
+from concur.serve.findings import Finding, why_unready
 from concur.serve.members.book import State
 from concur.serve.members.changes import Unsupported
-from concur.serve.net.addresses import is_loopback, split_address
+from concur.serve.net.addresses import canonical_host, is_loopback, is_numeric, split_address
 from concur.serve.net.tls import check_exposure, listener_context
 from concur.serve.ops import metrics
 from concur.serve.ops.http import HttpServer, Limits, Request, Response
-from concur.serve.ops.readiness import Readiness
+from concur.serve.ops.status import health_status
 from concur.serve.storage import layout
 from concur.serve.switching import checked_order
 from concur.serve.system.environment import env
@@ -62,6 +63,9 @@ TOKEN_FILE = layout.TOKEN
 SNAPSHOT_S_MAX = 60.0
 POLL_S = 0.02
 """Interval at which `POST /snapshot` checks whether the snapshot is on disk."""
+
+PROBES = ("/health", "/ready")
+"""The paths that load balancers and orchestrators request."""
 
 Handler = Callable[[Request], Awaitable[Response]]
 
@@ -80,10 +84,8 @@ class Admin:
         self._token = config.secret(security.token_file)
         guarded, needs = tls is not None and bool(self._token), "TLS and a token_file"
         check_exposure(address, guarded, server="admin", needs=needs, insecure=security.insecure)
-        self.readiness = Readiness(server)
-        self._other_groups = tuple(map(Readiness, server.others))
+        self.readiness, self._tls = server.health.readiness, tls
         self.http = HttpServer(self.handle, limits=limits, tls=tls)
-        self._registry = metrics.registry_of(server)
         self._routes: dict[str, tuple[str, bool, Handler]] = {
             # path: (method, whether it needs the token, handler)
             "/health": ("GET", False, self.health),
@@ -116,8 +118,15 @@ class Admin:
     # --- routing and authorisation ----------------------------------------------------------------
 
     async def handle(self, request: Request) -> Response:
+        if request.method == "OPTIONS" and request.path in ("/", *PROBES):  # HAProxy's default
+            path = "/ready" if request.path == "/" else request.path
+            request = replace(request, method="GET", path=path)
         if not self._host_matches(request):
-            return Response.error(421, "wrong Host header, expected this endpoint's address")
+            expected = "this endpoint's address, or a name in its certificate"
+            return Response.error(421, f"wrong Host header, expected {expected}")
+        return await self._route(request)
+
+    async def _route(self, request: Request) -> Response:
         route = self._routes.get(request.path)
         if route is None:
             return Response.error(404, f"unknown path, expected one of {', '.join(self._routes)}")
@@ -136,13 +145,23 @@ class Admin:
         return response
 
     def _host_matches(self, request: Request) -> bool:
-        """Return whether the request's `Host` header names this endpoint."""
-        given = request.headers.get("host", "")
+        """Return whether the request's `Host` header names this endpoint.
+
+        A page that rebinds its name makes the browser send that name. A probe may send no header,
+        or the IP address from which it was forwarded.
+        """
+        given = request.headers.get("host")
+        if given is None:
+            return request.path in PROBES
         host = given if given.endswith("]") or ":" not in given else given.rpartition(":")[0]
-        host = host.removeprefix("[").removesuffix("]").lower()
+        host = canonical_host(host.removeprefix("[").removesuffix("]"))
+        if request.path in PROBES and is_numeric(host):
+            return True
+        if self._tls is not None and self._tls.certificate.covers(host):
+            return True
         config = self.server.config
         addresses = (config.listen.admin, config.nodes[config.node], self.server.nodes[config.node])
-        names = {split_address(address, "address")[0].lower() for address in addresses}
+        names = {canonical_host(split_address(address)[0]) for address in addresses}
         return bool(host) and (is_loopback(host) or host in names | {request.local})
 
     def _has_token(self, request: Request) -> bool:
@@ -159,18 +178,16 @@ class Admin:
         return Response.json(200, {"healthy": True})
 
     async def ready(self, request: Request) -> Response:
-        why = await self.readiness.why_no_write()
-        if why:
+        if why := why_unready(await self.server.health.check()):
             return Response.json(503, {"ready": False, "why": why})
         return Response.json(200, {"ready": True})
 
     async def metrics(self, request: Request) -> Response:
-        return Response(200, generate_latest(self._registry), CONTENT_TYPE_LATEST)
+        registry = metrics.registry_of(self.server, await self._findings())
+        return Response(200, generate_latest(registry), CONTENT_TYPE_LATEST)
 
     async def status(self, request: Request) -> Response:
-        why, *of_groups = await asyncio.gather(
-            self.readiness.why_no_write(), *map(self._alarms_of, self._other_groups)
-        )
+        found = await self._findings()
         server, host = self.server, self.server.host
         status = server.replica_status()
         times = host.watchdog.sync_times
@@ -186,19 +203,27 @@ class Admin:
                 for name, value in quantiles.items()
             },
             "links": [link._asdict() for link in server.transport.links],
-            "why_not_ready": why,
+            "why_not_ready": why_unready(found),
         }
-        facts = server.status() | extra
-        facts["alarms"] += [line for lines in of_groups for line in lines]
-        return Response.json(200, facts)
+        return Response.json(200, server.status() | extra | health_status(found))
 
-    async def _alarms_of(self, readiness: Readiness) -> list[str]:
-        """Return what is wrong with another group of this process. It may have no endpoint."""
-        group, why = readiness.server, "it is starting"
-        if self.server.started:
-            why = await readiness.why_no_write()
-        lines = [f"{group.config.node} is not ready: {why}"] if why else group.status()["alarms"]
-        return [f"group {group.config.group}: {line}" for line in lines]
+    async def _findings(self) -> list[Finding]:
+        """Return the findings of this group, and of the others, which may have no endpoint."""
+        groups = (self.server, *self.server.others)
+        found, *of_others = await asyncio.gather(*map(self._check, groups))
+        for group, theirs in zip(self.server.others, of_others, strict=True):
+            for each in theirs:
+                if each.severity == "unready":
+                    cause = f"{group.config.node} is not ready: {each.cause}"
+                    each = each._replace(severity="alarm", cause=cause)
+                if each.severity == "alarm" or each not in found:
+                    found.append(each._replace(cause=f"group {group.config.group}: {each.cause}"))
+        return found
+
+    async def _check(self, group: "Server") -> list[Finding]:
+        if group is self.server or self.server.started:
+            return await group.health.check()
+        return [Finding("replica", "unready", "it is starting")]
 
     # --- POST -------------------------------------------------------------------------------------
 

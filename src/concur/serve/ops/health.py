@@ -1,23 +1,135 @@
 """The health of one replica group, which `/status`, `/ready`, the metrics and the log report."""
 
+import asyncio
+import logging
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
+
 from concur._internal.loggers import get_logger
-from concur.serve.findings import Finding, Severity
+from concur.effects import Outcome
+from concur.serve.batch_pacer import Done
+from concur.serve.findings import Finding, Severity, lines_of
+from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.net.dialler import Failure
+from concur.serve.net.tls import Renewing
+from concur.serve.ops.expiry import certificate_findings
+from concur.serve.ops.histogram import DurationHistogram
+from concur.serve.ops.readiness import Readiness
 from concur.serve.service import Service
+from concur.serve.submission import Submit
+from concur.serve.system.environment import env
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
 
 log = get_logger("concur.serve.health")
 
 CHECK_S = 1.0
+LASTING_CHECKS = 3
+"""A finding is logged once it has lasted this long, which an election or a redial does not."""
+
+_NUMBER = re.compile(r"\b\d[\d.,]*")
+_OF_FAILURE = {
+    "name": ("name", Remedy.CHECK_NAME),
+    "certificate": ("certificate", Remedy.CHECK_CERTIFICATES),
+    "silent": ("peers", Remedy.CHECK_NETWORK),
+    "refused": ("peers", Remedy.CHECK_ADDRESS),
+}
 
 
 class Health(Service):
-    """Collects the findings of all services."""
+    """Collects the findings of all checks, and logs their changes."""
 
     route = "/health"
 
+    def __init__(self, server: "Server") -> None:
+        super().__init__(server)
+        self.readiness = Readiness(server)
+        self.request_times = DurationHistogram()
+        self.tls: Renewing | None = None
+        self.lasting: dict[tuple[str, int], Finding] = {}
+        """The findings that are in the log and have not cleared, as they were first worded."""
+        self._ages: dict[tuple[str, int], int] = {}
+        self._failures: Mapping[str, Failure] = {}
+
+    def start(self) -> None:
+        transport = self.server.transport
+        self._failures = transport.failures
+        self.tls = transport.server_tls if isinstance(transport.server_tls, Renewing) else None
+        self.server.spawn(self._run())
+
     def current(self) -> list[Finding]:
-        """Return what is wrong now."""
-        return [found for service in self.server.services for found in service.findings()]
+        """Return what is known to be wrong, without writing to the replicated log."""
+        server = self.server
+        return [
+            *filter(None, [self.readiness.obstacle()]),
+            *(found for service in server.services for found in service.findings()),
+            *(certificate_findings(server.config.node, self.tls) if self.tls else ()),
+            *self._unreachable_peers(),
+        ]
+
+    async def check(self) -> list[Finding]:
+        """Like `current`, but also test that a write commits. That may take a few seconds."""
+        why, found = await self.readiness.why_no_write(), self.current()
+        if why and not any(each.severity == "unready" for each in found):
+            found.insert(0, Finding("writes", "unready", why))
+        return found
 
     def lines(self, severity: Severity) -> list[str]:
         """Return the text of the current findings of one severity."""
-        return [str(found) for found in self.current() if found.severity == severity]
+        return lines_of(self.current(), severity)
+
+    def diagnose(self, peer: str) -> Finding:
+        """Return why there is no link to `peer`. The cause is "" until an attempt has failed."""
+        kind, why = self._failures.get(peer, ("refused", ""))
+        check, remedy = _OF_FAILURE[kind]
+        return Finding(check, "warning", why, remedy)
+
+    def _unreachable_peers(self) -> Iterator[Finding]:
+        server, node = self.server, self.server.config.node
+        rejected = server.peers.ignored.keys() - server.peers.conflicts.keys()  # reported there
+        for peer, address in server.nodes.items():
+            if peer != node and peer not in rejected and not server.transport.reaches(peer):
+                found = self.diagnose(peer)
+                cause = f"{node} cannot reach {peer} at {address}: {found.cause}"
+                yield found._replace(cause=cause.removesuffix(": "))
+
+    def timed(self, submit: Submit) -> Submit:
+        """Return a `submit` that records in `request_times` how long each batch takes."""
+        record, now_ns = self.request_times.record, env.uptime_ns
+
+        def timing(batch: bytes, done: Done) -> None:
+            def on_outcome(outcome: Outcome) -> None:
+                record(now_ns() - start_ns)
+                done(outcome)
+
+            start_ns = now_ns()
+            submit(batch, on_outcome)
+
+        return timing
+
+    async def _run(self) -> None:
+        while True:
+            await asyncio.sleep(CHECK_S)
+            try:
+                self._log_changes()
+            except Exception:  # a broken check is no reason to stop serving
+                log.exception("a health check failed")
+
+    def _log_changes(self) -> None:
+        """Log what has appeared or cleared. A finding whose numbers change is still the same."""
+        config, alike, found = self.server.config, Counter[str](), {}
+        name = f"{config.node} in group {config.group}" if config.group else config.node
+        for each in self.current():
+            alike[text := _NUMBER.sub("", f"{each.severity} {each.cause}")] += 1
+            found[text, alike[text]] = each
+        self._ages = {key: self._ages.get(key, 0) + 1 for key in found}
+        for key in sorted(self.lasting.keys() - found.keys()):
+            log.info("%s: cleared: %s", name, self.lasting.pop(key).cause)
+        for key, each in found.items():
+            if self._ages[key] == LASTING_CHECKS:
+                self.lasting[key] = each
+                level = logging.ERROR if each.severity == "alarm" else logging.WARNING
+                log.log(level, "%s: %s: %s", name, each.severity, each)

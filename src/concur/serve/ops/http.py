@@ -20,6 +20,7 @@ import msgspec
 
 from concur._internal.loggers import get_logger
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
+from concur.serve.net.resolve import bindable
 from concur.serve.system.environment import env
 
 log = get_logger("concur.serve.admin")
@@ -101,7 +102,7 @@ class HttpServer:
         host, port = split_address(address, "admin")
         try:
             self._server = await asyncio.get_running_loop().create_server(
-                lambda: Connection(self), host, port, ssl=self.tls,
+                lambda: Connection(self), await bindable(host), port, ssl=self.tls,
                 ssl_handshake_timeout=None if self.tls is None else self.limits.request_s,
             )  # fmt: skip
         except OSError as error:

@@ -1,7 +1,8 @@
 """Export a node's Prometheus metrics. Values are read at scrape time, so they cost little."""
 
-from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
 from prometheus_client import CollectorRegistry, GCCollector, ProcessCollector
 from prometheus_client.core import (
@@ -13,7 +14,10 @@ from prometheus_client.core import (
 from prometheus_client.registry import Collector
 
 from concur.parts.transfer import SNAPSHOT_BYTES_MAX
+from concur.serve.findings import Finding, why_unready
 from concur.serve.ops import profiler
+from concur.serve.ops.histogram import DurationHistogram
+from concur.serve.releases import own_release
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -36,10 +40,10 @@ COUNTED = {
 """Host counters that have their own metric, with its help text. The others are observations."""
 
 
-def registry_of(server: "Server") -> CollectorRegistry:
+def registry_of(server: "Server", findings: Sequence[Finding] = ()) -> CollectorRegistry:
     """Return a registry with the metrics of the node, its process and the garbage collector."""
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(NodeCollector(server))
+    registry.register(NodeCollector(server, findings))
     ProcessCollector(registry=registry)
     GCCollector(registry=registry)
     return registry
@@ -48,11 +52,12 @@ def registry_of(server: "Server") -> CollectorRegistry:
 class NodeCollector(Collector):
     """Collects the metrics of one server."""
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
+    def __init__(self, server: "Server", findings: Sequence[Finding] = ()) -> None:
+        self.server, self.findings = server, findings
 
     def collect(self) -> Iterator[Metric]:
         yield from self._node()
+        yield from self._health()
         yield from self._comparison()
         yield from self._host()
         yield from self._storage()
@@ -63,13 +68,13 @@ class NodeCollector(Collector):
 
     def _node(self) -> Iterator[Metric]:
         server = self.server
-        info = GaugeMetricFamily(
-            "concur_node_info", "The node's identity; always 1.",
-            labels=("cluster", "node", "protocol", "machine"),
+        config, release = server.config, own_release()
+        yield _gauges(
+            "node_info", "The node's identity; always 1.", "cluster node protocol machine",
+            {(config.cluster, config.node, config.protocol, config.machine): 1},
         )  # fmt: skip
-        config = server.config
-        info.add_metric((config.cluster, config.node, config.protocol, config.machine), 1)
-        yield info
+        build = {(release.name, str(release.level)): 1}
+        yield _gauges("build_info", "The node's release; always 1.", "version feature_level", build)
         status = server.replica_status()
         yield _gauge("is_leader", "Whether this node is the leader.", status.leads)
         sizes = server.shards.sizes() if server.shards else {}
@@ -91,6 +96,19 @@ class NodeCollector(Collector):
         if status.queued_reads is not None:
             yield _gauge("reads_length", "Reads queued at this node.", status.queued_reads)
 
+    def _health(self) -> Iterator[Metric]:
+        health = self.server.health
+        yield _gauge("ready", "Whether the node can serve.", not why_unready(self.findings))
+        counts = Counter((each.check, each.severity) for each in self.findings)
+        yield _gauges("findings", "What health checks have found.", "check severity", counts)
+        text = "Time from the submission of a gateway's batch of requests to its outcome."
+        yield _histogram("request_seconds", text, health.request_times)
+        if health.tls is not None:
+            own = health.tls.certificate
+            ends = {("certificate",): own.end_s, ("authority",): own.authority_end_s}
+            text = "When the certificate in use, or its authority, expires."
+            yield _gauges("certificate_expiry_timestamp_seconds", text, "file", ends)
+
     def _comparison(self) -> Iterator[Metric]:
         service = self.server.divergence
         yield _gauge("diverged", "Whether two replicas' states differ.", bool(service.alarms()))
@@ -111,12 +129,7 @@ class NodeCollector(Collector):
         }
         yield _counters("observations", "Observations emitted by nodes.", "name", others)
         yield _gauge("inbox_length", "Events waiting for a turn.", host.inbox_length)
-        times = host.watchdog.sync_times
-        yield HistogramMetricFamily(
-            "concur_sync_seconds", "Duration of journal syncs.",
-            buckets=[(_bound(s), count) for s, count in times.buckets()],
-            sum_value=times.total_ns * 1e-9,
-        )  # fmt: skip
+        yield _histogram("sync_seconds", "Duration of journal syncs.", host.watchdog.sync_times)
         yield _counters("cpu_seconds", "CPU time of this process.", "layer", profiler.cpu_s)
         yield _gauge("failed", "Whether the node has fail-stopped.", host.failed.done())
 
@@ -144,21 +157,14 @@ class NodeCollector(Collector):
         yield _counters("messages_dropped", "Messages that were dropped.", "reason", dropped)
         rest = {n: count for n, count in transport.counters.items() if not n.startswith(DROPPED)}
         yield _counters("transport_events", "Transport events.", "event", rest)
-        up = GaugeMetricFamily("concur_link_up", "Whether a peer is connected.", labels=("peer",))
-        queued = GaugeMetricFamily(
-            "concur_link_queued_bytes", "Bytes queued for a peer.", labels=("peer",)
-        )
-        rtt = GaugeMetricFamily(
-            "concur_link_round_trip_seconds", "The last round trip to a peer.", labels=("peer",)
-        )
-        for link in transport.links:
-            if link.id not in self.server.nodes:
-                continue  # other roles share their replica's link, and clients are transient
-            up.add_metric((link.id,), link.state == "up")
-            queued.add_metric((link.id,), link.queued_bytes)
-            if link.rtt_s is not None:
-                rtt.add_metric((link.id,), link.rtt_s)
-        yield from (up, queued, rtt)
+        # Other roles share their replica's link, and clients are transient.
+        links = {(link.id,): link for link in transport.links if link.id in self.server.nodes}
+        up = {peer: link.state == "up" for peer, link in links.items()}
+        yield _gauges("link_up", "Whether a peer is connected.", "peer", up)
+        queued = {peer: link.queued_bytes for peer, link in links.items()}
+        yield _gauges("link_queued_bytes", "Bytes queued for a peer.", "peer", queued)
+        rtt = {peer: link.rtt_s for peer, link in links.items()}
+        yield _gauges("link_round_trip_seconds", "The last round trip to a peer.", "peer", rtt)
 
     def _clients(self) -> Iterator[Metric]:
         if self.server.redis is not None:
@@ -177,6 +183,19 @@ class NodeCollector(Collector):
 
 def _gauge(name: str, text: str, value: float) -> Metric:
     return GaugeMetricFamily(f"concur_{name}", text, value=float(value))
+
+
+def _gauges(name: str, text: str, labels: str, values: Mapping[Any, float | None]) -> Metric:
+    family = GaugeMetricFamily(f"concur_{name}", text, labels=labels.split())
+    for key, value in values.items():
+        if value is not None:
+            family.add_metric(key, value)
+    return family
+
+
+def _histogram(name: str, text: str, times: DurationHistogram) -> Metric:
+    buckets = [(_bound(seconds), count) for seconds, count in times.buckets()]
+    return HistogramMetricFamily(f"concur_{name}", text, buckets, times.total_ns * 1e-9)
 
 
 def _counter(name: str, text: str, value: float) -> Metric:

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING
 
 from concur.effects import Ok, Outcome
 from concur.serve.batch_pacer import Done
+from concur.serve.findings import Finding, why_unready
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.members.book import State
 from concur.serve.system.environment import env
@@ -66,44 +67,54 @@ class Readiness:
 
     async def why_not(self) -> str:
         """Return why the node is not ready, or "" if it is. It probes only until caught up."""
+        server, found = self.server, self._own_obstacle()
+        if not (found or self.caught_up) and server.config.node in server.members:
+            # This comes first, since a node that has just started is still connecting.
+            if why := await self._catch_up():
+                return str(self._no_quorum() or why)
+            await self._await_cluster_id()
+        return why_unready(server.health.current())
+
+    def obstacle(self) -> Finding | None:
+        """Return what keeps the replica from serving, as far as that shows without a probe."""
+        server = self.server
+        if (found := self._own_obstacle()) or server.config.node not in server.members:
+            return found
+        if found := self._no_quorum():
+            return found
+        status = server.replica_status()
+        if status.catching_up:
+            return _unready("it is fetching a snapshot")
+        leaderless = server.protocol.tags.leader and status.leader == ""
+        return _unready("it knows no leader") if leaderless else None
+
+    def _own_obstacle(self) -> Finding | None:
         server = self.server
         if server.host.failed.done():
-            return "it has stopped after a failure"
-        node = server.replica
+            return _unready("it has stopped after a failure")
+        node, book = server.replica, server.directory.book
         # Check this first, since a recovering replica may not know the members yet.
         if server.replica_status().recovering:
             why = "it is recovering from its peers"
             if node.began == "wiped" or server.peers.record.origin == "wiped":
                 why = f"it was wiped, and {why}"
-            return "; ".join(filter(None, (why, self._why_no_majority() or self._why_unheard())))
-        if node.id in server.directory.book.named(State.LEAVING):
-            return "it is being removed"
-        if node.id not in server.members:
-            joining = node.id in server.directory.book.named(State.JOINING)
-            return "it is joining, and does not vote yet" if joining else ""
-        # With flexible quorums, or with none, a minority may be enough to serve.
-        protocol = server.protocol
-        weak = protocol.tags.ordering == "none" and protocol.tags.consistency != "linearizable"
-        if server.shards is not None:
-            weak = not protocol.tags.leader
-        flexible = weak or protocol.get_params().get("phase2_quorum")
-        why = ""
-        if not self.caught_up:  # first, since a node that has just started is still connecting
-            why = await self._catch_up()
-            if not why:
-                await self._await_cluster_id()
-        if why := ("" if flexible else self._why_no_majority()) or why:
-            return why
-        status = server.replica_status()
-        if status.catching_up:
-            return "it is fetching a snapshot"
-        if server.protocol.tags.leader and status.leader == "":
-            return "it knows no leader"
-        return next(
-            (str(f) for s in server.services for f in s.findings() if f.severity == "unready"), ""
-        )
+            if found := self._no_majority():
+                return found._replace(cause=f"{why}; {found.cause}")
+            return _unready(why, self._why_unheard())
+        if node.id in book.named(State.LEAVING):
+            return _unready("it is being removed")
+        joining = node.id not in server.members and node.id in book.named(State.JOINING)
+        return _unready("it is joining, and does not vote yet") if joining else None
 
-    def _why_no_majority(self) -> str:
+    def _no_quorum(self) -> Finding | None:
+        """Like `_no_majority`, unless a minority may serve: with flexible quorums, or none."""
+        protocol = self.server.protocol
+        weak = protocol.tags.ordering == "none" and protocol.tags.consistency != "linearizable"
+        if self.server.shards is not None:
+            weak = not protocol.tags.leader
+        return None if weak or protocol.get_params().get("phase2_quorum") else self._no_majority()
+
+    def _no_majority(self) -> Finding | None:
         """Name the members that cannot vote with this node, if the rest are no majority."""
         server, peers = self.server, self.server.peers
         down = {link.id for link in server.transport.links if link.state == "dialling"}
@@ -113,24 +124,37 @@ class Readiness:
             lost.add(server.config.node)
         members = server.members or server.topology.members
         reasons, ignored = [], peers.ignored
+        unreachable: dict[Finding, list[str]] = {}
         for member in members:
             if member in ignored:
                 reasons.append(ignored[member])
             elif member in down:
                 reasons.append(f"{member} is unreachable{self._at(member)}")
+                unreachable.setdefault(server.health.diagnose(member), []).append(member)
             elif member in lost:
                 reasons.append(f"{member} has lost its state")
         if 2 * len(reasons) < len(members):
-            return ""
-        why = f"the majority is lost: {', '.join(reasons)}"
+            return None
+        causes = [f"the majority is lost: {', '.join(reasons)}"]
+        causes += [f"{', '.join(names)}: {f.cause}" for f, names in unreachable.items() if f.cause]
+        advice = [*dict.fromkeys(found.advice for found in unreachable)]
         if lost.issuperset(members) and not server.config.bootstrap:
-            why += "; if the cluster is new, move each node's storage away and start with --init"
-        if not peers.record.id and any(peers.announced[p].record.id for p in peers.conflicts):
-            return f"{why}; to enter that cluster, {Remedy.REJOIN}"
+            advice += ["if the cluster is new, move each node's storage away and start with --init"]
+        advice.append(self._last_resort(members, lost))
+        return Finding("majority", "unready", "; ".join(causes), "; ".join(advice))
+
+    def _last_resort(self, members: tuple[str, ...], lost: set[str]) -> str:
+        """Advise what may lose writes only if no majority of `members` can still have its data."""
+        server, peers = self.server, self.server.peers
+        foreign = {p for p in peers.conflicts if peers.announced[p].record.id != peers.record.id}
+        if foreign and not peers.record.id:
+            return f"to enter that cluster, {Remedy.REJOIN}"
+        if 2 * len((lost | foreign).intersection(members)) < len(members):
+            return Remedy.AWAIT_MAJORITY
         if server.shards is not None:
-            return f"{why}; start them, or if their disks are lost, restore a backup"
+            return "start them, or if their disks are lost, restore a backup"
         has_groups = server.config.group or server.others  # `concur recover` refuses those
-        return f"{why}; {Remedy.RECOVER_GROUP if has_groups else Remedy.RECOVER}"
+        return Remedy.RECOVER_GROUP if has_groups else Remedy.RECOVER
 
     def _at(self, member: str) -> str:
         address = self.server.nodes.get(member)
@@ -189,6 +213,10 @@ class Readiness:
             done.add_done_callback(lambda _: pacer.request_batch())
         self.server.host.invoke(self.server.client, body, on_outcome)
         return done
+
+
+def _unready(cause: str, advice: str = "") -> Finding:
+    return Finding("replica", "unready", cause, advice)
 
 
 def _failure(probe: "asyncio.Future[Outcome]") -> str:

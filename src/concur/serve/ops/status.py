@@ -4,9 +4,9 @@ from typing import TYPE_CHECKING, Any
 
 from concur.base import Protocol
 from concur.serve.config import flat_parameters
+from concur.serve.findings import Finding, lines_of
 from concur.serve.members import book
 from concur.serve.ops import profiler
-from concur.serve.ops.health import Health
 from concur.serve.switching import chain_status
 
 if TYPE_CHECKING:
@@ -20,6 +20,15 @@ def _parameters(protocol: Protocol) -> dict[str, Any]:
         name: value
         for name, value in flat_parameters(protocol).items()
         if name not in protocol.later_parameters or value != declared[name].default
+    }
+
+
+def health_status(found: list[Finding]) -> dict[str, Any]:
+    """Return the keys of `/status` that report findings."""
+    return {
+        "warnings": lines_of(found, "warning"),
+        "alarms": lines_of(found, "alarm"),
+        "findings": [each._asdict() for each in found],
     }
 
 
@@ -57,8 +66,7 @@ def status_of(server: "Server") -> dict[str, Any]:
         "counters": dict(sorted(server.host.counters.items())),
         "cpu_s": dict(sorted(profiler.cpu_s.items())),
         "failed": server.host.failed.done(),
-        "warnings": Health(server).lines("warning"),
-        "alarms": Health(server).lines("alarm"),
+        **health_status(server.health.current()),
         **{key: value for each in server.services for key, value in each.status().items()},
         **({"fast_path": {"fast": paths[0], "commands": paths[1]}} if paths else {}),
         **chain_status(server),

@@ -19,9 +19,7 @@ class Waiting(Admin):
     It needs no token, because it reveals only what `/ready` does.
     """
 
-    async def handle(self, request: Request) -> Response:
-        if not self._host_matches(request):
-            return await super().handle(request)
+    async def _route(self, request: Request) -> Response:
         if request.path == "/health":
             return Response.json(200, {"healthy": True})
         why, node = self.server.waiting, self.server.config.node

@@ -1,16 +1,67 @@
-"""What a node of a sharded cluster reports about its shard."""
+"""What a node of a sharded cluster reports about its shard, and about the others."""
 
-from typing import Any
+import asyncio
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
 
+import msgspec
+
+from concur.features import QUOTAS
+from concur.messages import decode, encode
 from concur.parts.transactions.server import Server as ShardServer
+from concur.serve.findings import Finding, why_unready
 from concur.serve.service import Service
 from concur.serve.shards.layout import shards_of
+from concur.serve.system.environment import env
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+REPORT_S = 1.0
+UNSERVED_S = 3.0
+"""A shard is reported once none of its nodes has been ready for this long."""
+REASON_LENGTH_MAX = 500
+
+
+class Report(msgspec.Struct, frozen=True):
+    """Node -> all nodes, every `REPORT_S`: why it is not ready, or "". It is only advisory."""
+
+    format: int
+    why: str = ""
 
 
 class Shards(Service):
     """Adds the layout of the cluster, and the sizes of this node's shard, to its status."""
 
     route = "/shards"
+
+    def __init__(self, server: "Server") -> None:
+        super().__init__(server)
+        self._ready_s: dict[str, float] = {}  # when each node last said that it was ready
+        self._reasons: dict[str, str] = {}
+
+    def start(self) -> None:
+        self._ready_s = dict.fromkeys(self.server.nodes, env.monotonic())
+        self.server.spawn(self._run())
+
+    async def _run(self) -> None:
+        server, transport = self.server, self.server.transport
+        while True:
+            await asyncio.sleep(REPORT_S)
+            report = encode(Report(1, why_unready(server.health.current())))
+            for peer in filter(transport.reaches, server.nodes):
+                if server.upgrades.known.level_of(peer) >= QUOTAS:
+                    transport.send(self.route, server.config.node, peer, "", report, urgent=True)
+                elif (theirs := server.peers.announced.get(peer)) and not theirs.recovering:
+                    self._ready_s[peer] = env.monotonic()  # an earlier release says no more
+            transport.flush()
+
+    def receive(self, source: str, data: bytes) -> None:
+        why = decode(data, Report).why
+        if source in self.server.nodes:
+            self._reasons[source] = why[:REASON_LENGTH_MAX]
+            if not why:
+                self._ready_s[source] = env.monotonic()
 
     def sizes(self) -> dict[str, int]:
         """Return what this node holds; nothing if it is in no shard."""
@@ -21,23 +72,31 @@ class Shards(Service):
         """Return False for a client, while this node may belong to another cluster's shard."""
         return bool(self.server.peers.record.id) or ":" not in source
 
-    def why_not_ready(self) -> str:
+    def findings(self) -> Iterator[Finding]:
         node = self.server.replica
         if not self.server.peers.record.id:
             first = self.server.topology.members[0]
-            return f"it has no cluster ID yet, which takes {first} and a majority of every shard"
-        return node.why_unavailable() if isinstance(node, ShardServer) and node.began else ""
+            why = f"it has no cluster ID yet, which takes {first} and a majority of every shard"
+            yield Finding("shards", "unready", why)
+        elif isinstance(node, ShardServer) and node.began and (why := node.why_unavailable()):
+            yield Finding("clock", "unready", *why.split("; ", 1))
+        yield from self._unavailable_shards()
 
-    def alarms(self) -> list[str]:
-        """Report the shards that are out of reach, since this node may be the only one asked."""
-        server, found = self.server, []
+    def _unavailable_shards(self) -> Iterator[Finding]:
+        """Report on all shards, since this node may be the only one asked."""
+        server, now_s = self.server, env.monotonic()
         down = {link.id for link in server.transport.links if link.state == "dialling"}
         for number, ids in enumerate(shards_of(server.protocol, server.topology), 1):
-            left = len(set(ids) - down)
-            if not left or (server.protocol.tags.leader and 2 * left <= len(ids)):
+            left = [id for id in ids if id not in down]
+            unserved_s = now_s - max(self._ready_s.get(id, now_s) for id in ids)
+            if not left or (server.protocol.tags.leader and 2 * len(left) <= len(ids)):
                 names = ", ".join(sorted(down.intersection(ids)))
-                found.append(f"shard {number} may be unavailable: there is no link to {names}")
-        return found
+                cause = f"shard {number} may be unavailable: there is no link to {names}"
+                yield Finding("shards", "alarm", cause)
+            elif server.config.node not in ids and unserved_s > UNSERVED_S:
+                said = (f" ({id}: {self._reasons[id]})" for id in left if self._reasons.get(id))
+                cause = f"shard {number} is unavailable: no node of it is ready{next(said, '')}"
+                yield Finding("shards", "warning", cause, f"see the status of {', '.join(ids)}")
 
     def status(self) -> dict[str, Any]:
         server = self.server
