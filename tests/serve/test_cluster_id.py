@@ -157,7 +157,8 @@ def test_a_wiped_node_does_not_adopt_the_id_of_a_minority(tmp_path):
             assert "r3" in wiped.peers.blocked
             assert await Readiness(wiped).why_not() == (
                 "it was wiped, and it is recovering from its peers; the majority is lost: r1 has "
-                f"lost its state, r2 is unreachable at {wiped.nodes['r2']}; {Remedy.RECOVER}"
+                f"lost its state, r2 is unreachable at {wiped.nodes['r2']}; r2: Connection "
+                f"refused; {Remedy.CHECK_ADDRESS}; {Remedy.AWAIT_MAJORITY}"
             )
 
     play(main)

@@ -60,7 +60,7 @@ class Reading(msgspec.Struct, frozen=True, array_like=True):
     latest: Time
     floor: Time
     machine: Annotated[str, msgspec.Meta(max_length=300)]
-    has_leapt: bool = False
+    has_leapt: bool | None = None  # an earlier release does not know
 
 
 class BoundedClock(Service):
@@ -187,7 +187,7 @@ class BoundedClock(Service):
         if theirs.steps == self._steps:  # the peer read its clock between `asked` and `latest`
             gap_ns = max(theirs.asked - theirs.latest, theirs.earliest - latest, 0)
             is_new, self._gaps_ns[source] = self._gaps_ns.get(source, 0) <= 0, gap_ns
-            is_witness = not theirs.has_leapt and theirs.latest - theirs.earliest < LEAP_NS_MIN
+            is_witness = theirs.has_leapt is False and theirs.latest - theirs.earliest < LEAP_NS_MIN
             is_prompt = latest - theirs.asked < LEAP_NS_MIN  # so it was asked after the leap
             if self._leapt_at is not None and is_witness and is_prompt and not gap_ns:
                 self._leapt_at = self._boot_ns = None

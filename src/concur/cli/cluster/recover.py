@@ -4,7 +4,7 @@ import pkgutil
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -17,6 +17,7 @@ from concur.cli.terminal import print_json, ticking
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
+    from concur.serve.backup.file import Backup
     from concur.serve.backup.recovery import Recovery
 
 EXAMPLES = """Examples:
@@ -31,7 +32,9 @@ concur recover db1.toml --salvage      # the only survivor is damaged
 
 concur recover ./data      # the directory of concur up
 
-Exit status: 0 on success, 2 for bad input or without confirmation."""
+concur recover ./copy-of-db2 --export      # only saves a backup
+
+Exit status: 0 on success, 2 for bad input, without confirmation, or if a majority still runs."""
 
 
 def recover(
@@ -67,6 +70,13 @@ def recover(
             "it has set them aside. Later writes are lost.",
         ),
     ] = False,
+    export: Annotated[
+        bool,
+        typer.Option(
+            "--export",
+            help="Only save the backup. No storage changes, so the cluster may be running.",
+        ),
+    ] = False,
     yes: Annotated[
         bool,
         typer.Option(
@@ -78,7 +88,7 @@ def recover(
     """Start a new cluster from what a minority still has. Acknowledged writes may be lost.
 
     Takes the state of the most advanced survivor, saves it as a backup, and restores that in place
-    of each survivor's storage. The old files are kept.
+    of each survivor's storage. The old files are kept. Refuses while a majority still runs.
     """
     from concur.embedded.machine import Embedded
     from concur.embedded.objects.execution import MissingCode
@@ -113,8 +123,11 @@ def recover(
                 ) from None
         if objects and plan.source.owner.machine != Embedded.name:
             raise BadInput(f"--object: the machine is {plan.source.owner.machine}, which has none")
-        for line in _describe(plan):
+        notes = [] if export else _ask_members(plan)
+        for line in (*_describe(plan), *notes):
             warn(line)
+        if export:
+            return _print_result(plan.save(target), [], [], json)
         for directory in sorted(replaced - found.keys()):
             warn(f"NOT READ, but set aside with the rest of its cluster: {directory}")
         if not yes:
@@ -129,17 +142,22 @@ def recover(
                 f"{error}. The recovered state is complete in {target}: move each survivor's "
                 "storage away, and continue with concur restore"
             ) from None
-    steps = [f"run {up_command(saved, root)}" for root in set(roots.values())]
+    shards = f" -p shards={len(plan.shards)}" if plan.shards else ""
+    steps = [f"run {up_command(saved, root)}{shards}" for root in set(roots.values())]
     if alone:
         restore = shell_command("concur", "restore", target, "--config", "FILE")
         steps.append(
             "list exactly the new cluster's nodes in each configuration (or embed call), without "
             f"`join`; run {restore} (or --dir) for each of the others; and start them all"
         )
+    return _print_result(saved, kept, steps, json)
+
+
+def _print_result(saved: "Backup", kept: list[Path], steps: list[str], json: bool) -> None:
     if json:
         print_json({"done": True, "kept": list(map(str, kept)), "next": steps} | facts_of(saved))
     else:
-        say(f"{target}: saved {saved}", *(f"The old files are in {path}" for path in kept))
+        say(f"{saved.path}: saved {saved}", *(f"The old files are in {path}" for path in kept))
         say(*(f"Next, {step}" for step in steps))
 
 
@@ -158,10 +176,14 @@ def _describe(plan: "Recovery") -> Iterator[str]:
     for storage, why in plan.unusable.items():
         yield f"not using {storage.disk}: {why}"
     for storage, each in plan.survivors.items():
+        is_used = storage in (plan.source, *plan.shards)
         yield (
             f"{storage.owner.node} has {each.executed:,} commands, and last wrote at "
-            f"{storage.facts['last_written']}" + ("; using it" if storage is plan.source else "")
+            f"{storage.facts['last_written']}" + ("; using it" if is_used else "")
         )
+    if plan.shards:
+        yield "a majority of each shard was read, so every acknowledged transaction is kept"
+        return
     retired = [each for each in plan.survivors if "retired" in each.facts]
     for storage in retired:
         yield (
@@ -186,11 +208,33 @@ def _describe(plan: "Recovery") -> Iterator[str]:
         f"MAY BE MISSING: any acknowledged write that {name} had not stored by then, or did not "
         f"know how to order.{others} Writes that were never acknowledged may take effect."
     )
-    yield (
+
+
+def _ask_members(plan: "Recovery") -> list[str]:
+    """Return what to tell about the old members. Raises BadInput if they may still serve."""
+    from concur.serve.net.tls import client_context
+    from concur.serve.ops.roll_call import roll_call
+
+    configs = [each.given for each in plan.survivors if each.given]
+    nodes = plan.source.facts.get("nodes") or (configs[0].nodes if configs else {})
+    members, tls = tuple(nodes) if plan.shards else plan.survivors[plan.source].members, None
+    for files in filter(None, (config.tls_files() for config in configs)):
+        with suppress(BadInput):  # the configuration may be a copy from another machine
+            tls = client_context(*files)
+    found = roll_call({n: nodes[n] for n in members if n in nodes}, plan.source.cluster_id, tls)
+    running = [each.note for each in found if each.runs]
+    if running and (plan.shards or 2 * len(running) > len(members)):
+        raise BadInput(
+            f"{'the store' if plan.shards else 'a majority'} still runs, and a recovery would "
+            f"split the cluster: {', '.join(running)}. Nothing was changed. Start this node again "
+            "and see concur status; or stop them first; or only save a backup, with --export"
+        )
+    return [
+        *(each.note for each in found if each.note),
         f"STOP the old members ({', '.join(members)}), and keep each stopped until it is recovered "
         "or restored. With their old storage they cannot enter the new cluster, but a majority of "
-        "them that does not reach it would go on serving its own clients."
-    )
+        "them that does not reach it would go on serving its own clients.",
+    ]
 
 
 def _confirm() -> None:

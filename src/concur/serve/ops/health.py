@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from concur._internal.loggers import get_logger
 from concur.effects import Outcome
 from concur.serve.batch_pacer import Done
-from concur.serve.findings import Finding, Severity, lines_of
+from concur.serve.findings import Finding, Severity, lines_of, why_unready
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.net.dialler import Failure
 from concur.serve.net.tls import Renewing
@@ -73,7 +73,7 @@ class Health(Service):
     async def check(self) -> list[Finding]:
         """Like `current`, but also test that a write commits. That may take a few seconds."""
         why, found = await self.readiness.why_no_write(), self.current()
-        if why and not any(each.severity == "unready" for each in found):
+        if _NUMBER.sub("", why) not in ("", _NUMBER.sub("", why_unready(found))):
             found.insert(0, Finding("writes", "unready", why))
         return found
 

@@ -21,6 +21,7 @@ REPORT_S = 1.0
 UNSERVED_S = 3.0
 """A shard is reported once none of its nodes has been ready for this long."""
 REASON_LENGTH_MAX = 500
+EXPORT = 'if the store holds timestamps far in the future, see "Export a stopped store"'
 
 
 class Report(msgspec.Struct, frozen=True):
@@ -79,7 +80,7 @@ class Shards(Service):
             why = f"it has no cluster ID yet, which takes {first} and a majority of every shard"
             yield Finding("shards", "unready", why)
         elif isinstance(node, ShardServer) and node.began and (why := node.why_unavailable()):
-            yield Finding("clock", "unready", *why.split("; ", 1))
+            yield Finding("clock", "unready", why, EXPORT)
         yield from self._unavailable_shards()
 
     def _unavailable_shards(self) -> Iterator[Finding]:
