@@ -1,6 +1,7 @@
 """The public names of `concur`, which `concur._internal.exports` loads on first use."""
 
 from concur import aio as aio
+from concur._codec.codec import Undecodable as Undecodable
 from concur._codec.records import Added as Added, Formerly as Formerly
 from concur.base import Protocol as Protocol, Role as Role, Tags as Tags, parameter as parameter
 from concur.comparison.compare import compare as compare

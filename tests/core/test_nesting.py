@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from concur._codec import codec
 from concur._internal.inputs import DEPTH_MAX
-from concur.embedded import codec
 from concur.errors import BadInput
 from concur.histories import History, read_history
 from concur.histories.formats import write_edn, write_jsonl

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import concur
-from concur.embedded import codec
+from concur._codec import codec
 from concur.embedded.errors import LeaseLost, NotAcquired, ProgramStuck
 from concur.embedded.leases import AsyncLease, LossGuard
 from concur.embedded.recipes.containers import MISSING, AsyncCounter, AsyncDict, AsyncSet

@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from concur.embedded import codec, enums
+from concur._codec import codec, enums
 from concur.errors import BadInput
 
 PARIS = ZoneInfo("Europe/Paris")

@@ -5,37 +5,44 @@ The classes of attrs and pydantic are recognised by their attributes, so neither
 
 import dataclasses
 from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
 from copy import deepcopy
 from decimal import Decimal
 from enum import Enum
 from functools import cached_property, lru_cache
-from typing import Any, NamedTuple, get_type_hints
+from types import MemberDescriptorType
+from typing import Any, NamedTuple, NotRequired, get_origin, get_type_hints
 
 import msgspec
 
 from concur._codec.leaves import Unfit
 from concur.errors import BadInput
 
+CLASS = "__class__"
+"""The key under which a record in a union stores the name of its class."""
+
 
 @dataclasses.dataclass(frozen=True)
 class Formerly:
     """Declares, in `Annotated`, that a field of a stored class had another name or type.
 
-    Parameters
-    ----------
-    name : str, optional
-        The field's first name. It is still stored under that name, so old code keeps working.
-    convert : callable, optional
-        A pure function that takes a stored value which does not fit the annotation, and returns
-        one that does.
+        Parameters
+        ----------
+        name : str, optional
+            The field's first name. It is still stored under that name, so old code keeps working.
+        convert : callable, optional
+            A pure function that takes a stored value which does not fit the annotation, and returns
+            one that does.
 
-    Examples
-    --------
-    >>> from typing import Annotated
-    >>> @dataclasses.dataclass
-    ... class User:
-    ...     full_name: Annotated[str, Formerly("name")]
-    ...     postcode: Annotated[str, Formerly(convert=str)]
+        Examples
+        --------
+        >>> from contextlib import suppress
+    from types import MemberDescriptorType
+    from typing import Annotated
+        >>> @dataclasses.dataclass
+        ... class User:
+        ...     full_name: Annotated[str, Formerly("name")]
+        ...     postcode: Annotated[str, Formerly(convert=str)]
     """
 
     name: str | None = None
@@ -50,14 +57,16 @@ class Formerly:
 class Added:
     """Declares, in `Annotated`, that a field is new, and not another field under a new name.
 
-    It is needed only if stored values also have a field that the class lacks.
+        It is needed only if stored values also have a field that the class lacks.
 
-    Examples
-    --------
-    >>> from typing import Annotated
-    >>> @dataclasses.dataclass
-    ... class User:
-    ...     banned: Annotated[bool, Added()] = False
+        Examples
+        --------
+        >>> from contextlib import suppress
+    from types import MemberDescriptorType
+    from typing import Annotated
+        >>> @dataclasses.dataclass
+        ... class User:
+        ...     banned: Annotated[bool, Added()] = False
     """
 
 
@@ -86,14 +95,20 @@ class Renamed(Unfit):
 class RecordClass:
     """Describes a dataclass, and is the base class for the other libraries.
 
-    `is_open` tells that instances hold any further fields themselves.
+    `is_open` tells that instances hold any further fields themselves. `origin` is the class without
+    type arguments, and `tag` the key and the value that name it in a stored record.
     """
 
     hook_name, is_open = "__post_init__", False
     set_field: Any = staticmethod(object.__setattr__)
+    set_attribute: Any = set_field
 
     def __init__(self, cls: Any) -> None:
         self.cls = cls
+        self.origin = getattr(cls, "__pydantic_generic_metadata__", {}).get("origin") or cls
+        self.tag = CLASS, self.origin.__qualname__.rpartition("<locals>.")[2]
+        if (config := getattr(cls, "__struct_config__", None)) and config.tag_field:
+            self.tag = config.tag_field, config.tag
 
     @cached_property
     def hints(self) -> dict[str, Any]:
@@ -153,7 +168,17 @@ class RecordClass:
 
     def derived(self, instance: Any) -> dict[str, Any]:
         """Return the attributes of `instance` that are not fields."""
-        return {k: v for k, v in getattr(instance, "__dict__", {}).items() if k not in self.fields}
+        state = {}
+        for slot in self._slots:
+            with suppress(AttributeError):  # `getattr` would evaluate attrs' cached properties
+                state[slot] = object.__getattribute__(instance, slot)
+        state |= getattr(instance, "__dict__", {})
+        return {k: v for k, v in state.items() if k not in self.fields and k != "__orig_class__"}
+
+    @cached_property
+    def _slots(self) -> list[str]:
+        members = [item for base in self.cls.__mro__ for item in vars(base).items()]
+        return [k for k, x in members if type(x) is MemberDescriptorType and k not in self.fields]
 
     def new(self, values: Mapping[str, Any]) -> Any:
         """Return an instance with the fields `values`. No constructor or validator runs."""
@@ -186,8 +211,25 @@ class RecordClass:
         return found, missing, unknown
 
 
+class Mapped(RecordClass):
+    """Describes a TypedDict, whose instances are plain dicts."""
+
+    def _declared(self) -> Iterator[tuple[str, str, Default | None]]:
+        return ((name, name, None) for name in self.hints)
+
+    def new(self, values: Mapping[str, Any]) -> Any:
+        return values
+
+    def match(self, stored: Collection[Any]) -> tuple[dict[str, str], list[Field], list[Any]]:
+        found = {k: f.stored if f.stored in stored else k for k, f in self.fields.items()}
+        found = {k: name for k, name in found.items() if name in stored}
+        absent = [self.fields[k] for k in self.cls.__required_keys__ - found.keys()]
+        missing = [f for f in absent if get_origin(f.annotation) is not NotRequired]
+        return found, missing, [name for name in stored if name not in found.values()]
+
+
 class _Struct(RecordClass):
-    set_field = staticmethod(msgspec.structs.force_setattr)
+    set_field = set_attribute = staticmethod(msgspec.structs.force_setattr)
 
     def _declared(self) -> Iterator[tuple[str, str, Default | None]]:
         for f in msgspec.structs.fields(self.cls):
@@ -239,7 +281,8 @@ class Model(RecordClass):
     """Describes a model of pydantic 2. Its private attributes count as derived."""
 
     def __init__(self, cls: Any) -> None:
-        self.cls, self.is_open = cls, cls.model_config.get("extra") == "allow"
+        super().__init__(cls)
+        self.is_open = cls.model_config.get("extra") == "allow"
 
     @cached_property
     def hints(self) -> dict[str, Any]:
@@ -253,8 +296,8 @@ class Model(RecordClass):
     def hooks(self) -> list[Callable[[Any], Any]]:
         validators = self.cls.__pydantic_decorators__.model_validators.values()
         after = [each.func for each in validators if each.info.mode == "after"]
-        first = [self.cls.model_post_init] if self.cls.__pydantic_post_init__ else []
-        return [_without_context(hook) for hook in first + after]
+        hooks = [self.cls.model_post_init, *after] if self.cls.__pydantic_post_init__ else []
+        return [_without_context(hook) for hook in hooks]
 
     def values(self, instance: Any) -> dict[str, Any]:
         return super().values(instance) | (instance.__pydantic_extra__ or {})

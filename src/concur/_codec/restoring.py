@@ -11,7 +11,7 @@ from operator import is_
 from typing import Any
 
 from concur._codec.leaves import LEAVES, Unfit
-from concur._codec.records import RecordClass, record_class
+from concur._codec.records import Model, RecordClass, record_class
 
 READS_MAX = 10_000
 """Ends a hook that loops until a field of the stand-in changes."""
@@ -39,6 +39,29 @@ def restore(
             _derive_again(record, instance, saved)
         saved.undo()
     return instance
+
+
+def check_derived(record: RecordClass, written: Any, restored: Any) -> None:
+    """Raise Unfit if `written` has state outside its fields that matters, and `restored` lacks."""
+    derived = record.derived(restored)
+    for name, value in record.derived(written).items():
+        if record.init_vars:
+            is_lost = not hasattr(restored, name) or (
+                type(value).__eq__ is not object.__eq__ and getattr(restored, name) != value
+            )
+        elif type(record) is Model:
+            is_lost = name not in derived or derived[name] != value
+        else:  # it matters if the class's own `==` looks at it
+            twin = record.new(record.values(written))
+            for other, each in (record.derived(written) | {name: derived.get(name)}).items():
+                if other != name or name in derived:
+                    record.set_attribute(twin, other, each)
+            is_lost = twin != written
+            record.set_attribute(twin, name, value)
+            is_lost = is_lost and twin == written
+        if is_lost:
+            problem = Unfit("not a field, and reading would not restore it; make it a field")
+            raise problem.inside(f".{name}")
 
 
 class _Saved:
@@ -89,13 +112,14 @@ def _derive_again(record: RecordClass, instance: Any, saved: _Saved) -> None:
     stand_in = object.__new__(_stand_in_class(record))
     state = vars(stand_in)
     state.update(__read__=read, __pydantic_fields_set__=set(), __pydantic_extra__=None)
+    own = set(state)
     try:
         for hook in record.hooks:
             hook(stand_in)
     finally:
         state["__read__"] = instance.__getattribute__  # a derived closure may hold the stand-in
-    for name in {*record.derived(instance), "__pydantic_private__"} & state.keys():
-        object.__setattr__(instance, name, state[name])
+    for name in state.keys() - own:
+        record.set_attribute(instance, name, state[name])
 
 
 @lru_cache(256)

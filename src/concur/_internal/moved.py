@@ -29,6 +29,8 @@ MOVED = {
     "cli.verified": "cli.verify.report",
     "collector": "_internal.gc_pause",
     "drafts": "_internal.transient",
+    "embedded.codec": "_codec.codec",
+    "embedded.enums": "_codec.enums",
     "files": "_internal.output",
     "histories.admission": "histories.linearizability.admission",
     "histories.ends": "histories.linearizability.end_states",

@@ -256,7 +256,7 @@ class BlockingStore:
         """Return an iterator over the changes of `key`, or of the keys with `prefix`."""
     def watch_as(
         self,
-        convert: Callable[[Event], _T],
+        convert: Callable[[Event], _T | _T],
         key: Data | None = None,
         *,
         prefix: Data | None = None,
@@ -398,6 +398,8 @@ class BlockingQueue:
     def prefix(self) -> bytes: ...
     def put(self, value: Any) -> int:
         """Add a job, and return its id. After an `IndefiniteError` it may have been added."""
+    def dead_letters(self) -> BlockingQueue:
+        """Return the queue `NAME.dead`, without a type, which holds the jobs that were given up."""
     def size(self) -> int:
         """Return the number of unacknowledged jobs, including those in progress."""
     def take(self, *, ttl_s: float = 30, timeout_s: float | None = None) -> BlockingDelivery:
@@ -420,7 +422,12 @@ class BlockingJob:
     def guard(self) -> Compare: ...
     @property
     def value(self) -> Any:
-        """What was put. Raises BadInput if it does not fit the queue's `type`."""
+        """What was put. Raises `Undecodable` if it does not fit the queue's `type`."""
+    @property
+    def raw(self) -> Any:
+        """The value as a queue without a `type` reads it, or its bytes if that fails too."""
+    def dead_letter(self) -> None:
+        """Move the job, unchanged, to the queue's `dead_letters`. Raises as `ack` does."""
     def ack(self, *operations: Operation) -> None:
         """Remove the job now, atomically with the store's `operations`."""
 
@@ -438,6 +445,8 @@ class BlockingTopic:
         """Return a member of `group`, whose batches have up to `limit` records. Enter it to join."""
     def read(self, partition: int = 0, offset: int = 0, *, limit: int = 100) -> list[Record]:
         """Return up to `limit` records of `partition`, from `offset` or the oldest one after it."""
+    def dead_letters(self, group: str) -> BlockingTopic:
+        """Return the topic `NAME.GROUP.dead`, without a type: what `group` could not decode."""
     def offsets(self, group: str | None = None) -> list[int]:
         """Return for each partition the next offset that `group` will read, or by default write."""
     def trim(self, *, keep: int | None = None) -> int:

@@ -1,6 +1,6 @@
 """`AsyncStore`: the etcd-like client of the coordination machine, on which the recipes stand."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar
 
 from msgspec.structs import replace
@@ -241,7 +241,7 @@ class AsyncStore:
 
     def watch_as(
         self,
-        convert: Callable[[Event], T],
+        convert: Callable[[Event], Coroutine[Any, Any, T] | T],
         key: Data | None = None,
         *,
         prefix: Data | None = None,
@@ -250,7 +250,7 @@ class AsyncStore:
     ) -> AsyncWatch[T]:
         """Like `watch`, but yield `convert(event)`. Recipes use it to decode their keys."""
 
-        def deliver(raw: RawEvent) -> T:
+        def deliver(raw: RawEvent) -> Any:
             item = Item(*raw[0])
             before = Item(*raw[1]) if previous and raw[1] else None
             return convert(

@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
+from types import CoroutineType
 from typing import Any, Generic, Self, TypeAlias, TypeVar
 
 from concur.embedded.background import CLOSED, Background
@@ -179,7 +180,8 @@ class AsyncWatch(Generic[T]):
     It waits through outages, and needs no closing. Without `since`, it starts at its first use:
     enter it with `async with` to fix the start before iterating. Iteration raises `Compacted` if
     the store has discarded changes that the watch has not delivered, and `ClusterReplaced` if a
-    restored cluster has taken the place of the watch's.
+    restored cluster has taken the place of the watch's. It raises `Undecodable` for a value that
+    does not fit its type, and can then go on with the next change.
 
     Examples
     --------
@@ -194,7 +196,7 @@ class AsyncWatch(Generic[T]):
         span: Span,
         since: int | None,
         previous: bool,
-        convert: Callable[[Event], T],
+        convert: Callable[[Event], Any],
     ) -> None:
         if since is not None:
             whole("since", since, 0, INT_MAX - 1)
@@ -228,4 +230,11 @@ class AsyncWatch(Generic[T]):
             cursor = self._cursor
             events, cursor.start, cursor.key = await self._poller.next_events(cursor)
             self._events += events
-        return self._convert(self._events.popleft())
+        event = self._events.popleft()
+        try:
+            result = self._convert(event)
+            change: T = await result if isinstance(result, CoroutineType) else result
+        except (asyncio.CancelledError, DefiniteError):
+            self._events.appendleft(event)
+            raise
+        return change

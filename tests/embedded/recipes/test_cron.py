@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from concur.embedded import codec
+from concur._codec import codec
 from concur.embedded.recipes.cron import AsyncCron, _matches
 from concur.errors import BadInput
 from concur.machines.coordination import Compare

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from concur.embedded import codec
+from concur._codec import codec
 from concur.embedded.recipes.saga import AsyncSaga, Outcome
 from concur.errors import BadInput
 from concur.machines.coordination import Compare

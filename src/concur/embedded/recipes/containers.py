@@ -8,8 +8,10 @@ import enum
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from concur.embedded import codec
+from concur._codec import codec
+from concur.embedded.recipes import typed
 from concur.embedded.recipes.base import Recipe
+from concur.embedded.recipes.support import absent, nested, unchanged
 from concur.embedded.store import Event, Item
 from concur.embedded.watch import AsyncWatch
 from concur.errors import BadInput, DefiniteError, whole
@@ -51,22 +53,21 @@ class _Keyed(Recipe):
     def _key(self, key: Any, is_new: bool = False) -> bytes:
         return self.prefix + codec.encode_key(key, is_new)
 
-    def _decode(self, data: bytes) -> Any:
+    async def _decode(self, item: Item, key: Any) -> Any:
         return None
 
-    def _change(self, event: Event) -> Change:
-        value = self._decode(event.item.value) if event.item else None
+    async def _change(self, event: Event) -> Change:
         key = codec.decode_key(event.key[len(self.prefix) :])
+        value = await self._decode(event.item, key) if event.item else None
         return Change(key, value, event.revision, event.item is None)
 
     async def _read(self, local: bool, *, keys_only: bool) -> tuple[list[tuple[Any, Any]], int]:
         """Return the pairs and their revision. A Python dict would merge keys such as 1 and 1.0."""
         page = await self._store.range(prefix=self.prefix, local=local, keys_only=keys_only)
-        skip = len(self.prefix)
-        pairs = [
-            (codec.decode_key(item.key[skip:]), None if keys_only else self._decode(item.value))
-            for item in page.items
-        ]
+        pairs = []
+        for item in page.items:
+            key = codec.decode_key(item.key[len(self.prefix) :])
+            pairs.append((key, None if keys_only else await self._decode(item, key)))
         return pairs, page.revision
 
     async def contains(self, key: Any, *, local: bool = False) -> bool:
@@ -113,15 +114,19 @@ class AsyncDict(_Keyed):
         super().__init__(node, name)
         self._type = type
 
-    def _decode(self, data: bytes) -> Any:
-        return codec.decode(data, self._type)
+    def _place(self, key: Any) -> str:
+        return f"{self}, key {key!r:.60}"
 
-    def _value(self, item: Item | None, default: Any) -> Any:
-        return default if item is None else self._decode(item.value)
+    async def _decode(self, item: Item, key: Any) -> Any:
+        return await typed.read(self._store, item, self._type, self._place(key))
+
+    def _written(self, value: Any, is_new: bool = True) -> codec.Written:
+        return codec.Written(value, self._type, is_new=is_new, stamps=True)
 
     async def get(self, key: Any, default: Any = None, *, local: bool = False) -> Any:
         """Return the value of `key`, or `default`. With `local`, the value may be stale."""
-        return self._value(await self._store.get(self._key(key), local=local), default)
+        item = await self._store.get(self._key(key), local=local)
+        return default if item is None else await self._decode(item, key)
 
     async def put(self, key: Any, value: Any, *, guard: Compare | None = None) -> int:
         """Set `key` to `value`, and return the revision.
@@ -130,8 +135,15 @@ class AsyncDict(_Keyed):
         """
         if guard is not None:
             return await self.update({key: value}, guard=guard)
-        put = Put(self.prefix + codec.encode_key(key), codec.encode(value, self._type))
-        revision: int = await self._node.connection.propose(put)
+        stored, written = self.prefix + codec.encode_key(key), self._written(value)
+        propose = self._node.connection.propose
+        revision: int
+        if written.keeps_fields:
+            revision, _, _ = await typed.write(
+                self._store, {stored: written}, lambda w: propose(*w)
+            )
+        else:
+            revision = await propose(Put(stored, written.data))
         return revision
 
     async def update(self, entries: Mapping[Any, Any], *, guard: Compare | None = None) -> int:
@@ -140,10 +152,13 @@ class AsyncDict(_Keyed):
             raise BadInput(f"{self}: {len(entries)} entries, expected at most {OPERATIONS_MAX}")
         if not isinstance(guard, Compare | None):
             raise BadInput(f"guard: a {type(guard).__name__}, expected `held.guard` of a held lock")
-        puts = [
-            Put(self._key(k, is_new=True), codec.encode(v, self._type)) for k, v in entries.items()
-        ]
-        result = await self._store.txn([guard] if guard else [], puts)
+        values = {self._key(k, is_new=True): self._written(v) for k, v in entries.items()}
+        guards = [guard] if guard else []
+        result = await typed.write(
+            self._store,
+            values,
+            lambda puts: self._store.txn(guards, nested(puts) if self._type else puts),
+        )
         if not result.succeeded:
             raise DefiniteError(f"{self}: nothing was written, because the guard no longer holds")
         return result.revision
@@ -153,37 +168,48 @@ class AsyncDict(_Keyed):
         return await self._store.delete(self._key(key)) > 0
 
     async def pop(self, key: Any, default: Any = None) -> Any:
-        """Remove `key`, and return its value, or `default` if it was absent."""
-        (deleted,) = (await self._store.txn(then=[Delete(self._key(key), previous=True)])).results
-        return self._value(deleted[0] if deleted else None, default)
+        """Remove `key`, and return its value, or `default` if it was absent.
+
+        Raises `Undecodable`, and removes nothing, if the value does not fit the dict's type.
+        """
+        while item := await self._store.get(self._key(key)):
+            value = codec.Read(item.value, self._type, self._place(key)).value
+            if (await self._store.txn([unchanged(item)], [Delete(item.key)])).succeeded:
+                return value
+        return default
 
     async def setdefault(self, key: Any, default: Any = None) -> Any:
         """Set `key` to `default` if it is absent, and return its value."""
         stored = self._key(key, is_new=True)
-        put = Put(stored, codec.encode(default, self._type))
-        result = await self._store.txn([_absent(stored)], [put], [Range(stored)])
-        return default if result.succeeded else self._decode(result.results[0].items[0].value)
+        put = Put(stored, self._written(default).data)
+        result = await self._store.txn([absent(stored)], [put], [Range(stored)])
+        return default if result.succeeded else await self._decode(result.results[0].items[0], key)
 
     async def cas(self, key: Any, expected: Any, value: Any) -> bool:
         """Set `key` to `value` if its value equals `expected`, and return whether it did.
 
-        `MISSING` as `expected` requires an absent key, and as `value` deletes the key.
+        `MISSING` as `expected` requires an absent key, and as `value` deletes the key. Only the
+        fields that the dict's type knows are compared and replaced.
         """
         stored = self._key(key, is_new=True)
-        write = Delete(stored) if value is MISSING else Put(stored, codec.encode(value, self._type))
+        new = None if value is MISSING else self._written(value)
+        write = Put(stored, new.data) if new else Delete(stored)
         if expected is MISSING:
-            return (await self._store.txn([_absent(stored)], [write])).succeeded
-        data = codec.encode(expected, self._type, is_new=False)
+            return (await self._store.txn([absent(stored)], [write])).succeeded
+        old = self._written(expected, is_new=False)
+        data, same = old.data, Compare(stored, "value", "==", old.data)
         while True:
-            same = Compare(stored, "value", "==", data)
+            write = Put(stored, new.over(data, stored)) if new else write
             result = await self._store.txn([same], [write], [Range(stored)])
             if result.succeeded:
                 return True
             # Equal values can have different encodings, such as dicts in different orders.
             items = result.results[0].items
-            if not items or self._decode(items[0].value) != self._decode(data):
+            if not items or not codec.Read(items[0].value, self._type, self._place(key)).equals(
+                old
+            ):
                 return False
-            data = items[0].value
+            data, same = items[0].value, unchanged(items[0])
 
     async def keys(self, *, local: bool = False) -> list[Any]:
         """Return the keys. Strings come first, in order."""
@@ -211,7 +237,7 @@ class AsyncSet(_Keyed):
     async def add(self, member: Any) -> bool:
         """Add `member` if it is absent. Of several concurrent callers, exactly one gets True."""
         key = self._key(member, is_new=True)
-        return (await self._store.txn([_absent(key)], [Put(key, b"")])).succeeded
+        return (await self._store.txn([absent(key)], [Put(key, b"")])).succeeded
 
     async def discard(self, member: Any) -> bool:
         """Remove `member`, and return whether it was present."""
@@ -251,9 +277,9 @@ class AsyncCounter(Recipe):
         """Replace the value if it equals `expected`, and return whether it did."""
         same = Compare(self.prefix, "value", "==", _decimal("expected", expected))
         put = Put(self.prefix, _decimal("value", value))
-        if_new = [Txn((_absent(self.prefix),), (put,))] if expected == 0 else []
+        if_new = [Txn((absent(self.prefix),), (put,))] if expected == 0 else []
         result = await self._store.txn([same], [put], if_new)
-        return result.succeeded or any(nested.succeeded for nested in result.results)
+        return result.succeeded or any(inner.succeeded for inner in result.results)
 
     def watch(self, *, since: int | None = None) -> AsyncWatch[Change]:
         """Return an iterator over the changes after revision `since`; by default from now on."""
@@ -262,10 +288,6 @@ class AsyncCounter(Recipe):
     def _change(self, event: Event) -> Change:
         value = int(event.item.value) if event.item else 0
         return Change(self.name, value, event.revision, False)
-
-
-def _absent(key: bytes) -> Compare:
-    return Compare(key, "version", "==", 0)
 
 
 def _decimal(name: str, number: int) -> bytes:

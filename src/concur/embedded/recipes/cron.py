@@ -16,8 +16,8 @@ from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
+from concur._codec import codec
 from concur._internal.extras import install
-from concur.embedded import codec
 from concur.embedded.errors import LeaseLost
 from concur.embedded.leases import RETRY_S
 from concur.embedded.recipes.base import Recipe

@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Coroutine
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from concur.embedded import codec
+from concur._codec import codec
 from concur.embedded.errors import Compacted, NotAcquired, cause_of
 from concur.embedded.leases import AsyncLease, LossGuard, check_ttl
 from concur.embedded.recipes.base import Recipe

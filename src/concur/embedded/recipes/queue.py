@@ -11,15 +11,17 @@ at most two workers, and no step reads more keys than there are workers.
 """
 
 import asyncio
+from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from concur import errors
-from concur.embedded import codec
+from concur._codec import codec
 from concur.embedded.errors import LeaseLost, NotAcquired, cause_of
 from concur.embedded.leases import AsyncLease, LossGuard, check_ttl
+from concur.embedded.recipes import typed
 from concur.embedded.recipes.base import Recipe
-from concur.embedded.recipes.support import absent, any_change, below, number_of, unchanged
+from concur.embedded.recipes.support import absent, any_change, below, log, number_of, unchanged
 from concur.embedded.store import Item, Page
 from concur.machines.coordination import Append, Compare, Delete, Put, Range, Txn
 from concur.machines.coordination.commands import LEASE_NOT_FOUND, Operation, numbered
@@ -29,6 +31,9 @@ if TYPE_CHECKING:
 
 REDELIVERIES_MAX = 100
 """The most jobs that one transaction makes ready again."""
+
+UNDECODABLE_DELIVERIES_MAX = 2
+"""The delivery after which a job that a worker has failed to decode becomes a dead letter."""
 
 
 class AsyncJob:
@@ -47,7 +52,7 @@ class AsyncJob:
     """
 
     def __init__(self, queue: "AsyncQueue", id: int, data: bytes, deliveries: int, token: int):
-        self._queue, self._acknowledged = queue, False
+        self._queue, self._acknowledged, self._is_undecodable = queue, False, False
         self.id, self._data, self.deliveries, self.token = id, data, deliveries, token
         self.guard = Compare(numbered(queue._claims, id), "create", "==", token)
 
@@ -56,8 +61,21 @@ class AsyncJob:
 
     @cached_property
     def value(self) -> Any:
-        """What was put. Raises BadInput if it does not fit the queue's `type`."""
-        return codec.decode(self._data, self._queue._type)
+        """What was put. Raises `Undecodable` if it does not fit the queue's `type`."""
+        try:
+            return codec.Read(self._data, self._queue._type, repr(self)).value
+        except codec.Undecodable:
+            self._is_undecodable = True
+            raise
+
+    @property
+    def raw(self) -> Any:
+        """The value as a queue without a `type` reads it, or its bytes if that fails too."""
+        return codec.raw(self._data)
+
+    async def dead_letter(self) -> None:
+        """Move the job, unchanged, to the queue's `dead_letters`. Raises as `ack` does."""
+        await self.ack(*self._queue.dead_letters()._appends(self._data))
 
     async def ack(self, *operations: Operation) -> None:
         """Remove the job now, atomically with the store's `operations`.
@@ -118,12 +136,16 @@ class AsyncDelivery:
                 await lease.revoke(wait=False)
 
     async def __aexit__(self, kind: Any, error: BaseException | None, traceback: Any) -> None:
-        lost = self._guard.finish(error)
+        job, lost = self._job, self._guard.finish(error)
         try:
             if error is not None and lost is not None:
                 raise lost from None
             if error is None and not self._job._acknowledged:
                 await self._job.ack()  # even if the lease is in doubt: the cluster decides
+            elif job._is_undecodable and job.deliveries >= UNDECODABLE_DELIVERIES_MAX:
+                with suppress(errors.ConcurError):  # the block's own error propagates
+                    await job.dead_letter()
+                    log.warning("%s cannot be decoded, and is now a dead letter", job)
         finally:
             await self._lease.revoke(wait=not self._job._acknowledged and self._lease.valid)
 
@@ -150,9 +172,16 @@ class AsyncQueue(Recipe):
 
     async def put(self, value: Any) -> int:
         """Add a job, and return its id. After an `IndefiniteError` it may have been added."""
-        appends = Append(self._jobs, codec.encode(value, self._type)), Append(self._ready, b"0")
+        appends = self._appends(codec.encode(value, self._type))
         id: int = (await self._store.txn(then=appends)).results[0]
         return id
+
+    def _appends(self, data: bytes) -> tuple[Append, Append]:
+        return Append(self._jobs, data), Append(self._ready, b"0")
+
+    def dead_letters(self) -> "AsyncQueue":
+        """Return the queue `NAME.dead`, without a type, which holds the jobs that were given up."""
+        return AsyncQueue(self._node, f"{self.name:.250}.dead")
 
     async def size(self) -> int:
         """Return the number of unacknowledged jobs, including those in progress."""
@@ -225,9 +254,14 @@ class AsyncQueue(Recipe):
             Put(numbered(self._claims, id), b"", lease.id),
         )
         token, succeeded, results = await self._store.txn([unchanged(ready)], claim)
-        return (
-            AsyncJob(self, id, results[0].items[0].value, deliveries, token) if succeeded else None
-        )
+        if not succeeded:
+            return None
+        item = results[0].items[0]
+        job = AsyncJob(self, id, item.value, deliveries, token)
+        if self._type is not None:
+            with suppress(codec.Undecodable):  # `job.value` raises it
+                job.value = await typed.read(self._store, item, self._type, repr(job))
+        return job
 
     async def _redeliver(self) -> None:
         """Make the jobs that lost their workers ready."""

@@ -14,7 +14,7 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Self
 
-from concur.embedded import codec
+from concur._codec import codec
 from concur.embedded.errors import NotAcquired
 from concur.embedded.leases import check_ttl
 from concur.embedded.recipes.base import Recipe

@@ -1,10 +1,12 @@
 """A service registry: entries that exist while the processes that registered them are alive."""
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Any, Self
 
-from concur.embedded import codec
+from concur._codec import codec
 from concur.embedded.leases import RETRY_S, AsyncLease, check_ttl
+from concur.embedded.recipes import typed
 from concur.embedded.recipes.containers import AsyncDict, Change, Snapshot
 from concur.embedded.watch import AsyncWatch
 from concur.errors import BadInput, DefiniteError, IndefiniteError
@@ -23,16 +25,22 @@ class AsyncRegistration:
     If its lease expires, as after a pause or a partition, it registers again as soon as it can.
     """
 
-    def __init__(self, node: "AsyncNode", key: bytes, value: bytes, ttl_s: float) -> None:
+    def __init__(
+        self, node: "AsyncNode", key: bytes, value: codec.Written | None, ttl_s: float
+    ) -> None:
         check_ttl(ttl_s)
         self._node, self._key, self._value, self._ttl_s = node, key, value, ttl_s
         self._running: tuple[asyncio.Task[None], AsyncLease] | None = None
 
     async def _register(self) -> AsyncLease:
-        lease = self._node.store.lease(self._ttl_s)
+        store = self._node.store
+        lease = store.lease(self._ttl_s)
         try:
             await lease.grant()
-            await self._node.store.put(self._key, self._value, lease=lease.id)
+            if (value := self._value) and value.keeps_fields:
+                await typed.write(store, {self._key: value}, partial(store.txn, ()), lease.id)
+            else:
+                await store.put(self._key, value.data if value else b"", lease=lease.id)
         except BaseException:
             await lease.revoke(wait=False)
             raise
@@ -44,7 +52,7 @@ class AsyncRegistration:
             try:
                 lease = await self._register()
                 self._running = self._running[0], lease
-            except (DefiniteError, IndefiniteError):
+            except (BadInput, DefiniteError, IndefiniteError):
                 await asyncio.sleep(RETRY_S)
 
     async def __aenter__(self) -> Self:
@@ -72,7 +80,7 @@ class AsyncRegistry:
     """
 
     def __init__(self, node: "AsyncNode", name: str, type: Any = None) -> None:
-        self._node, self._type, self._entries = node, type, _Entries(node, name, type)
+        self._node, self._entries = node, _Entries(node, name, type)
 
     def register(self, instance: str, value: Any = None, *, ttl_s: float = 10) -> AsyncRegistration:
         """Return a context manager that lists `instance` with `value`, such as its address.
@@ -81,7 +89,7 @@ class AsyncRegistry:
         that name. If entering fails, the entry may appear briefly and is then removed.
         """
         key = self._entries.prefix + codec.encode_key(instance)
-        return AsyncRegistration(self._node, key, codec.encode(value, self._type), ttl_s)
+        return AsyncRegistration(self._node, key, self._entries._written(value), ttl_s)
 
     async def instances(self, *, local: bool = False) -> dict[str, Any]:
         """Return the values by instance. With `local`, they may be stale."""

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 from urllib.parse import unquote
 
-from concur.embedded import codec
+from concur._codec import codec
 from concur.embedded.errors import LeaseLost
 from concur.embedded.leases import RETRY_S, check_ttl
 from concur.embedded.recipes.base import Recipe

@@ -12,9 +12,15 @@ from concur.embedded.recipes.base import NAME_LENGTH_MAX
 from concur.embedded.store import Item, as_bytes
 from concur.embedded.watch import AsyncWatch
 from concur.errors import BadInput
-from concur.machines.coordination import Compare, Range, prefix_end
+from concur.machines.coordination import Compare, Range, Txn, prefix_end
+from concur.machines.coordination.commands import Operation
 
 log = get_logger("concur.recipes")
+
+WRITES_MAX = 3000
+"""The most records and other writes in one transaction."""
+
+NESTED_WRITES = 64
 
 
 def segment(what: str, name: str) -> bytes:
@@ -42,6 +48,14 @@ def absent(key: bytes) -> Compare:
 def unchanged(item: Item) -> Compare:
     """Return the condition that `item` has been neither rewritten nor deleted."""
     return Compare(item.key, "mod", "==", item.mod_revision)
+
+
+def nested(writes: list[Operation]) -> list[Txn]:
+    """Group `writes`, since one list of a transaction holds only 128 operations."""
+    if len(writes) > WRITES_MAX:
+        raise BadInput(f"{len(writes)} writes in one transaction, expected at most {WRITES_MAX}")
+    starts = range(0, len(writes), NESTED_WRITES)
+    return [Txn(then=tuple(writes[at : at + NESTED_WRITES])) for at in starts]
 
 
 def check_callable(what: str, function: Any) -> None:

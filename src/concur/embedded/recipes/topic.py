@@ -16,12 +16,24 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
-from concur.embedded import codec
+from concur._codec import codec
 from concur.embedded.leases import RETRY_S
+from concur.embedded.recipes import typed
 from concur.embedded.recipes.base import Recipe
 from concur.embedded.recipes.containers import AsyncDict
 from concur.embedded.recipes.registry import AsyncRegistration
-from concur.embedded.recipes.support import absent, any_change, below, number_of, segment, unchanged
+from concur.embedded.recipes.support import (
+    WRITES_MAX,
+    absent,
+    any_change,
+    below,
+    nested,
+    number_of,
+    segment,
+    unchanged,
+)
+from concur.embedded.recipes.support import log as logger
+from concur.embedded.store import Item
 from concur.errors import (
     BadInput,
     ClusterReplaced,
@@ -39,10 +51,6 @@ if TYPE_CHECKING:
     from concur.embedded.handle import AsyncNode
 
 PARTITIONS_MAX = 100
-WRITES_MAX = 3000
-"""The most records and other writes in one transaction."""
-
-NESTED_WRITES = 64
 TRIM_RECORDS_MAX = 2000
 """The most records that one command deletes, so that trimming does not stall the replicas."""
 
@@ -106,10 +114,27 @@ class AsyncTopic(Recipe):
         whole("partition", partition, 0, self.partitions - 1)
         whole("offset", offset, 0, INT_MAX - 1)
         whole("limit", limit, 1, INT_MAX)
+        items = await self._items(partition, offset, limit)
+        return [await self._record(partition, item) for item in items]
+
+    async def _items(self, partition: int, offset: int, limit: int) -> list[Item]:
         log = self._logs[partition]
         page = await self._store.range(numbered(log, offset + 1), below(log).end, limit=limit)
-        pairs = [(number_of(item) - 1, *codec.decode(item.value)) for item in page.items]
-        return [Record(partition, at, k, codec.decode(v, self._type)) for at, k, v in pairs]
+        return page.items
+
+    async def _record(self, partition: int, item: Item) -> Record:
+        offset, (key, data) = number_of(item) - 1, codec.decode(item.value)
+        read = codec.Read(data, self._type, f"{self}, partition {partition}, offset {offset}")
+        if read.completed:
+            whole_record = codec.with_last_item(item.value, read.completed)
+            if newer := await typed.complete(self._store, item, whole_record):
+                return await self._record(partition, newer)
+        return Record(partition, offset, key, read.value)
+
+    def dead_letters(self, group: str) -> "AsyncTopic":
+        """Return the topic `NAME.GROUP.dead`, without a type: what `group` could not decode."""
+        segment("group", group)
+        return AsyncTopic(self._node, f"{self.name:.125}.{group:.125}.dead")
 
     async def offsets(self, group: str | None = None) -> list[int]:
         """Return for each partition the next offset that `group` will read, or by default write."""
@@ -170,14 +195,6 @@ class AsyncTopic(Recipe):
         spread = turn if key is None else zlib.crc32(codec.encode_key(key))
         data = codec.encode((key, codec.encode(value, self._type)))
         return Append(self._logs[spread % self.partitions], data)
-
-
-def _nested(writes: list[Operation]) -> list[Txn]:
-    """Group `writes`, since one list of a transaction holds only 128 operations."""
-    if len(writes) > WRITES_MAX:
-        raise BadInput(f"{len(writes)} writes in one transaction, expected at most {WRITES_MAX}")
-    starts = range(0, len(writes), NESTED_WRITES)
-    return [Txn(then=tuple(writes[at : at + NESTED_WRITES])) for at in starts]
 
 
 class AsyncProducer:
@@ -245,7 +262,7 @@ class AsyncProducer:
         async with self._sending:
             number = self.sequence + 1 if sequence is None else sequence
             whole("sequence", number, 1, INT_MAX)
-            writes = _nested([self._topic._append(*p, number + at) for at, p in enumerate(pairs)])
+            writes = nested([self._topic._append(*p, number + at) for at, p in enumerate(pairs)])
             self.sequence = max(self.sequence, number)
             await self._deliver(number, writes)
 
@@ -305,7 +322,7 @@ class AsyncBatch:
         self._turns = itertools.count(records[0].offset)
         self._topics: dict[tuple[str, int], AsyncTopic] = {}
         self._appends: list[Append] = []
-        self._puts: dict[bytes, Put] = {}
+        self._puts: dict[bytes, codec.Written] = {}
 
     def send(self, topic: AsyncTopic, value: Any, *, key: Any = None) -> None:
         """Append a record to `topic` when the batch commits."""
@@ -318,8 +335,7 @@ class AsyncBatch:
         """Set `key` in the dict `target` when the batch commits."""
         if not isinstance(target, AsyncDict):
             raise BadInput(f"put: {target!r:.60}, expected node.dict(...) before the key")
-        put = Put(target._key(key, is_new=True), codec.encode(value, target._type))
-        self._puts[put.key] = put
+        self._puts[target._key(key, is_new=True)] = target._written(value)
 
     async def commit(self, *operations: Operation) -> bool:
         """Atomically advance the group's offset, and write the output and the store's `operations`.
@@ -327,16 +343,21 @@ class AsyncBatch:
         Returns False, and writes nothing, if the consumer's lease has expired or these records are
         already committed. Then, and after an `IndefiniteError`, just go on to the next batch.
         """
-        writes = _nested([*self._appends, *self._puts.values(), *operations])
+
+        async def commit(puts: list[Operation]) -> bool:
+            writes = nested([*self._appends, *puts, *operations])
+            return (await self._store.txn(self._conditions, [self._advance, *writes])).succeeded
+
         for topic in self._topics.values():
             await topic._declare()
-        return (await self._store.txn(self._conditions, [self._advance, *writes])).succeeded
+        return await typed.write(self._store, self._puts, commit)
 
 
 class AsyncConsumer:
     """A member of a consumer group. Use it in `async with`, and iterate over it to get batches.
 
-    Each batch starts at the group's committed offset, so an uncommitted batch comes again.
+    Each batch starts at the group's committed offset, so an uncommitted batch comes again. A record
+    that does not fit the topic's type raises `Undecodable` once, and then becomes a dead letter.
 
     Attributes
     ----------
@@ -349,7 +370,8 @@ class AsyncConsumer:
         self._topic, self._limit, name = topic, limit, segment("group", group)
         self._group, self._offset_keys = topic._groups + name, topic._offset_keys(name)
         self._key = b"%b/members/%b" % (self._group, topic._node.unique().encode())
-        self._membership = AsyncRegistration(topic._node, self._key, b"", ttl_s)
+        self._membership = AsyncRegistration(topic._node, self._key, None, ttl_s)
+        self._dead_letters = topic.dead_letters(group)
         self._joined, self._last_partition = False, -1
         self.partitions: list[int] = []
 
@@ -395,12 +417,27 @@ class AsyncConsumer:
             start, tail = int(offset.value) if offset else 0, tails[partition].items
             if not tail or number_of(tail[0]) <= start:
                 continue
-            if records := await topic.read(partition, start, limit=self._limit):
-                self._last_partition = partition
-                uncommitted = unchanged(offset) if offset else absent(key)
-                return AsyncBatch(
-                    topic, records, start, [uncommitted, unchanged(stored[self._key])]
-                )
+            conditions = [
+                unchanged(offset) if offset else absent(key),
+                unchanged(stored[self._key]),
+            ]
+            self._last_partition, records = partition, []
+            try:
+                for item in await topic._items(partition, start, self._limit):
+                    records.append(await topic._record(partition, item))
+            except codec.Undecodable as error:
+                if not records:
+                    # The mark is in the store, because the error may well end this process.
+                    mark = Put(key + b"/undecodable", item.key)
+                    if mark.key not in stored or stored[mark.key].value != mark.value:
+                        await store.txn(conditions, [mark])
+                        raise
+                    move = Append(self._dead_letters._logs[0], item.value)
+                    await store.txn(conditions, [move, Put(key, b"%d" % number_of(item))])
+                    logger.warning("%s; it is now in %s", error, self._dead_letters)
+                    return await self._fetch(wait)
+            if records:
+                return AsyncBatch(topic, records, start, conditions)
         if wait:
             prefixes = [self._group + b"/members", *(topic._logs[p] for p in self.partitions)]
             await any_change(*(store.watch(prefix=p + b"/", since=revision) for p in prefixes))

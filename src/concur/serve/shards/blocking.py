@@ -7,7 +7,6 @@ from typing import Any, TypeVar
 
 from concur._internal.loop_thread import Call, LoopThread
 from concur.errors import BadInput
-from concur.messages import decode
 from concur.serve.shards.session import RUNNING, AsyncSnapshot, AsyncTransaction, Attempts, Session
 
 T = TypeVar("T")
@@ -22,17 +21,21 @@ class Transaction:
     def __init__(self, thread: LoopThread, inner: AsyncTransaction) -> None:
         self._thread, self._inner = thread, inner
 
-    def get(self, key: str, default: Any = None) -> Any:
-        """Return the value of `key`, or `default` if it is absent."""
-        return self._thread.run(Call(partial(self._inner.get, key, default)))
+    def get(self, key: str, default: Any = None, *, type: Any = None) -> Any:
+        """Return the value of `key`, read as `type`, or `default` if it is absent."""
+        return self._thread.run(Call(partial(self._inner.get, key, default, type=type)))
 
-    def get_many(self, keys: Iterable[str], default: Any = None) -> tuple[Any, ...]:
+    def get_many(
+        self, keys: Iterable[str], default: Any = None, *, type: Any = None
+    ) -> tuple[Any, ...]:
         """Return the values of `keys`, with `default` for absent ones, in fewer round trips."""
-        return tuple(self._thread.run(Call(partial(self._inner.get_many, _listed(keys), default))))
+        return tuple(
+            self._thread.run(Call(partial(self._inner.get_many, _listed(keys), default, type=type)))
+        )
 
-    def put(self, key: str, value: bool | int | str | bytes | None) -> None:
+    def put(self, key: str, value: Any, *, type: Any = None) -> None:
         """Set `key` to `value` when the transaction commits. None deletes it."""
-        self._inner.put(key, value)
+        self._inner.put(key, value, type=type)
 
     def delete(self, key: str) -> None:
         """Remove `key`, which may be absent, when the transaction commits."""
@@ -51,24 +54,27 @@ class Snapshot:
     def __init__(self, thread: LoopThread, inner: AsyncSnapshot) -> None:
         self._thread, self._inner, self.time_ns = thread, inner, inner.time_ns
 
-    def get(self, key: str, default: Any = None) -> Any:
-        """Return the value of `key`, or `default` if it is absent."""
-        return self._thread.run(Call(partial(self._inner.get, key, default)))
+    def get(self, key: str, default: Any = None, *, type: Any = None) -> Any:
+        """Return the value of `key`, read as `type`, or `default` if it is absent."""
+        return self._thread.run(Call(partial(self._inner.get, key, default, type=type)))
 
-    def get_many(self, keys: Iterable[str], default: Any = None) -> tuple[Any, ...]:
+    def get_many(
+        self, keys: Iterable[str], default: Any = None, *, type: Any = None
+    ) -> tuple[Any, ...]:
         """Return the values of `keys`, with `default` for absent ones."""
-        return tuple(self._thread.run(Call(partial(self._inner.get_many, _listed(keys), default))))
+        return tuple(
+            self._thread.run(Call(partial(self._inner.get_many, _listed(keys), default, type=type)))
+        )
 
-    def items(self) -> Iterator[tuple[str, Any]]:
+    def items(self, *, type: Any = None) -> Iterator[tuple[str, Any]]:
         """Yield every key with its value, in no particular order."""
-        pages = self._inner.pages()
+        pages = self._inner._decoded_pages(type)
 
-        async def next_page() -> list[tuple[str, bytes]] | None:
+        async def next_page() -> list[tuple[str, Any]] | None:
             return await anext(pages, None)
 
         while (page := self._thread.run(Call(next_page))) is not None:
-            for key, data in page:
-                yield key, decode(data, Any)
+            yield from page
 
 
 def _listed(keys: Any) -> Any:

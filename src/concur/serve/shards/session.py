@@ -8,19 +8,20 @@ import asyncio
 import inspect
 import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from contextvars import ContextVar
 from typing import Any, TypeVar
 
+from concur._codec import codec
+from concur._codec.records import record_class
 from concur.effects import Definite, Ok, Outcome
 from concur.errors import BadInput, DefiniteError, IndefiniteError, SnapshotTooOld
-from concur.machines.base import scalar_error
 from concur.machines.kv import KEY_LENGTH_MAX
-from concur.machines.transactions import VALUE_LENGTH_MAX
 from concur.messages import decode, encode
 from concur.parts.client import CONFLICT, DEADLINE_PASSED
 from concur.parts.transactions import steps
 from concur.parts.transactions.messages import NOW, Version
+from concur.serve.shards import values
 from concur.serve.submission import Submit
 
 T = TypeVar("T")
@@ -229,6 +230,9 @@ class Attempts:
         """Commit the present attempt. Return False if it has met a conflict."""
         last = self._last
         assert last is not None
+        if last._unmerged and last.failure is None:
+            with suppress(DefiniteError):  # it becomes `failure`
+                await last._fetch(list(last._unmerged))
         last.is_over = True
         if last.failure is not None:  # the function has caught it, and has not seen all its reads
             if last.is_doomed:
@@ -263,9 +267,9 @@ class AsyncTransaction:
     """One attempt at a transaction, which `AsyncClient.transact` passes to its function.
 
     Reads see one snapshot, and the attempt's own writes. Keys are strings of at most 1,024
-    characters. Values are bool, int, or str or bytes of at most 16,384 characters or bytes; None is
-    absence. An attempt may read 1,000 keys, and write 1,000 keys with 1 MiB in all; beyond that, or
-    with a wrong type, a method raises `BadInput`.
+    characters. Values are those of docs/reference/values.md, of at most 16,384 characters or
+    encoded bytes; None is absence. An attempt may read 1,000 keys, and write 1,000 keys with 1 MiB
+    in all; beyond that, or with a wrong type, a method raises `BadInput`.
     """
 
     def __init__(self, session: Session, until_s: float) -> None:
@@ -275,6 +279,7 @@ class AsyncTransaction:
         self.reads: dict[str, Version] = {}
         self.wanted: dict[str, None] = {}
         self.writes: dict[str, bytes] = {}
+        self._unmerged: dict[str, list[codec.Written]] = {}  # typed writes of keys not yet read
         self.failure: DefiniteError | None = None
         self.is_over = False
 
@@ -282,16 +287,26 @@ class AsyncTransaction:
     def is_doomed(self) -> bool:
         return isinstance(self.failure, Conflict)
 
-    async def get(self, key: str, default: Any = None) -> Any:
-        """Return the value of `key`, or `default` if it is absent."""
-        return (await self.get_many((key,), default))[0]
+    async def get(self, key: str, default: Any = None, *, type: Any = None) -> Any:
+        """Return the value of `key`, read as `type`, or `default` if it is absent."""
+        return (await self.get_many((key,), default, type=type))[0]
 
-    async def get_many(self, keys: Iterable[str], default: Any = None) -> tuple[Any, ...]:
+    async def get_many(
+        self, keys: Iterable[str], default: Any = None, *, type: Any = None
+    ) -> tuple[Any, ...]:
         """Return the values of `keys`, with `default` for absent ones, in fewer round trips."""
         names = _checked_keys(keys)
+        found = {}
+        for key, data in (await self._fetch(names)).items():
+            found[key], completed = values.read(key, data, type, default)
+            if completed and self.writes.get(key, data) == data:
+                self._write(key, completed)
+        return tuple([found[key] for key in names])
+
+    async def _fetch(self, names: list[str]) -> dict[str, bytes]:
         async with self._reading:  # the first read chooses the snapshot
             self._require_running()
-            own = {key: self.writes[key] for key in names if key in self.writes}
+            own = {k: self.writes[k] for k in names if k in self.writes and k not in self._unmerged}
             missing = [k for k in dict.fromkeys(names) if k not in own and k not in self.reads]
             if len(self.reads) + len(missing) > KEYS_MAX:
                 raise BadInput(f"a transaction reads over {KEYS_MAX:,} keys; use a snapshot")
@@ -302,17 +317,43 @@ class AsyncTransaction:
                 self.failure = self.failure or error
                 raise
             self.reads.update(zip(missing, found, strict=True))
-        return tuple([_value(own.get(k) or self.reads[k].value, default) for k in names])
+        for key in [k for k in dict.fromkeys(names) if k in self._unmerged and k in self.reads]:
+            own[key] = self.reads[key].value
+            for written in self._unmerged[key]:
+                own[key] = values.wrap(written.over(values.unwrap(own[key]), key))
+            self._write(key, own[key])
+            del self._unmerged[key]
+        return {key: own.get(key) or self.reads[key].value for key in names}
 
-    def put(self, key: str, value: bool | int | str | bytes | None) -> None:
-        """Set `key` to `value` when the transaction commits. None deletes it."""
+    def put(self, key: str, value: Any, *, type: Any = None) -> None:
+        """Set `key` to `value` when the transaction commits. None deletes it.
+
+        The value must fit `type`, which for a record is by default its class. Stored fields that
+        the type does not know are kept, so such a write also reads its key.
+        """
         self._require_running()
         _checked_keys((key,))
-        if problem := scalar_error(value, VALUE_LENGTH_MAX):
-            raise BadInput(f"value of {key!r:.60}: {problem}")
         if isinstance(value, str):
             _check_text(value, f"value of {key!r:.60}")
-        data, before = encode(value), self.writes.get(key)
+        if value is None or (type is None and values.is_plain(value)):
+            self._write(key, encode(value))
+            self._unmerged.pop(key, None)
+            return
+        before = self.writes.get(key) or (self.reads[key].value if key in self.reads else None)
+        try:
+            written = codec.Written(
+                value, type or (record_class(value.__class__) and value.__class__)
+            )
+            data = written.over(values.unwrap(before), key) if before else written.data
+            self._write(key, encode(value) if values.is_plain(value) else values.wrap(data))
+        except BadInput as error:
+            raise BadInput(f"value of {key!r:.60}: {error}") from None
+        earlier = self._unmerged.pop(key, [])
+        if written.keeps_fields and not values.is_plain(value) and (earlier or not before):
+            self._unmerged[key] = [*earlier, written]
+
+    def _write(self, key: str, data: bytes) -> None:
+        before = self.writes.get(key)
         size = self._written_bytes + len(data) + (-len(before) if before else len(key))
         if size > WRITTEN_BYTES_MAX or len(self.writes) + (before is None) > KEYS_MAX:
             raise BadInput(
@@ -344,28 +385,52 @@ class AsyncSnapshot:
     def __init__(self, session: Session, time_ns: int, timeout_s: float) -> None:
         self._session, self.time_ns, self._timeout_s = session, time_ns, timeout_s
 
-    async def get(self, key: str, default: Any = None) -> Any:
-        """Return the value of `key`, or `default` if it is absent."""
-        return (await self.get_many((key,), default))[0]
+    async def get(self, key: str, default: Any = None, *, type: Any = None) -> Any:
+        """Return the value of `key`, read as `type`, or `default` if it is absent."""
+        return (await self.get_many((key,), default, type=type))[0]
 
-    async def get_many(self, keys: Iterable[str], default: Any = None) -> tuple[Any, ...]:
+    async def get_many(
+        self, keys: Iterable[str], default: Any = None, *, type: Any = None
+    ) -> tuple[Any, ...]:
         """Return the values of `keys`, with `default` for absent ones."""
         names = _checked_keys(keys)
         distinct = list(dict.fromkeys(names))
         async with self._reading() as until_s:
             _, versions = await self._session.fetch(distinct, self.time_ns, until_s)
         found = dict(zip(distinct, versions, strict=True))
-        return tuple([_value(found[key].value, default) for key in names])
+        return tuple([await self._value(key, found[key].value, type, default) for key in names])
 
-    async def items(self) -> AsyncIterator[tuple[str, Any]]:
+    async def _value(self, key: str, data: bytes, kind: Any, default: Any = None) -> Any:
+        """Decode a value. A field that must be generated is stored, so that all readers agree."""
+
+        async def complete(transaction: AsyncTransaction) -> codec.Read:
+            await transaction.get(key, type=kind)
+            return codec.Read(values.unwrap((await transaction._fetch([key]))[key]), kind)
+
+        value, completed = values.read(key, data, kind, default)
+        if not completed:
+            return value
+        try:
+            later = await self._session.transact(complete, self._timeout_s)
+        except codec.Undecodable:  # it has since been deleted, or replaced by something else
+            return value
+        except IndefiniteError as error:  # the caller only reads
+            raise DefiniteError(f"cannot store an added field's default: {error}") from None
+        return values.read(key, data, kind, default, later)[0]
+
+    async def items(self, *, type: Any = None) -> AsyncIterator[tuple[str, Any]]:
         """Yield every key with its value, in no particular order.
 
         While the iteration proceeds, the leaders keep the snapshot even beyond `history_s`, for up
         to eight iterations at once. A change of leader can end it.
         """
+        async for page in self._decoded_pages(type):
+            for item in page:
+                yield item
+
+    async def _decoded_pages(self, kind: Any) -> AsyncIterator[list[tuple[str, Any]]]:
         async for page in self.pages():
-            for key, data in page:
-                yield key, _value(data, None)
+            yield [(key, await self._value(key, data, kind)) for key, data in page]
 
     async def pages(self) -> AsyncIterator[list[tuple[str, bytes]]]:
         """Yield the items in pieces, with the values in MessagePack."""
@@ -386,11 +451,6 @@ class AsyncSnapshot:
             yield self._session.loop.time() + self._timeout_s
         except Conflict as error:
             raise SnapshotTooOld(f"{error}; take a new one") from None
-
-
-def _value(data: bytes, default: Any) -> Any:
-    value = decode(data, Any)
-    return default if value is None else value
 
 
 def _checked_keys(keys: Iterable[str]) -> list[str]:

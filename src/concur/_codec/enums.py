@@ -1,11 +1,13 @@
 """Store a member of an enum by its names, and find it again without importing anything."""
 
 from collections.abc import Iterator
-from contextlib import suppress
 from enum import Enum
 from functools import lru_cache
-from typing import Any, get_args, get_origin, get_type_hints
+from typing import Any
 from weakref import WeakValueDictionary
+
+from concur._codec.leaves import Unfit
+from concur._codec.plans import Plan, plan_of
 
 _SCRIPTS = {"", "__main__", "__mp_main__"}
 """Module names that match any other: one program's script may be another program's import."""
@@ -18,7 +20,7 @@ def reference(member: Enum) -> tuple[str, str, str]:
     """Return the qualified name of the class of `member`, its own name, and the class's module."""
     cls = type(member)
     if member._name_ not in cls.__members__:
-        raise TypeError(f"found a combination of {cls.__name__} flags, expected a set of them")
+        raise Unfit(f"found a combination of {cls.__name__} flags, expected a set of them")
     _last_used[cls.__qualname__, cls.__module__] = _last_used[cls.__qualname__, ""] = cls
     return cls.__qualname__, member._name_, cls.__module__
 
@@ -29,7 +31,7 @@ def find(kind: Any, qualname: str, name: str, module: str) -> Enum | str:
     An enum in the type `kind` comes first, and may have moved to another module or class.
     """
     short = qualname.rpartition(".")[2]
-    classes = [cls for cls in _declared(kind) if cls.__name__ == short]
+    classes = [cls for cls in _declared(plan_of(kind)) if cls.__name__ == short]
     if not classes and (known := _last_used.get((qualname, module))) is not None:
         return known.__members__.get(name, name)
     declared = bool(classes)
@@ -57,13 +59,7 @@ def _subclasses(base: type[Enum]) -> Iterator[type[Enum]]:
 
 
 @lru_cache(256)
-def _declared(kind: Any) -> list[type[Enum]]:
-    """Return the enums that occur in the type `kind`, or in the fields of its classes."""
-    types = [kind]
-    for each in types:
-        parts = [get_origin(each), *get_args(each)]
-        if isinstance(each, type) and not issubclass(each, Enum):
-            with suppress(NameError):  # the conversion reports it
-                parts += get_type_hints(each).values()
-        types += [part for part in parts if part not in types]
+def _declared(plan: Plan) -> list[type[Enum]]:
+    """Return the enums that occur in a type, or in the fields of its classes."""
+    types = [each for part in plan.reachable for each in (part.kind, *map(type, part.arguments))]
     return [each for each in types if isinstance(each, type) and issubclass(each, Enum)]

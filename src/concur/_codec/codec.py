@@ -1,0 +1,213 @@
+"""Encode and decode the values of recipes and of the sharded store."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from concur._codec.fitting import Fitter
+from concur._codec.leaves import Unfit
+from concur._codec.packing import PLAIN, KeyPacker, Packer, Unpacker, stamped
+from concur._codec.pairing import counterparts
+from concur._codec.plans import plan_of
+from concur._codec.records import Renamed
+from concur._codec.trees import Fields, flatten, known, records_in, remember
+from concur._internal.inputs import DEPTH_MAX
+from concur._internal.nesting import on_any_stack
+from concur.errors import BadInput
+
+BYTES_MAX = 3 << 19
+"""The size of the largest request that any store takes."""
+
+_ERRORS = (
+    TypeError, ValueError, LookupError, ArithmeticError, AttributeError, NameError, RecursionError,
+    msgspec.MsgspecError,
+)  # fmt: skip
+
+
+class Undecodable(BadInput):
+    """A stored value does not fit the reader's type. The value is still stored.
+
+    Attributes
+    ----------
+    raw
+        The value as a reader without a type gets it, or its bytes if that fails too.
+    """
+
+    raw: Any = None
+
+
+class Written:
+    """A checked copy of `value`, which must fit the type `kind`. Raises BadInput.
+
+    `data` is its encoding for an empty place. If `keeps_fields`, it replaces a stored value only
+    through `over`, or if that starts with `prefix`, which `stamps` asks for. Unless `is_new`, it
+    may nest deeper than 100 levels, as values of release 0.2 do, and its class may reject it.
+    """
+
+    keeps_fields, prefix = False, b""
+
+    def __init__(
+        self, value: Any, kind: Any = None, *, is_new: bool = True, stamps: bool = False
+    ) -> None:
+        self._kind, self._class, self._stamps = kind, type(value), stamps
+        self.data = self._checked(self._write, value, is_new)
+
+    def _checked(self, function: Callable[..., bytes], *arguments: Any) -> bytes:
+        try:
+            if len(data := on_any_stack(function, *arguments)) <= BYTES_MAX:
+                return data
+            problem = (
+                f"it is too large, with {len(data):,} bytes; a request holds at most {BYTES_MAX:,}"
+            )
+        except _ERRORS as error:
+            problem = "it is nested too deeply" if isinstance(error, RecursionError) else str(error)
+        raise BadInput(f"cannot store this {self._class.__name__}: {problem}")
+
+    def _write(self, value: Any, is_new: bool) -> bytes:
+        plan = None if self._kind is None else plan_of(self._kind)
+        self.keeps_fields = plan is not None and plan.has_records
+        tree = self.tree = flatten(value, self.keeps_fields, DEPTH_MAX if is_new else -1)
+        if plan is not None:
+            fitter = Fitter(validates=is_new)
+            self.tree = fitter.fit(tree, plan)
+            if fitter.must_build:
+                fitter.build(self.tree)
+            tree = self.tree if self.keeps_fields else tree
+            if self._stamps and type(tree) is Fields and tree and not fitter.has_unknown:
+                data, self.prefix = stamped(tree, plan.stamp)
+                return data
+        return Packer().encode(tree)
+
+    def over(self, stored: bytes, place: Any) -> bytes:
+        """Return the encoding, with the fields of `stored` that the type does not know.
+
+        An instance that was read from another `place` than this brings its own along.
+        """
+        if not self.keeps_fields or (self.prefix and stored.startswith(self.prefix)):
+            return self.data
+        return self._checked(self._merge, stored, place)
+
+    def _merge(self, stored: bytes, place: Any) -> bytes:
+        try:
+            source = Unpacker(stored, self._kind)
+            old = Fitter(source, is_lenient=True).fit(source.value, plan_of(self._kind))
+        except Renamed:
+            raise
+        except _ERRORS:  # another kind of value has no fields to keep
+            return self.data
+        unknown = {
+            new: was.unknown if new.place == place else {**was.unknown, **new.unknown}
+            for new, was in counterparts(self.tree, old)
+            if was.unknown or new.unknown
+        }
+        return Packer(unknown).encode(self.tree) if unknown else self.data
+
+
+class Read:
+    """The `value` that `data` holds for a reader of the type `kind`. Raises `Undecodable`.
+
+    If the reader had to generate an added field, `completed` is `data` with that field, and must be
+    stored for other readers to agree. Added fields come from `later`, a later version, if possible.
+    `where` names the value in errors, and `place` is its key.
+    """
+
+    completed: bytes | None = None
+
+    def __init__(
+        self,
+        data: bytes,
+        kind: Any = None,
+        where: str = "",
+        place: Any = None,
+        later: "Read | None" = None,
+    ) -> None:
+        try:
+            on_any_stack(self._read, data, kind, place, later)
+        except _ERRORS as error:
+            problem = Undecodable(f"{where}{where and ': '}cannot read a stored value: {error}")
+            problem.raw = data if kind is None else raw(data)
+            raise problem from None
+
+    def _read(self, data: bytes, kind: Any, place: Any, later: "Read | None") -> None:
+        source = Unpacker(data, kind)
+        self.value = self.tree = source.value
+        if kind is None:
+            return
+        fitter = Fitter(source)
+        self.tree = fitter.fit(source.value, plan_of(kind))
+        if later:
+            with suppress(Unfit):
+                for ours, theirs in [*counterparts(self.tree, later.tree)]:
+                    ours.update({k: theirs[k] for k in _added(ours) if k in theirs})
+        self.value = fitter.build(self.tree)
+        for instance, fields in fitter.built if fitter.has_unknown else ():
+            fields.place = place
+            remember(instance, fields)
+        if fitter.has_generated:
+            packer = Packer()
+            packer.version = source.version
+            for fields in records_in(self.tree):
+                if fields.packed is not None:
+                    added = {k: fields[k] for k in _added(fields) if k in fields}
+                    fields.packed += packer.pack(added)[1:]
+            self.completed = packer.version + msgspec.msgpack.encode(source.packed)
+
+    def equals(self, other: Written) -> bool:
+        """Return whether `other` has the same value, in the fields that the program knows."""
+        return bool(on_any_stack(lambda: known(self.tree) == known(other.tree)))
+
+
+def _added(fields: Fields) -> list[str]:
+    return [field.stored for field, _ in fields.missing]
+
+
+def encode(value: Any, kind: Any = None, *, is_new: bool = True) -> bytes:
+    """Return the encoding of `value`. See `Written`.
+
+    Examples
+    --------
+    >>> decode(encode({"at": (1, 2.5), "tags": {"a"}}))
+    {'at': (1, 2.5), 'tags': {'a'}}
+    """
+    return Written(value, kind, is_new=is_new).data
+
+
+def decode(data: bytes, kind: Any = None) -> Any:
+    """Return the value in `data`. See `Read`."""
+    return Read(data, kind).value
+
+
+def raw(data: bytes) -> Any:
+    """Return the value in `data` without a type, or `data` itself if it is not an encoding."""
+    try:
+        return decode(data)
+    except Undecodable:
+        return data
+
+
+def with_last_item(data: bytes, item: bytes) -> bytes:
+    """Return an encoded tuple with another last `item`. The others keep their exact encodings."""
+    return data[:1] + msgspec.msgpack.encode([*msgspec.msgpack.decode(data[1:])[:-1], item])
+
+
+def encode_key(key: Any, is_new: bool = True) -> bytes:
+    """Encode the key of a dict or the member of a set. Strings stay readable, and sort first."""
+    try:
+        hash(key)
+        return key.encode() if type(key) is str else b"\xff" + _checked_key(key, is_new)
+    except (TypeError, UnicodeError, OverflowError) as error:
+        raise BadInput(f"cannot use this {type(key).__name__} as a key: {error}") from None
+
+
+def _checked_key(key: Any, is_new: bool) -> bytes:
+    data = encode(key, is_new=is_new)
+    if decode(data) != key:
+        raise TypeError("it would not read back equal; use a str, a number or a tuple")
+    return data if data[:1] == PLAIN else KeyPacker().encode(key)
+
+
+def decode_key(data: bytes) -> Any:
+    """Return the key that `encode_key` encoded."""
+    return decode(data[1:]) if data[:1] == b"\xff" else data.decode()

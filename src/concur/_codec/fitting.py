@@ -1,0 +1,224 @@
+"""Fit a tree to a type, and build the program's value from it. Reads and writes both do this."""
+
+from contextlib import suppress
+from types import UnionType
+from typing import Annotated, Any, Literal
+
+import msgspec
+
+from concur._codec.leaves import LEAVES, Unfit
+from concur._codec.packing import Unpacker
+from concur._codec.plans import Plan, plan_of
+from concur._codec.records import CLASS, Mapped, Model, RecordClass, Renamed
+from concur._codec.restoring import check_derived, restore
+from concur._codec.trees import COLLECTIONS, Fields, Row, flatten, known, records_in
+
+_ANY = plan_of(Any)
+
+
+class Fitter:
+    """Fits what `source` has read, or without a source, what the program writes.
+
+    If `is_lenient`, fields that do not fit stay as they are. `has_unknown` tells that a record had
+    unknown fields, and `has_generated` that another reader might fill a missing field differently.
+    `must_build` tells that a write needs `build`, which lets classes object if it `validates`.
+    """
+
+    has_unknown = has_generated = must_build = False
+
+    def __init__(
+        self, source: Unpacker | None = None, is_lenient: bool = False, validates: bool = False
+    ) -> None:
+        self.source, self.is_lenient, self.validates = source, is_lenient, validates
+        self.built: list[tuple[Any, Fields]] = []
+
+    def fit(self, value: Any, plan: Plan, exact: bool = False) -> Any:
+        """Return the tree of `value` as a `plan`. If `exact`, it must stay equal. Raises Unfit."""
+        kind, actual = plan.kind, type(value)
+        if plan.record:
+            return self._record(value, plan, plan.record, exact)
+        if kind is Any:
+            if exact and not self.source and [*records_in(value)]:
+                raise Unfit("a record would read back as a dict; name its class in the annotation")
+            return value if self.source else flatten(value, False, -1)
+        if kind is UnionType:
+            return self._union(value, plan, exact)
+        if kind is Literal:
+            if any(type(each) is actual and each == value for each in plan.arguments):
+                return value
+            raise Unfit(f"{value!r:.40}, expected one of {plan.arguments!r:.80}")
+        if actual is Fields:
+            value = self.fit(value, _ANY, exact)
+        if kind is dict or kind in COLLECTIONS or plan.is_row:
+            return self._container(value, plan, exact)
+        if actual is kind and not plan.limits:
+            return value
+        result = _convert(value, kind, plan)
+        if self.source:  # so that `Formerly` converts an int even where a float would equal it
+            is_changed = exact and actual is not kind
+        else:
+            is_changed = (exact or kind is float) and known(result) != known(value)
+        if is_changed:
+            raise Unfit(f"{value!r:.40} would read back as {result!r:.40}")
+        return result
+
+    def _container(self, value: Any, plan: Plan, exact: bool) -> Any:
+        kind, parts, actual = plan.kind, plan.parts or [_ANY, _ANY], type(value)
+        if plan.is_sequence and actual is tuple:
+            kind = tuple
+        elif self.source and actual is list and kind in (set, frozenset) and plan.has_records:
+            actual = kind
+        if actual is not kind or plan.limits:
+            _convert(value, dict if kind is dict else list, plan)
+            if exact and not issubclass(kind, actual) and {kind, actual} != {set, frozenset}:
+                raise Unfit(f"a {actual.__name__} would read back as a {kind.__name__}")
+        if plan.is_row:
+            optional = len(getattr(kind, "_field_defaults", ()))
+            if not 0 <= len(parts) - len(value) <= optional:
+                raise Unfit(f"{len(value)} items, expected {len(parts)}")
+        items = {}
+        try:
+            for key, item in value.items() if kind is dict else enumerate(value):
+                name = self.build(self.fit(key, parts[0], exact)) if kind is dict else key
+                items[name] = self.fit(item, parts[key if plan.is_row else -1], exact)
+        except Unfit as error:
+            raise error.inside(f"[{key!r:.40}]") from None
+        if not plan.is_row:
+            return items if kind is dict else kind(items.values())
+        row = Row(items.values())
+        if kind is not tuple:
+            row.make = lambda values: kind(*values)
+        return row
+
+    def _union(self, value: Any, plan: Plan, exact: bool) -> Any:
+        arms = [arm for arm in plan.parts if arm.kind is not type(None)]
+        if value is None and len(arms) < len(plan.parts):
+            return None
+        if len(arms) == 1:
+            return self.fit(value, arms[0], exact)
+        if type(value) is Fields or (type(value) is dict and CLASS in value):
+            arms.sort(key=lambda arm: not arm.record)
+        else:
+            arms.sort(key=lambda arm: arm.kind is not type(value))
+        errors = []
+        for strictly in dict.fromkeys((True, exact)):
+            for arm in arms:
+                try:
+                    tree = self.fit(value, arm, strictly)
+                except Unfit as error:
+                    errors.append(error)
+                    continue
+                for fields in [tree] if arm.record else records_in(tree):
+                    fields.is_tagged = fields.instance is not None
+                return tree
+        raise max(errors, key=lambda error: len(error.path))
+
+    def _record(self, value: Any, plan: Plan, record: RecordClass, exact: bool) -> Fields:
+        tree = Fields()
+        if type(value) is Fields and type(record) is not Mapped:
+            if value.record.origin is not record.origin:
+                found = value.record.cls.__name__
+                raise Unfit(f"a {found}, expected exactly a {record.cls.__name__}; use a union")
+            vars(tree).update(vars(value))
+            exact = exact or type(record) is not RecordClass
+        elif not isinstance(value, dict) or (type(record) is Model and not self.source):
+            raise Unfit(f"a {type(value).__name__}, expected a {record.cls.__name__}")
+        elif self.source:
+            tree.packed = self.source.dicts.get(id(value))
+        tree.record, tree.plan, (label, tag) = record, plan, record.tag
+        if label in value:
+            value = dict(value)
+            if (found := value.pop(label)) != tag:
+                raise Unfit(f"a {found!s:.40}, expected a {tag}")
+        names, missing, unknown = record.match(value)
+        for field, part in zip(record.fields.values(), plan.parts, strict=True):
+            try:
+                if field.name in names:
+                    item = value[names[field.name]]
+                    if type(item) is not part.kind or part.kind not in LEAVES or part.limits:
+                        item = self._field(item, part, field.convert, exact)
+                    tree[field.stored] = item
+                elif field in missing:
+                    if not (field.default or record.hooks or self.is_lenient):
+                        raise Unfit("missing, expected a stored value or a default")
+                    tree.missing = [*tree.missing, (field, part)]
+            except Unfit as error:
+                raise error.inside(f".{field.name}") from None
+        if record.is_open:
+            tree |= self.fit({name: value[name] for name in unknown}, _ANY, exact)
+        elif unknown:
+            kept = self.source.kept(tree.packed) if self.source and tree.packed else value
+            tree.unknown = {name: kept[name] for name in unknown}
+        self.has_unknown |= bool(tree.unknown)
+        if record.hooks or tree.instance is None or record.derived(tree.instance):
+            self.must_build = True
+        return tree
+
+    def _field(self, value: Any, plan: Plan, convert: Any, exact: bool) -> Any:
+        convert = self.source and convert
+        try:
+            return self.fit(value, plan, exact or bool(convert))
+        except Renamed:
+            raise
+        except Unfit as error:
+            problem = error
+        if convert:
+            try:
+                return Fitter().fit(flatten(convert(value), True), plan)
+            except Exception as error:
+                problem = Unfit(f"cannot convert {value!r:.40}: {error}")
+        if self.is_lenient:
+            return value
+        raise problem
+
+    def build(self, tree: Any) -> Any:
+        """Return the value of a fitted tree, and add missing fields to the tree."""
+        kind = type(tree)
+        if kind not in _BRANCHES:
+            return tree
+        parts = {}
+        try:
+            for key, part in tree.items() if isinstance(tree, dict) else enumerate(tree):
+                parts[key] = self.build(part) if type(part) in _BRANCHES else part
+        except Unfit as error:
+            raise error.inside(f".{key}" if kind is Fields else f"[{key!r:.40}]") from None
+        if kind is Fields:
+            return self._instance(tree, parts)
+        return parts if kind is dict else (tree.make if kind is Row else kind)(parts.values())
+
+    def _instance(self, tree: Fields, parts: dict[str, Any]) -> Any:
+        record = tree.record
+        values = {k: parts.pop(f.stored) for k, f in record.fields.items() if f.stored in parts}
+        values |= parts
+        absent = [(field, plan) for field, plan in tree.missing if field.stored not in tree]
+        for field, _ in absent:
+            if field.default:
+                values[field.name] = field.default.make(values)
+        is_new = not self.source and tree.instance is None  # a dict, written in place of a record
+        free = record.fields if is_new else [field.name for field, _ in absent]
+        instance = restore(record, values, free, self.validates and type(record) is not Model)
+        if self.validates and tree.instance is not None:
+            check_derived(record, tree.instance, instance)
+        if is_new and type(record) is not Mapped:
+            tree.missing, absent = (), [*zip(record.fields.values(), tree.plan.parts, strict=True)]
+        final = record.values(instance) if absent else values
+        for field, plan in absent:
+            with suppress(Unfit):  # a default need not be storable
+                tree[field.stored] = Fitter().fit(flatten(final[field.name], True), plan)
+                default = field.default
+                self.has_generated |= not (
+                    default and default.is_constant and default.make({}) == final[field.name]
+                )
+        self.built.append((instance, tree))
+        return instance
+
+
+_BRANCHES = frozenset({Fields, Row, dict, *COLLECTIONS})
+
+
+def _convert(value: Any, kind: Any, plan: Plan) -> Any:
+    try:
+        limited = Annotated[kind, *plan.limits] if plan.limits else kind
+        return msgspec.convert(value, limited, builtin_types=(bytes,))
+    except (msgspec.ValidationError, TypeError, OverflowError) as error:
+        raise Unfit(str(error)) from None

@@ -1,0 +1,174 @@
+"""Convert between trees and bytes. Decoding runs no code that the data chooses.
+
+An encoding is a version byte followed by MessagePack. Scalars stand for themselves. A container is
+an array that starts with a tag, so that tuples, sets and any dict keys survive a round trip.
+
+Version 2 adds the tags from `_DATETIME` on. A value without them is still written as version 1, so
+that it keeps its bytes, and programs of earlier releases can read it.
+"""
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from datetime import UTC, date, datetime
+from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
+from enum import Enum
+from itertools import chain
+from typing import Any, NamedTuple
+from uuid import UUID
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+import msgspec
+
+from concur._codec import enums
+from concur._codec.leaves import PARSERS, SCALARS
+from concur._codec.records import CLASS
+from concur._codec.trees import Fields, Row, records_in
+
+PLAIN, _RICH = b"\x01", b"\x02"
+_LIST, _TUPLE, _SET, _FROZENSET, _DICT, _BIG_INT = range(6)
+_DATETIME, _DATE, _DECIMAL, _UUID, _ENUM = range(6, 11)
+_TAGS: dict[type, int] = {list: _LIST, tuple: _TUPLE, set: _SET, frozenset: _FROZENSET}
+_CONTAINERS = {tag: kind for kind, tag in _TAGS.items()}
+_SCALARS = SCALARS - {int}
+_TEXTS: dict[type, int] = {date: _DATE, Decimal: _DECIMAL, UUID: _UUID}
+_PLAIN_DIGITS_MAX = 40
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder().decode
+
+
+def _parse_datetime(text: str, fold: int, zone: str | None) -> datetime:
+    """Return the stored time in its zone, or at its stored offset if this host lacks the zone."""
+    value = datetime.fromisoformat(text).replace(fold=fold)
+    if zone is not None:
+        with suppress(ZoneInfoNotFoundError, OSError):
+            return value.replace(tzinfo=ZoneInfo(zone))
+    return value
+
+
+_PARSERS: dict[int, Callable[..., Any]] = {tag: PARSERS[kind] for kind, tag in _TEXTS.items()}
+_PARSERS[_DATETIME] = _parse_datetime
+
+
+class _Kept(NamedTuple):
+    """An unknown field. It stays packed, since this program may lack its enums and time zones."""
+
+    packed: Any
+    version: bytes
+
+
+def stamped(tree: Fields, stamp: bytes) -> tuple[bytes, bytes]:
+    """Return the encoding of a record with its type's `stamp`, and the prefix that ends with that.
+
+    The stamp is a first value of the record's first key, which every release overwrites when it
+    decodes. So any other writer drops it, and a replica can test for it by comparing bytes.
+    """
+    packer = Packer()
+    packed = packer.pack(tree)
+    packed[1:1] = packed[1], stamp
+    data = packer.version + _encode(packed)
+    return data, data[: data.index(stamp) + len(stamp)]
+
+
+class Packer:
+    """Converts one tree to scalars and lists. `version` is the least that can hold it.
+
+    `unknown` replaces the unknown fields of some of its records.
+    """
+
+    version = PLAIN
+
+    def __init__(self, unknown: Mapping[Fields, Mapping[Any, Any]] | None = None) -> None:
+        self._unknown = unknown or {}
+
+    def encode(self, tree: Any) -> bytes:
+        packed = self.pack(tree)
+        return self.version + _encode(packed)
+
+    def pack(self, value: Any) -> Any:
+        kind = type(value)
+        if kind in _SCALARS:
+            return value
+        if kind is int:
+            if value.bit_length() < 64:
+                return value
+            return [_BIG_INT, value.to_bytes(value.bit_length() // 8 + 1, signed=True)]
+        if kind is Fields:
+            tag = [value.record.tag] * (value.is_tagged or value.record.tag[0] != CLASS)
+            kind, value = dict, {**dict(tag), **value, **self._unknown.get(value, value.unknown)}
+        if kind is dict:
+            parts = chain.from_iterable(value.items())
+            return [_DICT, *[x if type(x) in _SCALARS else self.pack(x) for x in parts]]
+        if kind is list or kind is tuple or kind is Row:
+            return [_LIST if kind is list else _TUPLE, *map(self.pack, value)]
+        if kind in _TAGS:  # records are dicts to a reader without a type, and no set holds those
+            members = sorted(map(self.pack, value), key=_encode)
+            has_records = list in map(type, members) and [*records_in(value)]
+            return [_LIST if has_records else _TAGS[kind], *members]
+        if kind is datetime or kind in _TEXTS or isinstance(value, Enum):
+            self.version = _RICH
+            return self.pack_rich(value)
+        if kind is _Kept:
+            self.version = max(self.version, value.version)
+            return value.packed
+        if isinstance(value, tuple):  # this and the rest are results of a type's conversions
+            return self.pack(tuple(value))
+        return msgspec.to_builtins(value, builtin_types=(bytearray,))
+
+    def pack_rich(self, value: Any) -> list[Any]:
+        if isinstance(value, Enum):
+            return [_ENUM, *enums.reference(value)]
+        if type(value) is not datetime:
+            return [_TEXTS[type(value)], str(value)]
+        zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
+        return [_DATETIME, value.isoformat(), value.fold, zone]
+
+
+class KeyPacker(Packer):
+    """Gives one encoding to equal keys of one type, whichever program writes them."""
+
+    def pack_rich(self, value: Any) -> list[Any]:
+        if isinstance(value, Enum):
+            return [_ENUM, *enums.reference(value)[:2], ""]
+        if type(value) is datetime:
+            value = value.astimezone(UTC) if value.tzinfo else value.replace(fold=0)
+        elif type(value) is Decimal:
+            exact = Context(MAX_PREC, Emin=MIN_EMIN, Emax=MAX_EMAX)
+            value = value.normalize(exact) if value else Decimal(0)
+            if value.is_finite() and 0 <= value.adjusted() < _PLAIN_DIGITS_MAX:
+                value = Decimal(f"{value:f}")  # 100 rather than 1E+2
+        return super().pack_rich(value)
+
+
+class Unpacker:
+    """Decodes `data` to a plain `value`. `dicts` has the packed form of each dict, by identity."""
+
+    def __init__(self, data: bytes, kind: Any) -> None:
+        self.version, self._kind = data[:1], kind
+        if self.version not in (PLAIN, _RICH):
+            raise ValueError(f"{data[:20]!r} was not written by a recipe of this version")
+        self.dicts: dict[int, list[Any]] = {}
+        self.packed = packed = _decode(data[1:])
+        match packed:
+            case [tag, str(first), bytes(), second, *_] if tag == _DICT and first == second:
+                del packed[1:3]  # the stamp
+        self.value = self._unpack(packed)
+
+    def kept(self, packed: list[Any]) -> dict[Any, _Kept]:
+        """Return the items of a packed dict, in a form that is written back unchanged."""
+        pairs = zip(packed[1::2], packed[2::2], strict=True)
+        return {self._unpack(key): _Kept(part, self.version) for key, part in pairs}
+
+    def _unpack(self, packed: Any) -> Any:
+        if type(packed) is not list:
+            return packed
+        tag, parts = packed[0], [*map(self._unpack, packed[1:])]  # one frame for each level
+        if tag in _CONTAINERS:
+            return _CONTAINERS[tag](parts)
+        if tag == _DICT:
+            value = dict(zip(parts[::2], parts[1::2], strict=True))
+            self.dicts[id(value)] = packed
+            return value
+        if tag == _BIG_INT:
+            return int.from_bytes(parts[0], signed=True)
+        return enums.find(self._kind, *parts) if tag == _ENUM else _PARSERS[tag](*parts)

@@ -1,0 +1,106 @@
+"""`Plan`: an annotation with its aliases and type variables resolved."""
+
+import typing
+from collections import abc
+from functools import cached_property, lru_cache
+from types import UnionType
+from typing import Annotated, Any, get_args, get_origin
+
+import msgspec
+from xxhash import xxh3_64_digest
+
+from concur._codec.leaves import Unfit
+from concur._codec.records import Mapped, record_class
+
+Scope = tuple[tuple[Any, "Plan"], ...]
+"""The values of type variables."""
+
+_KINDS: dict[Any, Any] = {
+    abc.Mapping: dict, abc.MutableMapping: dict, abc.Set: set, abc.MutableSet: set,
+    abc.Sequence: list, abc.MutableSequence: list, abc.Collection: list,
+    typing.Union: UnionType, None: type(None), object: Any, typing.Final: Any,
+}  # fmt: skip
+_WRAPPERS = (Annotated, typing.Final, typing.Required, typing.NotRequired)
+
+
+class Plan:
+    """`kind` is a class, `Any`, `Literal` or `UnionType`. `limits` are msgspec's constraints."""
+
+    def __init__(self, annotation: Any, scope: Scope, limits: tuple[Any, ...]) -> None:
+        origin = get_origin(annotation) or annotation
+        self.kind: Any = _KINDS.get(origin, origin)
+        self.arguments, self.limits, self._scope = get_args(annotation), limits, scope
+        is_mapped = hasattr(origin, "__required_keys__")
+        self.record = Mapped(origin) if is_mapped else record_class(origin)
+        self.is_sequence = origin in (abc.Sequence, abc.Collection)
+        self.is_row = origin is tuple and bool(self.arguments) and ... not in self.arguments
+        if tuple in getattr(origin, "__mro__", ()) and hasattr(origin, "_fields"):
+            hints = typing.get_type_hints(origin)
+            self.is_row, self.arguments = True, tuple(hints.get(k, Any) for k in origin._fields)
+        elif not self.record and getattr(origin, "__module__", "").startswith("pydantic."):
+            self.kind = Any  # EmailStr, AwareDatetime and the like only select a validator
+
+    @cached_property
+    def parts(self) -> "list[Plan]":
+        """The plans of the items, the alternatives or the fields."""
+        if self.kind is typing.Literal:
+            return []
+        if not self.record:
+            return [plan_of(each, self._scope) for each in self.arguments if each is not ...]
+        scope = _bound(self.kind, self.arguments, self._scope)
+        for cls in self.kind.__mro__:
+            for base in vars(cls).get("__orig_bases__", ()):
+                scope += _bound(get_origin(base), get_args(base), scope)
+        return [plan_of(field.annotation, scope) for field in self.record.fields.values()]
+
+    @cached_property
+    def reachable(self) -> "list[Plan]":
+        """This plan and all plans below it."""
+        for plan in (plans := [self]):
+            plans += [part for part in dict.fromkeys(plan.parts) if part not in plans]
+        return plans
+
+    @cached_property
+    def has_records(self) -> bool:
+        return any(plan.record for plan in self.reachable)
+
+    @cached_property
+    def stamp(self) -> bytes:
+        """A digest that two types share only if they know the same fields in the same places."""
+        layout = [
+            (
+                [f.stored for f in p.record.fields.values()] if p.record else repr(p.kind),
+                p.record and p.record.is_open,
+                [self.reachable.index(part) for part in p.parts],
+            )
+            for p in self.reachable
+        ]
+        return xxh3_64_digest(repr(layout).encode())
+
+
+def _bound(generic: Any, arguments: tuple[Any, ...], scope: Scope) -> Scope:
+    pairs = zip(getattr(generic, "__parameters__", ()), arguments, strict=False)
+    return tuple((variable, plan_of(argument, scope)) for variable, argument in pairs)
+
+
+def plan_of(annotation: Any, scope: Scope = (), limits: tuple[Any, ...] = ()) -> Plan:
+    """Return the plan of `annotation`."""
+    try:
+        return _resolve(annotation, scope, limits)
+    except TypeError:  # `Annotated` may hold something unhashable
+        return _resolve.__wrapped__(annotation, scope, limits)
+
+
+@lru_cache(4096)
+def _resolve(annotation: Any, scope: Scope, limits: tuple[Any, ...]) -> Plan:
+    origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
+    if isinstance(annotation, Unfit):
+        raise Unfit(*annotation.args)
+    if isinstance(annotation, typing.TypeVar):
+        return dict(scope).get(annotation) or plan_of(annotation.__bound__ or Any)
+    if origin in _WRAPPERS and arguments:
+        limits += tuple(each for each in arguments if isinstance(each, msgspec.Meta))
+        return plan_of(arguments[0], scope, limits)
+    if inner := getattr(origin, "__supertype__", None) or getattr(origin, "__value__", None):
+        return plan_of(inner, _bound(origin, arguments, scope), limits)  # NewType, or an alias
+    return Plan(annotation, scope, limits)

@@ -1,0 +1,77 @@
+"""Read and write typed values in the store, while other programs have other versions of the type.
+
+A write must see the value that it replaces, unless there is none or that has the writer's stamp.
+The replicas check this, so the common case takes one round trip.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from concur._codec.codec import Read, Undecodable, Written
+from concur.embedded.errors import cause_of
+from concur.embedded.recipes.support import absent, unchanged
+from concur.embedded.store import AsyncStore, Item
+from concur.errors import CommandRefused, DefiniteError, IndefiniteError
+from concur.machines.coordination import Put, Range, Txn
+from concur.machines.coordination.commands import FUTURE_REVISION, Operation
+from concur.machines.coordination.guarded import ABORT, put_if_prefix
+
+T = TypeVar("T")
+
+READS_MAX = 64
+"""The reads that one write has in flight."""
+
+
+async def read(store: AsyncStore, item: Item, kind: Any, where: str) -> Any:
+    """Return the value of `item`. A field that had to be generated is first stored for all."""
+    first = latest = Read(item.value, kind, where, item.key)
+    current = item
+    with suppress(Undecodable):  # a later version, which is not what the caller asked for
+        while latest.completed and (newer := await complete(store, current, latest.completed)):
+            current, latest = newer, Read(newer.value, kind)
+    return (first if latest is first else Read(item.value, kind, where, item.key, latest)).value
+
+
+async def complete(store: AsyncStore, item: Item, data: bytes) -> Item | None:
+    """Replace the value of `item` with `data`. If it has a newer version, return that instead."""
+    put = Put(item.key, data, lease=None)
+    try:
+        _, stored, found = await store.txn([unchanged(item)], [put], [Range(item.key)])
+    except IndefiniteError as error:  # the caller only reads
+        raise DefiniteError(f"cannot store an added field's default: {cause_of(error)}") from None
+    newer = [] if stored else found[0].items
+    return next((x for x in newer if x.create_revision == item.create_revision), None)
+
+
+async def write(
+    store: AsyncStore,
+    values: Mapping[bytes, Written],
+    commit: Callable[[list[Operation]], Awaitable[T]],
+    lease: int = 0,
+) -> T:
+    """Call `commit` with the writes of `values`, and again if they would have erased fields."""
+    writes: dict[bytes, Operation] = {}
+    unseen = []
+    for key, value in values.items():
+        put = Put(key, value.data, lease)
+        writes[key] = put_if_prefix(put, value.prefix) if value.prefix else put
+        if value.keeps_fields and not value.prefix:
+            unseen.append(key)
+    refused = None
+    while True:
+        for start in range(0, len(unseen), READS_MAX):
+            keys = unseen[start : start + READS_MAX]
+            for key, item in zip(keys, await asyncio.gather(*map(store.get, keys)), strict=True):
+                put = Put(
+                    key, values[key].over(item.value, key) if item else values[key].data, lease
+                )
+                writes[key] = Txn((unchanged(item) if item else absent(key),), (put,), ABORT)
+        try:
+            return await commit(list(writes.values()))
+        except CommandRefused as error:
+            # If nothing has changed, the refusal is for one of the caller's own operations.
+            if error.error.message != FUTURE_REVISION or writes == refused:
+                raise
+        refused, unseen = dict(writes), [key for key in values if values[key].keeps_fields]
