@@ -1,4 +1,4 @@
-"""Store a cluster's unique ID, and decide whether two nodes belong to the same cluster.
+"""Store a cluster's ID and settings, and decide whether two nodes belong to the same cluster.
 
 A cluster's name can be reused; its ID is random and generated once (`concur.serve.lifecycle`). Each
 replica group has its own. The ID is kept in a separate file, so that versions without IDs can still
@@ -10,12 +10,15 @@ from collections.abc import Collection
 from typing import Annotated, Literal
 
 import msgspec
+from msgspec.structs import asdict, astuple
 
 from concur.messages import Message
 from concur.serve.config import NODES_MAX
-from concur.serve.storage.disk import Disk
+from concur.serve.settings import Settings, difference
+from concur.serve.storage.disk import Damaged, Disk, replace
+from concur.serve.storage.identity import ADVICE, read_versioned
 from concur.serve.storage.layout import CLUSTER_ID as FILE
-from concur.serve.storage.records import RecordFile
+from concur.serve.storage.records import _checksum
 from concur.serve.system.environment import env
 from concur.sessions import Sessions
 
@@ -26,8 +29,8 @@ Id = Annotated[str, msgspec.Meta(pattern=r"\A(?:[0-9a-f]{32}(?:-[0-9a-f]{32})?)?
 Names = Annotated[tuple[str, ...], msgspec.Meta(max_length=NODES_MAX)]
 
 
-class Record(msgspec.Struct, frozen=True):
-    """What a node stores about the identity of its cluster."""
+class _Membership(msgspec.Struct, frozen=True):
+    """The fields of `Record` that earlier releases read, and that their checksum covers."""
 
     origin: Literal["new", "wiped", "legacy"]
     """How the storage was created: by `--init`, after a loss, or by a version without IDs."""
@@ -37,6 +40,12 @@ class Record(msgspec.Struct, frozen=True):
     """The cluster has had the ID from its start, so no legacy storage can belong to it."""
     holders: Names = ()
     """Peers that have announced this ID."""
+
+
+class Record(_Membership, frozen=True):
+    """What a node stores, announces and reports about its cluster."""
+
+    settings: Settings = msgspec.field(default_factory=Settings)
 
 
 class Announcement(Message, frozen=True):
@@ -94,7 +103,7 @@ def conflict(
     elif {first.origin, second.origin} == {"new", "legacy"}:
         new, old = (a, b) if first.origin == "new" else (b, a)
         return f"{new} is newly initialised, but {old} has older storage without a cluster ID"
-    return ""
+    return difference(a, first.settings.values, b, second.settings.values)
 
 
 # --- encodings, which earlier releases share ------------------------------------------------------
@@ -114,10 +123,31 @@ def committed_id(sessions: Sessions) -> tuple[str, bool] | None:
 
 _SESSION = re.compile(r"cluster/([0-9a-f]{32})/(founded|upgraded)\.(\d+)")
 """No client's name contains a slash. The session table appends the position in the log."""
-_FILE = RecordFile(FILE, "record", Record, FORMAT)
-read = _FILE.read
+
+
+class _File(msgspec.Struct):
+    """Earlier releases skip `settings`, and drop them when they rewrite the file."""
+
+    format: int
+    record: _Membership
+    checksum: str
+    settings: Settings | None = None
+    settings_checksum: str = ""
 
 
 def write(disk: Disk, record: Record) -> None:
     """Store `record` atomically and durably. Raises OSError."""
-    _FILE.write(disk, record, FORMAT if seed_of(record.id) else 1)
+    old, new = _Membership(*astuple(record)[:-1]), record.settings
+    file = _File(FORMAT if seed_of(record.id) else 1, old, _checksum(old), new, _checksum(new))
+    replace(disk, FILE, msgspec.json.encode(file) + b"\n")
+
+
+def read(disk: Disk) -> Record | None:
+    """Return the record, or None if there is no file. Raises Damaged, Mismatch or OSError."""
+    file = read_versioned(disk, FILE, _File, FORMAT)
+    if file is None:
+        return None
+    expected = _checksum(file.record), _checksum(file.settings) if file.settings else ""
+    if (file.checksum, file.settings_checksum) != expected:
+        raise Damaged(f"{disk}: {FILE} is damaged: checksum mismatch; {ADVICE}")
+    return Record(**asdict(file.record), settings=file.settings or Settings())

@@ -12,29 +12,36 @@ import ssl
 import sys
 import urllib.request
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from http.client import BadStatusLine, HTTPException
 from os import PathLike
 from pathlib import Path
 from typing import Any
 
 import msgspec
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from concur._internal.inputs import ANSWER_BYTES_MAX, parse_json
+from concur._internal.loggers import get_logger
 from concur._internal.paths import FilePath, path_text
 from concur._internal.threads import in_thread
 from concur.base import Protocol
 from concur.errors import BadInput
+from concur.features import QUOTAS
 from concur.machines import Machine
 from concur.machines import machine as machine_named
 from concur.messages import Count, decode, encode
 from concur.protocols import as_protocol
-from concur.serve.cluster_id import seed_of
+from concur.serve.cluster_id import Record, seed_of
 from concur.serve.config import NodeConfig, check_address, read
 from concur.serve.members.book import Book, Name
+from concur.serve.net.frames import Hello
 from concur.serve.net.query import NoAnswer, query
 from concur.serve.net.tls import client_context, verifying_context
+from concur.serve.settings import Basis, Settings, changes, configured, difference
 from concur.serve.system.paths import expand
+
+log = get_logger("concur.serve")
 
 TlsFiles = tuple[FilePath, FilePath, FilePath]
 Where = FilePath | Iterable[str]
@@ -62,6 +69,8 @@ class Description(msgspec.Struct, frozen=True):
     founders: tuple[str, ...] = ()
     restored: str | None = None
     """For the handshake, which keeps a client from crossing over to a restored cluster."""
+    settings: dict[str, Any] = {}
+    """The values of cluster-scoped parameters, which override those of a file or a caller."""
 
     def make_protocol(self, known: Protocol | type[Protocol] | str | None) -> Protocol:
         """Return `known` if given, or else the built-in protocol that the description names.
@@ -69,7 +78,15 @@ class Description(msgspec.Struct, frozen=True):
         A module name received from the network is never imported.
         """
         if known is not None:
-            return as_protocol(known)
+            given = as_protocol(known)
+            values = Settings.of(given).values
+            if why := difference("protocol=", values, "the cluster", self.settings):
+                log.warning("%s, which overrides it", why)
+            for name, value in changes(values, self.settings).items():
+                given = given.clone().set_params(
+                    **{name: tuple(value) if type(value) is list else value}
+                )
+            return given
         if ":" in self.protocol:
             raise BadInput(
                 f"the cluster runs {self.protocol}: pass that protocol, configured, as protocol="
@@ -78,7 +95,15 @@ class Description(msgspec.Struct, frozen=True):
             cluster=self.cluster, node="", protocol=self.protocol, nodes=self.nodes, directory="",
             machine=self.machine, parameters=self.parameters, members=len(self.founders) or None,
         )  # fmt: skip
-        return config.make_protocol()
+        return configured(config, self.settings).make_protocol()
+
+    def objection(self, protocol: Protocol, hello: Hello) -> str:
+        """Return why a client with `protocol` must not use the sender of `hello`, or ""."""
+        if hello.level < QUOTAS or not hello.credentials:
+            return ""
+        theirs = decode(hello.credentials, dict[str, dict[str, Any]]).get(self.group, {})
+        why = difference("the client", Settings.of(protocol).values, hello.hosted[0], theirs)
+        return why and f"{why}; connect again, to take the cluster's values"
 
     def make_machine(self) -> Machine[Any, Any]:
         """Return the machine that the description names. Raises BadInput."""
@@ -106,6 +131,8 @@ class Configured(Description, frozen=True):
     """A description that came from the configuration file at `path`."""
 
     path: str = ""
+    is_unconfirmed: bool = False
+    """Whether the protocol has cluster-scoped parameters, in which the file may be wrong."""
 
     def listed_now(self) -> dict[str, str]:
         """Return the nodes that the file lists now; none if it no longer describes this cluster."""
@@ -138,6 +165,25 @@ class Report(msgspec.Struct, frozen=True):
     refusal: str = ""
     seed: str = ""
     incarnation: Count = 0
+    records: dict[str, Record] = {}
+    """By group. Earlier releases send none."""
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        """The first group's cluster-scoped values, if the node records them."""
+        return self.records[""].settings.values if "" in self.records else {}
+
+    def record_for(self, config: NodeConfig) -> Record | None:
+        """Return the node's record for the cluster and group of `config`, if that is known."""
+        if self.cluster != config.cluster:
+            return None
+        if not self.records and not config.group and self.protocol == config.protocol:
+            with suppress(BadInput):
+                settings = Settings.of(replace(config, parameters=self.parameters)._protocol())
+                return Record(
+                    "legacy", self.book.id, settings=replace(settings, basis=Basis.RUNNING)
+                )
+        return self.records.get(config.group)
 
 
 class Question(msgspec.Struct, frozen=True):
@@ -166,6 +212,13 @@ async def ask(address: str, question: Question, tls: ssl.SSLContext | None) -> R
     return report
 
 
+async def ask_all(addresses: Iterable[str], tls: TlsFiles | None) -> list[Report]:
+    """Return the reports of those nodes that answer."""
+    context = client_context(*tls) if tls else None
+    asked = (ask(address, Question(), context) for address in addresses)
+    return [r for r in await asyncio.gather(*asked, return_exceptions=True) if type(r) is Report]
+
+
 async def discover(
     where: Where, tls: TlsFiles | None = None, token: str | None = None
 ) -> Description:
@@ -175,7 +228,7 @@ async def discover(
     """
     if isinstance(where, str | PathLike | bytes) or not isinstance(where, Iterable):
         try:
-            return await in_thread(describe, where, tls, token)
+            found = await in_thread(describe, where, tls, token)
         except NoNodeAnswers as error:
             if _is_url(where):
                 raise
@@ -183,6 +236,12 @@ async def discover(
                 return await discover([str(where)], tls, token)
             except NoNodeAnswers as other:
                 raise NoNodeAnswers(f"{error}; as a peer address, {other}") from None
+        if isinstance(found, Configured) and found.is_unconfirmed:
+            with suppress(NoNodeAnswers):  # the handshake then refuses nodes with other values
+                running = await discover(found.nodes, tls)
+                if running.cluster == found.cluster:
+                    return replace(found, settings=running.settings)
+        return found
     addresses = list(where.values() if isinstance(where, Mapping) else where)
     if not addresses:
         raise BadInput(f"no addresses: {EXPECTED}")
@@ -207,6 +266,7 @@ async def discover(
         return Received(
             report.cluster, report.protocol, report.machine, book.nodes | {report.node: address},
             report.parameters, founders=book.founders, restored=book.id if seed_of(book.id) else "",
+            settings=report.settings,
         )  # fmt: skip
 
     tasks = [asyncio.create_task(describe_one(address)) for address in addresses]
@@ -266,6 +326,7 @@ def describe(where: FilePath, tls: TlsFiles | None = None, token: str | None = N
     return Configured(
         config.cluster, config.protocol, config.machine, config.nodes, config.parameters,
         founders=config.founders, path=str(found.absolute()),
+        is_unconfirmed=":" in config.protocol or bool(Settings.of(config._protocol()).values),
     )  # fmt: skip
 
 

@@ -35,6 +35,7 @@ from concur.serve.divergence import Divergence
 from concur.serve.host import Host
 from concur.serve.lifecycle import startup
 from concur.serve.lifecycle.admission import Admission
+from concur.serve.lifecycle.agreement import Agreement
 from concur.serve.lifecycle.lineage import Lineage
 from concur.serve.lifecycle.peers import Peers
 from concur.serve.lifecycle.remedies import Remedy
@@ -120,6 +121,7 @@ class Server:
         self.transport: Transport
         self.host: Host
         self.peers = Peers(self)
+        self.agreement = Agreement(self)
         self.upgrades = Upgrades(self)
         self.divergence = Divergence(self)
         self.lineage = Lineage(self)
@@ -129,7 +131,7 @@ class Server:
         self.health = Health(self)
         self.services: tuple[Service, ...] = (
             self.peers, self.lineage, self.upgrades, self.divergence, self.clock, self.commits,
-            self.space, self.health,
+            self.agreement, self.space, self.health,
         )  # fmt: skip
         self.bounded_clock = BoundedClock(self) if needs_bound(self.protocol) else None
         self.shards = Shards(self) if shards_of(self.protocol, self.topology) else None
@@ -156,6 +158,12 @@ class Server:
         for other in self.others:
             other.directory, other._first = self.directory, self
         self.groups = {server.config.group: server for server in (self, *self.others)}
+
+    def use_config(self, config: NodeConfig) -> None:
+        """Take a configuration with other parameters, before starting. Raises BadInput."""
+        self.config, self.protocol = config, config.make_protocol()
+        self.codec = Codec(self.protocol.messages())
+        self._lay_out()
 
     def load_book(self, stored: book.Stored) -> None:
         """Take the address book with which the node starts. Raises BadInput."""
@@ -480,7 +488,7 @@ class Server:
         config = self.config
         return Description(
             config.cluster, config.protocol, config.machine, self.nodes, config.parameters,
-            config.group, self.topology.members, self.restored,
+            config.group, self.topology.members, self.restored, self.agreement.own.values,
         )  # fmt: skip
 
     def report(self) -> Report:
@@ -491,6 +499,7 @@ class Server:
         return Report(
             config.cluster, config.node, config.protocol, config.machine, config.parameters,
             stored.book, tuple(sorted(config.groups)), stored.disks,
+            records={name: server.peers.record for name, server in self.groups.items()},
         )  # fmt: skip
 
     def needs_program(self) -> str:

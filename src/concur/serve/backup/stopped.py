@@ -16,8 +16,10 @@ from concur.serve import cluster_id, releases
 from concur.serve.backup import seed
 from concur.serve.config import NodeConfig, read
 from concur.serve.lifecycle import lineage
+from concur.serve.lifecycle.agreement import read_current
 from concur.serve.members import book as books
 from concur.serve.preflight import roles_of
+from concur.serve.settings import configured
 from concur.serve.shards.layout import parameters_in, stored_machine
 from concur.serve.storage import identity as identities
 from concur.serve.storage import layout, snapshots
@@ -211,6 +213,8 @@ class Storage:
         for name in ("node", "protocol", "machine"):
             if (stored := getattr(owner, name)) != (expected := getattr(config, name)):
                 raise BadInput(f"{self.disk}: is storage of {name} {stored}, expected {expected}")
+        if record := read_current(self.files, owner.node):
+            config = configured(config, record.settings.values)  # the file may have been edited
         self.protocol = protocol = config.make_protocol()
         replicas = replicas_among({*config.nodes, *(book.entries if book else ())}, protocol)
         self.topology = topology_of(protocol, book.founders if book else config.founders, replicas)

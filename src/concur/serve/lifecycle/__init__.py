@@ -7,6 +7,7 @@
 | `lineage` | recognise a copy or an older state of a node's storage |
 | `admission` | judge each peer, and this node, in the handshake |
 | `peers` | agree on the cluster ID, and keep other clusters away from the protocol |
+| `agreement` | find the cluster's settings, and report files and peers that differ |
 | `twins` | find a second cluster that was restored from the same backup |
 | `remedies` | the errors that stop a node, and the advice in them |
 """

@@ -22,7 +22,7 @@ from concur.serve.cluster_id import Id
 from concur.serve.lifecycle.lineage import History, Mark
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.lifecycle.table import Met
-from concur.serve.net.frames import Hello
+from concur.serve.net.frames import CONTROL_BYTES_MAX, Hello
 from concur.serve.system.environment import env
 from concur.serve.topology import end_hosts
 
@@ -59,6 +59,9 @@ class Admission:
     def credentials(self, peer: str) -> bytes:
         """Return what this process presents to `peer`."""
         groups = sorted(self.server.groups.items())[:GROUPS_SHOWN_MAX]
+        if ":" in peer:  # a client checks its parameters, since it may count quorums itself
+            values = encode({name: group.agreement.own.values for name, group in groups})
+            return values if len(values) <= CONTROL_BYTES_MAX // 2 else b""
         return encode({name: self._standing(group, peer) for name, group in groups})
 
     def _standing(self, group: "Server", peer: str) -> Standing:
@@ -80,6 +83,7 @@ class Admission:
         if hello.restored not in (None, server.restored) or (own and id not in ("", own)):
             return ""  # the release of another cluster's node says nothing about its namesake
         why = max(group.upgrades.greet(hello) for group in server.groups.values())
+        why = why or server.agreement.greet(hello)
         if not (why or standings) and len(hello.hosted) > 1 and not hello.level:
             for group in server.groups.values():
                 group.lineage.forget(hello.hosted[0])

@@ -93,7 +93,8 @@ class Peers(Service):
         server = self.server
         return server.nodes.keys() - set(() if server.shards else server.topology.universe)
 
-    def _voters(self) -> tuple[tuple[str, ...], ...]:
+    @property
+    def voters(self) -> tuple[tuple[str, ...], ...]:
         """Return the members of each shard, or of the only group."""
         if self.server.shards:
             return replica_groups(self.server.protocol, self.server.topology)
@@ -101,16 +102,15 @@ class Peers(Service):
 
     def load(self) -> None:
         """Read the record from the open store, or create it. Raises OSError."""
-        store = self.server.store
-        if store.cluster is not None:
-            self.record = store.cluster
-            return
-        self.record = Record(
-            "new" if store.kind == "new" else "wiped" if store.kind == "wiped" else "legacy"
+        store, seed = self.server.store, self.server.seed
+        record = store.cluster or Record(
+            "new" if store.kind == "new" else "wiped" if store.kind == "wiped" else "legacy",
+            seed.cluster_id if seed else "",  # its peers accept no node without their ID
+            founded=bool(seed),
         )
-        if seed := self.server.seed:  # its peers accept no node without their ID
-            self.record = replace(self.record, id=seed.cluster_id, founded=True)
-        cluster_id.write(store.disk, self.record)
+        self.record = replace(record, settings=self.record.settings)  # as `Agreement` has found
+        if self.record != store.cluster:
+            cluster_id.write(store.disk, self.record)
 
     def start(self) -> None:
         """Start polling the replica, which must already have been added to the host."""
@@ -169,7 +169,7 @@ class Peers(Service):
         assert isinstance(announcement, Announcement)
         if source in self._others:
             self.announced[source] = announcement
-            self._update()
+            self.update()
 
     def _announcement(self) -> Announcement:
         server = self.server
@@ -190,7 +190,7 @@ class Peers(Service):
 
     # --- checking and adopting --------------------------------------------------------------------
 
-    def _update(self) -> None:
+    def update(self) -> None:
         """Adopt an announced ID if possible, decide whom to block, and announce any change."""
         if self.server.host.failed.done():
             return
@@ -205,6 +205,10 @@ class Peers(Service):
             if not server.config.group and server.directory.book.id == self.record.id:
                 holders.update(server.directory.stored.disks)
             self._store(replace(self.record, holders=tuple(sorted(holders.intersection(others)))))
+        self._store(replace(self.record, settings=server.agreement.strengthened()))
+        for peer in filter(server.transport.process_of, others):
+            if why := server.agreement.refusal(peer):
+                server.transport.reject(peer, why)
         before, self.conflicts = self.conflicts, self._find_conflicts()
         for peer, why in self.conflicts.items():
             if before.get(peer) != why:
@@ -274,8 +278,9 @@ class Peers(Service):
         since_s, reaches = env.monotonic() - REMEMBER_S, server.transport.reaches
         self._met = {p: m for p, m in self._met.items() if m[1] > since_s or reaches(p)}
         linked = {peer: theirs.record for peer, theirs in self.announced.items() if reaches(peer)}
+        linked |= {p: r for p, r in server.agreement.earlier.items() if p in self.ignored}
         action, why = first_rule(Evidence(
-            server.config, self.record, server.replaces, server.directory.book, self._voters(),
+            server.config, self.record, server.replaces, server.directory.book, self.voters,
             linked, {peer: met for peer, (met, _) in self._met.items()}, self.ignored, **news,
         ))  # fmt: skip
         error = why if isinstance(why, ConcurError) else WrongCluster(f"{server.store.disk}: {why}")
@@ -297,7 +302,7 @@ class Peers(Service):
                 self._adopt(*committed)
             elif self._can_generate():
                 self._generate()
-        self._update()
+        self.update()
         if not self.server.config.group:
             self.server.directory.refresh()
         self._timer = host.loop.call_later(POLL_WITH_ID_S if self.record.id else POLL_S, self._poll)
@@ -323,5 +328,5 @@ class Peers(Service):
                 server.host.receive(server.client, self._node, "", request)
         elif self._node == server.topology.members[0] and self.record.origin != "wiped":
             agreeing = {self._node, *self.announced} - self.conflicts.keys()
-            if all(is_majority(agreeing, group) for group in self._voters()):
+            if all(is_majority(agreeing, group) for group in self.voters):
                 self._adopt(record.id, record.founded)

@@ -14,6 +14,15 @@ class Remedy(StrEnum):
     START_MISSING = "start the missing nodes (concur serve needs --bootstrap if they are empty)"
     BOOTSTRAP = "to found a cluster, start with --bootstrap"
     SAME_SETTINGS = "give every node the same cluster, protocol, machine, members and [nodes]"
+    SAME_PARAMETERS = (
+        "give every node the same values in [parameters], and restart those that differ; move "
+        "away any storage that --init created with other values"
+    )
+    CLUSTER_VALUES = "put the cluster's values into this node's parameters, and restart it"
+    NEW_CLUSTER = "stop the clients, and take and restore a backup with the new values"
+    COPY_KEYS = "stop the clients, and copy the keys to a new cluster with the new values"
+    SWITCH = "run concur admin switch"
+    DECLARE = "the protocol does not say whether that is safe, so declare the parameter's scope"
     JOIN = "give `join` the peer address of a current member"
     ADD = "run concur admin add"
     """Followed by the node's name and address, as is `MOVE`."""

@@ -11,8 +11,8 @@ from concur.errors import BadInput, DefiniteError
 from concur.messages import decode, encode
 from concur.serve import cluster_id
 from concur.serve.backup import seed
-from concur.serve.description import Question, Report, ask
-from concur.serve.lifecycle import lineage
+from concur.serve.description import Question, ask, ask_all
+from concur.serve.lifecycle import agreement, lineage
 from concur.serve.lifecycle.newcomer import Newcomer
 from concur.serve.lifecycle.remedies import Outdated
 from concur.serve.lifecycle.table import (
@@ -115,8 +115,10 @@ async def prepare(server: "Server") -> Arrival | None:
     if action is Action.INITIALISE:
         server.make_store()
         stored = None
-    server.load_book(stored or Stored(Book.of(config)))
-    if action in (Action.FOUND, Action.FOLLOW):
+    stored, founds = stored or Stored(Book.of(config)), action in (Action.FOUND, Action.FOLLOW)
+    server.load_book(stored)
+    await agreement.settle(server, member, founds)
+    if founds:
         _create_storage(server)
     arrival = Arrival(member.incarnation) if member and action is Action.RECOVER else None
     server.seed = await seed.obtain(server, disk, arrival is not None)
@@ -194,10 +196,9 @@ async def _with_later_move(server: "Server", stored: Stored) -> Stored:
     config, nodes = server.config, stored.with_config(server.config).nodes
     if config.listen.peers or nodes.get(config.node) in (None, config.nodes[config.node]):
         return stored
-    tls = client_context(*files) if (files := config.tls_files()) else None
-    asked = (ask(at, Question(), tls) for name, at in nodes.items() if name != config.node)
-    for report in await asyncio.gather(*asked, return_exceptions=True):
-        if isinstance(report, Report) and report.book.id == stored.book.id != "":
+    others = (at for name, at in nodes.items() if name != config.node)
+    for report in await ask_all(others, config.tls_files()):
+        if report.book.id == stored.book.id != "":
             own = {name: e for name, e in report.book.entries.items() if name == config.node}
             stored = replace(stored, book=stored.book.merged(own))
     return stored
@@ -226,12 +227,13 @@ def open_store(server: "Server", arrival: Arrival | None) -> Store:
         _read_verdict(Disk(storage[0]), situation)
     if decide(situation)[0] is Action.RESTART:
         try:
-            return Store.open(*storage, durable=server.protocol.tags.durable)
+            return Store.open(*storage, durable=server.protocol.tags.durable, vet=lineage.vet)
+        except Outdated as error:
+            situation.storage, situation.problem = Storage.OUTDATED, error
         except Damaged as error:
             situation.storage, situation.problem = Storage.DAMAGED, error
-            missing = isinstance(error, Missing)
         decide(situation)
-        if missing:
+        if isinstance(situation.problem, Missing):
             log.warning("if the whole cluster is new: stop, move %s away, and start with --init",
                         storage[0])  # fmt: skip
     log.error("%s", str(situation.problem).removesuffix(f"; {identity.ADVICE}"))  # it does that

@@ -33,6 +33,7 @@ from concur.serve.config import NodeConfig
 from concur.serve.description import Report
 from concur.serve.lifecycle.remedies import AlreadyRunning, Remedy, removed
 from concur.serve.members.book import Book, Entry, State
+from concur.serve.settings import Basis, difference
 from concur.serve.topology import in_order
 
 
@@ -61,6 +62,7 @@ class Action(Enum):
     FOLLOW = "starts as a founder"
     INITIALISE = "creates its storage"
     RETIRE = "stops, and never starts from that storage again"
+    EXIT = "exits with status 1, and takes them at its next start"
     RUN = "keeps running"
 
 
@@ -78,6 +80,8 @@ class Situation:
     """Why the storage is damaged, diverged or outdated."""
     left_out: dict[str, str] = field(default_factory=dict)
     """The unlisted nodes of the cluster that a restore replaces: asked, but not awaited."""
+    unconfirmed: str = ""
+    """The cluster-scoped parameters that only this node's file vouches for, and that need more."""
     namesake: str = ""
     """The address at which another process is running as this node."""
     member: Report | None = None
@@ -214,6 +218,12 @@ def disagreement(ours: Report, theirs: Report) -> str:
                 f"{ours.node} and {theirs.node} disagree on {what}: {ours.node} has {one!r}, but "
                 f"{theirs.node} has {other[:500]!r}; {remedy}"
             )
+    for group in (
+        sorted(ours.records.keys() & theirs.records) if ours.founds and theirs.founds else ()
+    ):
+        own, peers = (report.records[group].settings.values for report in (ours, theirs))
+        if why := difference(ours.node, own, theirs.node, peers):
+            return f"{group and f'groups.{group}: '}{why}; {Remedy.SAME_PARAMETERS}"
     return ""
 
 
@@ -248,7 +258,7 @@ def _initialised(s: Situation) -> str | bool:
     )  # fmt: skip
 
 
-@_rule("a peer has shown that the storage is a copy or an older state", Action.STOP)
+@_rule("a peer or this machine knows the storage as a copy or an older state", Action.STOP)
 def _outdated(s: Situation) -> ConcurError | None:
     return s.problem if s.storage is Storage.OUTDATED else None
 
@@ -261,6 +271,14 @@ def _beyond_repair(s: Situation) -> ConcurError | None:
 @_rule("the storage is damaged or has diverged; its files are set aside", Action.RECOVER)
 def _damaged(s: Situation) -> bool:
     return s.storage in (Storage.DAMAGED, Storage.DIVERGED)
+
+
+@_rule("it was just upgraded, and no peer has confirmed its settings", Action.WAIT)
+def _unconfirmed(s: Situation) -> str:
+    return s.unconfirmed and (
+        f"waiting for a running peer, or the files of a majority, to confirm {s.unconfirmed}; "
+        f"{Remedy.START_MISSING}, with the values that the cluster has had"
+    )
 
 
 @_rule("the storage is intact", Action.RESTART)
@@ -494,6 +512,37 @@ def _outvoted(e: Evidence) -> str:
                 f"{why}. To enter that cluster, {Remedy.REJOIN}"
             )
     return ""
+
+
+def _other_settings(e: Evidence, basis_min: int) -> dict[str, str]:
+    """Return the difference, for each peer of this cluster with other settings of such a basis."""
+    own = e.own.settings
+    return {
+        peer: why
+        for peer, theirs in e.linked.items()
+        if e.own.id in ("", theirs.id) and own.taking(theirs.settings).basis >= basis_min
+        if (why := difference(e.config.node, own.values, peer, theirs.settings.values))
+    }
+
+
+@_rule(
+    "its settings are not fixed, and its peers have better confirmed ones", Action.EXIT, Evidence
+)
+def _outranked(e: Evidence) -> ConcurError | None:
+    others = _other_settings(e, e.own.settings.basis + 1)
+    if others and (e.own.id or any(is_majority({*others}, group) for group in e.voters)):
+        return ConcurError(f"{min(others.values())}; start it again, and it takes those values")
+    return None
+
+
+@_rule("a majority of the members has fixed other settings", Action.STOP, Evidence)
+def _founded_otherwise(e: Evidence) -> str | bool:
+    others = _other_settings(e, Basis.FIXED)
+    values = {peer: e.linked[peer].settings.values for peer in others}
+    alike = ({peer for peer in values if values[peer] == each} for each in values.values())
+    return any(is_majority(peers, group) for peers in alike for group in e.voters) and (
+        f"{min(others.values())}, and votes under other values are void; {Remedy.REJOIN}"
+    )
 
 
 @_rule("it is running, and no row above applies", Action.RUN, Evidence)

@@ -28,6 +28,7 @@ from concur.machines import machine as machine_named
 from concur.runtime.addresses import server_hosts
 from concur.serve.backup import seed
 from concur.serve.config import NODES_MAX, NodeConfig, read
+from concur.serve.lifecycle.agreement import how_to_change
 from concur.serve.local.parameters import (
     THRIFTY_S,
     explicit_parameters,
@@ -38,6 +39,7 @@ from concur.serve.members import book
 from concur.serve.net.addresses import join_address, split_address
 from concur.serve.preflight import check_etcd
 from concur.serve.server import Server
+from concur.serve.settings import Settings
 from concur.serve.storage import layout
 from concur.serve.storage.disk import Damaged, Disk, make_directories, replace
 from concur.serve.topology import is_numbered, universe
@@ -88,7 +90,8 @@ def make(
         existing = load(directory, protocol, members, machine, spares)
         for name, value in explicit.items():
             if (before := existing[0].make_protocol().get_params()[name]) != value:
-                how = "restore a backup" if name == "shards" else "edit each node.toml"
+                is_fixed = name in Settings.of(protocol).values
+                how = how_to_change(protocol, {name}) if is_fixed else "edit each node.toml"
                 raise BadInput(
                     f"--dir {directory}: its nodes have {name}={before!r}, expected the same "
                     f"again; to change it, {how}"

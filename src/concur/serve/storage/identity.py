@@ -23,6 +23,7 @@ its disk waits for the next second, and also starts above the last incarnation t
 it asks has seen, so it does not reuse one either.
 """
 
+from contextlib import suppress
 from typing import TypeVar
 from zlib import crc32
 
@@ -143,6 +144,15 @@ def is_initialising(disk: Disk) -> bool:
     except Damaged:
         return False
     return record is not None and record == record.with_checksum() and record.state == INITIALISING
+
+
+def was_handed(disk: Disk) -> bool | None:
+    """Return whether a node has opened the storage; None if there is none that is complete."""
+    with suppress(Damaged, OSError):
+        record = read_versioned(disk, FILE, Record, FORMAT)
+        if record is not None and record == record.with_checksum() and record.state == READY:
+            return record.handed
+    return None
 
 
 def has_token(disk: Disk) -> bool:

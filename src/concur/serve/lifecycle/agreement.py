@@ -1,0 +1,287 @@
+"""Make every node of a cluster run with the same settings (`concur.serve.settings`).
+
+A cluster is founded with `FIXED` settings, which override later edits of a node's file. A node that
+has none, after a loss or an upgrade, asks its peers before it opens its storage, and takes the
+values with the best basis. If none answers, it starts with its file's, provided that those cannot
+spoil its votes. Peers with other values then ignore it (`cluster_id.conflict`), and
+it restarts to take theirs.
+
+Earlier releases announce no settings, but answer a query with their parameters. One whose values
+are unsafe beside ours is refused, except while the upgraded nodes are a minority and need it.
+"""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, suppress
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from concur._internal.loggers import get_logger
+from concur.base import Protocol
+from concur.errors import BadInput
+from concur.features import QUOTAS
+from concur.messages import decode, encode
+from concur.serve import cluster_id, releases
+from concur.serve.backup.seed import check_protocol
+from concur.serve.cluster_id import Record
+from concur.serve.config import check
+from concur.serve.description import Question, Report, ask, ask_all
+from concur.serve.findings import Finding
+from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.lifecycle.table import Action, Situation, Storage, decide, is_majority
+from concur.serve.members.book import State
+from concur.serve.net.frames import Hello
+from concur.serve.net.query import NoAnswer
+from concur.serve.service import Service
+from concur.serve.settings import Basis, Settings, changes, configured, difference
+from concur.serve.storage import identity
+from concur.serve.storage.disk import Damaged, Disk
+from concur.serve.system.environment import env
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+log = get_logger("concur.serve")
+
+ASK_AGAIN_S = 0.25
+PATIENCE_S = 5.0
+"""How long an upgraded node waits for its peers to confirm even the default values."""
+
+
+def read_current(disk: Disk, node: str) -> Record | None:
+    """Return the record if it is intact, without settings that a downgraded `node` has ignored."""
+    record = None
+    with suppress(Damaged, OSError):
+        record = cluster_id.read(disk)
+        if record and (known := releases.read(disk)) and known.level_of(node) < QUOTAS:
+            return replace(record, settings=Settings())
+    return record
+
+
+def how_to_change(protocol: Protocol, names: set[str]) -> Remedy:
+    """Return how an operator changes these cluster-scoped parameters without losing data."""
+    try:
+        check_protocol(protocol, "restored")
+    except BadInput:
+        return Remedy.COPY_KEYS
+    return Remedy.SWITCH if protocol.tags.loglets and names == {"loglet"} else Remedy.NEW_CLUSTER
+
+
+async def settle(first: "Server", member: Report | None, founds: bool) -> None:
+    """Give each group its cluster's settings. This may wait for peers. Raises BadInput.
+
+    `member` is the report through which an empty node has found its cluster. `founds` says that the
+    node is about to create a founder's storage.
+    """
+    config, book = first.config, first.directory.book
+    groups = [server.agreement for server in first.groups.values()]
+    voters = tuple(n for n in book.nodes if n in book.founders + book.named(State.JOINED))
+    others = [at for name, at in first.nodes.items() if name != config.node]
+    situation = Situation(
+        replace(config, init=False), first.protocol, first.report(), Storage.INTACT
+    )
+    known, mute = [member] if member else [], set[str]()
+
+    def answer(body: bytes, names: object) -> bytes:
+        return b"" if decode(body, Question).seed else encode(first.report())
+
+    def greet(hello: Hello) -> str:
+        if not hello.level and hello.restored is None:  # the first release answers no query
+            mute.update(book.nodes.keys() & hello.hosted)
+        return f"{config.node} is waiting for the cluster's settings"
+
+    until_s = env.monotonic() + PATIENCE_S
+    for group in groups:
+        group.read(known, founds)
+    async with AsyncExitStack() as stack:
+        while unsure := [g for g in groups if g.own.values and g.own.basis < Basis.FIXED]:
+            reports = await ask_all(others, config.tls_files()) or known
+            why = max(group.choose(reports, voters, env.monotonic() < until_s) for group in unsure)
+            listens, situation.unconfirmed = bool(situation.unconfirmed), "" if mute else why
+            action, why = decide(situation)
+            if action is not Action.WAIT:
+                break
+            if not listens:
+                log.warning("%s: %s", config.node, why)
+                transport = first.make_transport(
+                    (config.node,), answer=answer, greet=greet, receive=lambda *frame: None
+                )
+                stack.push_async_callback(transport.close)
+                await transport.listen(config.listen.peers or first.nodes[config.node])
+            first.waiting = why
+            await asyncio.sleep(ASK_AGAIN_S)
+    for group in groups:
+        group.apply()
+
+
+class Agreement(Service):
+    """One group's settings. `Peers` stores and announces them, as part of the node's record."""
+
+    route = "/settings"
+
+    def __init__(self, server: "Server") -> None:
+        super().__init__(server)
+        self.file = Settings.of(server.protocol)
+        self.earlier: dict[str, Record] = {}
+        """What each peer of an earlier release has answered."""
+        self._asked: dict[str, bytes] = {}  # the process of each such peer
+        self._has_votes = False
+        self.own = self.file
+
+    @property
+    def own(self) -> Settings:
+        return self.server.peers.record.settings
+
+    @own.setter
+    def own(self, settings: Settings) -> None:
+        self.server.peers.record = replace(self.server.peers.record, settings=settings)
+
+    # --- starting ---------------------------------------------------------------------------------
+
+    def read(self, members: list[Report], founds: bool) -> None:
+        """Take the settings of the storage, or else those with which the cluster is founded."""
+        server, disk = self.server, Disk(self.server._storage[0])
+        handed, record = (
+            identity.was_handed(disk),
+            read_current(disk, server.config.node),
+        )
+        self._has_votes = bool(handed) and (
+            record is None or record.origin != "wiped" or bool(record.id)
+        )
+        if record and handed:
+            server.peers.record, before = record, record.settings
+            self.own = self.file.taking(before) if before.basis else self.file
+            if why := difference(
+                "its file", self.file.undeclared, "its storage", before.undeclared
+            ):
+                log.warning("%s: %s; %s", server.config.node, why, Remedy.DECLARE)
+        elif founds or handed is False:
+            founder = next(iter(self._offers(members).values()), self.file)
+            self.own = replace(founder, basis=Basis.FIXED)
+
+    def _offers(self, reports: list[Report]) -> dict[str, Settings]:
+        """Return the settings of each node among `reports` that is in this node's cluster."""
+        config, id = self.server.config, self.server.peers.record.id
+        return {
+            report.node: self.file.taking(record.settings)
+            for report in reports
+            if not report.token and (record := report.record_for(config)) and id in ("", record.id)
+        }
+
+    def choose(self, reports: list[Report], voters: tuple[str, ...], is_patient: bool) -> str:
+        """Take the best values among `reports`. Return what must be confirmed first, or ""."""
+        node = self.server.config.node
+        offers = self._offers(reports) | {node: self.own}
+
+        def holders(offer: Settings) -> set[str]:
+            return {name for name, other in offers.items() if other.values == offer.values}
+
+        best = max(offers.values(), key=lambda o: (o.basis, len(holders(o)), repr(o.values)))
+        if best.basis or (self._has_votes and is_majority(holders(best), voters)):
+            self.own = replace(best, basis=Basis.CONFIRMED)
+            return ""
+        # An earlier release does not report the parameters of its other groups.
+        if self.server.config.group and not all(report.records for report in reports):
+            return ""
+        # A wiped node votes only with its peers, and default quorums need a majority. With other
+        # values, it might elect itself alone, and vote against what the cluster has chosen.
+        defaults = Settings.of(type(self.server.protocol)().for_cluster()).values
+        doubtful = self.file.values if is_patient else changes(defaults, self.file.values)
+        return ", ".join(doubtful) if self._has_votes else ""
+
+    def apply(self) -> None:
+        """Override the configuration with the cluster's values. Raises BadInput."""
+        server = self.server
+        if finding := self._overridden():
+            try:
+                config = configured(server.config, self.own.values)
+                check(config, "with the cluster's values")
+                server.use_config(config)
+            except BadInput as error:
+                raise BadInput(f"{finding.cause} ({error}); {finding.advice}") from None
+
+    # --- running ----------------------------------------------------------------------------------
+
+    @property
+    def theirs(self) -> dict[str, Record]:
+        """The last record of each peer."""
+        known = {peer: each.record for peer, each in self.server.peers.announced.items()}
+        return {p: record for p, record in (known | self.earlier).items() if p in self.server.nodes}
+
+    def strengthened(self) -> Settings:
+        """Return this node's settings, with the basis that its peers' records justify."""
+        own, id = self.own, self.server.peers.record.id
+        offers = {p: own.taking(r.settings) for p, r in self.theirs.items() if id and r.id == id}
+        bases = {peer: offer.basis for peer, offer in offers.items() if offer.values == own.values}
+        bases[self.server.config.node] = own.basis
+
+        def has_majority(basis: Basis) -> bool:
+            holders = {node for node in bases if bases[node] >= basis}
+            return all(is_majority(holders, group) for group in self.server.peers.voters)
+
+        if Basis.FIXED in bases.values() or has_majority(Basis.CONFIRMED):
+            return replace(own, basis=Basis.FIXED)
+        confirmed = any(bases.values()) or has_majority(Basis.FILE)
+        return replace(own, basis=Basis.CONFIRMED) if confirmed else own
+
+    def greet(self, hello: Hello) -> str:
+        """Return why the sender of `hello` is refused for its parameters, or ""."""
+        server, peer = self.server, hello.hosted[0]
+        is_new_process = self._asked.get(peer) != hello.process
+        if is_new_process:
+            self.earlier.pop(peer, None)
+        if hello.level >= QUOTAS or hello.restored is None or peer not in server.nodes:
+            return ""
+        if peer not in self.earlier:
+            server.spawn(self._ask(peer, hello.process))
+        if is_new_process and self.own.values and self.own.basis is not Basis.CONFIRMED:
+            return f"{server.config.node} is asking {peer} for its parameters first"
+        return self.refusal(peer)
+
+    async def _ask(self, peer: str, process: bytes) -> None:
+        server = self.server
+        with suppress(NoAnswer, KeyError):  # KeyError: it has just been removed
+            report = await ask(server.nodes[peer], Question(), server.transport.client_tls)
+            if report.node == peer and (record := report.record_for(server.config)):
+                self.earlier[peer] = record
+        self._asked[peer] = process
+        server.peers.update()
+
+    def refusal(self, peer: str) -> str:
+        """Return why `peer` is refused, if it runs an earlier release; otherwise ""."""
+        server, record, own = self.server, self.earlier.get(peer), self.own
+        if record is None or own.basis is Basis.CONFIRMED:
+            return ""
+        if why := difference(peer, record.settings.values, server.config.node, own.values):
+            size = len(server.peers.voters[0])
+            with suppress(BadInput):
+                theirs = configured(server.config, record.settings.values).make_protocol()
+                if not server.protocol.unsafe_beside(theirs.validate(size), size):
+                    return ""
+            server.peers.reject(peer, why)
+        return why
+
+    # --- reporting --------------------------------------------------------------------------------
+
+    def _overridden(self) -> Finding | None:
+        config, protocol = self.server.config, self.server.protocol
+        file = f"the configuration of {config.node}"
+        if not (why := difference(file, self.file.values, "the cluster", self.own.values)):
+            return None
+        how = how_to_change(protocol, {*changes(self.file.values, self.own.values)})
+        advice = f"{Remedy.CLUSTER_VALUES}. To change the cluster's, {how}"
+        return Finding("settings", "alarm", f"{why}, which overrides it", advice)
+
+    def findings(self) -> Iterator[Finding]:
+        node, own, id = self.server.config.node, self.own, self.server.peers.record.id
+        yield from filter(None, [self._overridden()])
+        for peer, record in self.theirs.items():
+            if len({id, record.id} - {""}) < 2:
+                if why := difference(peer, record.settings.values, node, own.values):
+                    yield Finding("settings", "alarm", why, Remedy.SAME_PARAMETERS)
+                if why := difference(peer, record.settings.undeclared, node, own.undeclared):
+                    yield Finding("settings", "warning", why, Remedy.DECLARE)
+
+    def status(self) -> dict[str, Any]:
+        return {"settings": self.own.values, "settings_basis": self.own.basis.name.lower()}

@@ -1,0 +1,92 @@
+"""The parameters that belong to a cluster rather than to one node (`Parameter.scope`).
+
+`concur.serve.lifecycle.agreement` finds a cluster's values. This module performs no I/O.
+"""
+
+from collections.abc import Mapping
+from enum import IntEnum
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from concur.base import Protocol
+from concur.serve.config import NodeConfig
+
+Values = Mapping[str, Any]
+
+
+class Basis(IntEnum):
+    """Why a node takes its values for the cluster's. The higher basis prevails."""
+
+    FILE = 0
+    """Only its configuration says so."""
+    RUNNING = 1
+    """It runs with them, in a release that does not record them."""
+    CONFIRMED = 2
+    """A running peer had them, or the configurations of a majority did."""
+    FIXED = 3
+    """The cluster was founded with them, or a majority has confirmed them."""
+
+
+class Settings(msgspec.Struct, frozen=True):
+    """The `values` of cluster-scoped parameters, and those of parameters that declare no scope.
+
+    Both include the defaults, which a later release may change, and have JSON's types.
+    """
+
+    values: dict[str, Any] = {}
+    undeclared: dict[str, Any] = {}
+    basis: Basis = Basis.FILE
+
+    @classmethod
+    def of(cls, protocol: Protocol) -> "Settings":
+        """Return the settings of `protocol`, with those of an inner protocol as `raft__x`."""
+        given = protocol.get_params()
+        scoped: dict[str | None, dict[str, Any]] = {"cluster": {}, "node": {}, None: {}}
+        for name, value in given.items():
+            outer, _, inner = name.rpartition("__")
+            if not isinstance(value, Protocol):
+                scoped[given.get(outer, protocol).parameters[inner].scope][name] = _plain(value)
+        return cls(scoped["cluster"], scoped[None])
+
+    def taking(self, other: "Settings") -> "Settings":
+        """Return these settings with the values of `other`, which may scope them differently."""
+        values = self.values | changes(self.values, other.undeclared | other.values)
+        complete = self.values.keys() <= other.values.keys()
+        basis = other.basis if complete else min(other.basis, Basis.RUNNING)
+        return Settings(values, self.undeclared, basis)
+
+
+def _plain(value: Any) -> Any:
+    try:
+        return msgspec.json.decode(msgspec.json.encode(value, order="deterministic"))
+    except TypeError:  # only code can supply such a value
+        return type(value).__name__
+
+
+def changes(ours: Values, theirs: Values) -> dict[str, Any]:
+    """Return the items of `theirs` that `ours` has with another value."""
+    return {name: theirs[name] for name in ours if theirs.get(name, ours[name]) != ours[name]}
+
+
+def difference(a: str, of_a: Values, b: str, of_b: Values) -> str:
+    """Describe how the parameters of `a` and `b` differ, or return ""."""
+    one, other = (
+        ", ".join(f"{name}={values[name]!r:.200}" for name in changes(of_a, of_b))
+        for values in (of_a, of_b)
+    )
+    return one and f"{a} has {one}, but {b} has {other}"
+
+
+def configured(config: NodeConfig, values: Values) -> NodeConfig:
+    """Return `config` with these cluster-scoped `values`.
+
+    It names no default unless `config` did, because an older client may not know that parameter.
+    """
+    wrong = changes(Settings.of(config._protocol()).values, values)
+    bare = replace(
+        config, parameters={k: v for k, v in config.parameters.items() if k not in wrong}
+    )
+    needed = changes(Settings.of(bare._protocol()).values, values)
+    return replace(config, parameters=bare.parameters | needed)
