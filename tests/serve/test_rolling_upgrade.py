@@ -19,7 +19,7 @@ from contextlib import suppress
 import pytest
 
 from concur.errors import DefiniteError
-from concur.features import COLLECTIONS, FIRST, LATEST
+from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST
 from concur.machines.redis import Get
 from concur.protocols import protocol as protocol_named
 from concur.serve.client import Client
@@ -30,7 +30,7 @@ redis = pytest.importorskip("redis")
 pytestmark = pytest.mark.long
 
 CURRENT = ([sys.executable, "-m", "concur"], {})
-LEVELS = {"b4abcd5": FIRST, "75eacb2": COLLECTIONS}
+LEVELS = {"b4abcd5": FIRST, "75eacb2": COLLECTIONS, "3c89c6f": ANNOUNCED}
 PROTOCOLS = {
     "b4abcd5": ["raft", "multi-paxos"],
     "75eacb2": [
@@ -39,6 +39,7 @@ PROTOCOLS = {
         "virtual-log", "adaptive-log", "abd",
     ],
 }  # fmt: skip
+PROTOCOLS["3c89c6f"] = PROTOCOLS["75eacb2"]
 CASES = [(commit, name) for commit, names in PROTOCOLS.items() for name in names]
 DEADLINE_S = 120
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -99,6 +100,10 @@ class Processes:
                 cwd=self.folder, env=os.environ | environment, stdin=subprocess.PIPE, stdout=log,
                 stderr=log,
             )  # fmt: skip
+
+    def edit(self, node, line):
+        file = self.folder / f"{node}.toml"
+        file.write_text(file.read_text().replace("[parameters]", f"[parameters]\n{line}"))
 
     def stop(self, node, how):
         with self.running.pop(node) as process:
@@ -180,7 +185,7 @@ def upgrade(cluster, old, level):
     for node in cluster.names:
         cluster.start(node, old, "--init")
     cluster.ready()
-    assert "feature_level" not in cluster.status("r1")
+    assert cluster.status("r1").get("feature_level") == (level if level >= ANNOUNCED else None)
     last, signals = cluster.replicas[-1], itertools.cycle([signal.SIGTERM, signal.SIGKILL])
     with Load(cluster) as load:
         load.progress()
@@ -190,16 +195,18 @@ def upgrade(cluster, old, level):
         restart(cluster, load, last, old, signal.SIGKILL)  # it catches up from upgraded nodes
         status = cluster.status("r1")
         assert status["cluster_feature_level"] == level
-        assert status["releases"][last]["source"] == "inferred"
+        assert status["releases"][last]["source"] == ("announced" if level >= ANNOUNCED else "inferred")
         if level == FIRST:
             assert "snapshot_installed" in cluster.status(last)["counters"]
             with cluster.client("r1") as client, pytest.raises(redis.ResponseError, match=last):
                 client.hset("hash", "field", "value")
-        if load.counts:
+        if load.counts and level < ANNOUNCED:
             for words in ("sadd set a", "zadd zset 1 a", "xadd stream * f v", "blpop list 0"):
                 with cluster.client("r1") as client, pytest.raises(redis.ResponseError, match=last):
                     client.execute_command(*words.split())
         restart(cluster, load, last, CURRENT, signal.SIGTERM)
+        for release in (old, CURRENT) if level >= ANNOUNCED else ():  # nothing new has been used
+            restart(cluster, load, "r1", release, signal.SIGTERM)
     return load
 
 
@@ -230,6 +237,54 @@ def test_a_rolling_upgrade_under_load_loses_nothing(commit, protocol, tmp_path):
         for node in cluster.names:
             status = cluster.status(node)
             assert (status["cluster_feature_level"], status["alarms"]) == (LATEST, [])
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)
+
+
+@pytest.mark.parametrize("commit", ["75eacb2", "3c89c6f"])
+def test_parameters_that_differ_or_are_edited_in_an_upgrade_cause_no_outage(commit, tmp_path):
+    old, cluster = earlier(commit, tmp_path), Processes(tmp_path, "multi-paxos")
+
+    def says(node, key, text):
+        wait(f"{node} says {text}", lambda: text in str(cluster.status(node)[key]))
+
+    try:
+        cluster.edit("r3", "phase1_quorum = 2")  # which is safe beside the default
+        for node in cluster.names:
+            cluster.start(node, old, "--init")
+        cluster.ready()
+        with Load(cluster) as load:
+            restart(cluster, load, "r1", CURRENT, signal.SIGTERM)
+            says("r1", "alarms", "r3 has phase1_quorum=2, but r1 has phase1_quorum=None")
+            cluster.edit("r2", "phase2_quorum = 1")
+            for node in ("r2", "r3"):
+                restart(cluster, load, node, CURRENT, signal.SIGKILL)
+                says(node, "alarms", f"the configuration of {node} has")
+                assert set(cluster.status(node)["settings"].values()) == {None}
+            cluster.stop("r2", signal.SIGTERM)
+            cluster.start("r2", old)  # which obeys the edited file
+            for node in ("r1", "r3"):
+                says(node, "ignored_peers", "r2 has phase2_quorum=1")
+            restart(cluster, load, "r2", CURRENT, signal.SIGKILL)
+        with cluster.client("r2") as client:
+            assert client.mget(load.keys) == load.keys
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)
+
+
+def test_the_first_upgraded_node_takes_its_values_from_the_earlier_release(tmp_path):
+    old, cluster = earlier("3c89c6f", tmp_path), Processes(tmp_path, "multi-paxos")
+    try:
+        for node in cluster.names:
+            cluster.start(node, old, "--init")
+        cluster.ready()
+        cluster.edit("r1", "phase2_quorum = 1")
+        with Load(cluster) as load:
+            restart(cluster, load, "r1", CURRENT, signal.SIGTERM)
+        status = cluster.status("r1")
+        assert (status["parameters"]["phase2_quorum"], status["settings_basis"]) == (None, "confirmed")
     finally:
         for node in list(cluster.running):
             cluster.stop(node, signal.SIGKILL)

@@ -25,6 +25,7 @@ from concur.runtime.committed import Committed, committed_of
 from concur.serve.announcements import Commits
 from concur.serve.backup import seed
 from concur.serve.bounded_clock import BoundedClock
+from concur.serve.capacity import Capacity
 from concur.serve.clock import Clock
 from concur.serve.config import NodeConfig
 from concur.serve.description import Description, Report
@@ -129,9 +130,10 @@ class Server:
         self.commits = Commits(self)
         self.space = Fullness(self)
         self.health = Health(self)
+        self.capacity = Capacity(self)
         self.services: tuple[Service, ...] = (
-            self.peers, self.lineage, self.upgrades, self.divergence, self.clock, self.commits,
-            self.agreement, self.space, self.health,
+            self.peers, self.agreement, self.lineage, self.capacity, self.upgrades, self.divergence,
+            self.clock, self.commits, self.space, self.health,
         )  # fmt: skip
         self.bounded_clock = BoundedClock(self) if needs_bound(self.protocol) else None
         self.shards = Shards(self) if shards_of(self.protocol, self.topology) else None

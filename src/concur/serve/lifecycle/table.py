@@ -501,19 +501,6 @@ def _other_founders(e: Evidence) -> str | bool:
     return most and f"{min(e.other_founders)}; {Remedy.REJOIN}"
 
 
-@_rule("a majority of the members has another cluster ID", Action.STOP, Evidence)
-def _outvoted(e: Evidence) -> str:
-    ids = {p: r.id for p, r in e.linked.items()} | {p: m.id for p, m in e.met.items() if m.separate}
-    for peer, why in e.ignored.items():
-        holders = {other for other, id in ids.items() if id == ids.get(peer) not in ("", e.own.id)}
-        if any(is_majority(holders, group) for group in e.voters):
-            return (
-                f"this storage does not belong to the cluster of {', '.join(sorted(holders))}: "
-                f"{why}. To enter that cluster, {Remedy.REJOIN}"
-            )
-    return ""
-
-
 def _other_settings(e: Evidence, basis_min: int) -> dict[str, str]:
     """Return the difference, for each peer of this cluster with other settings of such a basis."""
     own = e.own.settings
@@ -533,6 +520,19 @@ def _outranked(e: Evidence) -> ConcurError | None:
     if others and (e.own.id or any(is_majority({*others}, group) for group in e.voters)):
         return ConcurError(f"{min(others.values())}; start it again, and it takes those values")
     return None
+
+
+@_rule("a majority of the members has another cluster ID", Action.STOP, Evidence)
+def _outvoted(e: Evidence) -> str:
+    ids = {p: r.id for p, r in e.linked.items()} | {p: m.id for p, m in e.met.items() if m.separate}
+    for peer, why in e.ignored.items():
+        holders = {other for other, id in ids.items() if id == ids.get(peer) not in ("", e.own.id)}
+        if any(is_majority(holders, group) for group in e.voters):
+            return (
+                f"this storage does not belong to the cluster of {', '.join(sorted(holders))}: "
+                f"{why}. To enter that cluster, {Remedy.REJOIN}"
+            )
+    return ""
 
 
 @_rule("a majority of the members has fixed other settings", Action.STOP, Evidence)
