@@ -195,7 +195,9 @@ def upgrade(cluster, old, level):
         restart(cluster, load, last, old, signal.SIGKILL)  # it catches up from upgraded nodes
         status = cluster.status("r1")
         assert status["cluster_feature_level"] == level
-        assert status["releases"][last]["source"] == ("announced" if level >= ANNOUNCED else "inferred")
+        assert status["releases"][last]["source"] == (
+            "announced" if level >= ANNOUNCED else "inferred"
+        )
         if level == FIRST:
             assert "snapshot_installed" in cluster.status(last)["counters"]
             with cluster.client("r1") as client, pytest.raises(redis.ResponseError, match=last):
@@ -284,7 +286,10 @@ def test_the_first_upgraded_node_takes_its_values_from_the_earlier_release(tmp_p
         with Load(cluster) as load:
             restart(cluster, load, "r1", CURRENT, signal.SIGTERM)
         status = cluster.status("r1")
-        assert (status["parameters"]["phase2_quorum"], status["settings_basis"]) == (None, "confirmed")
+        assert (status["parameters"]["phase2_quorum"], status["settings_basis"]) == (
+            None,
+            "confirmed",
+        )
     finally:
         for node in list(cluster.running):
             cluster.stop(node, signal.SIGKILL)

@@ -9,6 +9,7 @@ import pytest
 from concur.base import parameter
 from concur.errors import BadInput, ConcurError
 from concur.machines.kv import Get, Put
+from concur.parts.switching import SwitchOrder
 from concur.protocols import protocol
 from concur.serve import cluster_id
 from concur.serve.client import AsyncClient
@@ -82,22 +83,36 @@ def test_all_nodes_keep_their_quorums_and_take_a_new_timeout(tmp_path):
     play(main)
 
 
-@pytest.mark.parametrize("how", ["bootstrap", "no option", "damaged", "join"])
+@pytest.mark.parametrize("how", ["bootstrap", "no option", "damaged"])
 def test_a_node_without_its_storage_takes_the_values_of_the_cluster(tmp_path, how):
     async def main():
         async with paxos(tmp_path) as cluster:
             await cluster.start()
-            name, file = "r4" if how == "join" else "r3", edited(cluster, phase2_quorum=3)
-            if how == "join":
-                await cluster.join(name, "r1", **file)
-            else:
-                await (cluster.crash if how == "damaged" else cluster.wipe)(name)
-                for journal in (tmp_path / name).glob("journal-*"):
-                    journal.unlink()
-                await cluster.launch(name, bootstrap=how == "bootstrap", **file)
-                await cluster.ready(name)
-            assert_overridden(cluster[name])
+            await (cluster.crash if how == "damaged" else cluster.wipe)("r3")
+            for journal in (tmp_path / "r3").glob("journal-*"):
+                journal.unlink()
+            await cluster.launch(
+                "r3", bootstrap=how == "bootstrap", **edited(cluster, phase2_quorum=3)
+            )
+            await cluster.ready("r3")
+            assert_overridden(cluster["r3"])
             await fixed(cluster)
+
+    play(main)
+
+
+def test_a_joining_node_takes_the_first_loglet_which_a_switch_replaces(tmp_path):
+    async def main():
+        async with Named(tmp_path, ALL, "virtual-log") as cluster:
+            await cluster.start()
+            await cluster.ask(Put("x", 1))
+            await cluster.join("r4", "r1", **edited(cluster, loglet="multi-paxos"))
+            assert cluster["r4"].protocol.loglet == "raft"
+            assert Remedy.SWITCH in cluster["r4"].status()["alarms"][0]
+            while not cluster["r4"].status()["chain"][-1]["loglet"].startswith("multi-paxos"):
+                await cluster["r1"].order(SwitchOrder(protocol="multi-paxos"))
+                await asyncio.sleep(0.1)
+            assert await cluster.ask(Get("x")) == 1
 
     play(main)
 

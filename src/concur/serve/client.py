@@ -300,7 +300,7 @@ class AsyncClient:
     def _greet(self, hello: Hello) -> str:
         why = self._gate.greet(hello)
         self._reconfigure()
-        return why or self.description.objection(self.protocol, hello)
+        return why
 
     def _on_link(self, id: str, up: bool) -> None:
         if up and id in self.description.nodes:

@@ -165,6 +165,7 @@ class Report(msgspec.Struct, frozen=True):
     refusal: str = ""
     seed: str = ""
     incarnation: Count = 0
+    recovering: bool = False
     records: dict[str, Record] = {}
     """By group. Earlier releases send none."""
 

@@ -5,7 +5,7 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from concur._internal.extras import install_extra
-from concur.base import Protocol, Role, accepts_replicas
+from concur.base import Protocol, Role
 from concur.errors import BadInput
 from concur.machines import Machine
 from concur.node import Config
@@ -109,8 +109,7 @@ def roles_of(config: NodeConfig, topology: Config) -> list[tuple[str, Role]]:
             f"{', '.join(topology.universe)}"
         )
     check_layout(config, protocol, topology)
-    if accepts_replicas(protocol, len(topology.members)):  # a joining node may list only itself
-        check_sharing(config, protocol, topology)
+    check_sharing(config, protocol, topology)
     process = processes(protocol, topology, config.nodes)
     every = ((id, role) for role in protocol.roles() for id in topology.role(role.name))
     return [(id, role) for id, role in every if process[id] == config.node]

@@ -45,6 +45,7 @@ from concur.serve.members import book
 from concur.serve.members.changes import Changes
 from concur.serve.members.gossip import Directory
 from concur.serve.net.addresses import CannotListen
+from concur.serve.net.resolve import await_own_names
 from concur.serve.net.tls import client_context, endpoint_context, server_context
 from concur.serve.net.transport import Limits, Transport
 from concur.serve.ops.health import Health
@@ -258,6 +259,11 @@ class Server:
 
                 await while_waiting.enter_async_context(answering(self))
             arrival = await startup.prepare(self)
+            listens = [each.config.listen for each in servers]
+            await self.await_names(
+                config.listen.peers or self.nodes[config.node],
+                *(at for listen in listens for at in (listen.redis, listen.etcd, listen.admin)),
+            )
         self.waiting = ""
         for server in servers:
             server.store = server.open_store(arrival if server is self else None)
@@ -295,6 +301,10 @@ class Server:
         if self.protocol.tags.membership:
             self.spawn(self.changes.run())
         self.started = True
+
+    async def await_names(self, *addresses: str) -> None:
+        """Wait until the `addresses` on which this node is to listen can be resolved."""
+        await await_own_names(partial(setattr, self, "waiting"), *addresses)
 
     def make_transport(self, hosted: tuple[str, ...], **callbacks: Any) -> Transport:
         """Return a transport for the ids `hosted`, with this node's security settings."""
@@ -501,6 +511,7 @@ class Server:
         return Report(
             config.cluster, config.node, config.protocol, config.machine, config.parameters,
             stored.book, tuple(sorted(config.groups)), stored.disks,
+            recovering=self.started and self.replica_status().recovering,
             records={name: server.peers.record for name, server in self.groups.items()},
         )  # fmt: skip
 

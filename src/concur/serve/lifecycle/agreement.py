@@ -108,7 +108,8 @@ async def settle(first: "Server", member: Report | None, founds: bool) -> None:
                     (config.node,), answer=answer, greet=greet, receive=lambda *frame: None
                 )
                 stack.push_async_callback(transport.close)
-                await transport.listen(config.listen.peers or first.nodes[config.node])
+                await first.await_names(address := config.listen.peers or first.nodes[config.node])
+                await transport.listen(address)
             first.waiting = why
             await asyncio.sleep(ASK_AGAIN_S)
     for group in groups:

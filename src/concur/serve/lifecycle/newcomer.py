@@ -55,6 +55,7 @@ class Newcomer:
         """Poll until the table says more than to wait. Raises BadInput."""
         config, situation, pause_s = self.config, self.situation, POLL_S
         try:
+            await self.server.await_names(config.peers_address)
             await self.transport.listen(config.peers_address)
             until_s = env.monotonic() + (0 if config.ephemeral else LISTEN_S)
             while True:
