@@ -5,8 +5,11 @@ others as little as possible. It checks what a command that reports success has 
 """
 
 import json
+import shutil
+from contextlib import nullcontext
 
 from tests.lifecycle import advice
+from tests.lifecycle.files import used_bytes, write_image
 from tests.lifecycle.oracle import STOP_S_MAX, Violation
 
 ACTIONS = {}
@@ -218,6 +221,66 @@ def start_copy(site, rng):
         site.wait(STOP_S_MAX + 3, lambda: not (copy.running and original.running))
     site.wait(1)
     site.retire(copy)
+    return True
+
+
+@action
+def move_live_storage(site, rng):
+    """Copy running nodes' storage, and replace it with the copy before or after they stop."""
+    advice.repair(site)
+    hosts = some(rng, site.hosts) if rng.random() < 0.4 else [rng.choice(site.hosts)]
+    copies = {host: site.image(host)[0] for host in hosts}
+    site.wait(rng.choice((0, 0, 0.3, 1)))
+    for host in hosts:
+        if rng.random() < 0.3:
+            halt(site, rng, host)
+        site.note(f"replace the storage of {host} with a copy that was taken while it ran")
+        with host.process.paused() if host.running else nullcontext():
+            shutil.rmtree(host.directory)
+            write_image(host.directory, copies[host])
+    site.wait(rng.choice((0, 1, 3)))
+    for host in hosts:
+        halt(site, rng, host)
+    for host in hosts:
+        site.start(host, "--bootstrap")
+    site.wait(10, lambda: all(host.seen or not host.running for host in hosts))
+    for host in hosts:  # only a copy that is refused counts as a lost disk
+        host.storage.complete &= host.running
+    site.oracle.count_losses(True)
+    advice.repair(site)
+    return True
+
+
+@action
+def fill_disks(site, rng):
+    """Another program takes the last byte of some disks for a while, during which nodes restart."""
+    if not site.backend.simulated:
+        return False
+    advice.repair(site)
+    site.wait(1)
+    hosts = [h for h in some(rng, site.hosts) if h.seen and h.name in h.seen.members]
+    if not hosts or hosts[0].storage.cluster.tainted:
+        return False
+    for host in hosts:
+        site.note(f"fill the disk of {host}")
+        host.volume_bytes = used_bytes(host.directory)
+    site.wait(rng.choice((0.3, 2, 5)))
+    for host in hosts:
+        if host.running and rng.random() < 0.5:
+            halt(site, rng, host)
+            site.start(host, "--bootstrap")
+
+    def expect(host, command, reply):
+        if not site.wait(20, lambda: site.redis(host, command()).startswith(reply)):
+            raise Violation("full disk", f"{host} does not reply {reply}: {host.process.output}")
+
+    for host in hosts:
+        expect(host, lambda: "DEL absent", b":0")
+        expect(host, lambda: f"SET {site.oracle.new_key()} 1", b"-OOM")
+    site.note("free the disks")
+    for host in hosts:
+        host.volume_bytes = None
+    expect(hosts[0], lambda: f"SET {site.oracle.new_key()} 1", b"+OK")
     return True
 
 

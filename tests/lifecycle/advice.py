@@ -7,7 +7,9 @@ beyond the messages. A handler returns False if its advice does not apply, or ch
 import json
 from functools import partial
 
+from concur.serve.lifecycle.lineage import ACCEPT_LOSS
 from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.storage.journal import PUT_BACK
 from tests.lifecycle.hosts import Backup
 from tests.lifecycle.oracle import Violation
 from tests.lifecycle.site import keys_in
@@ -62,7 +64,7 @@ def _correct_clocks(site, host, said):
 # --- flags and configurations ---------------------------------------------------------------------
 
 
-@handles(Remedy.BOOTSTRAP, Remedy.OMIT_INIT, "omit --init", Remedy.STOP_ONE)
+@handles(Remedy.BOOTSTRAP, Remedy.OMIT_INIT, "omit --init", Remedy.STOP_ONE, PUT_BACK)
 def restart(site, host, said=""):
     site.kill(host)
     site.start(host, "--bootstrap")
@@ -142,6 +144,8 @@ def _rejoin(site, host, said):
     cluster = host.storage.cluster
     if Remedy.STOP_STRAY in said and cluster and cluster is wanted(site):
         return False
+    if ACCEPT_LOSS in said and cluster.destroyed:
+        return False
     site.wipe(host, deliberate=False)
     if host.founds_alone or site.rng.random() < 0.5:
         others = [each.peers for each in site.hosts if each is not host]
@@ -218,7 +222,7 @@ def recover_from(site, survivors):
     return status == 0
 
 
-@handles(Remedy.RECOVER)
+@handles(Remedy.RECOVER, ACCEPT_LOSS)
 def _recover(site, host, said):
     if _correct_addresses(site, host, said):
         return True

@@ -10,6 +10,9 @@ from concur.serve.backup import restore, seed
 from concur.serve.cluster_id import seed_of
 from concur.serve.gate import Gate
 from concur.serve.lifecycle import admission, lineage, newcomer, startup, table, twins
+from concur.serve.lifecycle.witness import Witness
+from concur.serve.storage.disk import Disk
+from concur.serve.storage.reserve import Reserve
 from concur.serve.upgrades import Upgrades
 from tests.lifecycle import advice
 
@@ -77,6 +80,30 @@ def restore_does_nothing():
         patch.object(newcomer, "admits_restored", admits),
         patch.object(startup, "admits_restored", admits),
     ):
+        yield
+
+
+@fault
+def moved_journal_unnoticed():
+    """A node goes on writing to a journal that was replaced, and later starts from the copy."""
+    with (
+        patch.object(Disk, "is_in_place", lambda *arguments: True),
+        FAULTS["live-copy-unnoticed"](),
+    ):
+        yield
+
+
+@fault
+def live_copy_unnoticed():
+    """A machine keeps no record of its nodes' runs."""
+    with patch.object(Witness, "read", lambda *arguments: 0):
+        yield
+
+
+@fault
+def no_reserve():
+    """A node holds no space for a full disk."""
+    with patch.object(Reserve, "adjust", lambda *arguments: None):
         yield
 
 
