@@ -31,6 +31,11 @@ CHUNK_BYTES = 32 << 10
 record of its own.
 """
 
+SKIPPABLE = "lease_hold_ns"
+"""A field that earlier releases lack, and must skip after a rollback. It is written as the drop of
+the child `PATH//FIELD`, which cannot exist. They ignore the value of a drop.
+"""
+
 _Record = tuple[str, tuple[tuple[str, str, msgspec.Raw], ...]]
 _decode_record = msgspec.msgpack.Decoder(_Record).decode
 
@@ -81,6 +86,8 @@ class Fields:
         typed = []
         for path, field, raw in changes:
             if not field:
+                path, _, field = path.partition("//")
+            if not field:
                 typed.append(Change(path, "", None))
                 continue
             name = f"{place}/{path}.{field}" if path else f"{place}.{field}"
@@ -99,7 +106,12 @@ class Fields:
 
 
 def encode_record(place: str, persist: Persist) -> bytes:
-    return encode((place, persist.changes))
+    changes = persist.changes
+    for change in persist.changes:
+        if change.field == SKIPPABLE:
+            drop = Change(f"{change.path}//{change.field}", "", change.delta)
+            changes = tuple(drop if each is change else each for each in changes)
+    return encode((place, changes))
 
 
 def encode_state(place: str, image: Image) -> Iterator[bytes]:
