@@ -222,7 +222,7 @@ def recover_from(site, survivors):
     return status == 0
 
 
-@handles(Remedy.RECOVER, ACCEPT_LOSS)
+@handles(Remedy.RECOVER, Remedy.AWAIT_MAJORITY, ACCEPT_LOSS)
 def _recover(site, host, said):
     if _correct_addresses(site, host, said):
         return True
@@ -282,7 +282,7 @@ def repair(site):
         if not site.wait(PATIENCE_S, lambda: not all(host.running for host in site.hosts)):
             messages = _messages(site, site.status(site.hosts)[1])
             # Recovery may lose writes, so it comes last, and only after some patience.
-            skips = ((Remedy.RECOVER,), ())[: 1 + (silent > 0)]
+            skips = ((Remedy.RECOVER, Remedy.AWAIT_MAJORITY), ())[: 1 + (silent > 0)]
             if any(follow(site, *message, skip) for skip in skips for message in messages):
                 silent = 0
             elif "states differ" in messages[-1][1] and not has_waited:

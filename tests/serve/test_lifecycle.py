@@ -128,7 +128,11 @@ def test_a_copy_that_cannot_reach_its_original_does_not_displace_it(tmp_path, mo
 @pytest.mark.parametrize(
     "since", ["writes", "restart", pytest.param("wipe", marks=pytest.mark.long)]
 )
-def test_storage_that_was_rolled_back_stops_for_good_and_the_advice_works(tmp_path, since):
+def test_storage_that_was_rolled_back_stops_for_good_and_the_advice_works(
+    tmp_path, monkeypatch, since
+):
+    monkeypatch.setattr(lineage, "vet", lambda *_: None)  # the whole machine is rolled back
+
     async def scenario():
         async with Named(tmp_path, ABC) as cluster:
             await cluster.start()

@@ -1,4 +1,4 @@
-"""Storage that is moved or copied while its node runs never loses an acknowledged write silently."""
+"""Moving or copying a running node's storage never loses an acknowledged write silently."""
 
 import asyncio
 import itertools

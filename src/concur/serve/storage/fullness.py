@@ -6,17 +6,14 @@ the files have a *budget* of twice the snapshots, three times the journal, and a
 The `Reserve` holds the part of it that they do not use at present.
 
 The disk is *full* when less than a *headroom* is free beyond the budget. That absorbs the commands
-in flight. A replica must store whatever the others commit, so it tells them how much room it has.
+in flight. `concur.serve.capacity` announces the room that is left to whoever submits commands.
 """
 
 import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Literal
-
-import msgspec
+from typing import TYPE_CHECKING, Any
 
 from concur.effects import Ok, Outcome
-from concur.messages import Count, decode, encode
 from concur.parts.transfer import Snapshots, TakeSnapshot
 from concur.serve.findings import Finding
 from concur.serve.maintenance import LAG_ENTRIES_MAX, SETTLE_S
@@ -33,21 +30,14 @@ JOURNAL_COPIES, PREALLOCATIONS = 3, 4
 HEADROOM_SHARE, HEADROOM_BYTES_MAX = 8, 64 << 20
 RESERVE_STEP_BYTES = 32 << 20
 """The most by which one measurement grows the reserve. Some file systems allocate slowly."""
-AMPLE_BYTES = 1 << 30
-"""More room than this is not announced."""
+AMPLE_BYTES = 1 << 40
+"""The room of a volume that does not tell its size."""
 REST_FACTOR = 5
 """Unless the journal grows fast, a node rests this many times as long as a compaction took."""
 
 
-class Room(msgspec.Struct, frozen=True, array_like=True):
-    """How many more bytes of commands the sender can store; 0 if its disk is full."""
-
-    format: Literal[1]
-    size: Count
-
-
 class Fullness(Service):
-    """The disk space of one group, on this node and on the replicas that it is linked to."""
+    """The disk space of one group on this node."""
 
     route = "/space"
 
@@ -55,17 +45,7 @@ class Fullness(Service):
         super().__init__(server)
         self._free = self._headroom = 0
         self._spare = AMPLE_BYTES  # free beyond the budget and the headroom; negative when full
-        self._rooms: dict[str, int] = {}  # of the nodes that have less than ample room
-        self._admitted = 0  # bytes, since the last measurement
         self._measured = range(0)  # the journal sizes for which that measurement holds
-
-    def refusal(self, size: int = 0) -> str:
-        """Return why commands that add `size` bytes must not be proposed now, or ""."""
-        for node, room in self._rooms.items():
-            if self._admitted + size >= room:
-                return f"the disk of {node} is {'too full for this write' if room else 'full'}"
-        self._admitted += size
-        return ""
 
     def start(self) -> None:
         server, disk = self.server, self.server.store.disk
@@ -75,14 +55,6 @@ class Fullness(Service):
         server.store.on_sync.append(self._on_sync)
         server.spawn(self._watch())
         server.spawn(self._reclaim())
-
-    def link_up(self, peer: str) -> None:
-        if peer in self.server.nodes:
-            self._announce([peer])
-
-    def receive(self, source: str, data: bytes) -> None:
-        if source in self.server.nodes:
-            self._set_room(source, decode(data, Room).size)
 
     def status(self) -> dict[str, Any]:
         return {
@@ -115,9 +87,6 @@ class Fullness(Service):
             except SyncFailed as error:
                 server.halt(error)
                 return
-            for peer in self._rooms.keys() - {server.config.node}:
-                if peer not in server.nodes or not server.transport.reaches(peer):
-                    del self._rooms[peer]
             self._measure()
             await asyncio.sleep(POLL_S)
 
@@ -136,35 +105,18 @@ class Fullness(Service):
         budget = 2 * usage.snapshots + JOURNAL_COPIES * usage.journal + PREALLOCATIONS * unit
         lacking = max(budget - usage.total, unit) // unit * unit - disk.reserve.size
         self._headroom = min(total // HEADROOM_SHARE, HEADROOM_BYTES_MAX)
-        self._free, self._admitted = free, 0
+        self._free = free
         self._spare = free - lacking - self._headroom if total else AMPLE_BYTES
         obtainable = max(free - self._headroom // 4, 0)  # the rest is left to other programs
         disk.reserve.short = lacking > obtainable
         disk.reserve.adjust(min(lacking, obtainable, RESERVE_STEP_BYTES))
         step = max(unit // 4, min(self._spare, usage.journal) // 8)
         self._measured = range(store.bytes_on_disk, store.bytes_on_disk + step)
-        room = (self._spare + self._headroom // 2) // JOURNAL_COPIES if total else AMPLE_BYTES
+        room = (self._spare + self._headroom // 2) // JOURNAL_COPIES
         if self._spare <= 0:
             room = 0
             store.compact()  # deletes, probes and some reads still go through the journal
-        if room < AMPLE_BYTES and server.host.counters["turns"] and not server.gets_log:
-            room = AMPLE_BYTES  # it stores no commands, which it knows once it has handled `Start`
-        if self._set_room(server.config.node, room):
-            self._announce(list(server.nodes))
-
-    def _set_room(self, node: str, room: int) -> bool:
-        """Note the room of `node`, and return whether it is or was less than ample."""
-        if room >= AMPLE_BYTES:
-            return self._rooms.pop(node, None) is not None
-        self._rooms[node] = room
-        return True
-
-    def _announce(self, peers: list[str]) -> None:
-        config, transport = self.server.config, self.server.transport
-        body = encode(Room(1, self._rooms.get(config.node, AMPLE_BYTES)))
-        for peer in filter(transport.reaches, peers):
-            transport.send(config.group + self.route, config.node, peer, "", body, urgent=True)
-        transport.flush()
+        server.capacity.report("disk", room)
 
     # --- freeing space ----------------------------------------------------------------------------
 
@@ -173,7 +125,7 @@ class Fullness(Service):
         store, size, due_s = self.server.store, 0, 0.0
         while not self.server.host.failed.done():
             grown, now_s = store.bytes_on_disk - size, env.monotonic()
-            is_low = self._spare < self._headroom
+            is_low = self._spare < self._headroom or self.server.capacity.lacks_memory
             is_large = store.bytes_on_disk + store.snapshot_bytes > store.disk.reserve_bytes // 2
             is_urgent = grown > max(self._spare // JOURNAL_COPIES, store.disk.reserve_bytes)
             if is_urgent or (is_low and is_large and grown and now_s >= due_s):
