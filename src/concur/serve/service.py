@@ -39,24 +39,11 @@ class Service:
 
     def findings(self) -> Iterable[Finding]:
         """Return what is wrong now. It is called every second and for each request, so is cheap."""
-        check = self.route[1:]
-        if why := self.why_not_ready():
-            yield Finding(check, "unready", why)
-        yield from (Finding(check, "alarm", line) for line in self.alarms())
-        yield from (Finding(check, "warning", line) for line in self.warnings())
+        return ()
 
     def gauges(self) -> Iterable[tuple[str, str, float]]:
         """Return the name (without `concur_`), help text and value of each of its metrics."""
         return ()
-
-    def why_not_ready(self) -> str:
-        return ""
-
-    def warnings(self) -> list[str]:
-        return []
-
-    def alarms(self) -> list[str]:
-        return []
 
     def stop(self) -> None:
         """Stop working."""

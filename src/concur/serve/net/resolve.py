@@ -121,8 +121,10 @@ async def await_own_names(report: Callable[[str], None], *addresses: str | None)
         until_s = loop.time() + OUTDATED_S
         while True:
             with suppress(socket.gaierror):
-                address = (await resolve(host))[0]
-                if await _is_local(address) or loop.time() > until_s:
+                if (
+                    any([await _is_local(at) for at in await resolve(host)])
+                    or loop.time() > until_s
+                ):
                     break
             if why := why_unresolved(host):
                 until_s = loop.time() + OUTDATED_S

@@ -48,7 +48,7 @@ def roll_call(
             why = describe_failure(error) if isinstance(error, ssl.SSLError) else "no answer"
             return Presence(True, f"{who} accepts connections ({why})")
         is_member = report.node == name and len({report.book.id, cluster_id} - {""}) < 2
-        if is_member and not (report.token or getattr(report, "recovering", False)):
+        if is_member and not (report.token or report.recovering):
             return Presence(True, f"{who} is running")
         return Presence(False)
 
