@@ -1,7 +1,7 @@
 """Read and validate the TOML configuration of one node of a real cluster.
 
 cluster = "orders"              # nodes of another cluster are rejected
-node = "r1"                     # one of [nodes]
+node = "r1"                     # one of [nodes]; a file without it serves all of them
 protocol = "raft"               # as `concur list` prints it, or package.module:Class
 machine = "redis"               # or another machine, or package.module:Class
 directory = "r1"                # journal and snapshots; relative to this file
@@ -43,6 +43,7 @@ admin = "127.0.0.1:8002"
 """
 
 import codecs
+import os
 import re
 from collections.abc import Iterable
 from ipaddress import IPv6Address
@@ -61,6 +62,7 @@ from concur.protocols import protocol as protocol_named
 from concur.runtime.addresses import placement, server_hosts
 from concur.runtime.tolerance import tiers_of
 from concur.serve.net.addresses import split_address
+from concur.serve.shared_file import check_unshared, specialise
 from concur.serve.system.paths import expand
 from concur.serve.topology import (
     companion,
@@ -274,14 +276,46 @@ def _alternative(protocol: Protocol) -> str:
     return "it can be simulated"
 
 
-def read(path: str | Path, join: tuple[str, ...] = ()) -> NodeConfig:
+def read_own(path: str | Path, node: str | None = None, join: tuple[str, ...] = ()) -> NodeConfig:
+    """Like `read`, for the node on which `--node`, CONCUR_NODE and the file must all agree."""
+    variable = os.environ.get("CONCUR_NODE") or None
+    if None not in (node, variable) and node != variable:
+        raise BadInput(f"--node {node!r}, but CONCUR_NODE is {variable!r}; expected one name")
+    source, node = ("CONCUR_NODE", variable) if node is None else ("--node", node)
+    config = read(path, join, node)
+    if node not in (None, config.node):
+        raise BadInput(
+            f"{path}: node {config.node!r}, but {source} is {node!r}; expected one name. A file "
+            "that nodes share has no node"
+        )
+    return config
+
+
+def read_chosen(paths: list[Path], node: str | None = None) -> list[NodeConfig]:
+    """Read a single file as `read_own` does, or those of a local cluster: all, or `node`'s."""
+    if len(paths) == 1:
+        return [read_own(paths[0], node)]
+    every = [read(path) for path in paths]
+    if chosen := [config for config in every if node in (None, config.node)]:
+        return chosen
+    raise BadInput(f"--node {node}: expected {', '.join(config.node for config in every)}")
+
+
+def read_any(path: str | Path) -> NodeConfig:
+    """Like `read`, for a caller that needs only what all nodes have in common."""
+    nodes = read_toml(expand(path), str(path), FILE_BYTES_MAX).get("nodes")
+    return read(path, node=next(iter(nodes), None) if isinstance(nodes, dict) else None)
+
+
+def read(path: str | Path, join: tuple[str, ...] = (), node: str | None = None) -> NodeConfig:
     """Read and validate a configuration file. Raises BadInput, naming the file and the key.
 
-    `join` is added to the file's addresses to join.
+    `join` is added to the file's addresses to join. `node` is used if the file names none.
     """
     path = expand(path)
     plain = read_toml(path, str(path), FILE_BYTES_MAX)
     check_fields(plain, str(path))
+    _choose_node(plain, node, path)
     if isinstance(plain.get("join"), str):
         plain["join"] = [plain["join"]]
     try:
@@ -296,8 +330,26 @@ def read(path: str | Path, join: tuple[str, ...] = ()) -> NodeConfig:
     return made
 
 
-def check_fields(plain: dict[str, Any], where: str) -> None:
-    """Raise BadInput for an unknown field, listing the valid ones."""
+def _choose_node(plain: dict[str, Any], node: str | None, path: Path) -> None:
+    """Turn a file that all nodes share into that of `node`. Raises BadInput."""
+    nodes = plain.get("nodes")
+    for where, table, _ in _tables(plain, str(path)):
+        if "node" in plain:
+            check_unshared(table, path.parent, where)
+        elif not nodes or not isinstance(nodes, dict):
+            raise BadInput(f"{path}: expected [nodes], with the name and address of each node")
+        elif node is None or node not in nodes:
+            raise BadInput(
+                f"{path}: {'names no node' if node is None else f'has no node {node!r}'}; pass "
+                f"--node or set CONCUR_NODE to one of {', '.join(nodes)}"
+            )
+        else:
+            specialise(table, node, nodes, where)
+    plain.setdefault("node", node)
+
+
+def _tables(plain: dict[str, Any], where: str) -> list[tuple[str, dict[str, Any], Any]]:
+    """Return the place, contents and type of each table that has fixed fields."""
     groups = plain.get("groups")
     tables = [
         (where, plain, NodeConfig),
@@ -308,9 +360,14 @@ def check_fields(plain: dict[str, Any], where: str) -> None:
             for name, table in (groups.items() if isinstance(groups, dict) else ())
         ),
     ]
-    for here, table, kind in tables:
+    return [(here, table, kind) for here, table, kind in tables if isinstance(table, dict)]
+
+
+def check_fields(plain: dict[str, Any], where: str) -> None:
+    """Raise BadInput for an unknown field, listing the valid ones."""
+    for here, table, kind in _tables(plain, where):
         known = [field for field in kind.__struct_fields__ if field not in DERIVED_FIELDS]
-        for field in table if isinstance(table, dict) else ():
+        for field in table:
             if field not in known:
                 raise BadInput(
                     f"{here}: unknown field {field!r}, expected one of {', '.join(known)}"
@@ -456,14 +513,14 @@ def _check_listening(config: NodeConfig, where: str, prefix: str) -> None:
         address = getattr(config.listen, name)
         if address and "://" in address:
             raise BadInput(f"{where}: {prefix}{name} {address!r}, expected host:port, not a URL")
-        if address and not _is_host(split_address(address, f"{where}: {prefix}{name}")[0]):
+        if address and not is_host(split_address(address, f"{where}: {prefix}{name}")[0]):
             raise BadInput(
                 f"{where}: {prefix}{name} {address!r}, expected one host:port without spaces, such "
                 "as 127.0.0.1:7101 or [::1]:7101"
             )
 
 
-def _is_host(text: str) -> bool:
+def is_host(text: str) -> bool:
     """Return whether `text` has the form of one IP address or host name."""
     try:
         if ":" in text:

@@ -9,6 +9,7 @@ import typer
 
 from concur._internal.output import check_target
 from concur._internal.text import plain
+from concur.cli.cluster.serve import Node
 from concur.cli.options import OUTPUT, RUN, Json, Panel
 from concur.cli.terminal import err, out, print_json, progress
 from concur.errors import BadInput, between
@@ -83,6 +84,7 @@ def bench(
     check_s_max: Annotated[float, RUN.option("Time limit of the check, in seconds.")] = 60.0,
     history: Annotated[Path | None, OUTPUT.option("Save the history as .jsonl.", "FILE")] = None,
     json: Json = False,
+    node: Node = None,
 ) -> int:
     """Benchmark a running Redis-compatible cluster or sharded store, and check its replies.
 
@@ -96,6 +98,8 @@ def bench(
     from concur.serve.load.target import tls_for
 
     store = _store(targets, ca, kill_clients_s)
+    if node is not None and not Path(store).is_file():
+        raise BadInput(f"--node {node}: expected the node file of a sharded store as the target")
     servers = () if store else _targets(targets)
     plan = Plan(
         targets=servers,
@@ -118,7 +122,7 @@ def bench(
         total = math.ceil(warmup + seconds)
         result = _run(
             plan, lambda at, done: advance(min(int(at), total), total, f"{done:,} replies"),
-            store, kill_clients_s,
+            store, kill_clients_s, node,
         )  # fmt: skip
     if history is not None:
         result.history.write_jsonl(str(history))
@@ -161,14 +165,16 @@ def _targets(urls: list[str]) -> "tuple[Target, ...]":
     return tuple(replace(each, password=each.password or secret) for each in map(target, urls))
 
 
-def _run(plan: "Plan", progress: Any, store: str, kill_s: float | None) -> "Bench":
+def _run(
+    plan: "Plan", progress: Any, store: str, kill_s: float | None, node: str | None
+) -> "Bench":
     from concur._internal.event_loop import run_loop
     from concur.serve.load.bench import bench as run
 
     if store:
         from concur.serve.load import bank
 
-        connect = bank.connector(store)
+        connect = bank.connector(store, node)
         return run_loop(lambda: bank.bench(plan, connect, progress, kill_s))
     return run_loop(lambda: run(plan, progress))
 

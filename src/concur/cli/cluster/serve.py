@@ -6,18 +6,37 @@ from typing import Annotated
 import typer
 
 from concur._internal.extras import install_extra
+from concur._internal.loggers import log_as_json
 from concur.cli.options import OUTPUT
 from concur.errors import BadInput
 
 EXAMPLES = """Examples:
 
-concur serve --config db1.toml --bootstrap      # the first start, and every later one
+concur serve --config db1.toml --bootstrap      # the first start
+
+concur serve --config node.toml --node db2 --log-format json      # one file for all nodes
 
 concur serve --config db4.toml --join db1:7101      # a new node of a running cluster
 
 concur serve --config r1.toml --init      # only once; need not wait for all nodes
 
 concur serve --config r1.toml --init --group audit      # once, when that group is added"""
+
+Node = Annotated[
+    str | None,
+    typer.Option(
+        "--node",
+        metavar="NAME",
+        help="Which node of a file that nodes share (default: CONCUR_NODE), or of concur up.",
+    ),
+]
+
+
+def _set_log_format(name: str) -> None:
+    if name == "json":
+        log_as_json()
+    elif name != "text":
+        raise BadInput(f"--log-format {name}: expected text or json")
 
 
 def serve(
@@ -30,12 +49,15 @@ def serve(
             show_default=False,
         ),
     ],
+    name: Node = None,
     bootstrap: Annotated[
         bool,
         typer.Option(
             "--bootstrap",
+            envvar="CONCUR_BOOTSTRAP",
             help="With empty storage, wait for the listed nodes: found the cluster if all are "
-            "empty, and otherwise recover from them. Safe on every start.",
+            "empty, and otherwise recover from them. If it stays set, a cluster that loses all its "
+            "storage starts again empty.",
         ),
     ] = False,
     join: Annotated[
@@ -77,17 +99,24 @@ def serve(
         str | None, typer.Option(hidden=True, help="Overrides listen.peers, for concur up.")
     ] = None,
     verbose: Annotated[bool, OUTPUT.option("Log in more detail.", flag="--verbose -v")] = False,
-) -> None:
+    log_format: Annotated[
+        str,
+        OUTPUT.option(
+            "text, or json for one object per line.", "FORMAT",
+            envvar="CONCUR_LOG_FORMAT", callback=_set_log_format, is_eager=True,
+        ),
+    ] = "text",
+) -> None:  # fmt: skip
     """Run one node of a real cluster, until Ctrl-C or SIGTERM."""
     try:
         from msgspec.structs import replace
 
-        from concur.serve.config import read
+        from concur.serve.config import read_own
         from concur.serve.system.process import run
 
         if group is not None and not init:
             raise BadInput(f"--group {group}: expected --init as well, to create its storage")
-        node = read(config, join=tuple(join or ()))
+        node = read_own(config, name, join=tuple(join or ()))
         node = replace(node, bootstrap=bootstrap or node.bootstrap)
         if init and group is None and (node.bootstrap or node.join):
             raise BadInput("--init: bootstrap and join create the storage themselves; omit --init")

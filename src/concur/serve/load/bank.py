@@ -19,7 +19,7 @@ from concur.errors import BadInput, DefiniteError, IndefiniteError, whole
 from concur.histories import History
 from concur.machines.transactions import VALUE_LENGTH_MAX
 from concur.serve.client import AsyncClient
-from concur.serve.config import read
+from concur.serve.config import read_any, read_own
 from concur.serve.load.bench import OPERATIONS_MAX, STEP_S, Bench, Plan, Progress
 from concur.serve.load.measurements import Latencies
 from concur.serve.shards.layout import is_interactive
@@ -192,10 +192,12 @@ class Bank:
         }, complete
 
 
-def connector(where: str) -> Connect:
+def connector(where: str, node: str | None = None) -> Connect:
     """Return a function that connects to `where`. A node's file lends its name and certificate."""
-    if Path(where).is_file() and (tls := (config := read(where)).tls_files()):
-        return partial(AsyncClient.connect, where, tls=tls, name=config.node)
+    if Path(where).is_file() and (node is not None or read_any(where).tls_files()):
+        config = read_own(where, node)
+        if tls := config.tls_files():
+            return partial(AsyncClient.connect, where, tls=tls, name=config.node)
     return partial(AsyncClient.connect, where)
 
 
