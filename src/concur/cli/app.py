@@ -46,6 +46,7 @@ MODULES = {
     "check": "concur.cli.check",
     "up": "concur.cli.cluster.up",
     "serve": "concur.cli.cluster.serve",
+    "certs": "concur.cli.cluster.certs",
     "status": "concur.cli.cluster.status",
     "restore": "concur.cli.cluster.backup",
     "recover": "concur.cli.cluster.recover",

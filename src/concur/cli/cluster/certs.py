@@ -1,0 +1,104 @@
+"""`concur certs`: create and renew a cluster's certificates."""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from concur._internal.extras import install_extra
+from concur.cli.cluster.backup import say
+from concur.cli.options import Json, Panel
+from concur.cli.terminal import print_json
+from concur.errors import BadInput
+
+EXAMPLES = """Examples:
+
+concur certs --config node.toml --client client      # again after you add a node to the file
+
+concur certs db4 --host db4.example.com --host 10.0.0.4
+
+concur certs --renew      # all certificates in ./certs"""
+
+Names = list[str] | None
+option = Panel("Options").option
+
+
+def certs(
+    nodes: Annotated[
+        Names, typer.Argument(metavar="NODE", help="Default: all of --config.")
+    ] = None,
+    config: Annotated[Path | None, option("Take nodes and hosts from this node file.")] = None,
+    client: Annotated[Names, option("A Python or etcd client. May be repeated.", "NAME")] = None,
+    host: Annotated[Names, option("A further name or IP of the nodes. May be repeated.")] = None,
+    directory: Annotated[Path, option("Where the files are.", "DIR", flag="--dir")] = Path("certs"),
+    days: Annotated[float, option("Lifetime of new certificates, within the authority's.")] = 365,
+    renew: Annotated[bool, option("Renew the named certificates, or all.", flag="--renew")] = False,
+    json: Json = False,
+) -> None:
+    """Create a certificate authority, certificates, a Redis password and an admin token.
+
+    Adds what the directory lacks, and never replaces the authority, a key or a secret. A node needs
+    ca.pem, NODE.pem, NODE.key, password and token. Keep private/ca.key off the nodes.
+    """
+    from concur.serve.config import check_name, is_host
+    from concur.serve.system.paths import expand
+
+    try:
+        from concur.serve.authority import AUTHORITY_DAYS, Authority
+    except ImportError:
+        raise BadInput(f"certs needs cryptography; run: {install_extra('certs')}") from None
+    directory, clients, hosts = expand(directory), client or [], host or []
+    known = _names_in(config) if config else {node: _names_of(node) for node in nodes or ()}
+    if unknown := [node for node in nodes or () if node not in known]:
+        raise BadInput(f"node {unknown[0]!r}, expected one of {', '.join(known)}, as in {config}")
+    wanted = {node: [*known[node], *hosts, "localhost", "127.0.0.1"] for node in nodes or known}
+    for name in (*wanted, *clients):
+        check_name(name, "name")
+        if name.lower() == "ca" or (name in clients and any(name in n for n in known.values())):
+            raise BadInput(f"name {name}: used by the authority or a node, expected another")
+    for name in hosts:
+        if not (wanted and name and is_host(name)) or "/" in name:
+            raise BadInput(f"--host {name!r}: expected a name or IP, with NODE or --config")
+    if not 0 < days <= AUTHORITY_DAYS:
+        raise BadInput(f"--days {days:g}: expected more than 0, and at most {AUTHORITY_DAYS}")
+    wanted |= {name: [name] for name in clients}
+    if renew:
+        present = sorted({path.stem for path in directory.glob("*.pem")} - {"ca"})
+        wanted = wanted or {name: [] for name in present}
+        if (absent := [name for name in wanted if name not in present]) or not present:
+            raise BadInput(f"--renew: {directory} has no {(absent or ['*'])[0]}.pem; check --dir")
+    if not wanted:
+        raise BadInput("expected a NODE, --config FILE, --client NAME or --renew")
+    authority, ends = Authority(directory), {}
+    for name, names in wanted.items():
+        end = authority.issue(name, names, name in clients if names else None, days, renew)
+        ends[name] = f"{end:%Y-%m-%dT%H:%M:%SZ}"
+    written = [str(path.relative_to(directory)) for path in authority.written]
+    if json:
+        print_json({"directory": str(directory), "written": written, "expires": ends})
+    else:
+        say(f"{directory}: wrote {', '.join(written) or 'nothing; to renew, pass --renew'}")
+        say(*(f"{name}.pem expires at {end}" for name, end in ends.items()))
+
+
+def _names_of(node: str) -> list[str]:
+    """Return the ids of a replica: r1 also runs a client, an operator and a chain's master."""
+    from concur.serve.topology import is_numbered
+
+    return [node, *(prefix + node[1:] for prefix in "com" if is_numbered(node))]
+
+
+def _names_in(path: Path) -> dict[str, list[str]]:
+    """Return, for each node of a node file, its host and the ids that its process claims."""
+    from concur.serve.config import read_any
+    from concur.serve.net.addresses import split_address
+    from concur.serve.topology import processes, topology_of
+
+    first = read_any(path)
+    names = {node: [node, split_address(at)[0].rstrip(".")] for node, at in first.nodes.items()}
+    for group in (first, *first.others()):
+        protocol = group.make_protocol()
+        topology = topology_of(protocol, group.founders, group.replicas)
+        for id, node in processes(protocol, topology, group.nodes).items():
+            names[node].append(id.partition(":")[0])
+    return names
