@@ -7,7 +7,7 @@ import typer
 
 from concur._internal.text import plain
 from concur.cli.cluster import endpoints
-from concur.cli.cluster.endpoints import NODES
+from concur.cli.cluster.serve import Node
 from concur.cli.options import Json
 from concur.cli.terminal import err, out, print_json
 from concur.errors import BadInput, whole
@@ -82,7 +82,6 @@ LIMIT_MAX = 10**12
 BAD_INPUT = (400, 401, 404, 421, 501)
 UNDECIDED = 504
 
-Node = Annotated[str, NODES.option("Select one node of --dir.", flag="--node", show_default=False)]
 Name = Annotated[str, typer.Argument(metavar="NODE", help="The node's name.")]
 PeerAddress = Annotated[
     str, typer.Argument(metavar="HOST:PORT", help="The address at which its peers reach it.")
@@ -92,18 +91,14 @@ PeerAddress = Annotated[
 def snapshot(
     addresses: endpoints.Addresses = None,
     directory: endpoints.Directory = None,
-    node: Node = "",
+    node: Node = None,
     token_file: endpoints.TokenFile = None,
     authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
     """Make nodes save a snapshot now and compact their logs."""
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
-    chosen = [endpoint for endpoint in nodes if not node or endpoint.node == node]
-    if not chosen:
-        names = ", ".join(each.node for each in nodes if each.node) or "--dir, not an ADDRESS"
-        raise BadInput(f"--node {node}: expected {names}")
-    rows = [post(endpoint, "/snapshot") for endpoint in chosen]
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
+    rows = [post(endpoint, "/snapshot") for endpoint in nodes]
     return _report(rows, json, lambda row: f"snapshot of {row['snapshot']:,} commands saved")
 
 
@@ -111,12 +106,13 @@ def leader(
     to: Annotated[str, typer.Argument(metavar="NODE", help="The new leader, such as r2.")],
     addresses: endpoints.Addresses = None,
     directory: endpoints.Directory = None,
+    node: Node = None,
     token_file: endpoints.TokenFile = None,
     authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
     """Transfer leadership. The request may go to any node, which finds the leader."""
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
     row = post_to_any(nodes, f"/leader?to={quote(to, safe='')}")
     return _report([row], json, lambda row: f"the leader is {row['leader']}")
 
@@ -133,12 +129,13 @@ def members(
         ),
     ] = "",
     directory: endpoints.Directory = None,
+    node: Node = None,
     token_file: endpoints.TokenFile = None,
     authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
     """Change the voting members. The request may go to any node; new members catch up first."""
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
     target = f"/members?to={quote(to, safe=',')}&learners={quote(learners, safe=',')}"
     row = post_to_any(nodes, target)
     return _report([row], json, lambda row: f"the voters are {', '.join(row['members'])}")
@@ -149,6 +146,7 @@ def add(
     peer: PeerAddress,
     addresses: endpoints.Addresses = None,
     directory: endpoints.Directory = None,
+    node: Node = None,
     token_file: endpoints.TokenFile = None,
     authority: endpoints.Authority = None,
     json: Json = False,
@@ -157,7 +155,7 @@ def add(
 
     With adaptive-log, it joins as a spare if its vote would break the parameter survive.
     """
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
     row = post_to_any(nodes, "/add?" + urlencode({"node": name, "address": peer}))
 
     def describe(row: dict[str, Any]) -> str:
@@ -175,12 +173,13 @@ def move(
     peer: PeerAddress,
     addresses: endpoints.Addresses = None,
     directory: endpoints.Directory = None,
+    node: Node = None,
     token_file: endpoints.TokenFile = None,
     authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
     """Tell all nodes and clients to reach a node at another address."""
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
     row = post_to_any(nodes, "/move?" + urlencode({"node": name, "address": peer}))
     return _report([row], json, lambda row: f"{name} is at {peer}")
 
@@ -189,12 +188,13 @@ def remove(
     name: Name,
     addresses: endpoints.Addresses = None,
     directory: endpoints.Directory = None,
+    node: Node = None,
     token_file: endpoints.TokenFile = None,
     authority: endpoints.Authority = None,
     json: Json = False,
 ) -> int:
     """Remove a node for good. It stops, and its name cannot be used again."""
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
     row = post_to_any(nodes, "/remove?" + urlencode({"node": name}))
     return _report([row], json, lambda row: f"{name} is removed")
 
@@ -211,6 +211,7 @@ def limits(
         int | None, typer.Option(help="Refuse writes that grow keys and values beyond this size.")
     ] = None,
     directory: endpoints.Directory = None,
+    node: Node = None,
     token_file: endpoints.TokenFile = None,
     authority: endpoints.Authority = None,
     json: Json = False,
@@ -232,7 +233,7 @@ def limits(
             f"{row['history_bytes'] / MIB:,g} MiB, and the store {row['store_bytes'] / MIB:,g} MiB"
         )
 
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority)
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
     return _report([post_to_any(nodes, f"/limits?{urlencode(query)}")], json, describe)
 
 

@@ -5,7 +5,7 @@ import http.client
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 import typer
@@ -13,6 +13,9 @@ import typer
 from concur._internal.inputs import ANSWER_BYTES_MAX, parse_json
 from concur.cli.options import Panel
 from concur.errors import BadInput, ConcurError
+
+if TYPE_CHECKING:
+    from concur.serve.config import NodeConfig
 
 ANSWER_S_MAX = 5.0
 ACTION_S_MAX = 120.0
@@ -133,6 +136,7 @@ def find_endpoints(
     directory: Path | None,
     token_file: Path | None,
     authority: Path | None,
+    node: str | None = None,
 ) -> list[Endpoint]:
     """Return the endpoints that the command-line arguments select. Raises BadInput."""
     from concur.serve.system.paths import expand
@@ -141,8 +145,12 @@ def find_endpoints(
         raise BadInput("expected either the ADDRESS of an admin endpoint or --dir DIR")
     token = "" if token_file is None else read_token(expand(token_file))
     if directory is not None:
-        paths = _configurations(expand(directory))
-        return [_from_config(path, token, authority) for path in paths]
+        from concur.serve.config import read_chosen
+
+        configs = read_chosen(_configurations(expand(directory)), node)
+        return [_from_config(config, directory, token, authority) for config in configs]
+    if node is not None:
+        raise BadInput(f"--node {node}: expected --dir, not an ADDRESS")
     return [_from_address(address, token, authority) for address in addresses or ()]
 
 
@@ -185,13 +193,11 @@ def _configurations(directory: Path) -> list[Path]:
     return [path for path in found if path.parent.name not in gone] or found
 
 
-def _from_config(path: Path, token: str, authority: Path | None) -> Endpoint:
-    from concur.serve.config import read
+def _from_config(config: "NodeConfig", path: Path, token: str, authority: Path | None) -> Endpoint:
     from concur.serve.net.addresses import split_address
 
-    config = read(path)
     if not config.listen.admin:
-        raise BadInput(f"{path}: listen.admin is not set, so the node has no admin endpoint")
+        raise BadInput(f"{path}: listen.admin is not set, so {config.node} has no admin endpoint")
     host, port = split_address(config.listen.admin, f"{path}: listen.admin")
     if not port:
         raise BadInput(f"{path}: listen.admin has port 0; use the address in the node's log")

@@ -9,6 +9,7 @@ import typer
 from concur._internal.text import plain
 from concur.cli.cluster.admin import EXIT_STATUS, _report, post_to_any
 from concur.cli.cluster.endpoints import Addresses, Authority, Directory, TokenFile, find_endpoints
+from concur.cli.cluster.serve import Node
 from concur.cli.options import Json
 from concur.cli.terminal import out
 from concur.errors import BadInput
@@ -49,6 +50,7 @@ def switch(
     leader: Annotated[str | None, typer.Option(metavar="NODE", help="The first leader.")] = None,
     members: Annotated[str | None, typer.Option(metavar="NODE,...", help="The voters.")] = None,
     directory: Directory = None,
+    node: Node = None,
     token_file: TokenFile = None,
     authority: Authority = None,
     json: Json = False,
@@ -65,7 +67,7 @@ def switch(
         if not (equals and name.isidentifier()):
             raise BadInput(f"parameter {setting[:60]!r}: expected NAME=VALUE")
         protocol += f"{',' if ':' in protocol else ':'}{setting}"
-    endpoints = find_endpoints(addresses, directory, token_file, authority)
+    endpoints = find_endpoints(addresses, directory, token_file, authority, node)
     query = {"protocol": protocol, "members": members or "", "leader": leader or ""}
     row = post_to_any(endpoints, f"/switch?{urlencode(query, errors='replace')}")
     text = "the learner chooses again" if protocol == "auto" else f"the cluster runs {protocol}"
