@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST
+from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, QUOTAS
 from concur.machines import Batch, MachineError, Redis
 from concur.machines import redis as r
 from concur.machines.batch import Checked
@@ -47,6 +47,7 @@ RELEASED = {
         SortedAdd(key,items,only,compare,changed,increment) SortedRemoveRange(key,by,low,high)
         SortedPop(key,count,highest) StreamAdd(key,items,now_ms,id,length_max,id_min,existing)
         StreamTrim(key,length_max,id_min) StreamDelete(key,items)""",
+    QUOTAS: "SetQuota(size) Usage()",
 }
 
 

@@ -6,7 +6,7 @@ cdef unsigned char _BIN_8
 cdef class Tree:
     cdef readonly tuple children, firsts, large, starts
     cdef readonly bytes data, first
-    cdef readonly Py_ssize_t size
+    cdef readonly Py_ssize_t size, volume
 
     cdef list _flat(self)
     @cython.locals(leaf=Tree, base=Py_ssize_t, low=Py_ssize_t, high=Py_ssize_t, at=Py_ssize_t)

@@ -23,7 +23,17 @@ exception's type name and message. That result is as deterministic as the code t
 import re
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from functools import cached_property, lru_cache
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeAlias, TypeVar, Union, get_type_hints
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    ClassVar,
+    Generic,
+    NamedTuple,
+    TypeAlias,
+    TypeVar,
+    Union,
+    get_type_hints,
+)
 
 import msgspec
 
@@ -63,6 +73,10 @@ class Refused(ConcurError):
     """Raised by `apply` to reject a well-formed command. The state does not change."""
 
 
+class Full(Refused):
+    """A command was not proposed, because a disk, memory or the quota has no room for it."""
+
+
 class RolledBack(ConcurError):
     """An outdated state of a machine that cannot roll back, such as an `Adaptor`, was used.
 
@@ -86,6 +100,14 @@ class MachineError(msgspec.Struct, frozen=True, array_like=True):
 
     def __str__(self) -> str:
         return f"{self.type}: {self.message}" if self.message else self.type
+
+
+class Footprint(NamedTuple):
+    """The bytes that a state takes: in `memory` if that is known, and as `used` of its `quota`."""
+
+    memory: int | None = None
+    used: int = 0
+    quota: int = 0
 
 
 def kebab(name: str) -> str:
@@ -180,6 +202,21 @@ class Machine(Generic[S, C]):
     def read_only(self, command: C) -> bool:
         """Return whether `command` never changes the state. The default is False."""
         return False
+
+    def may_grow(self, command: C) -> bool:
+        """Return whether a real cluster refuses `command` while a node's disk or memory is full.
+
+        Return False for commands that free space or must go on. Unless a machine overrides this, a
+        full disk refuses all its writes, and full memory only causes a warning.
+        """
+        return not self.read_only(command)
+
+    def footprint(self, state: S) -> Footprint:
+        """Return the size of `state`, in constant time.
+
+        By default a node estimates it from its last snapshot.
+        """
+        return Footprint()
 
     def conflicts(self, a: C, b: C) -> bool:
         """Return whether the order of `a` and `b` can affect the state or either result."""

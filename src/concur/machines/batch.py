@@ -163,6 +163,9 @@ class Batch(Machine[S, tuple[Any, ...]]):
             return all(map(read_only, command))
         return all(type(each) is Malformed or read_only(each) for each in command)
 
+    def may_grow(self, command: tuple[Any, ...]) -> bool:
+        return any(type(each) is not Malformed and self.inner.may_grow(each) for each in command)
+
     def conflicts(self, a: tuple[Any, ...], b: tuple[Any, ...]) -> bool:
         conflicts = self.inner.conflicts
         known = [each for each in b if type(each) is not Malformed]

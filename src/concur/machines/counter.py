@@ -71,6 +71,9 @@ class Counter(Machine[int, CounterCommand]):
             problem = int_error(command.amount) or str(command.amount)
             raise BadInput(f"counter amount: {problem}, expected {AMOUNT_MAX} at most, either way")
 
+    def may_grow(self, command: CounterCommand) -> bool:
+        return False
+
     def read_only(self, command: CounterCommand) -> bool:
         return type(command) is Read
 

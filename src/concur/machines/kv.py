@@ -151,6 +151,11 @@ class KeyValue(Machine[KvState, KvCommand]):
         if kind is Append and type(values[0]) not in (str, bytes):
             raise BadInput(f"kv append: {values[0]!r}, expected a str or bytes")
 
+    def may_grow(self, command: KvCommand) -> bool:
+        if isinstance(command, Cas):
+            return command.new is not None
+        return isinstance(command, Put | Append) and command.value is not None
+
     def read_only(self, command: KvCommand) -> bool:
         kind = type(command)
         return kind is Get or kind is Scan

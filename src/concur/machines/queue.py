@@ -125,6 +125,9 @@ class Queue(Machine[QueueState, QueueCommand]):
             if problem := scalar_error(command.value, VALUE_LENGTH_MAX):
                 raise BadInput(f"queue value: {problem}")
 
+    def may_grow(self, command: QueueCommand) -> bool:
+        return isinstance(command, Enqueue)
+
     def read_only(self, command: QueueCommand) -> bool:
         return isinstance(command, Peek | Length)
 

@@ -63,6 +63,9 @@ class Register(Machine[Scalar, RegisterCommand]):
             if problem := scalar_error(value, VALUE_LENGTH_MAX):
                 raise BadInput(f"register value: {problem}")
 
+    def may_grow(self, command: RegisterCommand) -> bool:
+        return False
+
     def read_only(self, command: RegisterCommand) -> bool:
         return type(command) is Read
 

@@ -111,6 +111,9 @@ class Transactions(Machine[Map[str, Scalar], Transaction]):
             if problem := scalar_error(value, VALUE_LENGTH_MAX):
                 raise BadInput(f"transaction value of {key!r:.60}: {problem}")
 
+    def may_grow(self, command: Transaction) -> bool:
+        return any(value is not None for _, value in accesses(command)[1])
+
     def read_only(self, command: Transaction) -> bool:
         return type(command) is ReadOnly
 

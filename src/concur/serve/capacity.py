@@ -1,13 +1,147 @@
-"""Tell peers and clients how much more this node can store."""
+"""Work out how much more this node can store, and tell its peers and clients.
 
+A replica must store whatever the others commit, so one full replica stops growth everywhere.
+
+Memory is budgeted, not measured: the allocator keeps the pages of deleted data, and the peak comes
+only with the next snapshot, which holds the state, its encoding twice, and a trial restore.
+"""
+
+import asyncio
+import sys
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from concur.features import QUOTAS
+from concur.machines import Machine, Redis
+from concur.messages import encode
+from concur.serve.findings import Finding
+from concur.serve.room import EXPANSION_MAX, ROUTE, Report
 from concur.serve.service import Service
+from concur.serve.system.environment import env
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+POLL_S, POLLS_PER_LIMIT = 0.25, 20
+STEP_BYTES = 256 << 10
+"""The least growth of the journal after which a node measures ahead of its next poll."""
+AMPLE_BYTES = 128 << 20
+"""More room than this is not announced."""
+BASE_BYTES, LOG_BYTES, STATE_COPIES = 64 << 20, 256 << 20, 4
+"""The memory for an empty node, at most for its log and buffers, and for each byte of state."""
+BLOCK_BYTES = 64
+"""What a Python object takes beyond its encoding."""
+NEARLY = 0.8
 
 
 class Capacity(Service):
     """One group's room on this node."""
 
-    route = "/room"
-    lacks_memory = False
+    route = ROUTE
+
+    def __init__(self, server: "Server") -> None:
+        super().__init__(server)
+        self.lacks_memory = False
+        self.memory = self.used = self.quota = 0
+        self._total = self._budget = 0  # of all groups in this process
+        self._limit = env.memory_limit()
+        self._rooms: dict[str, int] = {}
+        self._report = Report(1, {}, None)
+        self._journal_bytes = 0
+        self._blocks = sys.getallocatedblocks()
+
+    def start(self) -> None:
+        self.server.store.on_sync.append(self._on_sync)
+        self.server.spawn(self._watch())
 
     def report(self, resource: str, size: int) -> None:
         """Note that `resource` has room for `size` more bytes of commands."""
+        server, before = self.server, self._report
+        self._rooms[resource] = size
+        scarce = {name: left for name, left in self._rooms.items() if left < AMPLE_BYTES}
+        is_spare = server.protocol.tags.membership and not server.gets_log
+        gated = self.quota and isinstance(server.upgrades.machine.inner, Redis)
+        quota = min(self.quota - self.used, AMPLE_BYTES) if gated else None
+        self._report = Report(1, {}, None) if is_spare else Report(1, scarce, quota)
+        if resource in scarce or self._report != before:
+            server.upgrades.room.hear(server.config.node, encode(self._report))
+            self._send(*server.nodes, *server.upgrades.clients)
+
+    @property
+    def is_over_quota(self) -> bool:
+        return (self._report.quota or 0) < 0
+
+    def link_up(self, peer: str) -> None:
+        if self._report != Report(1, {}, None):
+            self._send(peer)
+
+    def _send(self, *to: str) -> None:
+        server, config, data = self.server, self.server.config, encode(self._report)
+        for id in filter(server.transport.reaches, to):
+            if id in server.nodes or server.upgrades.clients.get(id, 0) >= QUOTAS:
+                server.transport.send(config.group + ROUTE, config.node, id, "", data, urgent=True)
+        server.transport.flush()
+
+    def receive(self, source: str, data: bytes) -> None:
+        if source in self.server.nodes:
+            self.server.upgrades.room.hear(source, data)
+
+    async def _watch(self) -> None:
+        while True:
+            self._limit = env.memory_limit()  # an operator can change it at any time
+            for _ in range(POLLS_PER_LIMIT):
+                self.measure()
+                await asyncio.sleep(POLL_S)
+
+    def _on_sync(self, syncs: int) -> None:
+        step = max(STEP_BYTES, (self._budget - self._total) // EXPANSION_MAX)
+        if abs(self.server.store.bytes_on_disk - self._journal_bytes) > step:
+            self.measure()
+
+    def measure(self) -> None:
+        """Compare the size of the state with the memory that it may take."""
+        server, limit, machine = self.server, self._limit[0], self.server.upgrades.machine.inner
+        left = limit - BASE_BYTES - min(LOG_BYTES, limit // 3)
+        self._budget = max(left, limit // 8) // STATE_COPIES
+        self._journal_bytes, memory = server.store.bytes_on_disk, None
+        if server.shards is None and server.config.node in server.topology.universe:
+            memory, self.used, self.quota = machine.footprint(server.committed.machine_state)
+        if self.quota and isinstance(machine, Redis) and server.upgrades.used < QUOTAS:
+            server.upgrades.use(QUOTAS)  # the quota came with a backup
+        self.memory = self._estimated() if memory is None else memory
+        self._total = sum([each.capacity.memory for each in server._first.groups.values()])
+        if type(machine).may_grow is Machine.may_grow:
+            return  # refusing all writes would leave no way to delete
+        self.lacks_memory = self._total > self._budget
+        # Until it is full, a node has room for any one batch. Most writes replace other data.
+        room = self._budget - self._total + min(limit // 16, AMPLE_BYTES // 2)
+        self.report("memory", 0 if self.lacks_memory else room)
+
+    def _estimated(self) -> int:
+        """Return the size of a state whose machine does not know it."""
+        size = self.server.store.snapshot_bytes
+        if size > self._budget // 32:  # only then can it matter, and counting takes time
+            size += BLOCK_BYTES * max(sys.getallocatedblocks() - self._blocks, 0)
+        return size
+
+    def findings(self) -> Iterator[Finding]:
+        node, (limit, source) = self.server.config.node, self._limit
+        if self.used > NEARLY * self.quota > 0:
+            cause = f"the store of {node} holds {_mb(self.used)}; its quota is {_mb(self.quota)}"
+            yield Finding("quota", "warning", cause, "delete data, or raise the quota")
+        if self._total > NEARLY * self._budget:
+            cause = (
+                f"the memory of {node} is {'full' if self.lacks_memory else 'nearly full'}: it "
+                f"holds {_mb(self._total)} of data, and its {_mb(limit)} ({source}) suffice "
+                f"for {_mb(self._budget)}"
+            )
+            yield Finding("memory", "warning", cause, "delete data, or give the node more memory")
+
+    def gauges(self) -> Iterator[tuple[str, str, float]]:
+        yield "data_bytes", "The memory that the state takes.", self.memory
+        yield "data_quota_bytes", "The store's quota, or 0.", self.quota
+        yield "data_capacity_bytes", "The size at which memory is full.", self._budget
+
+
+def _mb(size: int) -> str:
+    return f"{max(size, 0) / 1e6:,.1f} MB"

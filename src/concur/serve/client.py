@@ -38,7 +38,7 @@ from concur.messages import Codec, Message, decode, encode
 from concur.node import Config
 from concur.parts import batching
 from concur.parts.routing import with_routing
-from concur.serve import direct, releases
+from concur.serve import direct, releases, room
 from concur.serve.batch_pacer import Lane
 from concur.serve.cluster_id import seed_of
 from concur.serve.description import (
@@ -63,7 +63,7 @@ from concur.serve.rejections import rejection_message
 from concur.serve.shards import blocking
 from concur.serve.shards.layout import full_name, is_interactive, shards_of
 from concur.serve.shards.session import AsyncSnapshot, AsyncTransaction, Session
-from concur.serve.submission import batch_submitter, node_machine
+from concur.serve.submission import batch_submitter, node_machine, submit_to_shards
 from concur.serve.system.environment import env
 from concur.serve.topology import as_seen_by_clients, reconfigure, replicas_among
 from concur.sessions import IN_FLIGHT_MAX
@@ -182,6 +182,7 @@ class AsyncClient:
             receive=self._receive, link=self._on_link, restored=description.restored,
             client_tls=client_context(*tls) if tls else None, greet=self._greet,
         )  # fmt: skip
+        self._gate.room.is_linked = self._transport.reaches
         self._host = Host(self._transport, NoStorage(), group=description.group)
         self._host.add(
             self._id, role, self.protocol, self._config(role.name),
@@ -193,7 +194,7 @@ class AsyncClient:
         self._session: Session | None = None
         if shards := shards_of(self.protocol, node.config):
             self._session = Session(
-                invoke, self._require_usable,
+                partial(submit_to_shards, self._gate, invoke), self._require_usable,
                 lambda: [id for ids in shards for id in ids if not self._transport.reaches(id)],
                 len(shards), node.in_flight_max_,
             )  # fmt: skip
@@ -300,7 +301,7 @@ class AsyncClient:
     def _greet(self, hello: Hello) -> str:
         why = self._gate.greet(hello)
         self._reconfigure()
-        return why
+        return why or self.description.objection(self.protocol, hello)
 
     def _on_link(self, id: str, up: bool) -> None:
         if up and id in self.description.nodes:
@@ -395,7 +396,7 @@ class AsyncClient:
         BadInput
             If the command is too large or not one of the machine, or the deadline is invalid.
         CommandRefused
-            If the state machine rejected the command, or a node is too old for it.
+            If the state machine rejected the command, or a node is too old or too full for it.
         DefiniteError
             If the command did not take effect and never will, for example because the protocol
             does not serve it.
@@ -704,6 +705,10 @@ class AsyncClient:
             if group == self.description.group + releases.ROUTE:
                 self._gate.hear(source, bytes(message), self._transport.reaches)
                 self._reconfigure()
+            return
+        if group.endswith(room.ROUTE):
+            if group == self.description.group + room.ROUTE:
+                self._gate.room.hear(source, bytes(message))
             return
         if group.endswith(direct.DIRECT_SUFFIX):
             answer = direct.LOCAL_CODEC.decode(message)  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""Decide which commands and messages every node of a cluster understands.
+"""Decide which commands and messages every node of a cluster understands, and has room for.
 
 Whoever submits a command asks its `Gate` first: a server for its gateway, and a client for itself.
 """
@@ -6,11 +6,12 @@ Whoever submits a command asks its `Gate` first: a server for its gateway, and a
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from concur.features import ANNOUNCED, FIRST, LATEST
-from concur.machines import Batch
+from concur.features import ANNOUNCED, FIRST, LATEST, QUOTAS
+from concur.machines import Batch, Redis
 from concur.messages import Codec, Message, decode
 from concur.serve.net.frames import Hello
 from concur.serve.releases import Announcement, Known, release_of
+from concur.serve.room import Room
 
 
 class Gate:
@@ -18,6 +19,7 @@ class Gate:
 
     def __init__(self, machine: Batch[Any], nodes: Iterable[str]) -> None:
         self.machine = machine
+        self.room = Room()
         self.commands = frozenset(map(_tag, machine.commands))
         self.lacking: dict[str, frozenset[str]] = {}
         """The tags of the commands that a node's machine does not have, for each such node."""
@@ -27,6 +29,9 @@ class Gate:
         """Take `known`, and derive the `level` of the cluster of `nodes`."""
         self.known, self.nodes = known, tuple(nodes)
         self.level = known.level(self.nodes)
+        is_redis = isinstance(self.machine.inner, Redis)
+        if is_redis and known.used >= QUOTAS and not self.room.may_have_quota:
+            self.room.may_have_quota, self.room.credit = True, 0
 
     def use(self, level: int) -> None:
         """Keep nodes below `level` away from now on, since the log is about to need that level."""

@@ -67,6 +67,9 @@ class Router:
                 return
             if source in server.upgrades.clients:
                 server.upgrades.screen(decoded)
+                if server.upgrades.lacks_room(source, decoded):
+                    server.host.counters["dropped: no room"] += 1
+                    return
             server.host.receive(source, target, path, decoded)
             return
         server = self.groups.get(group.removesuffix(DIRECT_SUFFIX))

@@ -5,9 +5,9 @@ protocol that orders commands treats a batch as one opaque command. A protocol t
 `ordering="none"` has no log entry to share, and must inspect each command, for example to find its
 key. Its nodes therefore run the plain machine, and receive a batch's commands one at a time.
 
-A command that the protocol does not serve (`Protocol.serves`), or that a node is too old for
-(`concur.serve.gate`), never reaches it. The command gets an error result, and the rest of its batch
-runs.
+A command that the protocol does not serve (`Protocol.serves`), or that a node is too old or too
+full for (`concur.serve.gate`), never reaches it. The command gets an error result, and the rest of
+its batch runs.
 """
 
 import asyncio
@@ -18,13 +18,17 @@ from typing import Any
 from msgspec import Raw, msgpack
 
 from concur.base import Protocol
-from concur.effects import Indefinite, Ok, Outcome
+from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import BadInput
-from concur.features import ANNOUNCED
+from concur.features import ANNOUNCED, QUOTAS
 from concur.machines import Machine, Redis, Refused
+from concur.machines.base import Full
 from concur.machines.batch import RESULT_BYTES_MAX, Batch, Malformed
+from concur.machines.redis import Usage
+from concur.messages import decode, encode
 from concur.node import Node
 from concur.parts.client import FULL, Client
+from concur.parts.transactions import steps
 from concur.serve.batch_pacer import Done
 from concur.serve.gate import Gate
 
@@ -82,6 +86,9 @@ def batch_submitter(
     submit = invoke if ordered else partial(submit_singly, invoke)
     if gate is not None:
         submit = partial(submit_gated, gate, ordered, submit)
+        if ordered and not protocol.unserved(machine.inner.name, (Usage,)):
+            gate.room.read_usage = partial(_read_usage, machine, submit)
+        submit = partial(submit_fitting, gate, submit)
     if protocol.serves is None:
         return submit
 
@@ -92,6 +99,47 @@ def batch_submitter(
         return f"{protocol.label} {why}" if why else ""
 
     return partial(submit_except, machine, unserved, submit)
+
+
+def submit_fitting(gate: Gate, submit: Submit, batch: bytes, done: Done) -> None:
+    """Submit a batch, without the commands that add data if the cluster has no room for it."""
+    machine, room = gate.machine, gate.room
+
+    def grows(each: Any) -> bool:
+        return machine.may_grow((each,)) and each not in room.owed
+
+    def on_verdict(why: str) -> None:
+        if why:
+            submit_except(machine, lambda each: why * grows(each), submit, batch, done, Full)
+        else:
+            submit(batch, done)
+
+    if room.is_ample or not machine.may_grow(machine.recall(batch)):
+        submit(batch, done)
+    else:
+        room.admit(len(batch), on_verdict)
+
+
+def submit_to_shards(gate: Gate, invoke: Submit, body: bytes, done: Done) -> None:
+    """Like `submit_fitting`, for a command or a step of a sharded store."""
+    if gate.room.is_ample:
+        grows = False
+    elif body.startswith(steps.PREFIX):
+        step = decode(body[1:], steps.Step)
+        grows = type(step) is steps.Attempt and any(v != encode(None) for _, v in step.writes)
+    else:
+        grows = gate.machine.inner.may_grow(gate.machine.inner.recall(body))
+    if grows and (why := gate.room.refusal(len(body))):
+        done(Definite(why))
+    else:
+        invoke(body, done)
+
+
+def _read_usage(machine: Batch[Any], submit: Submit, done: Callable[[Any], None]) -> None:
+    def on_outcome(outcome: Outcome) -> None:
+        done(machine.decode_result(Batch.split(outcome.result)[0]) if type(outcome) is Ok else None)
+
+    submit(machine.encode((Usage(),)), on_outcome)
 
 
 def submit_gated(gate: Gate, ordered: bool, submit: Submit, batch: bytes, done: Done) -> None:
@@ -107,10 +155,17 @@ def submit_gated(gate: Gate, ordered: bool, submit: Submit, batch: bytes, done: 
     mark = gate.level >= ANNOUNCED and (needed >= ANNOUNCED or type(machine.inner) is not Redis)
     if (mark or needed > gate.used) and not machine.read_only(commands):
         gate.use(needed)
+        if needed >= QUOTAS and isinstance(machine.inner, Redis):  # it may set the quota
+            done = partial(_without_credit, gate, done)
         if mark and ordered:
             batch = machine.checked(batch, needed)
             done = partial(_without_result_of_mark, len(commands), done)
     submit(batch, done)
+
+
+def _without_credit(gate: Gate, done: Done, outcome: Outcome) -> None:
+    gate.room.credit = 0
+    done(outcome)
 
 
 def _without_result_of_mark(count: int, done: Done, outcome: Outcome) -> None:
@@ -124,8 +179,9 @@ def _without_result_of_mark(count: int, done: Done, outcome: Outcome) -> None:
 
 
 def submit_except(
-    machine: Batch[Any], refusal: Callable[[Any], str], submit: Submit, batch: bytes, done: Done
-) -> None:
+    machine: Batch[Any], refusal: Callable[[Any], str], submit: Submit, batch: bytes, done: Done,
+    kind: type[Refused] = Refused,
+) -> None:  # fmt: skip
     """Submit the valid commands of a batch that have no `refusal`. The others get error results."""
     served, errors = [], {}
     commands = zip(machine.recall(batch), msgpack.decode(batch, type=list[Raw]), strict=True)
@@ -133,7 +189,7 @@ def submit_except(
         if type(command) is Malformed:
             errors[position] = machine.encode_error(BadInput(command.words))
         elif why := refusal(command):
-            errors[position] = machine.encode_error(Refused(why))
+            errors[position] = machine.encode_error(kind(why))
         else:
             served.append(bytes(body))
 

@@ -13,6 +13,7 @@ such nodes. One that was downgraded or misjudged is shut out until it is upgrade
 
 import asyncio
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -22,7 +23,7 @@ from msgspec.structs import astuple, replace
 from concur._internal.loggers import get_logger
 from concur.compiled import BUILD
 from concur.errors import BadInput
-from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, SNAPSHOTS
+from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, QUOTAS, SNAPSHOTS
 from concur.messages import Command, Message, encode
 from concur.parts.transfer import TakeSnapshot
 from concur.serve import releases
@@ -61,6 +62,7 @@ class Upgrades(Service, Gate):
         self.clients: dict[str, int] = {}
         """The level of each connected client."""
         Gate.__init__(self, server._batch, server.nodes)
+        self.room.is_linked = self._is_linked
 
     def load(self) -> None:
         """Read the stored levels. Raises Mismatch if this release is too old, and OSError."""
@@ -95,7 +97,7 @@ class Upgrades(Service, Gate):
         server = self.server
         client = server.host.slots[server.client].node
         invoke = windowed(client, partial(server.host.invoke, server.client))
-        return batch_submitter(server.protocol, self.machine, invoke, self)
+        return server.health.timed(batch_submitter(server.protocol, self.machine, invoke, self))
 
     def require(self, level: int) -> None:
         """Mark `level` as used. Raises BadInput, which names the nodes to upgrade, if it cannot."""
@@ -207,6 +209,19 @@ class Upgrades(Service, Gate):
                 raise BadInput(why)
             if needed > self.used and not self.machine.read_only(commands):
                 self.use(needed)
+
+    def lacks_room(self, client: str, message: Message) -> bool:
+        """Return whether to drop a request of a client that is too old to refuse growth itself.
+
+        It may be a retry, so no error would be truthful. The client reports an unknown outcome.
+        """
+        if self.room.is_ample or self.clients[client] >= QUOTAS:
+            return False
+        for command in _commands_in(message) if self.server.machine is self.machine else ():
+            with suppress(BadInput):
+                if self.machine.may_grow(self.machine.recall(command.body)):
+                    return self.server.capacity.is_over_quota or bool(self.room.refusal())
+        return False
 
     def skip(self, source: str, error: BadInput) -> None:
         """Drop a message that could not be decoded if a later release sent it, or raise `error`.

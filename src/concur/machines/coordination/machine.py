@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from concur._internal.steps import finish
-from concur.machines.base import Machine, Refused
+from concur.machines.base import Footprint, Machine, Refused
 from concur.machines.coordination import commands as c
 from concur.machines.coordination import history, leases
 from concur.machines.coordination.operations import Transaction, execute, put_all
@@ -26,6 +26,12 @@ at each start until they have a snapshot, so it is part of the storage format.
 
 DIGEST_VERSION = 1
 """Increase it whenever equal contents would give other `digest_items` than in the last release."""
+
+CLAIM_BYTES_MAX = 256
+"""A full node admits a `Txn` that leases or deletes a key if its values are at most this long."""
+
+KEY_MEMORY_BYTES = 200
+"""The memory that a key takes beyond its share of `State.size`."""
 
 _REVISION_BYTES_MAX = 9
 _encode = msgspec.msgpack.Encoder().encode
@@ -85,6 +91,20 @@ class Coordination(Machine[State, c.Command]):
     def validate(self, command: c.Command) -> None:
         c.validate(command)
 
+    def may_grow(self, command: c.Command) -> bool:
+        """Locks and jobs can still be taken, as in a store that has reached `store_bytes`."""
+        if not isinstance(command, c.Txn):
+            return isinstance(command, c.Put | c.Append | c.Add)
+        inside = _operations(command)
+        puts = [each for each in inside if isinstance(each, c.Put | c.Append)]
+        if c.Delete in map(type, inside) or any(each.lease != 0 for each in puts):
+            return sum([len(each.value or b"") for each in puts]) > CLAIM_BYTES_MAX
+        return any(map(self.may_grow, inside))
+
+    def footprint(self, state: State) -> Footprint:
+        memory = state.size + KEY_MEMORY_BYTES * state.count()
+        return Footprint(memory, state.size, state.limits.store_bytes)
+
     def read_only(self, command: c.Command) -> bool:
         return c.read_only(command)
 
@@ -123,6 +143,12 @@ class Coordination(Machine[State, c.Command]):
         past = history.History(compacted=revision, first=revision, tail=((),))
         table = replace(state.leases, last_id=max(state.leases.last_id, revision))
         return replace(state, revision=revision, history=past, leases=table)
+
+
+def _operations(command: c.Operation) -> list[c.Operation]:
+    if not isinstance(command, c.Txn):
+        return [command]
+    return [inner for each in command.then + command.otherwise for inner in _operations(each)]
 
 
 def _compact(state: State, command: c.Compact) -> tuple[State, int]:

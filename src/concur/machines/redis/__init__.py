@@ -23,8 +23,17 @@ from msgspec.structs import replace
 
 from concur import features
 from concur.errors import BadInput
-from concur.machines.base import Machine, Refused
-from concur.machines.redis import collections, hashes, lists, members, sets, sorted_sets, streams
+from concur.machines.base import Footprint, Machine, Refused
+from concur.machines.redis import (
+    collections,
+    hashes,
+    lists,
+    members,
+    quota,
+    sets,
+    sorted_sets,
+    streams,
+)
 from concur.machines.redis.collections import TOO_COSTLY, bounded
 from concur.machines.redis.commands import (
     COUNT_MAX,
@@ -87,11 +96,13 @@ from concur.machines.redis.commands import (
     Rename,
     Scan,
     Set,
+    SetQuota,
     SetWith,
     Stamps,
     StrLen,
     Tick,
     TypeOf,
+    Usage,
     Watch,
 )
 from concur.machines.redis.digest import contents
@@ -256,6 +267,7 @@ __all__ = [
     "SetMove",
     "SetPick",
     "SetPop",
+    "SetQuota",
     "SetWith",
     "SortedAdd",
     "SortedCount",
@@ -273,6 +285,7 @@ __all__ = [
     "StreamTrim",
     "Tick",
     "TypeOf",
+    "Usage",
     "Watch",
 ]
 
@@ -346,6 +359,21 @@ class Redis(Machine[Keyspace, Any]):
         if kind not in _NESTING:
             return kind in _READS
         return not (kind is Commit and command.claim_ms) and is_read_only(self, bodies_of(command))
+
+    def may_grow(self, command: Any) -> bool:
+        """A `Commit` passes, since its gateway has admitted each of its scripts."""
+        kind, inside = type(command), [command]
+        if kind in quota.GROWING:
+            return True
+        if kind in _NESTING and kind is not Commit:
+            inside = [member(self, body)[1] for body in bodies_of(command)]
+        return any(
+            type(c) in quota.GROWING or (type(c) is Cas and c.new is not None) for c in inside
+        )
+
+    def footprint(self, state: Keyspace) -> Footprint:
+        used = quota.used_bytes(state)
+        return Footprint(used, used, state.quota)
 
     def conflicts(self, a: Any, b: Any) -> bool:
         if self.read_only(a) and self.read_only(b):
@@ -724,4 +752,5 @@ _APPLY: dict[type, Callable[[Keyspace, Any], tuple[Keyspace, Any]]] = {
     IncrByFloat: _incr_float, GetExpire: _get_expire, Rename: _rename, Watch: _watch,
     Stamps: _stamps, Publish: _publish, Published: _published, **collections.APPLY, **hashes.APPLY,
     **lists.APPLY, **sets.APPLY, **sorted_sets.APPLY, **streams.APPLY, **members.APPLY,
+    **quota.APPLY,
 }  # fmt: skip

@@ -4,7 +4,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST
+from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, QUOTAS
 from concur.machines.base import INT_MAX, INT_MIN, MachineCommand
 
 LENGTH_MAX = 8 << 20
@@ -400,6 +400,19 @@ class Publish(_Level2, frozen=True):
 
 class Published(_Level2, frozen=True):
     """Return the number of messages published so far."""
+
+
+class SetQuota(Command, frozen=True):
+    """CONFIG SET maxmemory: have growth refused beyond `size` bytes, or never with 0."""
+
+    feature_level = QUOTAS
+    size: Annotated[int, msgspec.Meta(ge=0, le=INT_MAX)]
+
+
+class Usage(Command, frozen=True):
+    """Return the size of all databases and the quota, in bytes."""
+
+    feature_level = QUOTAS
 
 
 # --- hashes ---------------------------------------------------------------------------------------

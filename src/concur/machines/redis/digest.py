@@ -26,6 +26,8 @@ def contents(state: Keyspace) -> Iterator[Any]:
     shared, channels = state.shared, state.shared.channels
     yield "redis", VERSION, state.now_ms, shared.watches, shared.claims, channels.end, channels.size
     yield ("lifted",) if state.lifted else None
+    if state.quota:
+        yield "quota", state.quota
     for message in entries(channels.messages):
         yield "message", message
     for database, space in ((0, state), *state.databases.items()):

@@ -35,6 +35,11 @@ LOOSE_MAX = 1 << 14
 PACKED_BYTES_MAX = 512
 """Longest string that is stored in a page. Every write to the page copies it."""
 
+KEY_BYTES, EXPIRY_BYTES = 5, 8
+"""What a key and an expiry time count for besides the key's length: what they take in a page."""
+
+COLLECTION_BYTES = 384
+"""What a collection counts for besides its elements."""
 
 Stored = Value | Expiring
 
@@ -44,12 +49,33 @@ def page_of(key: bytes) -> int:
     return crc32(key) % PAGES
 
 
+def size_of(value: Any) -> int:
+    """Return the bytes that a stored value counts for, whether it is loose or not."""
+    if type(value) is bytes:
+        return len(value)
+    if type(value) is Expiring:
+        return EXPIRY_BYTES + size_of(value.value)
+    return int(COLLECTION_BYTES + value.items.volume + value.order.volume)
+
+
+def _growth(key: bytes, value: Stored, old: Stored | None) -> int:
+    return size_of(value) + (KEY_BYTES + len(key) if old is None else -size_of(old))
+
+
+def _growth_of_all(pairs: dict[bytes, Any], old: list[Any]) -> int:
+    try:
+        return sum(map(len, pairs.values())) - sum(map(len, old))
+    except TypeError:  # they are not all plain strings that replace others
+        return sum(map(_growth, pairs, pairs.values(), old))
+
+
 class KeyTable(msgspec.Struct, frozen=True, array_like=True):
-    """A map with `count` keys. Its methods behave like those of `concur.values.Map`."""
+    """A map with `count` keys in `size` bytes. Its methods behave like those of a `Map`."""
 
     loose: Map[bytes, Stored] = Map()
     pages: Map[int, bytes] = Map()
     count: int = 0
+    size: int = 0
 
     def get(self, key: bytes) -> Stored | None:
         value = self.loose.get(key)
@@ -64,25 +90,29 @@ class KeyTable(msgspec.Struct, frozen=True, array_like=True):
         return list(map(self.get, keys))
 
     def put(self, key: bytes, value: Stored) -> "KeyTable":
-        if key in self.loose:
-            return KeyTable(self.loose.put(key, value), self.pages, self.count)
+        if (old := self.loose.get(key)) is not None:
+            size = self.size + size_of(value) - size_of(old)
+            return KeyTable(self.loose.put(key, value), self.pages, self.count, size)
         loose, pages, (old,) = self._changes({key: value})
         return KeyTable(
             self.loose.put(key, value) if loose else self.loose,
             self.pages.put(*pages.popitem()),
             self.count + (old is None),
+            self.size + _growth(key, value, old),
         )
 
     def exchange(self, pairs: dict[bytes, Any]) -> "tuple[KeyTable, list[Stored | None]]":
         if self.count < 2 * len(self.loose):  # otherwise the lookups would rarely pay off
             old = self.loose.get_all(pairs)
             if all(old):  # quicker than looking for None; an empty string takes the long way
-                return KeyTable(self.loose.exchange(pairs)[0], self.pages, self.count), old
+                size = self.size + _growth_of_all(pairs, old)
+                return KeyTable(self.loose.exchange(pairs)[0], self.pages, self.count, size), old
         loose, pages, old = self._changes(pairs)
         table = KeyTable(
             self.loose.exchange(loose)[0] if loose else self.loose,
             self.pages.exchange(pages)[0] if pages else self.pages,
             self.count + old.count(None),
+            self.size + _growth_of_all(pairs, old),
         )
         return table, old
 
@@ -118,7 +148,8 @@ class KeyTable(msgspec.Struct, frozen=True, array_like=True):
         if old is None:
             raise KeyError(key)
         pages = self.pages.put(number, page) if page else self.pages.remove(number)
-        return KeyTable(self.loose.discard(key), pages, self.count - 1)
+        size = self.size - _growth(key, self.loose[key] if old is LOOSE else old, None)
+        return KeyTable(self.loose.discard(key), pages, self.count - 1, size)
 
     def settle(self) -> None:
         self.loose.settle()

@@ -68,6 +68,7 @@ class Keyspace(msgspec.Struct, frozen=True, array_like=True):
     databases: "Map[int, Keyspace]" = Map()
     shared: Shared = Shared()
     lifted: bool = False  # whether `LiftLimits` has run
+    quota: int = 0  # of all databases, in bytes; 0 if there is none
 
 
 def value_at(space: Keyspace, key: bytes) -> Value | None:

@@ -1,5 +1,7 @@
 """The snapshot format of the Redis machine.
 
+Version 4 adds the quota to `_End`, and is written only while there is one.
+
 Version 3 adds sets, sorted sets, streams and `_Lifted`. A large collection is a number of
 `_Pairs` and a `_Large`. It is written only for a state that version 2 cannot hold.
 
@@ -22,7 +24,7 @@ from msgspec.structs import replace
 from concur._internal.steps import finish
 from concur.errors import BadInput
 from concur.machines.frames import FRAME_ITEMS, FrameReader, join_frames, slices
-from concur.machines.redis.key_table import PAGES, KeyTable, page_of
+from concur.machines.redis.key_table import PAGES, KeyTable, page_of, size_of
 from concur.machines.redis.keyspace import Keyspace, bind, expiry_bucket, with_database
 from concur.machines.redis.pages import Expiring, survey
 from concur.machines.redis.tree import EMPTY, WIDTH_MAX
@@ -37,7 +39,7 @@ from concur.machines.redis.values import (
 from concur.messages import decode, encode
 from concur.values import Map
 
-MAGIC, MAGIC_3 = b"keyspace-2\n", b"keyspace-3\n"
+MAGIC, MAGIC_3, MAGIC_4 = b"keyspace-2\n", b"keyspace-3\n", b"keyspace-4\n"
 
 
 class _Frame(msgspec.Struct, frozen=True, array_like=True):
@@ -77,6 +79,7 @@ class _Large(_Frame, frozen=True, tag="large"):
 
 class _End(_Frame, frozen=True, tag="end"):
     shared: Shared
+    quota: Annotated[int, msgspec.Meta(ge=0)] = 0
 
 
 class _Version1(_Frame, frozen=True):
@@ -87,7 +90,9 @@ class _Version1(_Frame, frozen=True):
 
 
 def to_snapshot(state: Keyspace) -> bytes:
-    """Encode `state` in version 2 if possible, and otherwise in version 3."""
+    """Encode `state` in the earliest version from 2 on that can hold it."""
+    if state.quota:
+        return join_frames(_frames(state, True), MAGIC_4)
     is_later = state.lifted or any(
         type(value) is Collection and value.kind not in ("hash", "list")
         for space in (state, *state.databases.values())
@@ -98,7 +103,7 @@ def to_snapshot(state: Keyspace) -> bytes:
 
 def to_version_1(state: Keyspace) -> bytes | None:
     """Encode `state` in version 1, or return None if it holds more than strings in database 0."""
-    if state.databases or state.watched or state.shared != Shared() or state.lifted:
+    if state.databases or state.watched or state.shared != Shared() or state.lifted or state.quota:
         return None
     plain = _Version1(state.now_ms, state.horizon, [], [])
     for key in sorted(key for _, keys in state.values.buckets(0) for key in keys):
@@ -142,7 +147,7 @@ def _frames(state: Keyspace, is_later: bool) -> Iterator[Any]:
                 items.append(encode((key, to_encoded(value), at_ms)))
         for part in slices(map(len, items)):
             yield _Loose(list[Any](map(msgspec.Raw, items[part])))
-    yield _End(state.shared)
+    yield _End(state.shared, state.quota) if state.quota else ("end", state.shared)
 
 
 def from_snapshot(data: bytes) -> Keyspace:
@@ -154,7 +159,7 @@ def from_snapshot_steps(read: Callable[[int], bytes], size: int) -> Generator[No
     """Do the work of `from_snapshot` in steps, as `Machine.restore_steps` describes."""
     head = read(min(size, len(MAGIC)))
     left = size - len(head)
-    if head not in (MAGIC, MAGIC_3):
+    if head not in (MAGIC, MAGIC_3, MAGIC_4):
         return (yield from _from_version_1(head + read(left)))
     state, current = Keyspace(), None
     reader = FrameReader(f"Keyspace in {size} bytes", read, left)
@@ -168,7 +173,7 @@ def from_snapshot_steps(read: Callable[[int], bytes], size: int) -> Generator[No
             space, number = (yield from current.finish()), current.head.number
             state = with_database(state, number, space)
         if type(frame) is _End and current is not None and not reader.left:
-            return replace(state, shared=frame.shared)
+            return replace(state, shared=frame.shared, quota=frame.quota)
         if not isinstance(frame, _Database):
             raise reader.malformed("a frame is out of place")
         current = _Restored(frame)
@@ -181,7 +186,7 @@ class _Restored:
         self.head = head
         self.pages: Map[int, bytes] = Map()
         self.loose: Map[bytes, Any] = Map()
-        self.count = self.loose_count = 0
+        self.count = self.loose_count = self.size = 0
         self.by_expiry: dict[int, array[int]] = defaultdict(lambda: array("I"))
         self.trees = [EMPTY, EMPTY]  # of the next `_Large`
 
@@ -198,10 +203,12 @@ class _Restored:
             items = [(key, from_encoded(value), at) for key, value, at in frame.items]
             pairs = {k: v if at is None else Expiring(v, at) for k, v, at in items}
             self.loose = self.loose.exchange(pairs)[0]
+            self.size += sum(map(size_of, pairs.values()))
             for key, _, at_ms in frame.items:
                 if at_ms is not None:
                     self._index(at_ms, page_of(key))
             return
+        self.size += sum(map(len, frame.pages))
         try:
             self.pages = self.pages.exchange(dict(zip(frame.numbers, frame.pages, strict=True)))[0]
             for number, (count, loose, times) in zip(
@@ -230,7 +237,7 @@ class _Restored:
                 expiring += len(pages)
             by_expiry = by_expiry.update(buckets)
             yield
-        head, table = self.head, KeyTable(self.loose, self.pages, self.count)
+        head, table = self.head, KeyTable(self.loose, self.pages, self.count, self.size)
         table.settle()
         times, watched = (head.now_ms, head.horizon), head.watched or None
         return Keyspace(table, by_expiry, *times, expiring, watched, lifted=type(head) is _Lifted)

@@ -63,7 +63,7 @@ _DIGEST_BYTES = 32
 _CONTAINERS = (commands.Exec, commands.ExecIf, commands.Commit)
 _ONE_DATABASE = frozenset(q.READS + q.WRITES) - {
     *_CONTAINERS, InDatabase, commands.Tick, commands.FlushAll, commands.Publish,
-    commands.Published, commands.Overdue, q.LiftLimits,
+    commands.Published, commands.Overdue, q.LiftLimits, commands.SetQuota, commands.Usage,
 }  # fmt: skip
 _READS = frozenset(q.READS)
 SEARCHES = frozenset((q.ListFind, q.ListInsert, q.ListRemove))

@@ -34,10 +34,11 @@ class Tree:
     """A node with `size` pairs, the first of which has the key `first`. `Tree()` is empty.
 
     A leaf has `data`, or else one `large` pair. Any other node has `children`, their `firsts`, and
-    the positions where they begin in `starts`.
+    the positions where they begin in `starts`. `volume` is the bytes that the pairs take, which
+    does not depend on the shape.
     """
 
-    __slots__ = ("children", "data", "first", "firsts", "large", "size", "starts")
+    __slots__ = ("children", "data", "first", "firsts", "large", "size", "starts", "volume")
 
     def __init__(self) -> None:
         self.children: tuple[Tree, ...] = ()
@@ -45,7 +46,7 @@ class Tree:
         self.starts: tuple[int, ...] = ()
         self.large: tuple[bytes, ...] = ()
         self.data = self.first = b""
-        self.size = 0
+        self.size = self.volume = 0
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _from_flat, (self.slice(),)
@@ -280,6 +281,7 @@ def _leaves(flat: list[bytes]) -> list[Tree]:
     if size == 1:
         leaf = Tree()
         leaf.large, leaf.first, leaf.size = tuple(flat), flat[0], 1
+        leaf.volume = len(flat[0]) + len(flat[1])
         return [leaf]
     half = size // 2 * 2
     return _leaves(flat[:half]) + _leaves(flat[half:])
@@ -288,6 +290,7 @@ def _leaves(flat: list[bytes]) -> list[Tree]:
 def _leaf(data: bytes, size: int) -> Tree:
     leaf = Tree()
     leaf.data, leaf.first, leaf.size = data, _string(data, 0), size
+    leaf.volume = len(data)
     return leaf
 
 
@@ -300,6 +303,7 @@ def _parents(nodes: list[Tree]) -> list[Tree]:
     parent, firsts, starts = Tree(), [], [0]
     for child in nodes:
         parent.size += child.size
+        parent.volume += child.volume
         firsts.append(child.first)
         starts.append(parent.size)
     parent.children, parent.first = tuple(nodes), firsts[0]

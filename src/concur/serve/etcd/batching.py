@@ -96,7 +96,7 @@ def _results(outcome: Outcome, count: int) -> list[Any]:
     if type(outcome) is Ok:
         try:
             results = map(MACHINE.decode_result, Batch.split(outcome.result))
-            return [errors.of_machine(r.message) if type(r) is MachineError else r for r in results]
+            return [errors.of_result(r) if type(r) is MachineError else r for r in results]
         except BadInput:  # the batch as a whole has an error for its result
             error = errors.TIMED_OUT
     elif type(outcome) is Definite:

@@ -3,6 +3,7 @@
 from enum import IntEnum
 from typing import NamedTuple
 
+from concur.machines import MachineError
 from concur.machines.coordination import commands as c
 
 
@@ -75,6 +76,11 @@ def of_machine(text: str) -> Error:
     if text in _CODES:
         return _etcd(_CODES[text], text)
     return Error(Code.FAILED_PRECONDITION, f"concur: {text}")
+
+
+def of_result(error: MachineError) -> Error:
+    """Like `of_machine`. To a client, a full disk or memory is the same as a full store."""
+    return of_machine(c.NO_SPACE if error.type == "Full" else error.message)
 
 
 def invalid(text: str) -> Rejected:

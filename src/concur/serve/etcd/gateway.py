@@ -217,7 +217,8 @@ class Gateway:
 
     def lacks_space(self) -> bool:
         state = self.replica.state()
-        return state.size >= FULL * state.limits.store_bytes
+        is_full = state.size >= FULL * state.limits.store_bytes
+        return is_full or bool(self.server.upgrades.room.refusal())
 
     def has_diverged(self) -> bool:
         return bool(self.server.divergence.alarms())

@@ -15,6 +15,7 @@ from concur.serve.etcd.http import HttpConnection
 from concur.serve.etcd.limits import Limits
 from concur.serve.etcd.members import ClientUrls
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
+from concur.serve.net.resolve import bindable
 from concur.serve.net.tls import on_bad_certificate, server_context
 
 if TYPE_CHECKING:
@@ -55,7 +56,7 @@ class EtcdServer(ClientUrls):
         reporting = on_bad_certificate.set(self.warn)
         try:
             self._listener = await loop.create_server(
-                lambda: _Undecided(self), host, port, ssl=tls, backlog=BACKLOG,
+                lambda: _Undecided(self), await bindable(host), port, ssl=tls, backlog=BACKLOG,
                 ssl_handshake_timeout=self.limits.request_s if tls else None,
             )  # fmt: skip
         except OSError as error:

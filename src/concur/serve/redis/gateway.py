@@ -29,6 +29,7 @@ from concur.serve.redis.scripts import ScriptRunner
 from concur.serve.redis.ticks import tick
 from concur.serve.redis.waiters import Attempt, Waiters
 from concur.serve.rejections import rejection_message
+from concur.serve.room import Room
 
 MACHINE = Batch(Redis())
 """The state machine that a cluster behind a gateway must replicate."""
@@ -154,6 +155,8 @@ class Gateway:
         self.follow = follow
         self.gets_log = gets_log
         """Returns whether the replica gets the log, unlike a spare. None: it always does."""
+        self.room = Room()
+        """What `invoke` knows of the cluster's room. By default there is always enough."""
         self.waiters = Waiters(self)
         self.pubsub = PubSub(self)
         self.scripts = ScriptRunner(self)

@@ -7,20 +7,20 @@ reply itself, and raises `CommandError` for an invalid request.
 import fnmatch
 import hashlib
 import hmac
-import resource
-import sys
+import re
 from collections.abc import Callable
 from functools import cache, partial
 from itertools import islice
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
 
 import concur
 from concur.machines import redis as m
+from concur.machines.base import INT_MAX
 from concur.machines.redis.globs import glob
 from concur.machines.redis.keyspace import database, key_counts
+from concur.machines.redis.quota import used_bytes
 from concur.machines.redis.transactions import digest
 from concur.messages import encode
 from concur.serve.redis import queue_commands
@@ -50,6 +50,7 @@ from concur.serve.redis.resp import (
     text,
 )
 from concur.serve.redis.transactions import Script, Transaction
+from concur.serve.system.memory import memory_use
 
 if TYPE_CHECKING:
     from concur.serve.redis.connection import RespConnection
@@ -66,6 +67,8 @@ WRONG_PASSWORD = "WRONGPASS invalid username-password pair or user is disabled."
 NAME_LENGTH_MAX = 256
 CONFIG_PATTERNS_MAX = 32
 """Maximum number of patterns in one CONFIG GET. Each has to be compiled."""
+
+UNITS = {"": 1, "b": 1, "k": 10**3, "m": 10**6, "g": 10**9, "kb": 2**10, "mb": 2**20, "gb": 2**30}
 
 WATCHED_BYTES_MAX = 1 << 20
 """Maximum total size of the WATCH commands before one transaction."""
@@ -468,7 +471,9 @@ def _info(conn: "RespConnection", args: list[bytes]) -> bytes:
             "clients_held_bytes": str(gateway.held),
         },
         "memory": {
-            "used_memory": str(_resident_bytes()),
+            "used_memory": str(used_bytes(state)),
+            "used_memory_rss": str(memory_use()[0]),
+            "maxmemory": str(state.quota),
             "maxmemory_policy": "noeviction",
             "number_of_cached_scripts": str(key_counts(database(state, m.SCRIPTS))[0]),
         },
@@ -501,15 +506,6 @@ def _info(conn: "RespConnection", args: list[bytes]) -> bytes:
     return text("".join(lines))
 
 
-def _resident_bytes() -> int:
-    """Return the resident memory of this process or, without /proc, its peak."""
-    try:
-        return int(Path("/proc/self/statm").read_bytes().split()[1]) * resource.getpagesize()
-    except OSError:
-        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-        return peak if sys.platform == "darwin" else peak * 1024
-
-
 def _time(conn: "RespConnection", args: list[bytes]) -> bytes:
     seconds, ms = divmod(conn.gateway.clock_ms(), 1000)
     return array([text(str(seconds)), text(str(ms * 1000))])
@@ -520,6 +516,8 @@ def _role(conn: "RespConnection", args: list[bytes]) -> bytes:
 
 
 def _config(conn: "RespConnection", args: list[bytes]) -> bytes:
+    if args[1].upper() == b"SET" and len(args) > 2 and not len(args) % 2:
+        return _config_set(conn, args)
     if args[1].upper() != b"GET" or len(args) < 3:
         raise _unknown_subcommand(args)
     settings = {
@@ -529,15 +527,45 @@ def _config(conn: "RespConnection", args: list[bytes]) -> bytes:
         "appendonly": "yes",
         "appendfsync": "always",
         "databases": str(m.DATABASES),
+        "maxmemory": str(conn.gateway.state().quota),
+        "maxmemory-policy": "noeviction",
     }
     if len(args) > CONFIG_PATTERNS_MAX + 2:
         raise CommandError(f"ERR CONFIG GET of more than {CONFIG_PATTERNS_MAX} patterns")
     patterns = [_printable(pattern).lower() for pattern in args[2:]]
-    found: list[bytes] = []
-    for name, value in settings.items():
-        if any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns):
-            found += [text(name), text(value)]
-    return mapping(conn.protocol, found)
+    names = [name for name in settings if any(fnmatch.fnmatchcase(name, p) for p in patterns)]
+    protocol = conn.protocol
+
+    def reply(result: bytes = encode(None)) -> bytes:
+        if type(usage := m.Redis().decode_result(result)) is tuple:
+            settings["maxmemory"] = str(usage[1])
+        return mapping(protocol, [text(each) for name in names for each in (name, settings[name])])
+
+    if "maxmemory" not in names or conn.transaction or not conn.gateway.room.may_have_quota:
+        return reply()
+    conn.submit(encode(m.Usage()), reply, False)
+    return b""
+
+
+def _config_set(conn: "RespConnection", args: list[bytes]) -> bytes:
+    words, size = [_printable(word).lower() for word in args[2:]], None
+    for name, value in zip(words[::2], words[1::2], strict=True):
+        failed = f"ERR CONFIG SET failed (possibly related to argument '{name}') - "
+        if words[::2].count(name) > 1:
+            raise CommandError(failed + "duplicate parameter")
+        if name == "maxmemory":
+            match = re.fullmatch(r"([0-9]{1,19})([kmg]?b?)", value)
+            if not match or (size := int(match[1]) * UNITS[match[2]]) > INT_MAX:
+                raise CommandError(failed + "argument must be a memory value")
+        elif name != "maxmemory-policy":
+            raise CommandError(failed + "only maxmemory and maxmemory-policy can be set")
+        elif value != "noeviction":
+            raise CommandError(failed + "Concur never evicts keys, expected noeviction")
+    if size is None:
+        return OK
+    conn.submit(encode(m.SetQuota(size)), DONE[0], True)
+    conn.stalled = conn.transaction is None  # the next command is admitted under the new quota
+    return b""
 
 
 def _command(conn: "RespConnection", args: list[bytes]) -> bytes:
@@ -623,7 +651,7 @@ LOCAL_COMMANDS = (
     LocalCommand("time", 1, _time, "get this node's time"),
     LocalCommand("role", 1, _role, "get the role: always master"),
     LocalCommand("info", -1, _info, "get server information", slow=True),
-    LocalCommand("config", -2, _config, "get a few settings", slow=True),
+    LocalCommand("config", -2, _config, "get a few settings, or set the quota", slow=True),
     LocalCommand("command", -1, _command, "describe the supported commands", slow=True),
 )
 

@@ -14,6 +14,8 @@ from concur.serve.redis.resp import NIL, NIL_ARRAY, OK, array, bulk, error, inte
 Reply = Callable[[bytes], bytes]
 Shape = tuple[Reply, Reply]
 
+OOM = "OOM command not allowed when "
+
 _decode = Redis().decode_result
 _NONE = b"\xc0"
 _SHORT_BYTES = 0xC4  # MessagePack bin 8: a one-byte length, then the data
@@ -28,6 +30,8 @@ def error_reply(exc: MachineError) -> bytes:
     """
     if exc.type == "WrongType":
         return error(f"WRONGTYPE {exc.message}")
+    if exc.type == "Full":
+        return error(OOM + exc.message)
     return error(f"ERR {exc.message if exc.type == 'Refused' else exc}")
 
 

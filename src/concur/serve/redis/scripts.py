@@ -8,6 +8,10 @@ that the commit returned. No client sees a script's result before the cluster ha
 what the script read.
 
 The replica of a spare gets no log. Its runner continues from the results of earlier rounds instead.
+
+When the store is full, a script's first write decides, as in Redis: if it adds data it fails, and
+otherwise the script runs to its end. A full disk or memory also refuses, as a whole, a script that
+would leave the store larger.
 """
 
 import asyncio
@@ -20,8 +24,10 @@ from typing import TYPE_CHECKING, Any
 
 from concur.machines import MachineError, Redis, Refused
 from concur.machines import redis as m
+from concur.machines.base import Full
 from concur.machines.redis.commands import Call
 from concur.machines.redis.keyspace import Keyspace, advance, database, key_counts, value_at
+from concur.machines.redis.quota import used_bytes
 from concur.machines.redis.transactions import (
     MOVABLE,
     Budget,
@@ -41,9 +47,9 @@ from concur.serve.redis.commands import (
 )
 from concur.serve.redis.local import TABLE, publish_command
 from concur.serve.redis.lua import Interpreter, ScriptAborted
-from concur.serve.redis.replies import error_reply
+from concur.serve.redis.replies import OOM, error_reply
 from concur.serve.redis.resp import NIL_ARRAY, OK, array, bulk, error, integer
-from concur.serve.redis.transactions import Part, Script, Transaction, part_replies
+from concur.serve.redis.transactions import Part, Script, Transaction, aborted_if_full, part_replies
 from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
@@ -104,6 +110,7 @@ scripts would otherwise grow the replicated state with each EVAL.
 
 _CALL_BYTES = 48  # what a call adds to a commit besides its command
 _MACHINE = Redis()
+_OOM_FLAGS = re.compile(rb"allow-oom|no-writes")
 _SHEBANG = re.compile(rb"#!lua(?: +flags=([a-z,-]*))? *(?=\r?\n)")
 
 
@@ -123,7 +130,9 @@ class Job:
 class Attempt:
     """One evaluation of a job: the state that it produces, and the calls that lead there."""
 
-    def __init__(self, job: Job, state: Keyspace) -> None:
+    def __init__(self, job: Job, state: Keyspace, full: str = "") -> None:
+        self._full = full  # why growth is refused, or ""
+        self._denial = ""  # the same for the running script, until its first write
         self.job, self.before, self.state = job, state, state
         self.calls: list[Call] = []
         self.parts: list[Part] = []
@@ -136,6 +145,8 @@ class Attempt:
 
     async def evaluate(self, lua: Interpreter) -> None:
         """Evaluate all parts of the job. Raises Refused if they exceed a transaction's limits."""
+        if self._full and _MACHINE.may_grow(m.Exec(tuple(self.job.transaction.bodies))):
+            raise Full(self._full)
         bodies = iter(self.job.transaction.bodies)
         for part in self.job.transaction.parts:
             if isinstance(part, Script):
@@ -144,6 +155,12 @@ class Attempt:
             self.parts.append(part)
             if callable(part):  # its reply comes from the commit, so it cannot conflict
                 self._call(next(bodies), checked=False)
+        room = self.job.connection.gateway.room
+        growth = 0 if room.is_ample else _data_bytes(self.state) - _data_bytes(self.before)
+        if growth > 0 and (why := room.refusal(growth)):
+            raise Full(why)
+        if growth > 0 and room.credit is not None:
+            room.credit -= growth
 
     def fails_with(self, fresh: Sequence[bytes]) -> bool:
         """Return whether the values `fresh` change the result of a call, as a retry needs."""
@@ -163,6 +180,9 @@ class Attempt:
             source = cached
         shebang = _SHEBANG.match(source)
         read_only = script.read_only or bool(shebang and b"no-writes" in (shebang[1] or b""))
+        self._denial = "" if shebang else self._full
+        if self._full and shebang and not (script.load or _OOM_FLAGS.search(shebang[0])):
+            return error(OOM + self._full)
         code = source[shebang.end() :] if shebang else source
         state, count, budget, size = self.state, len(self.calls), copy(self.budget), self.size
         self._db, cost = script.db, self._cost
@@ -226,6 +246,10 @@ class Attempt:
             if isinstance(entry, CommandSpec):
                 entry.check_key_lengths(args)
                 command, shape = entry.translate(args, _stopped_clock(self.state.now_ms))
+                if self._denial and entry.writes:
+                    if _MACHINE.may_grow(command):
+                        raise CommandError(OOM + self._denial)
+                    self._denial = ""
                 body = in_database(self._db, command)
                 result = self._call(body, time_left=entry.name in ("ttl", "pttl"))
                 self._cost += _extra_cost(command, result)
@@ -241,6 +265,11 @@ class Attempt:
             raise CommandError("ERR This Redis command is not allowed from script")
         except CommandError as exc:
             return error(str(exc))
+
+
+def _data_bytes(state: Keyspace) -> int:
+    """Return the size without the script cache, which a script that deletes needs too."""
+    return used_bytes(state) - database(state, m.SCRIPTS).values.size
 
 
 def _stopped_clock(now_ms: int) -> Clock:
@@ -287,11 +316,13 @@ class ScriptRunner:
     async def _run_rounds(self) -> None:
         try:
             while self._waiting:
-                began = env.monotonic()
+                verdict = asyncio.Queue[str]()
+                self._gateway.room.admit(0, verdict.put_nowait)
+                full, began = await verdict.get(), env.monotonic()
                 await self._catch_up(began + CATCH_UP_S)
                 state = advance(self._best_state(), max(self._gateway.clock_ms(), 0))
                 state = refresh(state, self._fresh)
-                attempts = await self._evaluate(state, began)
+                attempts = await self._evaluate(state, began, full)
                 self._round_s = max(env.monotonic() - began, self._round_s)
                 self._fresh = await self._commit(attempts, state) if attempts else ()
                 self._round_s = max(env.monotonic() - began, 0.95 * self._round_s)
@@ -337,7 +368,7 @@ class ScriptRunner:
             await asyncio.sleep(CATCH_UP_POLL_S)
         self._written_ms = 0
 
-    async def _evaluate(self, state: Keyspace, began: float) -> list[Attempt]:
+    async def _evaluate(self, state: Keyspace, began: float, full: str) -> list[Attempt]:
         attempts: list[Attempt] = []
         size, used, limit_s = 0, 0.0, max(ROUND_S, 2 * self._commit_s)
         while self._waiting and size < ROUND_BYTES and used < ROUND_BUDGET:
@@ -346,11 +377,12 @@ class ScriptRunner:
             if job.connection.job is not job:  # the client has disconnected
                 continue
             if attempt is None:
-                attempt = Attempt(job, state)
+                attempt = Attempt(job, state, full)
                 try:
                     await attempt.evaluate(self.lua)
                 except Refused as exc:
-                    job.connection.finish_job(error(f"ERR {exc}"))
+                    reply = error(f"{OOM if type(exc) is Full else 'ERR '}{exc}")
+                    job.connection.finish_job(aborted_if_full(reply) if job.multi else reply)
                     continue
                 state, attempt.slow = attempt.state, env.monotonic() - start > limit_s
             attempts.append(attempt)

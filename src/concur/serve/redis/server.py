@@ -3,6 +3,7 @@
 import asyncio
 import ssl
 
+from concur.serve.net.resolve import bindable
 from concur.serve.redis.connection import RespConnection
 from concur.serve.redis.gateway import Gateway
 
@@ -55,7 +56,8 @@ class RedisServer:
         """
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(
-            lambda: _ProfiledConnection(self.gateway), host, port, ssl=tls, backlog=BACKLOG,
+            lambda: _ProfiledConnection(self.gateway), await bindable(host), port,
+            ssl=tls, backlog=BACKLOG,
             ssl_handshake_timeout=self.gateway.limits.stranger_s if tls else None,
         )  # fmt: skip
         self._tick()

@@ -81,6 +81,7 @@ async def serve_redis(
         gets_log=(lambda: server.gets_log) if server.protocol.tags.membership else None,
         follow=server.commits.announcements.subscribe,
     )
+    gateway.room = server.upgrades.room
     server.redis = RedisServer(gateway)
     opened.push_async_callback(server.redis.close)
     host, port = split_address(config.listen.redis, "listen.redis")

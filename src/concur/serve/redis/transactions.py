@@ -60,6 +60,13 @@ def part_replies(parts: Sequence[Any], results: Sequence[bytes]) -> list[bytes]:
 
 def exec_reply(parts: Sequence[Part], protocol: int) -> Reply:
     """Return the reply function of EXEC. The result is None if a watched key has changed."""
-    return reply_with(
+    reply = reply_with(
         lambda found: NIL_ARRAY[protocol] if found is None else array(part_replies(parts, found))
     )
+    return lambda result: aborted_if_full(reply(result))
+
+
+def aborted_if_full(reply: bytes) -> bytes:
+    """Return the reply to EXEC, in which Redis wraps an OOM error."""
+    is_full = reply.startswith(b"-OOM ")
+    return b"-EXECABORT Transaction discarded because of: " + reply[1:] if is_full else reply

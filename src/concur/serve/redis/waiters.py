@@ -21,6 +21,7 @@ from concur.machines import redis as m
 from concur.machines.redis.keyspace import database, value_at
 from concur.machines.redis.streams import has_entries_after
 from concur.machines.redis.values import Collection
+from concur.messages import encode
 from concur.serve.redis.commands import in_database
 from concur.serve.redis.replies import Reply, error_reply
 from concur.serve.redis.resp import NIL_ARRAY, error
@@ -338,8 +339,11 @@ class Waiters:
         command: Any = m.ListPush(key, (item,), waiter.command.end == "left")
         if score:
             command = m.SortedAdd(key, ((score[0], item),), "nx")
+        body, owed = in_database(waiter.db, command), self._gateway.room.owed
+        owed.append(sent := m.InDatabase(waiter.db, encode(command)) if waiter.db else command)
 
         def done(executed: bool, data: bytes) -> None:
+            owed.remove(sent)
             if executed and type(_decode(data)) is not MachineError:
                 self._gateway.counters["returned_elements"] += 1
             else:
@@ -347,7 +351,7 @@ class Waiters:
 
         if not self._returns:
             self._gateway.soon(self._send_returns)
-        self._returns.append((in_database(waiter.db, command), done))
+        self._returns.append((body, done))
 
     def _send_returns(self) -> None:
         """Undo the pops of one batch, last first, so that the elements keep their order."""

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from concur.serve.system.kernel_clock import clock_error_ns, machine_id
+from concur.serve.system.memory import memory_limit
 from concur.serve.system.uptime import uptime_ns
 
 
@@ -35,6 +36,7 @@ class Environment:
     wall_ns: Callable[[], int] = time.time_ns
     clock_error_ns: Callable[[], int | None] = clock_error_ns
     machine_id: Callable[[], str] = machine_id
+    memory_limit: Callable[[], tuple[int, str]] = memory_limit
     monotonic: Callable[[], float] = time.monotonic
     uptime_ns: Callable[[], int] = uptime_ns
     thread_time: Callable[[], float] = time.thread_time

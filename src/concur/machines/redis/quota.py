@@ -1,0 +1,34 @@
+"""The quota of the Redis machine: its size, its limit, and the commands that add to it.
+
+The machine keeps the limit, but never enforces it; whoever submits a command does
+(`concur.serve.room`). If a write could fail because of the total size, writes to different keys
+would no longer commute, and replicas of a protocol that reorders them would diverge.
+"""
+
+from msgspec.structs import replace
+
+from concur.machines.redis import commands as c
+from concur.machines.redis import queue_commands as q
+from concur.machines.redis.collections import Handlers
+from concur.machines.redis.keyspace import Keyspace
+
+EMPTY_BYTES = 64
+"""The size of an empty store. As in Redis, a quota of one byte admits nothing."""
+
+GROWING = frozenset((
+    c.Set, c.SetWith, c.MSet, c.IncrBy, c.IncrByFloat, c.Append, c.HashSet, c.HashIncrBy,
+    c.HashIncrByFloat, c.ListPush, q.ListPushExisting, q.ListSet, q.ListInsert, q.SetAdd,
+    q.SortedAdd, q.StreamAdd,
+))  # fmt: skip
+"""What Redis refuses when it is full, except LMOVE, with which consumers drain a queue."""
+
+
+def used_bytes(state: Keyspace) -> int:
+    """Return the size of all databases, including expired keys that have not been swept."""
+    return EMPTY_BYTES + sum([space.values.size for space in (state, *state.databases.values())])
+
+
+APPLY: Handlers = {
+    c.SetQuota: lambda state, command: (replace(state, quota=command.size), None),
+    c.Usage: lambda state, _: (state, (used_bytes(state), state.quota)),
+}
