@@ -65,7 +65,7 @@ def test_the_most_advanced_survivor_continues_with_its_snapshot_and_its_log(tmp_
         done = concur_json(*recover(tmp_path, "b", "c"), "--yes")
         assert done["node"] == "c"
         (kept,) = (tmp_path / "c").glob("set-aside-*")
-        del old["lock"]
+        del old["lock"], old["reserved.space"]
         assert {path.name: path.read_bytes() for path in kept.iterdir()} == old
         async with Named(tmp_path, ("b", "c", "f"), protocol=protocol) as cluster:
             restore(cluster, verify(tmp_path / "recovered"), "f")
@@ -190,7 +190,8 @@ def test_on_a_terminal_it_asks_for_the_word_recover(stopped, monkeypatch, answer
 
 
 def test_damage_in_any_file_is_reported_and_disqualifies_a_survivor(stopped):
-    for path in sorted(set((stopped / "a").iterdir()) - {stopped / "a/lock"}):
+    without_data = {stopped / "a/lock", stopped / "a/reserved.space"}
+    for path in sorted(set((stopped / "a").iterdir()) - without_data):
         data = path.read_bytes()
         path.write_bytes(data[:60] + bytes([data[60] ^ 1]) + data[61:])
         before = contents(stopped)

@@ -124,6 +124,7 @@ class Fullness(Service):
         """Compact whenever half of the room is used up, and after any change on a low disk."""
         store, size, due_s = self.server.store, 0, 0.0
         while not self.server.host.failed.done():
+            await asyncio.sleep(POLL_S)
             grown, now_s = store.bytes_on_disk - size, env.monotonic()
             is_low = self._spare < self._headroom or self.server.capacity.lacks_memory
             is_large = store.bytes_on_disk + store.snapshot_bytes > store.disk.reserve_bytes // 2
@@ -131,18 +132,23 @@ class Fullness(Service):
             if is_urgent or (is_low and is_large and grown and now_s >= due_s):
                 await self._compact(is_low)
                 size, due_s = store.bytes_on_disk, now_s + REST_FACTOR * (env.monotonic() - now_s)
-            await asyncio.sleep(POLL_S)
 
     async def _compact(self, is_low: bool) -> None:
         """Replace the log with a snapshot, and the journal with a checkpoint."""
         server, store, node = self.server, self.server.store, self.server.config.node
-        if isinstance(server.replica, Snapshots):
-            if is_low and store.bytes_on_disk > store.disk.reserve_bytes:
-                await self._pad_log()
-            server.host.receive(node, node, "", TakeSnapshot())
-            await asyncio.sleep(POLL_S)
-            while server.replica.saving and not store.snapshot_error:
+        replicas = {"": server.replica}
+        if server.shards is not None:  # a child node keeps a shard's log
+            replicas |= {
+                p: server.replica.child(p) for p in getattr(server.replica, "children_", ())
+            }
+        elif is_low and store.bytes_on_disk > store.disk.reserve_bytes:
+            await self._pad_log()
+        for path, replica in replicas.items():
+            if isinstance(replica, Snapshots):
+                server.host.receive(replica.id, node, path, TakeSnapshot())
                 await asyncio.sleep(POLL_S)
+                while replica.saving and not store.snapshot_error:
+                    await asyncio.sleep(POLL_S)
         steps = store.rewrite_journal()
         while not server.host.failed.done() and next(steps, False):
             await asyncio.sleep(0)
