@@ -49,9 +49,7 @@ class Fullness(Service):
 
     def start(self) -> None:
         server, disk = self.server, self.server.store.disk
-        self._measure()
-        if not self._free:  # the admin token is written next, and not through `disk`
-            disk.reserve.adjust(-disk.reserve_bytes // 64)
+        disk.reserve.adjust(-disk.reserve_bytes // 64)  # the admin token is not written by `disk`
         server.store.on_sync.append(self._on_sync)
         server.spawn(self._watch())
         server.spawn(self._reclaim())
