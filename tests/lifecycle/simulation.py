@@ -231,6 +231,7 @@ class Simulation(ExitStack):
                     "write_pipe": wake,
                     "connect": self.connect,
                     "disk_space": self._disk_space,
+                    "memory_limit": lambda: (1 << 40, "the simulation"),
                     "witness_directory": lambda: self.current.host.witness,
                     "thread_time": lambda: 0.0,
                 },

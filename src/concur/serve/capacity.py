@@ -29,6 +29,8 @@ AMPLE_BYTES = 128 << 20
 """More room than this is not announced."""
 BASE_BYTES, LOG_BYTES, STATE_COPIES = 64 << 20, 256 << 20, 4
 """The memory for an empty node, at most for its log and buffers, and for each byte of state."""
+LOG_SHARE, LOG_BYTES_MIN = 32, 4 << 20
+"""`log_bytes_max` is at most this share of the memory. The log can reach three times that."""
 BLOCK_BYTES = 64
 """What a Python object takes beyond its encoding."""
 NEARLY = 0.8
@@ -49,6 +51,14 @@ class Capacity(Service):
         self._report = Report(1, {}, None)
         self._journal_bytes = 0
         self._blocks = sys.getallocatedblocks()
+
+    def load(self) -> None:
+        """Shorten the log to fit a small memory, unless the operator has chosen its size."""
+        server, most = self.server, max(self._limit[0] // LOG_SHARE, LOG_BYTES_MIN)
+        for name, size in server.protocol.get_params().items():
+            is_default = name.endswith("log_bytes_max") and name not in server.config.parameters
+            if is_default and size > most:
+                server.protocol.set_params(**{name: most})
 
     def start(self) -> None:
         self.server.store.on_sync.append(self._on_sync)
@@ -90,15 +100,16 @@ class Capacity(Service):
         while True:
             self._limit = env.memory_limit()  # an operator can change it at any time
             for _ in range(POLLS_PER_LIMIT):
-                self.measure()
+                self.measure(is_poll=True)
                 await asyncio.sleep(POLL_S)
 
     def _on_sync(self, syncs: int) -> None:
         step = max(STEP_BYTES, (self._budget - self._total) // EXPANSION_MAX)
-        if abs(self.server.store.bytes_on_disk - self._journal_bytes) > step:
-            self.measure()
+        grown = abs(self.server.store.bytes_on_disk - self._journal_bytes)
+        if grown > step or self.lacks_memory:
+            self.server.host.loop.call_soon(self.measure)  # once the commands have been executed
 
-    def measure(self) -> None:
+    def measure(self, is_poll: bool = False) -> None:
         """Compare the size of the state with the memory that it may take."""
         server, limit, machine = self.server, self._limit[0], self.server.upgrades.machine.inner
         left = limit - BASE_BYTES - min(LOG_BYTES, limit // 3)
@@ -108,11 +119,14 @@ class Capacity(Service):
             memory, self.used, self.quota = machine.footprint(server.committed.machine_state)
         if self.quota and isinstance(machine, Redis) and server.upgrades.used < QUOTAS:
             server.upgrades.use(QUOTAS)  # the quota came with a backup
-        self.memory = self._estimated() if memory is None else memory
+        if memory is not None or is_poll:
+            self.memory = self._estimated() if memory is None else memory
         self._total = sum([each.capacity.memory for each in server._first.groups.values()])
         if type(machine).may_grow is Machine.may_grow:
             return  # refusing all writes would leave no way to delete
-        self.lacks_memory = self._total > self._budget
+        was_full, self.lacks_memory = self.lacks_memory, self._total > self._budget
+        if was_full and self.lacks_memory and not is_poll:
+            return
         # Until it is full, a node has room for any one batch. Most writes replace other data.
         room = self._budget - self._total + min(limit // 16, AMPLE_BYTES // 2)
         self.report("memory", 0 if self.lacks_memory else room)
@@ -120,7 +134,7 @@ class Capacity(Service):
     def _estimated(self) -> int:
         """Return the size of a state whose machine does not know it."""
         size = self.server.store.snapshot_bytes
-        if size > self._budget // 32:  # only then can it matter, and counting takes time
+        if size > self._budget // EXPANSION_MAX:  # only then can it matter, and counting takes time
             size += BLOCK_BYTES * max(sys.getallocatedblocks() - self._blocks, 0)
         return size
 

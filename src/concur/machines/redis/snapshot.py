@@ -131,6 +131,11 @@ def _frames_of(key: bytes, value: Collection, at_ms: int | None) -> Iterator[Any
     yield _Large(key, replace(value, items=EMPTY, order=EMPTY), at_ms)
 
 
+def _encode_into(encoded: list[Any], key: bytes, value: Value, at_ms: int | None) -> int:
+    encoded.append(msgspec.Raw(encode((key, to_encoded(value), at_ms))))
+    return len(encoded[-1])
+
+
 def _frames(state: Keyspace, is_later: bool) -> Iterator[Any]:
     for number, space in ((0, state), *state.databases.items()):
         head = _Lifted if space.lifted else _Database
@@ -144,9 +149,12 @@ def _frames(state: Keyspace, is_later: bool) -> Iterator[Any]:
             if is_later and type(value) is Collection and len(value.items) > WIDTH_MAX:
                 yield from _frames_of(key, value, at_ms)
             else:
-                items.append(encode((key, to_encoded(value), at_ms)))
-        for part in slices(map(len, items)):
-            yield _Loose(list[Any](map(msgspec.Raw, items[part])))
+                items.append((key, value, at_ms))
+        # Encode one frame at a time: a list of all would be another copy of the store.
+        encoded: list[Any] = []
+        for _ in slices(_encode_into(encoded, *item) for item in items):
+            yield _Loose(encoded.copy())
+            encoded.clear()
     yield _End(state.shared, state.quota) if state.quota else ("end", state.shared)
 
 
