@@ -69,7 +69,7 @@ class Capacity(Service):
         server, before = self.server, self._report
         self._rooms[resource] = size
         scarce = {name: left for name, left in self._rooms.items() if left < AMPLE_BYTES}
-        is_spare = server.protocol.tags.membership and not server.gets_log
+        is_spare = server._first.started and server.protocol.tags.membership and not server.gets_log
         gated = self.quota and isinstance(server.upgrades.machine.inner, Redis)
         quota = min(self.quota - self.used, AMPLE_BYTES) if gated else None
         self._report = Report(1, {}, None) if is_spare else Report(1, scarce, quota)
