@@ -1,0 +1,123 @@
+"""Untyped writes, typed writes and object commands, beside another checkout.
+
+Three nodes are embedded in one program, and the leader's writes orders to 1,000 keys. The checkouts
+take turns, each with a new cluster in each round, and the ratios are medians over the rounds.
+"""
+
+import asyncio
+import itertools
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+from dataclasses import asdict, dataclass
+from functools import partial
+from pathlib import Path
+from statistics import median
+from typing import Any
+
+import concur
+import concur.aio
+from benchmarks.common import Parser, Table, host_calibration
+from concur.serve.local import free_ports
+
+ROOT = Path(__file__).parents[2]
+KEYS = [f"key-{i}" for i in range(1000)]
+
+
+@dataclass
+class Line:
+    sku: str
+    count: int
+
+
+@dataclass
+class Order:
+    customer: str
+    number: int
+    lines: list[Line]
+
+
+@concur.replicated
+class Orders:
+    orders: dict[str, Order] = concur.field(dict)
+
+    @concur.command
+    def put(self, key: str, order: Order) -> None:
+        self.orders[key] = order
+
+
+async def rate(
+    put: Callable[[str, Any], Awaitable[Any]], values: list[Any], writers: int, seconds: float
+) -> float:
+    pairs = zip(itertools.cycle(KEYS), itertools.cycle(values))
+    began, count = time.perf_counter(), 0
+
+    async def write() -> None:
+        nonlocal count
+        while time.perf_counter() < began + seconds:
+            await put(*next(pairs))
+            count += 1
+
+    await asyncio.gather(*(write() for _ in range(writers)))
+    return count / (time.perf_counter() - began)
+
+
+async def measure(seconds: float) -> dict[str, float]:
+    nodes = {name: f"127.0.0.1:{port}" for name, port in zip("abc", free_ports(3), strict=True)}
+    orders = [Order("ann", number, [Line("tea", 2), Line("milk", 1)]) for number in range(7)]
+    async with AsyncExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        embed = partial(concur.aio.embed, objects={"orders": Orders}, linger_s=0)
+        starts = [stack.enter_async_context(embed(x, nodes, directory=folder / x)) for x in nodes]
+        members = dict(zip(nodes, await asyncio.gather(*starts), strict=True))
+        node, rates = members[(await members["a"].status()).leader or "a"], {}
+        arms: dict[str, tuple[Any, list[Any]]] = {
+            "untyped str": (node.dict("texts").put, ["x" * 100]),
+            "untyped dict": (node.dict("dicts").put, [asdict(order) for order in orders]),
+            "typed": (node.dict("typed", type=Order).put, orders),
+            "command": (node["orders"].put, orders),
+        }
+        for arm, (put, values) in arms.items():
+            await rate(put, values, 64, seconds / 3)
+            for writers in 1, 64:
+                rates[f"{arm}, {writers} at a time"] = await rate(put, values, writers, seconds)
+        return rates
+
+
+def run(checkout: Path, seconds: float) -> Any:
+    command = [sys.executable, "-m", "benchmarks.embedded.values", "--seconds", str(seconds)]
+    environment = os.environ | {"PYTHONPATH": str(checkout.resolve() / "src")}
+    return json.loads(subprocess.check_output(command, cwd=ROOT, env=environment))
+
+
+def main() -> None:
+    parser = Parser(__doc__)
+    parser.add_argument("--beside", type=Path, help="a checkout (default: print one round as JSON)")
+    parser.number("--rounds", 5, "rounds", 1)
+    parser.number("--seconds", 1.0, "seconds for each measurement", 0.05)
+    args = parser.parse_args()
+    if args.beside is None:
+        print(json.dumps(asyncio.run(measure(args.seconds))))
+        return
+    if not (args.beside / "src/concur").is_dir():
+        parser.error(f"--beside: {args.beside} has no src/concur")
+    print(host_calibration(Path(tempfile.gettempdir())))
+    rounds = [
+        {each: run(each, args.seconds) for each in (ROOT, args.beside)[:: (-1) ** number]}
+        for number in range(args.rounds)
+    ]
+    table = Table("writes:<28 | this /s:10,.0f | other /s:10,.0f | ratio:6.2f | lowest:7.2f")
+    table.heading()
+    for arm in rounds[0][ROOT]:
+        ours, theirs = ([each[side][arm] for each in rounds] for side in (ROOT, args.beside))
+        ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
+        table.row(arm, median(ours), median(theirs), median(ratios), min(ratios))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,290 @@
+"""The rules of docs/reference/values.md, without a store."""
+
+import enum
+import re
+import subprocess
+import sys
+from collections.abc import Sequence
+from dataclasses import InitVar, dataclass, field, make_dataclass, replace
+from datetime import date, timedelta
+from decimal import Decimal
+from functools import cached_property
+from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+
+from concur import Added, BadInput, Formerly, Undecodable
+from concur._codec import enums
+from concur._codec.codec import Read, Written, decode, encode
+
+T = TypeVar("T")
+
+
+def meddle(self, context=None):
+    self.count += 1
+    self.log.append("made")
+    self._summary = self.count, len(self.log)
+
+
+@dataclass
+class Data:
+    count: int
+    log: list[str]
+    __post_init__ = meddle
+
+
+class Child(Data):
+    def __post_init__(self):
+        super().__post_init__()
+
+
+@attrs.define(slots=False)
+class Attrs:
+    count: int = attrs.field(converter=lambda count: count * 2)
+    log: list[str]
+    __attrs_post_init__ = meddle
+
+
+class Struct(msgspec.Struct, dict=True, rename="upper"):
+    count: int
+    log: list[str]
+    __post_init__ = meddle
+
+
+class Model(pydantic.BaseModel):
+    count: Annotated[int, pydantic.AfterValidator(lambda count: count * 2)]
+    log: list[str]
+    _summary: tuple = ()
+    model_post_init = meddle
+
+
+@pytest.mark.parametrize("cls", [Data, Child, Attrs, Struct, Model])
+def test_derived_attributes_agree_with_the_stored_fields(cls):
+    value = cls(count=1, log=[])
+    read = decode(encode(value, cls), cls)
+    assert (read, read._summary) == (value, (value.count, 1))
+
+
+@dataclass(frozen=True, slots=True)
+class Cat:
+    name: str
+
+
+@dataclass
+class Dog:
+    name: str
+
+    @cached_property
+    def loud(self):
+        return self.name.upper()
+
+
+class Puppy(Dog):
+    pass
+
+
+@dataclass
+class Box(Generic[T]):
+    item: T
+    next: "Box[T] | None" = None
+
+
+class CatBox(Box[Cat]):
+    pass
+
+
+class Open(pydantic.BaseModel, Generic[T], extra="allow"):
+    item: T = pydantic.Field(alias="Item")
+    _secret: int = 0
+
+
+@attrs.frozen(cache_hash=True)
+class Hidden:
+    _x: int
+
+
+class Tagged(msgspec.Struct, tag=True):
+    x: Annotated[int, msgspec.Meta(gt=0)]
+
+
+@pydantic.dataclasses.dataclass
+class Checked:
+    x: int = pydantic.Field(default=3)
+
+
+@dataclass
+class Salted:
+    salt: InitVar[int]
+    digest: int = field(init=False)
+
+    def __post_init__(self, salt):
+        self.digest = salt * 2
+
+
+@dataclass
+class Positive:
+    x: int
+
+    def __post_init__(self):
+        if self.x <= 0:
+            raise ValueError("x must be positive")
+
+
+class Pair(NamedTuple):
+    cat: Cat
+    count: int = 1
+
+
+class Typed(TypedDict):
+    cat: Cat
+    note: NotRequired[str]
+
+
+def having(instance, **attributes):
+    for name, value in attributes.items():
+        setattr(instance, name, value)
+    return instance
+
+
+@pytest.mark.parametrize(
+    ("value", "kind"),
+    [
+        ([Dog("a"), Cat("a"), {"name": "a"}, None], list[Cat | Dog | dict | None]),
+        ([Dog("a")], list[Cat] | list[Dog]),
+        (["1"], list[Decimal] | list[str]),
+        (Box(Cat("a"), Box(Cat("b"))), Box[Cat]),
+        (CatBox(Cat("a")), CatBox),
+        (Box(float("nan")), Box[float]),
+        (Box(Decimal("sNaN")), Box),
+        (Open[Cat](Item=Cat("a"), more=(1,)), Open[Cat]),
+        (pydantic.RootModel[list[int]]([1]), pydantic.RootModel[list[int]]),
+        ({Hidden(1)}, set[Hidden]),
+        (Tagged(1), Cat | Tagged),
+        (Checked(), Checked),
+        (Salted(2), Salted),
+        (having(Dog("a"), loud="A"), Dog),
+        ({"cat": Cat("a")}, Typed),
+        ((1, "a"), Sequence[Literal[1, "a"]]),
+    ],
+)
+def test_values_read_back_the_same(value, kind):
+    data = Written(value, kind, stamps=True).data
+    assert repr(decode(data, kind)) == repr(value)
+    assert Read(data, kind).equals(Written(value, kind))
+
+
+@pytest.mark.parametrize(
+    ("value", "kind", "read"),
+    [
+        (Cat("a"), None, {"name": "a"}),
+        (Box(Cat("a")), Box, Box({"name": "a"})),
+        ({"count": 0, "log": ()}, Data, Data(0, [])),
+        ((1, 2), list[float], [1.0, 2.0]),
+        ([1], set[int], {1}),
+        (Box("2020-01-02"), Box[date], Box(date(2020, 1, 2))),
+        (Box("PT5S"), Box[timedelta], Box(timedelta(seconds=5))),
+        ((Cat("a"),), Pair, Pair(Cat("a"))),
+    ],
+)
+def test_the_listed_conversions(value, kind, read):
+    assert repr(decode(encode(value, kind), kind)) == repr(read)
+
+
+@pytest.mark.parametrize(
+    ("value", "kind", "complaint"),
+    [
+        (Box([Puppy("a")]), Box[list[Dog]], ".item[0]: a Puppy, expected exactly a Dog"),
+        (Box({"k": print}), None, ".item['k']: found a builtin"),
+        (Box(2**53 + 1), Box[float], ".item: 9007199254740993 would read back"),
+        (Box(Hidden(1)), Box[Any], ".item: a Hidden would read back as a dict"),
+        (Box({Cat("a"): 1}), Box[dict[Cat, int]], "a record as a key"),
+        (Struct(1, [(1,)]), Struct, ".log[0]: Expected `str`"),
+        (having(Open(Item=1), _secret=1), Open, "._secret: not a field"),
+        (having(Salted(1), salt=1), Salted, ".salt: not a field"),
+        (having(Positive(1), x=0), Positive, "x must be positive"),
+        (Tagged(0), Tagged, ".x: Expected `int` >= 1"),
+        ({"item": 1}, Open, "a dict, expected a Open"),
+    ],
+)
+def test_a_refusal_names_the_field(value, kind, complaint):
+    with pytest.raises(BadInput, match=re.escape(complaint)):
+        encode(value, kind)
+
+
+def test_a_stricter_class_still_reads_what_is_stored():
+    assert decode(encode({"x": 0}), Positive).x == 0
+
+
+def test_a_rename_or_a_new_type_is_declared_or_raises():
+    def version(annotation):
+        return make_dataclass("Price", [("euros", annotation, 0)])
+
+    stored, cls = encode({"cents": 250}), version(int)
+    with pytest.raises(Undecodable, match=r"\.euros: .*Formerly\('cents'\)") as error:
+        decode(stored, cls)
+    assert error.value.raw == {"cents": 250}
+    with pytest.raises(BadInput, match="Formerly"):
+        Written(cls(), cls).over(stored, "k")
+    with pytest.raises(Undecodable, match="Expected `str`"):
+        decode(stored, version(Annotated[str, Formerly("cents")]))
+    assert decode(stored, version(Annotated[int, Added()])).euros == 0
+    cls = version(Annotated[float, Formerly("cents", lambda cents: cents / 100)])
+    assert decode(stored, cls) == cls(2.5)
+    assert decode(encode(cls(3), cls), cls) == cls(3)
+    assert decode(encode(cls(3), cls)) == {"cents": 3}
+
+
+@dataclass
+class Line:
+    item: str
+    count: int
+
+
+@pytest.mark.parametrize(
+    ("edit", "notes"),
+    [
+        (lambda a, b, c: [c, a], [2, 0]),
+        (lambda a, b, c: [b, having(c, item="rice", count=9)], [1, 2]),
+        (lambda a, b, c: [Line("new", 1), replace(a, count=5), b, c], [None, 0, 1, 2]),
+        (lambda a, b, c: [Line("egg", 1), Line("egg", 1), Line("tea", 1)], [1, 2, 0]),
+        (lambda a, b, c: [b, c, Line("new", 1)], [1, 2, None]),
+        (lambda a, b, c: [a, Line("egg", 1)], None),
+        (lambda a, b, c: [Line("tea", 9), b, c], None),
+        (lambda a, b, c: [replace(a, item="chai"), b, c], None),
+    ],
+)
+def test_unknown_fields_stay_with_their_list_item_or_the_write_is_refused(edit, notes):
+    items = enumerate(["tea", "egg", "egg"])
+    stored = encode([{"item": item, "count": 1, "note": at} for at, item in items])
+    written = Written(edit(*Read(stored, list[Line], place="k").value), list[Line])
+    if notes is None:
+        with pytest.raises(BadInput, match="cannot tell which stored item"):
+            written.over(stored, "k")
+    else:
+        assert [line.get("note") for line in decode(written.over(stored, "k"))] == notes
+
+
+def test_another_class_of_a_union_inherits_nothing():
+    stored = encode({"name": "a", "lives": 9})
+    assert decode(Written(Cat("b"), Cat | Dog).over(stored, "k"))["lives"] == 9
+    assert "lives" not in decode(Written(Dog("b"), Cat | Dog).over(stored, "k"))
+
+
+def test_an_unknown_field_keeps_an_enum_that_the_program_lacks(monkeypatch):
+    stored = encode({"name": "a", "coat": enum.Enum("Coat", "TABBY").TABBY})
+    monkeypatch.setattr(enums, "find", lambda *names: "TABBY")
+    assert Written(Cat("a"), Cat).over(stored, "k") == stored
+
+
+def test_a_stamp_and_a_class_name_still_open():
+    stored = b"\x01\x97\x04\xa9__class__\xc4\x0812345678\xa9__class__\xa3Dog\xa4name\xa1a"
+    assert decode(stored, Cat | Dog) == Dog("a")
+    assert encode(Cat("a"), Cat) == b"\x01\x93\x04\xa4name\xa1a"
+
+
+def test_attrs_and_pydantic_are_not_imported():
+    code = "import sys, concur; concur.embed; assert not {'attr', 'pydantic'} & set(sys.modules)"
+    subprocess.run([sys.executable, "-c", code], check=True)
