@@ -70,6 +70,7 @@ nav:
       - Operate Honu sites: guides/honu-sites.md
       - Local clusters: guides/local-clusters.md
       - Deploy a cluster: guides/deploy.md
+      - Run in containers: guides/containers.md
       - Runbook: guides/runbook.md
       - Upgrades: guides/upgrades.md
       - Python clients: guides/clients.md
@@ -89,6 +90,7 @@ nav:
       - Networks: reference/networks.md
       - Workloads: reference/workloads.md
       - Faults: reference/faults.md
+      - Stored values: reference/values.md
       - Node file: reference/node-file.md
       - Admin endpoint: reference/admin.md
       - Redis compatibility: reference/redis.md

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cached_property
 from typing import Any
 
 import msgspec
@@ -11,6 +12,7 @@ from concur._codec.leaves import Unfit
 from concur._codec.packing import PLAIN, KeyPacker, Packer, Unpacker, stamped
 from concur._codec.pairing import counterparts
 from concur._codec.plans import plan_of
+from concur._codec.quick import pack_exact
 from concur._codec.records import Renamed
 from concur._codec.trees import Fields, flatten, known, records_in, remember
 from concur._internal.inputs import DEPTH_MAX
@@ -24,6 +26,8 @@ _ERRORS = (
     TypeError, ValueError, LookupError, ArithmeticError, AttributeError, NameError, RecursionError,
     msgspec.MsgspecError,
 )  # fmt: skip
+
+_encode = msgspec.msgpack.Encoder().encode
 
 
 class Undecodable(BadInput):
@@ -66,19 +70,32 @@ class Written:
         raise BadInput(f"cannot store this {self._class.__name__}: {problem}")
 
     def _write(self, value: Any, is_new: bool) -> bytes:
-        plan = None if self._kind is None else plan_of(self._kind)
-        self.keeps_fields = plan is not None and plan.has_records
-        tree = self.tree = flatten(value, self.keeps_fields, DEPTH_MAX if is_new else -1)
-        if plan is not None:
-            fitter = Fitter(validates=is_new)
+        packer, levels = Packer(), DEPTH_MAX if is_new else -1
+        if self._kind is None:
+            return packer.encode(flatten(value, False, levels))
+        plan = plan_of(self._kind)
+        self.keeps_fields = plan.has_records
+        try:
+            packed = pack_exact(value, plan, packer)
+            may_stamp = plan.record is not None
+        except _ERRORS:
+            tree, fitter = flatten(value, self.keeps_fields, levels), Fitter(validates=is_new)
             self.tree = fitter.fit(tree, plan)
             if fitter.must_build:
                 fitter.build(self.tree)
-            tree = self.tree if self.keeps_fields else tree
-            if self._stamps and type(tree) is Fields and tree and not fitter.has_unknown:
-                data, self.prefix = stamped(tree, plan.stamp)
-                return data
-        return Packer().encode(tree)
+            packed = packer.pack(self.tree if self.keeps_fields else tree)
+            may_stamp = type(self.tree) is Fields and len(packed) > 1 and not fitter.has_unknown
+        if not (self._stamps and may_stamp):
+            return packer.version + _encode(packed)
+        data, self.prefix = stamped(packer.version, packed, plan.stamp)
+        return data
+
+    @cached_property
+    def tree(self) -> Any:
+        tree = _tree(self.data, self._kind)
+        for fields in records_in(tree):
+            fields.packed = None  # it continues no stored record by identity
+        return tree
 
     def over(self, stored: bytes, place: Any) -> bytes:
         """Return the encoding, with the fields of `stored` that the type does not know.
@@ -91,8 +108,7 @@ class Written:
 
     def _merge(self, stored: bytes, place: Any) -> bytes:
         try:
-            source = Unpacker(stored, self._kind)
-            old = Fitter(source, is_lenient=True).fit(source.value, plan_of(self._kind))
+            old = _tree(stored, self._kind, is_lenient=True)
         except Renamed:
             raise
         except _ERRORS:  # another kind of value has no fields to keep
@@ -132,11 +148,16 @@ class Read:
 
     def _read(self, data: bytes, kind: Any, place: Any, later: "Read | None") -> None:
         source = Unpacker(data, kind)
-        self.value = self.tree = source.value
+        self.value, self._data, self._kind = source.value, data, kind
         if kind is None:
             return
+        plan = plan_of(kind)
+        if source.stamp == plan.stamp and plan.is_native:
+            with suppress(*_ERRORS):
+                self.value = msgspec.convert(source.value, kind, builtin_types=(bytes,))
+                return
         fitter = Fitter(source)
-        self.tree = fitter.fit(source.value, plan_of(kind))
+        self.tree = fitter.fit(source.value, plan)
         if later:
             with suppress(Unfit):
                 for ours, theirs in [*counterparts(self.tree, later.tree)]:
@@ -152,11 +173,20 @@ class Read:
                 if fields.packed is not None:
                     added = {k: fields[k] for k in _added(fields) if k in fields}
                     fields.packed += packer.pack(added)[1:]
-            self.completed = packer.version + msgspec.msgpack.encode(source.packed)
+            self.completed = packer.version + _encode(source.packed)
+
+    @cached_property
+    def tree(self) -> Any:
+        return _tree(self._data, self._kind)
 
     def equals(self, other: Written) -> bool:
         """Return whether `other` has the same value, in the fields that the program knows."""
         return bool(on_any_stack(lambda: known(self.tree) == known(other.tree)))
+
+
+def _tree(data: bytes, kind: Any, is_lenient: bool = False) -> Any:
+    source = Unpacker(data, kind)
+    return Fitter(source, is_lenient).fit(source.value, plan_of(kind or Any))
 
 
 def _added(fields: Fields) -> list[str]:
@@ -189,7 +219,7 @@ def raw(data: bytes) -> Any:
 
 def with_last_item(data: bytes, item: bytes) -> bytes:
     """Return an encoded tuple with another last `item`. The others keep their exact encodings."""
-    return data[:1] + msgspec.msgpack.encode([*msgspec.msgpack.decode(data[1:])[:-1], item])
+    return data[:1] + _encode([*msgspec.msgpack.decode(data[1:])[:-1], item])
 
 
 def encode_key(key: Any, is_new: bool = True) -> bytes:

@@ -76,6 +76,10 @@ class Fitter:
             optional = len(getattr(kind, "_field_defaults", ()))
             if not 0 <= len(parts) - len(value) <= optional:
                 raise Unfit(f"{len(value)} items, expected {len(parts)}")
+        elif (
+            kind is list and not parts[0].limits and {*map(type, value)} <= {parts[0].kind} & LEAVES
+        ):
+            return list(value)
         items = {}
         try:
             for key, item in value.items() if kind is dict else enumerate(value):

@@ -25,10 +25,10 @@ from concur._codec.records import CLASS
 from concur._codec.trees import Fields, Row, records_in
 
 PLAIN, _RICH = b"\x01", b"\x02"
-_LIST, _TUPLE, _SET, _FROZENSET, _DICT, _BIG_INT = range(6)
+_LIST, _TUPLE, _SET, _FROZENSET, DICT, _BIG_INT = range(6)
 _DATETIME, _DATE, _DECIMAL, _UUID, _ENUM = range(6, 11)
-_TAGS: dict[type, int] = {list: _LIST, tuple: _TUPLE, set: _SET, frozenset: _FROZENSET}
-_CONTAINERS = {tag: kind for kind, tag in _TAGS.items()}
+TAGS: dict[type, int] = {list: _LIST, tuple: _TUPLE, set: _SET, frozenset: _FROZENSET}
+_CONTAINERS = {tag: kind for kind, tag in TAGS.items()}
 _SCALARS = SCALARS - {int}
 _TEXTS: dict[type, int] = {date: _DATE, Decimal: _DECIMAL, UUID: _UUID}
 _PLAIN_DIGITS_MAX = 40
@@ -57,16 +57,14 @@ class _Kept(NamedTuple):
     version: bytes
 
 
-def stamped(tree: Fields, stamp: bytes) -> tuple[bytes, bytes]:
+def stamped(version: bytes, packed: list[Any], stamp: bytes) -> tuple[bytes, bytes]:
     """Return the encoding of a record with its type's `stamp`, and the prefix that ends with that.
 
     The stamp is a first value of the record's first key, which every release overwrites when it
     decodes. So any other writer drops it, and a replica can test for it by comparing bytes.
     """
-    packer = Packer()
-    packed = packer.pack(tree)
     packed[1:1] = packed[1], stamp
-    data = packer.version + _encode(packed)
+    data = version + _encode(packed)
     return data, data[: data.index(stamp) + len(stamp)]
 
 
@@ -98,13 +96,13 @@ class Packer:
             kind, value = dict, {**dict(tag), **value, **self._unknown.get(value, value.unknown)}
         if kind is dict:
             parts = chain.from_iterable(value.items())
-            return [_DICT, *[x if type(x) in _SCALARS else self.pack(x) for x in parts]]
+            return [DICT, *[x if type(x) in _SCALARS else self.pack(x) for x in parts]]
         if kind is list or kind is tuple or kind is Row:
             return [_LIST if kind is list else _TUPLE, *map(self.pack, value)]
-        if kind in _TAGS:  # records are dicts to a reader without a type, and no set holds those
+        if kind in TAGS:  # records are dicts to a reader without a type, and no set holds those
             members = sorted(map(self.pack, value), key=_encode)
             has_records = list in map(type, members) and [*records_in(value)]
-            return [_LIST if has_records else _TAGS[kind], *members]
+            return [_LIST if has_records else TAGS[kind], *members]
         if kind is datetime or kind in _TEXTS or isinstance(value, Enum):
             self.version = _RICH
             return self.pack_rich(value)
@@ -143,6 +141,8 @@ class KeyPacker(Packer):
 class Unpacker:
     """Decodes `data` to a plain `value`. `dicts` has the packed form of each dict, by identity."""
 
+    stamp = b""
+
     def __init__(self, data: bytes, kind: Any) -> None:
         self.version, self._kind = data[:1], kind
         if self.version not in (PLAIN, _RICH):
@@ -150,8 +150,9 @@ class Unpacker:
         self.dicts: dict[int, list[Any]] = {}
         self.packed = packed = _decode(data[1:])
         match packed:
-            case [tag, str(first), bytes(), second, *_] if tag == _DICT and first == second:
-                del packed[1:3]  # the stamp
+            case [tag, str(first), bytes(stamp), second, *_] if tag == DICT and first == second:
+                self.stamp = stamp
+                del packed[1:3]
         self.value = self._unpack(packed)
 
     def kept(self, packed: list[Any]) -> dict[Any, _Kept]:
@@ -165,7 +166,7 @@ class Unpacker:
         tag, parts = packed[0], [*map(self._unpack, packed[1:])]  # one frame for each level
         if tag in _CONTAINERS:
             return _CONTAINERS[tag](parts)
-        if tag == _DICT:
+        if tag == DICT:
             value = dict(zip(parts[::2], parts[1::2], strict=True))
             self.dicts[id(value)] = packed
             return value

@@ -10,7 +10,7 @@ import msgspec
 from xxhash import xxh3_64_digest
 
 from concur._codec.leaves import Unfit
-from concur._codec.records import Mapped, record_class
+from concur._codec.records import Mapped, RecordClass, record_class
 
 Scope = tuple[tuple[Any, "Plan"], ...]
 """The values of type variables."""
@@ -32,6 +32,7 @@ class Plan:
         self.arguments, self.limits, self._scope = get_args(annotation), limits, scope
         is_mapped = hasattr(origin, "__required_keys__")
         self.record = Mapped(origin) if is_mapped else record_class(origin)
+        self.is_optional = len(self.arguments) == 2 and type(None) in self.arguments
         self.is_sequence = origin in (abc.Sequence, abc.Collection)
         self.is_row = origin is tuple and bool(self.arguments) and ... not in self.arguments
         if tuple in getattr(origin, "__mro__", ()) and hasattr(origin, "_fields"):
@@ -52,6 +53,23 @@ class Plan:
             for base in vars(cls).get("__orig_bases__", ()):
                 scope += _bound(get_origin(base), get_args(base), scope)
         return [plan_of(field.annotation, scope) for field in self.record.fields.values()]
+
+    @cached_property
+    def fields(self) -> "list[tuple[str, str, Plan]]":
+        """The name, the stored name and the plan of each field."""
+        fields = self.record.fields.values() if self.record else ()
+        return [(f.name, f.stored, part) for f, part in zip(fields, self.parts, strict=False)]
+
+    @cached_property
+    def is_native(self) -> bool:
+        """Whether `msgspec.convert` follows the rules for a value that this type has written."""
+        records = [plan.record for plan in self.reachable if plan.record]
+        return (
+            all(type(record) is RecordClass and not record.hooks for record in records)
+            and all(f.name == f.stored for record in records for f in record.fields.values())
+            and all(p.is_optional or p.kind is not UnionType for p in self.reachable)
+            and not any(p.is_sequence or p._scope for p in self.reachable)
+        )
 
     @cached_property
     def reachable(self) -> "list[Plan]":

@@ -168,12 +168,19 @@ class RecordClass:
 
     def derived(self, instance: Any) -> dict[str, Any]:
         """Return the attributes of `instance` that are not fields."""
+        if not self._slots and len(getattr(instance, "__dict__", ())) in (0, self._dict_size):
+            return {}
         state = {}
         for slot in self._slots:
             with suppress(AttributeError):  # `getattr` would evaluate attrs' cached properties
                 state[slot] = object.__getattribute__(instance, slot)
         state |= getattr(instance, "__dict__", {})
         return {k: v for k, v in state.items() if k not in self.fields and k != "__orig_class__"}
+
+    @cached_property
+    def _dict_size(self) -> int:
+        """The number of fields in an instance's `__dict__`."""
+        return sum(not hasattr(getattr(self.cls, name, None), "__set__") for name in self.fields)
 
     @cached_property
     def _slots(self) -> list[str]:

@@ -45,6 +45,8 @@ def check_derived(record: RecordClass, written: Any, restored: Any) -> None:
     """Raise Unfit if `written` has state outside its fields that matters, and `restored` lacks."""
     derived = record.derived(restored)
     for name, value in record.derived(written).items():
+        if type(value) in LEAVES and name in derived and derived[name] == value:
+            continue
         if record.init_vars:
             is_lost = not hasattr(restored, name) or (
                 type(value).__eq__ is not object.__eq__ and getattr(restored, name) != value

@@ -59,6 +59,11 @@ def was_read(first_field: Any) -> bool:
     return id(first_field) in _first_fields
 
 
+def has_origin(instance: Any, first_field: Any) -> bool:
+    """Return whether `instance`, or one that it is a copy of, is remembered."""
+    return id(instance) in _origins or id(first_field) in _first_fields
+
+
 def remember(instance: Any, origin: Fields) -> None:
     """Let `instance` carry the unknown fields of `origin`, if it allows weak references."""
     first = next(iter(origin.values()), None)

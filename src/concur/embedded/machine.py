@@ -17,7 +17,7 @@ from concur.embedded.objects.execution import COMMANDS, READS, Executor, ObjectA
 from concur.embedded.objects.state import ObjectCommit, ObjectsState
 from concur.embedded.objects.worker import ForkedWorker
 from concur.errors import DefiniteError, IndefiniteError
-from concur.machines.base import Machine
+from concur.machines.base import Footprint, Machine
 from concur.machines.coordination import Coordination, State
 from concur.machines.coordination import snapshot as store_snapshot
 from concur.machines.frames import FrameReader, join_frames
@@ -105,6 +105,15 @@ class Embedded(Machine[EmbeddedState, Any]):
         if not _OBJECT_COMMANDS.isdisjoint(map(type, commands)):
             commands = tuple([each for each in commands if type(each) not in _OBJECT_COMMANDS])
         self._store.validate_all(commands)
+
+    def may_grow(self, command: Any) -> bool:
+        if type(command) in _OBJECT_COMMANDS:
+            return False
+        return self._store.may_grow(command)
+
+    def footprint(self, state: EmbeddedState) -> Footprint:
+        found = self._store.footprint(state.store)
+        return found._replace(memory=None) if state.objects.instances else found
 
     def read_only(self, command: Any) -> bool:
         if type(command) in _OBJECT_COMMANDS:

@@ -1,7 +1,16 @@
 """A put on condition of the old value's prefix, as a transaction that every release executes."""
 
+from typing import Any
+
 from concur.machines.base import INT_MAX
-from concur.machines.coordination.commands import Compare, Put, Range, Txn, prefix_end
+from concur.machines.coordination.commands import (
+    REQUEST_BYTES_MAX,
+    Compare,
+    Put,
+    Range,
+    Txn,
+    prefix_end,
+)
 
 ABORT = (Range(b"\0", revision=INT_MAX),)
 """A branch that has its whole command refused with `FUTURE_REVISION`, however deep it is nested."""
@@ -11,3 +20,39 @@ def put_if_prefix(put: Put, prefix: bytes) -> Txn:
     """Return `put`, made to `ABORT` if its key has a value that does not start with `prefix`."""
     above = Txn((Compare(put.key, "value", ">", prefix_end(prefix)),), ABORT, (put,))
     return Txn((Compare(put.key, "value", "<", prefix),), ABORT, (above,))
+
+
+def unwrap(command: Any) -> tuple[Put, bytes, bytes] | None:
+    """If `command` has the form of `put_if_prefix`, return its put and the old value's bounds."""
+    try:
+        (low,), (inner,) = command.compares, command.otherwise
+        (high,), (put,) = inner.compares, inner.otherwise
+    except (AttributeError, ValueError):
+        return None
+    matches = (
+        type(put) is Put
+        and low.key == high.key == put.key
+        and low.target == high.target == "value"
+        and low.operator == "<"
+        and high.operator == ">"
+        and type(low.operand) is type(high.operand) is bytes
+        and not (low.end or high.end)
+        and command.then == inner.then == ABORT
+    )
+    return (put, low.operand, high.operand) if matches else None
+
+
+def is_valid(command: Txn) -> bool:
+    """Return True for a `put_if_prefix` that is clearly valid, faster than `validate` can."""
+    if (found := unwrap(command)) is None:
+        return False
+    put, low, high = found
+    size = len(put.key) + len(put.value or b"") + len(low) + len(high)
+    return bool(put.key) and size < REQUEST_BYTES_MAX // 4
+
+
+def result_of(command: Any, revision: int) -> Any:
+    """Return the result of a plain put or a `put_if_prefix` that has made `revision`."""
+    return (
+        revision if type(command) is Put else (revision, False, ((revision, False, (revision,)),))
+    )

@@ -10,7 +10,7 @@ from msgspec.structs import astuple, replace
 from concur._internal.steps import finish
 from concur.machines.base import Footprint, Machine, Refused
 from concur.machines.coordination import commands as c
-from concur.machines.coordination import history, leases
+from concur.machines.coordination import guarded, history, leases
 from concur.machines.coordination.operations import Transaction, execute, put_all
 from concur.machines.coordination.snapshot import from_frames, to_frames
 from concur.machines.coordination.state import State
@@ -33,7 +33,7 @@ CLAIM_BYTES_MAX = 256
 KEY_MEMORY_BYTES = 200
 """The memory that a key takes beyond its share of `State.size`."""
 
-_REVISION_BYTES_MAX = 9
+_PUT_RESULT_BYTES_MAX = 33
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -70,8 +70,11 @@ class Coordination(Machine[State, c.Command]):
         return state
 
     def apply(self, state: State, command: c.Command) -> tuple[State, Any]:
-        if type(command) is c.Put and (after := put_all(state, (command,))) is not None:
-            return after, after.revision
+        is_put = type(command) is c.Put or (
+            type(command) is c.Txn and command.then == guarded.ABORT
+        )
+        if is_put and (after := put_all(state, (command,))) is not None:
+            return after, guarded.result_of(command, after.revision)
         if isinstance(command, c.Changes):
             return state, history.changes(state.history, command, state.limits, state.events)
         if isinstance(command, c.Operation):
@@ -81,15 +84,19 @@ class Coordination(Machine[State, c.Command]):
     def run_all(
         self, state: State, commands: tuple[c.Command, ...], bytes_max: int
     ) -> tuple[State, tuple[bytes, ...]] | None:
-        if len(commands) * _REVISION_BYTES_MAX >= bytes_max:
+        if len(commands) * _PUT_RESULT_BYTES_MAX >= bytes_max:
             return None
         after = put_all(state, commands)
         if after is None:
             return None
-        return after, tuple(map(_encode, range(state.revision + 1, after.revision + 1)))
+        results: Any = range(state.revision + 1, after.revision + 1)
+        if c.Txn in map(type, commands):
+            results = map(guarded.result_of, commands, results)
+        return after, tuple(map(_encode, results))
 
     def validate(self, command: c.Command) -> None:
-        c.validate(command)
+        if type(command) is not c.Txn or not guarded.is_valid(command):
+            c.validate(command)
 
     def may_grow(self, command: c.Command) -> bool:
         """Locks and jobs can still be taken, as in a store that has reached `store_bytes`."""

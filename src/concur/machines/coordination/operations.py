@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from concur._internal.steps import finish
 from concur.machines.base import INT_MAX, INT_MIN, Refused
-from concur.machines.coordination import history, leases, tree
+from concur.machines.coordination import guarded, history, leases, tree
 from concur.machines.coordination.commands import (
     COMPACTED,
     FIELDS,
@@ -66,16 +66,20 @@ _INTEGER = re.compile(rb"-?[0-9]{1,19}")
 
 
 def put_all(state: State, puts: Iterable[Any]) -> State | None:
-    """Apply plain puts, one revision each. This is the fast path of `Transaction`.
+    """Apply plain and guarded puts, one revision each. This is the fast path of `Transaction`.
 
-    Returns None if a command is anything else, involves a lease or a tombstone, or would fill the
-    store.
+    Returns None if a command is anything else, involves a lease or a tombstone, would fill the
+    store, or fails its guard.
     """
     revision, items, keys, size = state.revision, state.items, state.keys, state.size
     size_max, stones = state.limits.store_bytes, state.tombstones
     written: dict[bytes, Item] = {}
     revisions: list[tuple[Revision, int]] = []
     for put in puts:
+        if type(put) is not Put and (guard := guarded.unwrap(put)):
+            put, low, high = guard
+            if (old := written.get(put.key) or items.get(put.key)) and not low <= old[1] <= high:
+                return None
         if type(put) is not Put or put.lease != 0 or put.previous or put.value is None:
             return None
         key, value = put.key, put.value
