@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+import concur
 from concur.base import parameter
 from concur.errors import BadInput, ConcurError
 from concur.machines.kv import Get, Put
@@ -250,6 +251,14 @@ def test_a_client_takes_the_values_of_the_cluster_or_has_no_link(tmp_path, caplo
                 assert client.unreachable == ALL
 
     play(main)
+
+
+def test_an_embedded_node_keeps_its_values_and_logs_the_difference(tmp_path, caplog):
+    with concur.embed(directory=tmp_path, protocol="virtual-log") as node:
+        node.kv.put("x", b"1")
+    with concur.embed(directory=tmp_path, protocol="virtual-log:loglet=multi-paxos") as node:
+        assert node.kv.get("x") == b"1"
+        play(lambda: until(lambda: "but the cluster has loglet='raft'" in caplog.text))
 
 
 def test_concur_up_says_how_to_change_a_value(tmp_path):
