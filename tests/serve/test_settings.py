@@ -253,11 +253,12 @@ def test_a_client_takes_the_values_of_the_cluster_or_has_no_link(tmp_path, caplo
     play(main)
 
 
+@pytest.mark.long
 def test_an_embedded_node_keeps_its_values_and_logs_the_difference(tmp_path, caplog):
     with concur.embed(directory=tmp_path, protocol="virtual-log") as node:
-        node.kv.put("x", b"1")
+        node.dict("d")["x"] = 1
     with concur.embed(directory=tmp_path, protocol="virtual-log:loglet=multi-paxos") as node:
-        assert node.kv.get("x") == b"1"
+        assert node.dict("d")["x"] == 1
         play(lambda: until(lambda: "but the cluster has loglet='raft'" in caplog.text))
 
 

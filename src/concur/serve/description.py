@@ -33,7 +33,7 @@ from concur.machines import machine as machine_named
 from concur.messages import Count, decode, encode
 from concur.protocols import as_protocol
 from concur.serve.cluster_id import Record, seed_of
-from concur.serve.config import NodeConfig, check_address, read
+from concur.serve.config import NodeConfig, check_address, read_any
 from concur.serve.members.book import Book, Name
 from concur.serve.net.frames import Hello
 from concur.serve.net.query import NoAnswer, query
@@ -137,7 +137,7 @@ class Configured(Description, frozen=True):
     def listed_now(self) -> dict[str, str]:
         """Return the nodes that the file lists now; none if it no longer describes this cluster."""
         try:
-            config = read(Path(self.path))
+            config = read_any(Path(self.path))
         except BadInput:
             return {}
         return config.nodes if config.cluster == self.cluster else {}
@@ -323,7 +323,7 @@ def describe(where: FilePath, tls: TlsFiles | None = None, token: str | None = N
     found = next((file for file in files if text and file.is_file()), None)
     if found is None:
         raise BadInput(f"{text!r}: {EXPECTED}")
-    config = read(found)
+    config = read_any(found)
     return Configured(
         config.cluster, config.protocol, config.machine, config.nodes, config.parameters,
         founders=config.founders, path=str(found.absolute()),

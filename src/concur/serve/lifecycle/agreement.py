@@ -201,6 +201,7 @@ class Agreement(Service):
                 server.use_config(config)
             except BadInput as error:
                 raise BadInput(f"{finding.cause} ({error}); {finding.advice}") from None
+            log.error("%s", finding)  # at once: an embedded program may end before any health check
 
     # --- running ----------------------------------------------------------------------------------
 

@@ -8,6 +8,7 @@ rewritten and it recovers from its peers.
 """
 
 import asyncio
+import os
 import re
 import ssl
 import sys
@@ -81,6 +82,8 @@ class Cluster:
                 # closes when the supervisor exits, which stops the node
                 stdin=asyncio.subprocess.PIPE,
                 stdout=output, stderr=output,
+                # those of a deployed node on this machine do not apply
+                env=os.environ | {f"CONCUR_{v}": "" for v in ("NODE", "BOOTSTRAP", "LOG_FORMAT")},
                 start_new_session=True,  # Ctrl-C reaches only the supervisor
             )  # fmt: skip
 
