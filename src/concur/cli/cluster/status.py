@@ -6,6 +6,7 @@ from typing import Any
 
 from concur._internal.text import plain
 from concur.cli.cluster import endpoints
+from concur.cli.cluster.serve import Node
 from concur.cli.cluster.switch import print_chain
 from concur.cli.options import Json
 from concur.cli.terminal import err, out, print_json
@@ -30,11 +31,12 @@ def status(
     token_file: endpoints.TokenFile = None,
     authority: endpoints.Authority = None,
     json: Json = False,
+    chosen: Node = None,
 ) -> int:
     """Show the status of a running cluster, one row per node."""
     from concurrent.futures import ThreadPoolExecutor
 
-    found = endpoints.find_endpoints(addresses, directory, token_file, authority)
+    found = endpoints.find_endpoints(addresses, directory, token_file, authority, chosen)
     with ThreadPoolExecutor(THREADS_MAX) as pool:
         nodes = list(pool.map(fetch_status, found))
     alarms, warnings = [*splits(nodes), *_lines(nodes, "alarms")], _lines(nodes, "warnings")

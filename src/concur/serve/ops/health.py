@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import math
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -52,6 +53,7 @@ class Health(Service):
         self.lasting: dict[tuple[str, int], Finding] = {}
         """The findings that are in the log and have not cleared, as they were first worded."""
         self._ages: dict[tuple[str, int], int] = {}
+        self._executed: float = 0  # at the last check; infinite if that failed
         self._failures: Mapping[str, Failure] = {}
 
     def start(self) -> None:
@@ -70,9 +72,16 @@ class Health(Service):
             *self._unreachable_peers(),
         ]
 
-    async def check(self) -> list[Finding]:
-        """Like `current`, but also test that a write commits. That may take a few seconds."""
-        why, found = await self.readiness.why_no_write(), self.current()
+    async def check(self, prober: Readiness, sparing: bool = False) -> list[Finding]:
+        """Like `current`, but also test with `prober` that a write commits. That may take seconds.
+
+        If `sparing`, it is enough that the last check passed and commands have executed since.
+        """
+        if sparing and (executed := self.server.committed.executed) > self._executed:
+            self._executed = executed
+            return self.current()
+        why, found = await prober.why_no_write(), self.current()
+        self._executed = math.inf if why else self.server.committed.executed
         if _NUMBER.sub("", why) not in ("", _NUMBER.sub("", why_unready(found))):
             found.insert(0, Finding("writes", "unready", why))
         return found
