@@ -1,6 +1,7 @@
 """Fit a tree to a type, and build the program's value from it. Reads and writes both do this."""
 
 from contextlib import suppress
+from enum import Enum
 from types import UnionType
 from typing import Annotated, Any, Literal
 
@@ -44,8 +45,9 @@ class Fitter:
         if kind is UnionType:
             return self._union(value, plan, exact)
         if kind is Literal:
-            if any(type(each) is actual and each == value for each in plan.arguments):
-                return value
+            for each in plan.arguments:
+                if (type(each) is actual or isinstance(value, Enum)) and each == value:
+                    return each
             raise Unfit(f"{value!r:.40}, expected one of {plan.arguments!r:.80}")
         if actual is Fields:
             value = self.fit(value, _ANY, exact)
@@ -64,15 +66,15 @@ class Fitter:
 
     def _container(self, value: Any, plan: Plan, exact: bool) -> Any:
         kind, parts, actual = plan.kind, plan.parts or [_ANY, _ANY], type(value)
-        if plan.is_sequence and actual is tuple:
-            kind = tuple
-        elif self.source and actual is list and kind in (set, frozenset) and plan.has_records:
+        if self.source and actual is list and kind in (set, frozenset) and plan.has_records:
             actual = kind
         if actual is not kind or plan.limits:
             _convert(value, dict if kind is dict else list, plan)
             if exact and not issubclass(kind, actual) and {kind, actual} != {set, frozenset}:
                 raise Unfit(f"a {actual.__name__} would read back as a {kind.__name__}")
         if plan.is_row:
+            if actual in (set, frozenset):
+                raise Unfit("a set, expected items in order")
             optional = len(getattr(kind, "_field_defaults", ()))
             if not 0 <= len(parts) - len(value) <= optional:
                 raise Unfit(f"{len(value)} items, expected {len(parts)}")
@@ -119,6 +121,9 @@ class Fitter:
 
     def _record(self, value: Any, plan: Plan, record: RecordClass, exact: bool) -> Fields:
         tree = Fields()
+        if type(value) in (list, tuple) and record.is_array_like:
+            order = [record.tag[0]] * (record.tag[0] != CLASS) + [x for _, x, _ in plan.fields]
+            value = dict(zip(order, value, strict=False))
         if type(value) is Fields and type(record) is not Mapped:
             if value.record.origin is not record.origin:
                 found = value.record.cls.__name__

@@ -33,7 +33,6 @@ class Plan:
         is_mapped = hasattr(origin, "__required_keys__")
         self.record = Mapped(origin) if is_mapped else record_class(origin)
         self.is_optional = len(self.arguments) == 2 and type(None) in self.arguments
-        self.is_sequence = origin in (abc.Sequence, abc.Collection)
         self.is_row = origin is tuple and bool(self.arguments) and ... not in self.arguments
         if tuple in getattr(origin, "__mro__", ()) and hasattr(origin, "_fields"):
             hints = typing.get_type_hints(origin)
@@ -68,7 +67,7 @@ class Plan:
             all(type(record) is RecordClass and not record.hooks for record in records)
             and all(f.name == f.stored for record in records for f in record.fields.values())
             and all(p.is_optional or p.kind is not UnionType for p in self.reachable)
-            and not any(p.is_sequence or p._scope for p in self.reachable)
+            and not any(p._scope for p in self.reachable)
         )
 
     @cached_property

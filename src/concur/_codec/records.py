@@ -109,6 +109,7 @@ class RecordClass:
         self.tag = CLASS, self.origin.__qualname__.rpartition("<locals>.")[2]
         if (config := getattr(cls, "__struct_config__", None)) and config.tag_field:
             self.tag = config.tag_field, config.tag
+        self.is_array_like = bool(config and config.array_like)
 
     @cached_property
     def hints(self) -> dict[str, Any]:

@@ -176,7 +176,8 @@ class AsyncNode:
         """Return the dict `name`.
 
         With `type`, such as a dataclass or `list[int]`, values are checked when they are written
-        and converted when they are read. Without it, a dataclass reads back as a dict.
+        and restored when they are read, and writes keep stored fields that it does not know.
+        Without it, a dataclass reads back as a dict. See docs/reference/values.md.
         """
         return AsyncDict(self, name, type)
 

@@ -9,6 +9,7 @@ from dataclasses import InitVar, dataclass, field, make_dataclass, replace
 from datetime import date, timedelta
 from decimal import Decimal
 from functools import cached_property
+from http import HTTPStatus
 from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
 
 import attrs
@@ -133,6 +134,10 @@ class Positive:
             raise ValueError("x must be positive")
 
 
+class Array(msgspec.Struct, array_like=True):
+    x: int
+
+
 class Pair(NamedTuple):
     cat: Cat
     count: int = 1
@@ -167,7 +172,7 @@ def having(instance, **attributes):
         (Salted(2), Salted),
         (having(Dog("a"), loud="A"), Dog),
         ({"cat": Cat("a")}, Typed),
-        ((1, "a"), Sequence[Literal[1, "a"]]),
+        ([1, "a"], Sequence[Literal[1, "a"]]),
     ],
 )
 def test_values_read_back_the_same(value, kind):
@@ -184,6 +189,8 @@ def test_values_read_back_the_same(value, kind):
         ({"count": 0, "log": ()}, Data, Data(0, [])),
         ((1, 2), list[float], [1.0, 2.0]),
         ([1], set[int], {1}),
+        ((HTTPStatus.OK,), Sequence[Literal[200]], [200]),
+        ([1], Array, Array(1)),
         (Box("2020-01-02"), Box[date], Box(date(2020, 1, 2))),
         (Box("PT5S"), Box[timedelta], Box(timedelta(seconds=5))),
         ((Cat("a"),), Pair, Pair(Cat("a"))),
