@@ -16,7 +16,7 @@ from weakref import WeakKeyDictionary
 
 from concur.embedded.recipes.base import Recipe
 from concur.errors import whole
-from concur.machines.coordination import Add, Compare, Put
+from concur.machines.coordination import Add, Compare, Put, Txn
 
 if TYPE_CHECKING:
     from concur.embedded.handle import AsyncNode
@@ -70,14 +70,17 @@ class AsyncSequence(Recipe):
             return value
 
     async def _reserve(self) -> range:
-        block = self._block
-        if block.size:
-            size = min(2 * block.size, self._cache)
-        else:
-            is_restored = self._cache > 1 and await self._store.revision() >= RESTORED
-            size = 1 if is_restored else self._cache
+        block, propose = self._block, self._node.connection.propose
         while True:
-            revision, last = await self._node.connection.propose(Add(self.prefix, size))
+            size = min(2 * block.size, self._cache) or self._cache
+            add = Add(self.prefix, size)
+            if block.size or size == 1:
+                revision, last = await propose(add)
+            else:
+                restored = Compare(self.prefix, "mod", ">", RESTORED)
+                first = Txn((restored,), (Add(self.prefix, 1),), (add,))
+                revision, is_restored, ((_, last),) = await propose(first)
+                size = 1 if is_restored else size
             if revision < RESTORED or last - size >= revision:
                 block.size = size
                 return range(last - size + 1, last + 1)
