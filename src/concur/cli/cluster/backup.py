@@ -12,6 +12,7 @@ import typer
 from concur._internal.text import plain, shell_command
 from concur.cli.cluster import endpoints
 from concur.cli.cluster.admin import BAD_INPUT
+from concur.cli.cluster.serve import Node
 from concur.cli.options import Json
 from concur.cli.terminal import err, out, print_json, ticking
 from concur.errors import BadInput
@@ -64,6 +65,7 @@ def backup(
             help="In a directory, then delete all but this cluster's last N numbered backups.",
         ),
     ] = None,
+    node: Node = None,
 ) -> int:
     """Save the cluster's state, with every write that was acknowledged before the command began.
 
@@ -82,7 +84,7 @@ def backup(
         raise BadInput(f"--keep {keep}: {why}")
     if not numbered:
         files.check_target(path, overwrite, "choose another name, or pass --overwrite")
-    for endpoint in endpoints.find_endpoints(addresses, directory, token_file, authority):
+    for endpoint in endpoints.find_endpoints(addresses, directory, token_file, authority, node):
         with rotation.locked(path) if numbered else nullcontext():
             try:
                 with closing(_download(endpoint)) as data:
@@ -160,6 +162,7 @@ def restore(
         ),
     ] = False,
     json: Json = False,
+    name: Node = None,
 ) -> None:
     """Prepare a new cluster that starts from a backup, with any size and any log protocol.
 
@@ -168,19 +171,19 @@ def restore(
     """
     from concur.serve.backup.file import verify
     from concur.serve.backup.restore import restore_directory, restore_node
-    from concur.serve.config import read
+    from concur.serve.config import read_own
     from concur.serve.system.paths import expand
 
     if (directory is None) == (config is None):
         raise BadInput("expected either --dir DIR, for concur up or concur.embed, or --config FILE")
-    if alone and config is None:
-        raise BadInput("--alone: expected --config FILE as well")
+    if (alone or name is not None) and config is None:
+        raise BadInput(f"{'--alone' if alone else '--node'}: expected --config FILE as well")
     with ticking(f"restoring {file}"):
         found = verify(expand(file))
         if config is not None:
-            node = read(config)
+            node = read_own(config, name)
             restore_node(found, node, alone=alone)
-            then = _after_restore(node, config)
+            then = _after_restore(node, config, name)
         elif directory is not None:
             restore_directory(found, expand(directory))
             then = f"start it with this or another protocol: {up_command(found, directory)}"
@@ -192,9 +195,10 @@ def restore(
         say(f"restored {found}", f"Next, {then}")
 
 
-def _after_restore(node: "NodeConfig", path: Path) -> str:
+def _after_restore(node: "NodeConfig", path: Path, name: str | None) -> str:
     """Return the next steps, and which cluster they lead `node` into."""
-    start = shell_command("concur", "serve", "--config", path, "--bootstrap")
+    chosen = ("--node", name) if name else ()
+    start = shell_command("concur", "serve", "--config", path, *chosen, "--bootstrap")
     result = f"It founds a new cluster of {', '.join(node.nodes)}"
     if node.join:
         result = (

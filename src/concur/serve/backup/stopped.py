@@ -14,7 +14,7 @@ from concur.machines import Batch, Machine
 from concur.machines import machine as machine_named
 from concur.serve import cluster_id, releases
 from concur.serve.backup import seed
-from concur.serve.config import NodeConfig, read
+from concur.serve.config import NodeConfig, read_chosen
 from concur.serve.lifecycle import lineage
 from concur.serve.lifecycle.agreement import read_current
 from concur.serve.members import book as books
@@ -31,16 +31,16 @@ from concur.serve.topology import in_order, replicas_among, topology_of
 from concur.values import Map
 
 
-def find_storage(path: Path) -> list[tuple[Path, NodeConfig | None]]:
+def find_storage(path: Path, node: str | None = None) -> list[tuple[Path, NodeConfig | None]]:
     """Return the storage directories at `path`, each with its configuration if there is one.
 
     `path` is a configuration, or the directory of a node, of its storage or of `concur up`.
     """
-    if path.is_file() or (path / "node.toml").is_file():
-        config = read(path if path.is_file() else path / "node.toml")
-        return [(each.path(each.directory), each) for each in (config, *config.others())]
-    if nodes := in_order(file.parent.name for file in path.glob("*/node.toml")):
-        return [found for name in nodes for found in find_storage(path / name)]
+    own = [file for file in (path, path / "node.toml") if file.is_file()]
+    nodes = in_order(file.parent.name for file in path.glob("*/node.toml"))
+    if files := own or [path / name / "node.toml" for name in nodes]:
+        groups = [each for first in read_chosen(files, node) for each in (first, *first.others())]
+        return [(each.path(each.directory), each) for each in groups]
     for folder in (path, path / "storage"):
         if any(layout.is_own(file.name) or file.name == layout.SEED for file in folder.glob("*")):
             return [(folder, None)]
