@@ -320,13 +320,12 @@ def test_a_backup_under_load_is_one_cut_and_restores_to_other_shards(tmp_path, s
 
 
 @pytest.mark.long
-def test_another_number_of_shards_is_refused(tmp_path):
+def test_another_number_of_shards_is_corrected_at_a_client_and_refused_at_a_node(tmp_path):
     async def main():
         async with store(tmp_path) as (cluster, client):
             await client.transact(fill)
             async with await connect(cluster, protocol=TwoPhaseCommit(shards=1)) as wrong:
-                with pytest.raises(DefiniteError):
-                    await wrong.read(ReadOnly(KEYS), deadline_s=0.5)
+                assert await wrong.read(ReadOnly(KEYS)) == (10,) * len(KEYS)
         async with named(tmp_path, shards=1) as cluster:
             with pytest.raises(BadInput):
                 await cluster.start()

@@ -103,6 +103,9 @@ class Lock(Machine[LockState, LockCommand]):
     def read_only(self, command: LockCommand) -> bool:
         return type(command) is Holder
 
+    def may_grow(self, command: LockCommand) -> bool:
+        return False
+
     def restore(self, data: bytes) -> LockState:
         state: _Restored = decode(data, _Restored)
         return state if state.floor else LockState(state.owner, state.token)

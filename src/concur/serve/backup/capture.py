@@ -64,9 +64,10 @@ async def open_backup(server: "Server") -> BinaryIO:
     except TimeoutError:
         why = await readiness.why_not() or "it is behind the others"
         raise DefiniteError(
-            f"{config.node} cannot confirm that its state is current: {why}. If the majority is "
-            "lost for good, see concur recover"
+            f"{config.node} cannot confirm that its state is current: {why}"
         ) from None
+    if why := server.divergence.why_disputed():
+        raise DefiniteError(f"{config.node} takes no backup: {why}; see concur status")
     header = Header(
         cluster=server.identity.cluster, cluster_id=server.peers.record.id, node=config.node,
         protocol=config.protocol, machine=config.machine, executed=server.committed.executed,
