@@ -16,6 +16,7 @@ from concur.embedded.errors import (
 from concur.embedded.objects.classes import (
     command as command, field as field, query as query, replicated as replicated,
 )  # fmt: skip
+from concur.embedded.objects.client import UnreadableResult as UnreadableResult
 from concur.embedded.objects.execution import CodeMismatch as CodeMismatch
 from concur.embedded.recipes.containers import MISSING as MISSING
 from concur.embedded.recipes.topic import ProducerFenced as ProducerFenced

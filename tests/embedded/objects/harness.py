@@ -2,6 +2,7 @@
 
 import asyncio
 import atexit
+import copy
 import itertools
 
 from concur.embedded.machine import Embedded
@@ -119,6 +120,13 @@ class Blocking:
             return Blocking(self.proxy.local)
         method = getattr(self.proxy, name)
         return lambda *args, **kwargs: wait(method(*args, **kwargs))
+
+
+def plain_instance(cls):
+    """Return an instance of a replicated class on which Python alone runs the methods."""
+    instance = object.__new__(cls)
+    vars(instance).update({name: copy.deepcopy(getattr(cls, name)) for name in cls.__annotations__})
+    return instance
 
 
 def replay(objects, log):

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 import concur
 from concur import CommandRefused
 from concur.embedded.objects.schema import Schema
-from tests.embedded.objects.harness import Replica, replay, stop_replicas
+from tests.embedded.objects.harness import Replica, plain_instance, replay, stop_replicas
 from tests.embedded.objects.test_drafts import DICT, LIST, SET, outcome
 from tests.scale import scaled
 
@@ -112,7 +112,7 @@ STEP = st.tuples(st.sampled_from(sorted(TARGETS)), st.integers(0, 13), SMALL, SM
 @settings(max_examples=scaled(30, 3000), deadline=None)
 @given(st.lists(st.lists(STEP, min_size=1, max_size=5), min_size=5, max_size=25))
 def test_a_replicated_instance_behaves_like_a_plain_one(calls):
-    replica, plain = Replica({"things": Things}), Things()
+    replica, plain = Replica({"things": Things}), plain_instance(Things)
     for steps in calls:
         try:
             result = replica["things"].do(steps)
@@ -127,7 +127,7 @@ def test_a_replicated_instance_behaves_like_a_plain_one(calls):
 
 def test_every_key_finds_exactly_the_keys_that_equal_it():
     for stored in range(len(KEYS)):
-        replica, plain = Replica({"things": Things}), Things()
+        replica, plain = Replica({"things": Things}), plain_instance(Things)
         for steps in [[("keyed", 0, stored, 0)], *([("keyed", 2, i, 0)] for i in range(len(KEYS)))]:
             try:
                 result = replica["things"].do(steps)

@@ -97,8 +97,9 @@ def define(tmp_path, monkeypatch):
     """Return a function that imports source text as a new module, and returns its `Shop`."""
     numbers = count()
 
-    def define(source, **names):
-        path = tmp_path / f"shop{next(numbers)}.py"
+    def define(source, folder="", **names):
+        path = tmp_path / folder / f"shop{next(numbers)}.py"
+        path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(HEADER + textwrap.dedent(source))
         spec = spec_from_file_location(path.stem, path)
         module = module_from_spec(spec)
@@ -439,3 +440,30 @@ def test_a_child_process_refuses_a_copied_class_whose_helper_module_was_edited(t
     done = subprocess.run(command, capture_output=True, text=True, timeout=120)
     assert done.stdout.split() == ["0", "1"], done.stderr
     assert "CodeMismatch: class Till differs in the replica's process" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "parts"),
+    [("FEE = 1", "FEE = 2", "FEE"), ("price + FEE", "price - FEE", "cost()"),
+     ("= 10", "= 9", "limit")],
+)  # fmt: skip
+def test_a_mismatch_names_what_differs(define, old, new, parts):
+    cluster = Replica({"shop": define(SHOP)})
+    cluster["shop"].add("pen", 3)
+    with pytest.raises(CodeMismatch) as caught:
+        cluster.restart({"shop": define(edited(SHOP, old, new))})
+    assert str(caught.value).endswith(f"; 'shop' differs in {parts}")
+
+
+@pytest.mark.parametrize("path", ["HERE", "HERE.parent / 'fees'", "f'sqlite:///{HERE}/db'"])
+def test_nodes_in_different_folders_run_and_upgrade_an_object(define, path):
+    source = f"import pathlib\nHERE = pathlib.Path(__file__).parent\nPATH = str({path})\n"
+    source += edited(SHOP, '"""Add an item."""', "assert PATH")
+    later = edited(source, "@replicated", "@replicated(version=2, previous=OLD)")
+    cluster = Replica({"shop": define(source, "first/src")})
+    for name in "ab":
+        old = define(source, f"{name}/src")
+        cluster.restart({"shop": define(later, f"{name}/src", OLD=old)}, name)
+        assert cluster["shop"].add("pen", 3) == 4
+    wait(cluster.objects.upgrade("shop", 2))
+    assert cluster["shop"].add("ink", 3) == 4

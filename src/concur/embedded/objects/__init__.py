@@ -6,4 +6,7 @@ against the annotations and builds the next tree. When it raises, the drafts are
 
 A program's `caller` sends calls to one node's `evaluator`, whose `worker` process runs them. Their
 `changes` enter the log as a commit (`state`), so no replica runs a method, now or in a replay.
+
+`class_state` and `derived` refuse the changes that the tree cannot hold. `layout` and `versions`
+relate the tree to other versions of the `code`. `local` runs all this in a unit test.
 """

@@ -24,6 +24,8 @@ from concur.embedded.objects.stored import (
     unchanged,
 )
 
+SMALL_LENGTH_MAX = 64
+"""The longest text of a value that a full cluster still stores in a field."""
 ABSENT: Any = object()
 """In place of the old value of a new item."""
 
@@ -97,6 +99,18 @@ def patched(old: Any, patch: Any) -> Any:
                 old = old.put(key, patched(ABSENT if entry is None else entry.value, each))
             return old
     raise ValueError("a patch does not fit the object")
+
+
+def may_grow(patch: Any) -> bool:
+    """Return whether `patch` may add an item to a container, or writes a large value."""
+    match patch:
+        case ["=", value]:
+            return len(repr(value)) > SMALL_LENGTH_MAX
+        case ["parts", items]:
+            return any(may_grow(each) for _, each in items)
+        case [*_, items]:
+            return any(each[0] == "=" or may_grow(each) for _, each in items)
+    return False
 
 
 def _patched_list(old: StoredList, start: int, length: int, changes: Any) -> StoredList:

@@ -1,20 +1,35 @@
 """Call the methods of replicated objects through a `Connection`."""
 
 import builtins
+import weakref
+from collections import deque
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from dataclasses import replace
 from typing import Any
 
+from concur._codec.leaves import LEAVES, Unfit
 from concur.embedded.connection import Connection
 from concur.embedded.objects import execution, stored
 from concur.embedded.objects.caller import Route
-from concur.embedded.objects.classes import NAME_LENGTH_MAX, Code, versions_of
+from concur.embedded.objects.code import NAME_LENGTH_MAX, Code, versions_of
 from concur.embedded.objects.refusals import refusal
 from concur.embedded.objects.requests import UPGRADE, VALUE_BYTES_MAX, Mode
-from concur.embedded.objects.schema import Schema
-from concur.embedded.objects.shapes import ANY, Unfit
-from concur.embedded.objects.state import Result
+from concur.embedded.objects.schema import Note, Schema
+from concur.embedded.objects.shapes import ANY
+from concur.embedded.objects.state import Release, Result
 from concur.errors import BadInput, ConcurError, DefiniteError, between, whole
+
+NOTES_MAX = 10_000
+"""How many results without weak references keep the fields that their class lacks."""
+
+
+class UnreadableResult(ConcurError):
+    """A call of a replicated object succeeded, but its result does not fit this program's classes.
+
+    A command has taken effect, so do not repeat it. The attribute `raw` has the result as a
+    program without the classes would get it.
+    """
+
+    raw: Any = None
 
 
 class ReplicaTraceback(Exception):
@@ -43,15 +58,29 @@ class Objects:
         DefiniteError if a new object awaits the announcements of other `members`; call it again.
         """
         if replica is not None:
-            command = execution.ObjectAnnounce(replica, self._executor.releases, tuple(members))
-            _unpack(await self._connection.propose(command), None)
+            await self._offer(
+                lambda releases: self._connection.propose(
+                    execution.ObjectAnnounce(replica, releases, tuple(members))
+                )
+            )
 
     async def check(self, replica: str) -> None:
         """Raise CodeMismatch if `replica`, which has yet to join, could not run an object."""
-        _unpack(
-            await self._connection.read(execution.ObjectCheck(replica, self._executor.releases)),
-            None,
-        )
+        await self._offer(lambda own: self._connection.read(execution.ObjectCheck(replica, own)))
+
+    async def _offer(self, send: Callable[[tuple[Release, ...]], Any]) -> None:
+        """Send this node's releases. If they do not match, ask how the cluster's code differs."""
+        executor, differences = self._executor, ""
+        if (result := await send(executor.releases))[0] == execution.MISMATCH:
+            status, data = await self._connection.read(execution.ObjectCheck("", ()))
+            for release, description in stored.decode(data) if status == execution.OK else ():
+                if parts := executor.compare(Release(*release), description):
+                    differences += f"; {release[0]!r} differs in {', '.join(parts):.300}"
+            if executor.adopted:
+                result = await send((*executor.releases, *sorted(executor.adopted)))
+        if result[0] == execution.MISMATCH:
+            raise execution.CodeMismatch(stored.decode(result[1]) + differences)
+        unpack(result, None)
 
     async def upgrade(self, name: str, version: int, members: Sequence[str] = ()) -> None:
         """Switch the object `name` to the next `version`. Do nothing if it is at that version.
@@ -61,7 +90,7 @@ class Objects:
         """
         whole("version", version, 1, 1 << 31)
         arguments = stored.encode((version, tuple(members)))
-        _unpack(await self[name]._route.call("command", UPGRADE, arguments, None), self._code(name))
+        unpack(await self[name]._route.call("command", UPGRADE, arguments, None), self._code(name))
 
     def _code(self, name: str) -> Code | None:
         return next(iter(self._executor.versions.get(name, {}).values()), None)
@@ -72,7 +101,8 @@ class AsyncObject:
 
     A call returns a copy of the method's result. If the method raises, the call raises an exception
     of the same type that is also a `CommandRefused`. Any other `DefiniteError` also means that the
-    call had no effect, and `IndefiniteError` that it may have had one.
+    call had no effect, and `IndefiniteError` that it may have had one. `UnreadableResult` means
+    that it succeeded.
     """
 
     __slots__ = ("_code", "_connection", "_local", "_name", "_route", "_timeout_s")
@@ -122,9 +152,14 @@ class AsyncObject:
         read_only = code is not None and method in code.methods and code.methods[method].read_only
 
         async def call(*args: Any, **kwargs: Any) -> Any:
-            data = _encode_arguments(f"{self._name}.{method}()", args, kwargs)
+            data = encode_arguments(where := f"{self._name}.{method}()", args, kwargs)
             mode: Mode = "local" if self._local else "query" if read_only else "command"
-            return _unpack(await self._route.call(mode, method, data, self._timeout_s), code)
+            result = await self._route.call(mode, method, data, self._timeout_s)
+            value, has_drawn = _read(result, code, where)
+            if has_drawn and mode == "query":  # as a command, it can store one default for all
+                result = await self._route.call("command", method, data, self._timeout_s)
+                return unpack(result, code, where)
+            return value
 
         call.__name__ = call.__qualname__ = method
         return call
@@ -136,13 +171,18 @@ class AsyncObject:
         return f"<replicated object {self._name!r}>"
 
 
-_LENIENT = Schema(lenient=True)
+_LENIENT = Schema(lenient=True, extended=True)
+"""Its notes are those of the results that differed from this program's classes."""
+_NO_KEYWORDS = stored.StoredDict(False)
+_pinned: deque[Any] = deque()
 
 
-def _encode_arguments(where: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
+def encode_arguments(where: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
+    """Encode the arguments of a call. Raises CommandRefused if they cannot be sent."""
+    schema = Schema.like(_LENIENT, notes=_LENIENT.notes)
     try:
-        positional = tuple(_LENIENT.freeze_item(i, x, ANY, 0) for i, x in enumerate(args))
-        data = stored.encode((positional, _LENIENT.freeze(kwargs)))
+        positional = tuple(schema.freeze_item(i, x, ANY, 0) for i, x in enumerate(args))
+        data = stored.encode((positional, schema.freeze(kwargs) if kwargs else _NO_KEYWORDS))
     except Unfit as error:
         raise refusal(TypeError, "TypeError", str(error.inside(f"{where}: arguments"))) from None
     if len(data) > VALUE_BYTES_MAX:
@@ -151,13 +191,44 @@ def _encode_arguments(where: str, args: tuple[Any, ...], kwargs: dict[str, Any])
     return data
 
 
-def _unpack(result: Result, code: Code | None) -> Any:
-    """Return the value in `result`, or raise the error in it."""
-    status, data = result
-    schema = _LENIENT if code is None else replace(code.schema, lenient=True)
-    value = schema.thaw(stored.decode(data))
+def _remember(note: Note) -> None:
+    """Keep `note` while its instance lives, so that the instance can be sent back whole."""
+    _LENIENT.notes[key := id(note.instance)] = note._replace(instance=None)
+    try:
+        weakref.finalize(note.instance, _LENIENT.notes.pop, key)
+    except TypeError:
+        _pinned.append(note.instance)
+        if len(_pinned) > NOTES_MAX:
+            del _LENIENT.notes[id(_pinned.popleft())]
+
+
+def unpack(result: Result, code: Code | None, where: str = "") -> Any:
+    """Return the value in the `result` of the call `where`, or raise the error in it."""
+    return _read(result, code, where)[0]
+
+
+def _read(result: Result, code: Code | None, where: str) -> tuple[Any, bool]:
+    """Like `unpack`, but also return `Schema.has_drawn`."""
+    status, node = result[0], stored.decode(result[1])
+    if status == execution.OK and type(node) in LEAVES:
+        return node, False
+    schema = Schema.like(code.schema if code else _LENIENT, lenient=True, extended=True)
+    try:
+        value = schema.thaw(node)
+    except Exception as problem:  # a conversion, a default or a hash may raise anything
+        value = Schema(lenient=True).thaw(node)
+        if status == execution.OK:
+            unreadable = UnreadableResult(
+                f"{where} has succeeded, but its result does not fit this program's classes "
+                f"({problem}); the error's `raw` has it without them"
+            )
+            unreadable.raw = value
+            raise unreadable from None
+    for note in schema.notes.values():
+        if note.unknown or note.filled:
+            _remember(note)
     if status == execution.OK:
-        return value
+        return value, schema.has_drawn
     if status == execution.MISMATCH:
         raise execution.CodeMismatch(value)
     if status == execution.PENDING:

@@ -3,6 +3,7 @@
 A draft keeps every item that the method assigned, and every mutable item that it read, in `_live`.
 Those are ordinary Python objects until the method returns, so aliases behave as usual within one
 call. `_freeze` then checks and stores only them, which makes the cost independent of the size.
+Keys and members that the method has had are compared with their stored forms in the same way.
 """
 
 import dis
@@ -18,16 +19,30 @@ from collections.abc import (
     MutableSet,
     ValuesView,
 )
+from copy import deepcopy
+from functools import reduce
 from math import prod
 from operator import index as to_index
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
+from concur._codec.leaves import SCALARS, Unfit
 from concur.embedded.objects.changes import Origin
-from concur.embedded.objects.shapes import ANY, Shape, Unfit
-from concur.embedded.objects.stored import Member, Record, StoredDict, StoredList, encode, unchanged
+from concur.embedded.objects.shapes import ANY, Shape
+from concur.embedded.objects.stored import (
+    BOXED,
+    FROZENSET,
+    Member,
+    Record,
+    StoredDict,
+    StoredList,
+    encode,
+    unchanged,
+)
 
 if TYPE_CHECKING:
     from concur.embedded.objects.schema import Schema
+
+EQUAL_FIELDS = "two keys that differ but have equal fields, expected them to be equal"
 
 _ABSENT: Any = object()
 _FORMS_MAX = 256  # a key with more equal forms is searched for
@@ -68,7 +83,7 @@ class Draft:
     _live: dict[Any, Any]
     _base: Any  # the container that it was opened on, unless it was cleared since
     _removed: dict[Any, None]  # the keys of `_base` that were removed
-    _keys: dict[int, Any]  # by `id`, those that the method has had, which may equal only themselves
+    _keys: dict[int, tuple[Any, Any]]  # (stored key, the method's object), by the `id` of either
 
     def __new__(cls, items: Iterable[Any] = ()) -> Any:
         return cls._kind(items)  # `dataclasses.asdict` builds its copies with `type(value)(items)`
@@ -80,11 +95,12 @@ class Draft:
         draft._live, draft._base, draft._removed, draft._keys = {}, node, {}, {}
         return draft
 
-    def _noted(self, node: Any) -> Any:
+    def _noted(self, node: Any, replaced: Iterable[Any] = ()) -> Any:
         """Return `node`, which this draft has become, after recording how."""
         origins = self._schema.origins
         if origins is not None and self._base is not None and self._base is not node:
-            origins[id(node)] = Origin(node, self._base, list(self._live), dict(self._removed))
+            removed = self._removed | {key: None for key in replaced if key in self._base.entries}
+            origins[id(node)] = Origin(node, self._base, list(self._live), removed)
         return node
 
     def _freeze(self) -> Any:
@@ -213,6 +229,12 @@ class DraftList(Draft, MutableSequence[Any]):
 
     __rmul__ = __mul__
 
+    def __imul__(self, times: int) -> Any:
+        if not self._schema.extended:
+            return self * times
+        self[:] = self * times
+        return self
+
     def _freeze(self) -> StoredList:
         items, start = self._node.items, self._node.start
         for position, value in list(self._live.items()):
@@ -231,6 +253,19 @@ def _parts(key: Any) -> Iterator[Any]:
             yield from _parts(each)
 
 
+def checked_key(key: Any) -> Any:
+    """Return the stored `key`. Raises Unfit if it holds a built-in value with many equal forms."""
+    for part in _parts(key) if type(key) in (tuple, Record) else ():
+        if type(part) is Record and part.kind in BOXED:
+            members = part.fields[0][1] if part.kind == FROZENSET else [part]
+            if not all(type(each) in SCALARS for each in members):
+                raise Unfit(
+                    "a key holds a named time zone, an int of over 64 bits, or a frozenset of "
+                    "other than strings and numbers; expected UTC, a string or a tuple"
+                )
+    return key
+
+
 class _Keyed(Draft):
     """What dicts and sets share. `_live` is indexed by stored keys, and has every new key."""
 
@@ -243,11 +278,13 @@ class _Keyed(Draft):
 
     def _stored(self, key: Any) -> Any:
         (key,) = {key}  # raises the usual TypeError for an unhashable key
-        return self._schema.freeze(key, ANY, self._depth + 1)
+        return checked_key(self._schema.freeze(key, ANY, self._depth + 1))
 
     def _find(self, key: Any) -> Any:
         """Return the entry of `key`, or None."""
         schema = self._schema
+        if self._keys and id(key) in self._keys and (entry := self._entry(self._keys[id(key)][0])):
+            return entry
         try:
             entry = self._node.entries.get(stored := self._stored(key))
         except Unfit:
@@ -256,11 +293,7 @@ class _Keyed(Draft):
             return entry
         if entry is None:
             return self._find_equal(key, stored)
-        if (
-            schema.own_equality
-            and id(key) not in self._keys
-            and schema.open(entry.key, ANY, 0) != key
-        ):
+        if schema.own_equality and schema.open(entry.key, ANY, 0) != key:
             raise Unfit(
                 f"the key {key!r:.40} differs from its own copy, expected equal fields to suffice"
             )
@@ -277,10 +310,38 @@ class _Keyed(Draft):
             return self._search(key)
         return next(filter(None, map(self._node.entries.get, schema.equal_forms(stored))), None)
 
-    def _known(self, key: Any) -> Any:
-        if self._schema.own_equality:
-            self._keys[id(key)] = key
+    def _entry(self, stored: Any) -> Any:
+        """Return the entry of `stored`, unless it was removed or replaced by an equal key."""
+        entry = self._node.entries.get(stored)
+        return entry if entry is not None and entry.key is stored else None
+
+    def _key(self, stored: Any, key: Any = _ABSENT) -> Any:
+        """Return the method's one object for a stored key, which is `key` if the key is new."""
+        if id(stored) in self._keys:
+            return self._keys[id(stored)][1]
+        if key is _ABSENT:
+            key = self._schema.open(stored, ANY, self._depth + 1)
+        if self._schema.extended and (
+            type(stored) is Record or (type(stored) is tuple and stored != key)
+        ):
+            self._keys[id(stored)] = self._keys[id(key)] = stored, key
         return key
+
+    def _changed_keys(self) -> dict[Any, Any]:
+        """Return the new stored form of each key that the method has changed in place."""
+        changed, schema = {}, self._schema
+        for number, (stored, key) in list(self._keys.items()):
+            if number != id(stored) or not self._entry(stored):
+                continue
+            new = schema.freeze_key(key, self._shapes[0], self._depth)
+            if not (unchanged(new, stored) or encode(new) == encode(stored)):
+                if schema.open(stored, ANY, 0) == schema.open(stored, ANY, 0) != key:
+                    raise Unfit(
+                        f"key or member {key!r:.40} was changed in a field that it compares, "
+                        "expected it to be removed first and added again"
+                    )
+                changed[stored] = new
+        return changed
 
     def _search(self, key: Any) -> Any:
         """Find a key whose stored form does not show what it equals, as a built-in dict would."""
@@ -294,7 +355,7 @@ class _Keyed(Draft):
     def _walk(self, backwards: bool) -> Iterator[Any]:
         length = len(self)
         for entry in self._node.walk(backwards):
-            yield self._known(self._schema.open(entry.key, ANY, 0))
+            yield self._key(entry.key)
             if len(self) != length:
                 raise RuntimeError(f"{self._kind.__name__} changed size during iteration")
 
@@ -304,7 +365,7 @@ class _Keyed(Draft):
     def _put(self, key: Any, value: Any) -> None:
         if (entry := self._find(key)) is None:
             self._node = self._node.put(stored := self._stored(key), None)
-            self._known(key)
+            self._key(stored, key)
             if hasattr(self, "_index"):
                 self._index[self._schema.open(stored, ANY, 0)] = stored
         self._live[stored if entry is None else entry.key] = value
@@ -329,7 +390,17 @@ class _Keyed(Draft):
             new = schema.freeze_item(key, value, self._shapes[1], self._depth)
             if not unchanged(new, node.entries[stored].value):
                 node = node.put(stored, new)
-        return self._noted(node)  # type: ignore[no-any-return]
+        if not (self._keys and (changed := self._changed_keys())):
+            return self._noted(node)  # type: ignore[no-any-return]
+        if node.is_set:  # a patch can only put the member last
+            node = reduce(StoredDict.remove, changed, node)
+            node = reduce(lambda node, key: node.put(key, None), changed.values(), node)
+            self._noted(node, changed)
+        else:
+            node = StoredDict.of(False, [(changed.get(e.key, e.key), e.value) for e in node.walk()])
+        if len(node.entries) < len(self):
+            raise Unfit(EQUAL_FIELDS)
+        return node
 
 
 class DraftDict(_Keyed, MutableMapping[Any, Any]):
@@ -423,6 +494,7 @@ class DraftSet(_Keyed, MutableSet[Any]):
     def copy(self) -> "DraftSet":
         copy = self._open(self._node, self._schema, self._shapes, self._depth)
         copy._live, copy._base, copy._removed = dict(self._live), self._base, dict(self._removed)
+        copy._keys = self._keys
         return copy
 
     __copy__ = copy
@@ -432,7 +504,15 @@ class DraftSet(_Keyed, MutableSet[Any]):
     __rxor__ = _reflected(set.symmetric_difference_update)
 
     def __deepcopy__(self, memo: dict[int, Any]) -> "DraftSet":
-        return self.copy()
+        if not self._schema.extended:
+            return self.copy()
+        return ordered_set([deepcopy(each, memo) for each in self], self._schema)
+
+    def __and__(self, other: Any) -> Any:
+        # Like a built-in set, take the members of the smaller operand, or else of the right one.
+        if self._schema.extended and isinstance(other, set | frozenset) and len(other) > len(self):
+            return self._from_iterable(each for each in self if each in other)
+        return super().__and__(other)
 
     def __repr__(self) -> str:
         return f"{{{', '.join(map(repr, self))}}}" if self else "set()"
@@ -496,4 +576,18 @@ def sorted_keys(keys: Iterable[Any]) -> list[Any]:
 
 def sorted_set(items: Iterable[Any], schema: "Schema") -> DraftSet:
     """Return a new set of `items` whose order does not depend on the hash seed."""
-    return DraftSet._open(schema.freeze(set(items), ANY, 0), schema, (ANY, ANY), 0)
+    if not schema.extended:
+        return DraftSet._open(schema.freeze(set(items), ANY, 0), schema, (ANY, ANY), 0)
+    return ordered_set(list(set(items)), schema, sorted_keys)
+
+
+def ordered_set(items: list[Any], schema: "Schema", order: Any = list) -> DraftSet:
+    """Return a new set whose members are the distinct `items` themselves, and not copies."""
+    members = {schema.freeze_key(each, ANY, 0): each for each in items}
+    if len(members) < len(items):
+        raise Unfit(EQUAL_FIELDS)
+    node = StoredDict.of(True, [(key, None) for key in order(members)])
+    draft = DraftSet._open(node, schema, (ANY, ANY), 0)
+    for pair in members.items():
+        draft._key(*pair)
+    return draft

@@ -1,20 +1,16 @@
 """Run calls of an object's methods on its state, and describe their effects as patches."""
 
-import decimal
-import logging
-import pickle
-import random
 from collections.abc import Callable
-from dataclasses import replace
-from io import BytesIO
-from types import FunctionType, GeneratorType, ModuleType
-from typing import Any
+from functools import lru_cache
+from typing import Any, TypeVar
 
 import msgspec
 
+from concur._codec.leaves import Unfit
 from concur.embedded.objects import layout, stored
 from concur.embedded.objects.changes import ABSENT, Origins, diff
-from concur.embedded.objects.classes import Code
+from concur.embedded.objects.class_state import WATCH, ClassWatch
+from concur.embedded.objects.code import Code
 from concur.embedded.objects.execution import (
     MISMATCH,
     OK,
@@ -25,20 +21,36 @@ from concur.embedded.objects.execution import (
     run_method,
 )
 from concur.embedded.objects.requests import UPGRADE, Call
-from concur.embedded.objects.state import Instance, Release, Result, Step
+from concur.embedded.objects.schema import Schema
+from concur.embedded.objects.state import Instance, Release, Result, Step, steps_add_data
 from concur.values import Map
+
+T = TypeVar("T")
 
 BYTES_ENOUGH = 1 << 20
 """An evaluation ends with the call that brings its results and patches to this size."""
 
 
+class ClassChanged(Unfit):
+    """A command has changed a class."""
+
+
+class Full(Exception):
+    """A command adds data, and the cluster has no room for it."""
+
+
 class Job(msgspec.Struct, array_like=True):
-    """The calls to evaluate. `failures` has the outcomes of those that have stopped a worker."""
+    """The calls to evaluate. `failures` has the outcomes of those that have stopped a worker.
+
+    `is_mixed` is as in `Schema`. `full` says why calls that add data must fail, if they must.
+    """
 
     calls: list[Call]
     read_only: bool
     failures: dict[int, Result] = {}
     replicas: dict[str, tuple[Release, ...]] = {}
+    is_mixed: bool = False
+    full: str = ""
 
 
 class Evaluation(msgspec.Struct, array_like=True):
@@ -59,14 +71,18 @@ def evaluate(
     steps: list[bytes] = []
     outcomes: list[Result] = []
     code, size, spoiled = executor.code(instance.release), 0, False
-    if (recorded := instance.fields.get(layout.FIELD)) != layout.layout_of(code):
-        before, (instance, lost) = instance, layout.adapted(instance, code)
-        if not job.read_only and instance.fields[layout.FIELD] != recorded:
-            base = Instance(before.release) if recorded is None else before
-            steps.append(_step(base, instance, {}, True))
-        if lost:
-            return Evaluation([_outgrown(instance.release, lost)] * len(job.calls), _joined(steps))
-    attributes = {} if job.read_only else _class_attributes(code)
+    before, (instance, lost) = (
+        instance,
+        layout.adapted(instance, code, job.is_mixed, executor.checked),
+    )
+    recorded = before.fields.get(layout.FIELD)
+    if not job.read_only and instance.fields[layout.FIELD] != recorded:
+        base = Instance(before.release) if recorded is None else before
+        steps.append(_step(base, instance, {}, True))
+    if lost:
+        return Evaluation([_outgrown(instance.release, lost)] * len(job.calls), _joined(steps))
+    name = instance.release.name
+    watch = None if job.read_only else watch_over(*executor.versions[name].values())
     for index, call in enumerate(job.calls):
         if size >= BYTES_ENOUGH or spoiled or not begin(index, call.limit_s):
             break
@@ -75,26 +91,23 @@ def evaluate(
             if index in job.failures:
                 outcomes.append(job.failures[index])
                 continue
-            new, result = _run(executor, instance, job, call, origins)
+            where = f"{name}.{call.method or '__upgrade__'}()"
+            new, result = guarded(watch, where, _run, executor, instance, job, call, origins)
             if new is not instance:
                 step = _step(instance, new, origins, new.release != instance.release)
+                if job.full and steps_add_data(_joined([step])):
+                    raise Full(job.full)
             outcome = OK, result
         except CodeMismatch as error:
             new, outcome = instance, (MISMATCH, stored.encode(str(error)))
         except BaseException as error:  # even `sys.exit()` fails only its own call
-            new, outcome = instance, (RAISED, encode_error(error, code))
-        if not job.read_only and (now := _class_attributes(code)) != attributes:
-            name = min(name for name in now | attributes if now.get(name) != attributes.get(name))
-            problem = TypeError(
-                f"{instance.release.name}.{call.method}() changed the class attribute {name}, "
-                "which is not replicated; give it an annotation to make it a field, or use a global"
-            )
-            new, outcome, spoiled = instance, (RAISED, encode_error(problem, code)), True
+            new, outcome = instance, (RAISED, encode_error(error, code, not job.is_mixed))
+            spoiled = isinstance(error, ClassChanged)
         if new is not instance:
             steps.append(step)
             size += len(step)
             if new.release != instance.release:
-                attributes = _class_attributes(code := executor.code(new.release))
+                code = executor.code(new.release)
         instance, size = new, size + len(outcome[1])
         outcomes.append(outcome)
     return Evaluation(outcomes, _joined(steps), spoiled)
@@ -107,16 +120,25 @@ def _joined(steps: list[bytes]) -> bytes:
 def _run(
     executor: Executor, old: Instance, job: Job, call: Call, origins: Origins
 ) -> tuple[Instance, bytes]:
+    code, wider = executor.code(old.release), layout.lines(old.fields[layout.FIELD], "wider")
+    schema = Schema.like(code.schema, origins=origins, extended=True, is_mixed=job.is_mixed)
+    for name in wider:
+        schema.widen(name)
     if call.method == UPGRADE and not job.read_only:
         version, members = stored.decode(call.arguments)
-        new = executor.upgraded(old, Map(job.replicas), version, members, origins={})
+        schema.origins = {}
+        new = executor.upgraded(old, Map(job.replicas), version, members, schema)
         if new is not old:
-            names = layout.layout_of(executor.code(new.release))
+            names = layout.layout_of(executor.code(new.release), (), job.is_mixed)
             new = Instance(new.release, new.fields.put(layout.FIELD, names))
+            new = layout.widened(new, schema.wider)
         return new, stored.encode(None)
-    code = executor.code(old.release)
-    schema = replace(code.schema, origins=origins)
-    return run_method(code, schema, old, call.method, call.arguments, job.read_only)
+    upcoming = executor.versions[old.release.name].get(code.version + 1)
+    upcoming = None if job.read_only or job.is_mixed else upcoming
+    new, result = run_method(
+        code, schema, old, call.method, call.arguments, job.read_only, upcoming
+    )
+    return new if new is old or schema.wider == wider else layout.widened(new, schema.wider), result
 
 
 def _outgrown(release: Release, lost: str) -> Result:
@@ -135,37 +157,30 @@ def _step(old: Instance, new: Instance, origins: Origins, whole: bool) -> bytes:
     return msgspec.msgpack.encode(Step(patches, new.release if whole else None))
 
 
-def _class_attributes(code: Code) -> dict[str, Any]:
-    """Return values that differ once a class attribute has changed, other than a method."""
-    return {
-        f"{kind.__name__}.{name}": value if type(value) in _PLAIN else _contents(value)
-        for kind in code.cls.__mro__[:-1]
-        for name, value in vars(kind).items()
-        if type(value) is not FunctionType
-        and not (name[0] == "_" == name[-1] or name in code.fields or name == "_abc_impl")
-    }
+@lru_cache(256)
+def _watch(*codes: Code) -> ClassWatch:
+    return ClassWatch(kind for code in codes for kind in (code.cls, *code.schema.classes.values()))
 
 
-_PLAIN = stored.SCALARS - {float}  # NaN differs from itself
-_STATELESS = (
-    type, FunctionType, ModuleType, property, logging.Logger, random.Random, decimal.Context,
-)  # fmt: skip
+def watch_over(*codes: Code) -> ClassWatch:
+    """Return a watch over the classes of `codes`, as they are now."""
+    if (watch := _watch(*codes)).changes():
+        watch.reset()
+    return watch
 
 
-class _Pickler(pickle.Pickler):
-    """Writes what an object holds. Nothing reads these bytes, except to compare them."""
-
-    def reducer_override(self, value: Any) -> Any:
-        if type(value) is GeneratorType and (frame := value.gi_frame):
-            return str, (f"{frame.f_lasti} {frame.f_locals}",)
-        if isinstance(value, _STATELESS) and value is not str:
-            return str, (id(value),)
-        return (str, ()) if type(value).__module__.startswith("numpy.random.") else NotImplemented
-
-
-def _contents(value: Any) -> Any:
+def guarded(watch: ClassWatch | None, where: str, run: Callable[..., T], *arguments: Any) -> T:
+    """Return `run(*arguments)`. If that changes a watched class, undo it and raise ClassChanged."""
+    if watch is None:
+        return run(*arguments)
+    token = WATCH.set(watch)
     try:
-        _Pickler(file := BytesIO()).dump(value)
-    except Exception:  # it holds a lock, a file or the like
-        return repr(value), repr(getattr(value, "__dict__", None))
-    return file.getvalue()
+        return run(*arguments)
+    finally:
+        WATCH.reset(token)
+        if changes := watch.changes(undo=True):
+            raise ClassChanged(
+                f"{where} changed the class attribute {changes[0]}, which is not replicated; "
+                "keep it in a field of the replicated class, or use a global for a cache"
+            )
+        watch.forget_initial_values()

@@ -27,6 +27,7 @@ from concur.embedded.objects.state import (
 )
 from concur.embedded.objects.worker import Stopped, Worker
 from concur.errors import CommandRefused, DefiniteError, IndefiniteError
+from concur.features import QUOTAS
 from concur.messages import encode
 
 log = get_logger("concur.serve")
@@ -41,7 +42,7 @@ REQUESTS_MAX = 256
 
 
 class Log(typing.Protocol):
-    """The part of a `Connection` that an evaluator uses."""
+    """The part of a `Connection` that an evaluator uses. A server's has a `feature_level` too."""
 
     async def propose(self, command: Any) -> Any: ...
 
@@ -166,7 +167,7 @@ class _Lane:
             return instance
         return self._evaluator.executor.instance_at(token)
 
-    async def _commands(self, batch: list[_Waiting]) -> None:
+    async def _commands(self, batch: list[_Waiting], full: str = "") -> None:
         instance = self._instance
         ledger = instance.ledger
         if ledger.token == self._outdated:
@@ -187,18 +188,27 @@ class _Lane:
             else:
                 is_same = receipt and receipt.number == request.number
                 repeated.append((waiting, receipt.outcomes if receipt and is_same else None))
-        done, outcomes = await self._evaluate(instance, fresh)
+        done, outcomes = await self._evaluate(instance, fresh, full)
         receipts = tuple((w.request.caller, w.request.number, each) for w, each in outcomes)
-        if await self._commit(instance, Effects(done.steps, receipts)):
-            self._answer(ledger.serial + 1, [*repeated, *outcomes])
+        try:
+            if await self._commit(instance, Effects(done.steps, receipts)):
+                self._answer(ledger.serial + 1, [*repeated, *outcomes])
+        except CommandRefused as refused:
+            if full or refused.error.type != "Full":
+                raise
+            # Commit the refusals of the calls that add data, which makes them definite.
+            await self._commands(batch, refused.error.message)
 
     async def _evaluate(
-        self, instance: Instance, batch: list[_Waiting]
+        self, instance: Instance, batch: list[_Waiting], full: str = ""
     ) -> tuple[Evaluation, list[tuple[_Waiting, tuple[Result, ...]]]]:
         """Return the evaluation, and the outcomes of each request that it has reached."""
+        self._evaluator.executor.recognize(self._evaluator.state())
         self._evaluator.executor.code(instance.release)
         places = [(each, at) for each in batch for at in range(len(each.request.calls))]
         job = Job([each.request.calls[at] for each, at in places], self._mode != "command")
+        job.full = full
+        job.is_mixed = getattr(self._log, "feature_level", QUOTAS) < QUOTAS
         if any(call.method == UPGRADE for call in job.calls):
             job.replicas = dict(self._evaluator.state().replicas.items())
         while True:

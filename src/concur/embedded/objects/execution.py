@@ -10,7 +10,6 @@ when all known replicas have a class for it and most members have the same one, 
 start cannot lock the others out. It is upgraded when all members have announced the same code.
 """
 
-import dataclasses
 import re
 import sys
 import traceback
@@ -20,14 +19,13 @@ from pathlib import PurePath
 from typing import Annotated, Any
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
-from concur.embedded.objects import stored
-from concur.embedded.objects.changes import Origins
-from concur.embedded.objects.classes import Code, versions_of
+from concur._codec.leaves import Unfit
+from concur.embedded.objects import layout, stored, versions
+from concur.embedded.objects.code import Code, versions_of
 from concur.embedded.objects.requests import VALUE_BYTES_MAX, ObjectHead, ObjectRequest
 from concur.embedded.objects.schema import Schema
-from concur.embedded.objects.shapes import Unfit
 from concur.embedded.objects.state import (
     Instance,
     Ledger,
@@ -92,7 +90,10 @@ class ObjectAnnounce(MachineCommand, frozen=True):
 
 
 class ObjectCheck(MachineCommand, frozen=True):
-    """Ask whether a replica with `releases` could run every object. This changes nothing."""
+    """Ask whether a replica with `releases` could run every object. This changes nothing.
+
+    If `replica` is empty, ask instead for each object's release and `layout.description`.
+    """
 
     replica: Name
     releases: tuple[Release, ...]
@@ -122,10 +123,15 @@ class Executor:
     def __init__(self, objects: Mapping[str, type] | None) -> None:
         self.versions = versions_of(objects)
         self.releases = tuple(
-            Release(name, code.version, code.fingerprint)
-            for name, versions in sorted(self.versions.items())
-            for code in versions.values()
+            Release(name, code.version, fingerprint)
+            for name, codes in sorted(self.versions.items())
+            for code in codes.values()
+            for fingerprint in code.fingerprints
         )
+        self.adopted: set[Release] = set()
+        """The releases under which the cluster knows this code from another folder."""
+        self.checked: set[str] = set()
+        """As in `layout.adapted`."""
         self._recent: dict[str, tuple[Instance, str, bytes]] = {}  # by token, with its base
         self._recent_bytes = 0
         self.has_run_calls = False
@@ -136,7 +142,7 @@ class Executor:
         if type(command) is ObjectAnnounce:
             return _announce(state, command)
         if type(command) is ObjectCheck:
-            return state, _check(state, command)
+            return state, _check(state, command) if command.replica else _describe(state)
         if type(command) is ObjectCommit:
             return self._commit(state, command)
         if type(command) is ObjectRequest:
@@ -149,6 +155,7 @@ class Executor:
                 return state, (OK, stored.encode((old.ledger.serial, old.ledger.token)))
             if old.commits and type(command) is not ObjectQuery:
                 return state, (PENDING, stored.encode(f"object {name!r}: {OUTDATED_CALLER}"))
+            self.recognize(state)
             self.has_run_calls |= type(command) is not ObjectQuery
             if type(command) is ObjectUpgrade:
                 new = self.upgraded(old, state.replicas, command.version, command.members)
@@ -156,7 +163,7 @@ class Executor:
             else:
                 code, is_query = self.code(old.release), type(command) is ObjectQuery
                 call = command.method, command.arguments, is_query
-                new, result = run_method(code, code.schema, old, *call)
+                new, result = run_method(code, Schema.like(code.schema), old, *call)
         except MissingCode as error:
             if type(command) is not ObjectQuery:
                 raise
@@ -201,6 +208,7 @@ class Executor:
         Whether a field that has its default value is stored depends on the identity of containers,
         which a snapshot does not keep. Every field is therefore listed. Commits store them all.
         """
+        self.recognize(state)
         yield "objects", DIGEST_VERSION, state.replicas
         for name, instance in state.instances.items():
             yield "object", instance.release
@@ -213,10 +221,29 @@ class Executor:
             for field, value in fields.items():
                 yield from stored.contents((name, field), value)
 
+    def recognize(self, state: ObjectsState) -> None:
+        """Adopt the releases in `state` that stand for this replica's code."""
+        for name, instance in state.instances.items():
+            if instance.release not in self.releases and instance.release not in self.adopted:
+                self.compare(instance.release, layout.description(state, name))
+
+    def compare(self, release: Release, description: layout.Layout) -> list[str]:
+        """Adopt `release` if it describes this code. Otherwise return the parts known to differ."""
+        code = self.versions.get(release.name, {}).get(release.version)
+        if code is None or not code.parts or release in self.releases:
+            return []
+        if layout.lines(description, "code").intersection(code.fingerprints):
+            self.adopted.add(release)
+            return []
+        own, other = set(map(" ".join, code.parts.items())), layout.lines(description, "part")
+        return sorted({line.rpartition(" ")[0] for line in own ^ other}) if other else []
+
     def code(self, release: Release) -> Code:
         """Return the code of `release`. Raises MissingCode."""
         code = self.versions.get(release.name, {}).get(release.version)
-        if code is None or code.fingerprint != release.fingerprint:
+        if code is None or not (
+            release.fingerprint in code.fingerprints or release in self.adopted
+        ):
             raise MissingCode(_mismatch(release, "this node", self.releases))
         return code
 
@@ -226,11 +253,11 @@ class Executor:
         replicas: Map[str, tuple[Release, ...]],
         version: int,
         members: Any,
-        origins: Origins | None = None,
+        schema: Schema | None = None,
     ) -> Instance:
         """Return the object at `version`, if all `members` or `replicas` have its code.
 
-        `origins` is as in `Schema`.
+        An evaluator passes the `schema` of its call, whose `wider` classes this updates.
         """
         name, current = old.release.name, old.release.version
         if version == current:
@@ -242,6 +269,10 @@ class Executor:
             for replica in members or replicas
         }
         release, *others = set(offers.values())
+        if schema is not None:  # nodes in different folders share their portable fingerprint
+            shared = [x for x in self.releases if all(x in replicas.get(k, ()) for k in offers)]
+            if common := _find(tuple(shared), name, version):
+                release, others = common, []
         if release is None or others:
             listed = ", ".join(f"{k}: {v.fingerprint if v else 'none'}" for k, v in offers.items())
             raise CodeMismatch(
@@ -249,9 +280,21 @@ class Executor:
                 f"({listed}); restart them with it, then upgrade"
             )
         before, after = copy(self.code(old.release)), copy(self.code(release))
-        for code in (before, after):
-            code.schema = dataclasses.replace(code.schema, origins=origins)
-        return Instance(release, _migrate(before, after, old))
+        before.schema = schema or Schema.like(before.schema)
+        rules = {k: getattr(before.schema, k) for k in ("origins", "is_mixed", "notes")}
+        after.schema = Schema.like(after.schema, **rules)
+        after.schema.extended |= before.schema.extended
+        for kind in before.schema.wider:
+            if before.schema.layout(kind) == after.schema.layout(kind):
+                after.schema.widen(kind)
+        fields = _migrate(before, after, old)
+        before.schema.wider = after.schema.wider
+        return Instance(release, fields)
+
+
+def _describe(state: ObjectsState) -> Result:
+    found = [(astuple(x.release), layout.description(state, k)) for k, x in state.instances.items()]
+    return OK, stored.encode(tuple(found))
 
 
 def _check(state: ObjectsState, command: ObjectAnnounce | ObjectCheck) -> Result:
@@ -330,9 +373,19 @@ def _open(code: Code, fields: Map[str, Any], schema: Schema | None = None) -> An
 
 
 def run_method(
-    code: Code, schema: Schema, old: Instance, called: str, arguments: bytes, is_query: bool
+    code: Code,
+    schema: Schema,
+    old: Instance,
+    called: str,
+    arguments: bytes,
+    is_query: bool,
+    upcoming: Code | None = None,
+    patched: Mapping[str, Any] = {},
 ) -> tuple[Instance, bytes]:
-    """Call a method on a draft of `old`. Return the object after it, and the encoded result."""
+    """Call a method on a draft of `old`. Return the object after it, and the encoded result.
+
+    `upcoming` is the next version, and `patched` has the attributes that a unit test has set.
+    """
     where, method = f"{old.release.name}.{called}()", code.methods.get(called)
     if method is None:
         raise AttributeError(
@@ -351,22 +404,44 @@ def run_method(
     except TypeError as error:
         raise TypeError(f"{where}: {error}") from None
 
+    given = set(schema.notes)
     target = _open(code, old.fields, schema)
+    vars(target).update(patched)
     returned = getattr(code.cls, called)(target, *args, **kwargs)
+    for name, value in patched.items():
+        if vars(target).get(name) is value:
+            del vars(target)[name]
 
+    result, changes = _outcome(code, schema, old, where, target, returned)
+    if changes and method.read_only:
+        raise TypeError(f"{where} is a query but changed {min(changes)}, expected @concur.command")
+    if changes and (schema.wider or (given and any(schema.notes[each].filled for each in given))):
+        for name in changes:
+            versions.inherit(schema, vars(target)[name], old.fields.get(name), given)
+        result, changes = _outcome(code, schema, old, where, target, returned)
+    if upcoming and versions.settle_defaults(schema, upcoming.schema, returned):
+        result, changes = _outcome(code, schema, old, where, target, returned)
+    fields = old.fields
+    for name, value in changes.items():
+        fields = fields.put(name, value)
+    return replace(old, fields=fields) if changes else old, result
+
+
+def _outcome(
+    code: Code, schema: Schema, old: Instance, where: str, target: Any, returned: Any
+) -> tuple[bytes, dict[str, Any]]:
+    """Return the encoded result of a method, and the fields of `target` that it has changed."""
     try:
         result = stored.encode(schema.freeze(returned))
     except Unfit as error:
         raise error.inside(f"{where}: result") from None
     if len(result) > VALUE_BYTES_MAX:
         raise ValueError(f"{where}: result of {len(result)} bytes, expected at most 4 MiB")
-    fields = old.fields
-    for name, value in _freeze(code, schema, target, old.release.name).items():
-        if not stored.unchanged(value, fields.get(name, code.defaults[name])):
-            if method.read_only:
-                raise TypeError(f"{where} is a query but changed {name}, expected @concur.command")
-            fields = fields.put(name, value)
-    return old if fields is old.fields else replace(old, fields=fields), result
+    return result, {
+        name: value
+        for name, value in _freeze(code, schema, target, old.release.name).items()
+        if not stored.unchanged(value, old.fields.get(name, code.defaults[name]))
+    }
 
 
 def _freeze(code: Code, schema: Schema, target: Any, name: str) -> dict[str, Any]:
@@ -397,19 +472,19 @@ def _migrate(before: Code, after: Code, old: Instance) -> Map[str, Any]:
     return Map(_freeze(after, after.schema, target, old.release.name))
 
 
-def encode_error(error: BaseException, code: Code | None) -> bytes:
+def encode_error(error: BaseException, code: Code | None, extended: bool = False) -> bytes:
     """Encode the names of the error's classes, its message, and its storable attributes."""
     try:
         message = re.sub(r" at 0x[0-9a-fA-F]+", "", str(error))[:MESSAGE_LENGTH_MAX]
     except Exception:
         message = ""
     message = message.encode("utf-8", "replace").decode()
-    names = tuple(kind.__name__ for kind in type(error).__mro__ if kind is not Unfit)
+    names = tuple(kind.__name__ for kind in type(error).__mro__ if not issubclass(kind, Unfit))
     attributes = [("__traceback__", _user_frames(error))]
     if code is not None and not isinstance(error, Unfit):
         for name, value in {**vars(error), "args": error.args}.items():
             try:
-                attributes.append((name, code.schema.freeze(value)))
+                attributes.append((name, Schema.like(code.schema, extended=extended).freeze(value)))
             except Unfit:
                 continue
     data = stored.encode((names, message, tuple(attributes)))

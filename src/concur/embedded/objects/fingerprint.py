@@ -4,14 +4,19 @@ The description has the syntax trees of the methods. It follows the global and e
 they use: constants by value, and functions and classes if they are in the class's top-level
 package or beside it. Installed libraries, docstrings and the names of modules and of the class
 itself are left out.
+
+Clusters store the digest of these lines, so they must never change. A constant may hold the folder
+where the program is installed. The *portable* form of each line leaves that folder out.
 """
 
 import ast
 import dataclasses
 import datetime
 import dis
+import hashlib
 import inspect
 import linecache
+import os
 import re
 import sys
 from contextlib import suppress
@@ -23,9 +28,11 @@ from pathlib import Path
 from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any
 
+from concur._codec.leaves import Unfit
+from concur.embedded.objects.class_state import Initial
 from concur.embedded.objects.schema import Schema
-from concur.embedded.objects.shapes import Unfit, is_named
-from concur.embedded.objects.stored import encode
+from concur.embedded.objects.shapes import is_named
+from concur.embedded.objects.stored import encode, to_arrays
 
 _IGNORED = frozenset({"annotation", "ctx", "kind", "returns", "type_comment", "type_params"})
 _LOAD_ATTRIBUTE = ("LOAD_ATTR", "LOAD_METHOD")
@@ -36,7 +43,8 @@ _PRINTABLE = (int, float, complex, range, Fraction, datetime.timedelta, datetime
 class Description:
     """Collects `lines` that describe code, and the dataclasses, enums and exceptions it uses.
 
-    `covered` has the top-level packages whose code is described.
+    `covered` has the top-level packages whose code is described. `parts` has the portable lines
+    by the name of what they describe.
 
     With `packages`, the description covers exactly those, and omits the syntax of functions that
     another process cannot import. That process can thus repeat it for a copy of `owner`.
@@ -44,6 +52,8 @@ class Description:
 
     def __init__(self, owner: type, packages: set[str] | None = None) -> None:
         self.lines: list[str] = []
+        self.parts: dict[str, list[str]] = {}
+        self.is_portable = True
         self.named: list[type] = []
         self.errors: dict[str, type[Exception]] = {}
         self.covered: set[str] = set()
@@ -53,9 +63,36 @@ class Description:
         self._folders = {_folder(package) for package in self._packages} - {None}
         self._seen: list[Any] = []
         self._trees: dict[str, list[ast.AST]] = {}
+        homes = {home for package in self._packages for home in _homes(package)}
+        self._places = {str(each): "<above>" for home in homes for each in home.parents[:-1]}
+        self._places |= {str(home): "<program>" for home in homes if home.name}
+        longest_first = "|".join(map(re.escape, sorted(self._places, reverse=True))) or "(?!)"
+        self._place = re.compile(rf"(?<![\w.])({longest_first})(?![^/:])")
+
+    def write(self, part: str, line: str) -> None:
+        """Add a line that describes `part`, and does not depend on the program's folder."""
+        self.lines.append(line)
+        self.parts.setdefault(part, []).append(line)
+
+    def write_portable(self, part: str, stored: Any) -> None:
+        """Add only the portable line for a stored value."""
+        plain = to_arrays(stored)
+        self.is_portable &= (portable := self._without_folders(plain)) == plain
+        self.parts.setdefault(part, []).append(ascii(portable))
+
+    def _without_folders(self, plain: Any) -> Any:
+        if type(plain) is list:
+            return list(map(self._without_folders, plain))
+        if type(plain) is bytes:
+            return os.fsencode(self._without_folders(os.fsdecode(plain)))
+        if type(plain) is str:
+            return self._place.sub(lambda found: self._places[found[0]], plain)
+        return plain
 
     def add(self, name: str, value: Any) -> None:
         """Describe `value`, which the code knows as `name`."""
+        if type(value) is Initial:
+            value = value.value
         if isinstance(value, property):
             value = value.fget, value.fset, value.fdel
         if not isinstance(value, type) and inspect.getattr_static(value, "__wrapped__", None):
@@ -66,14 +103,16 @@ class Description:
                 self._add_class(value) if isinstance(value, type) else self._add_function(value)
             return
         try:
-            self.lines.append(f"{name} = {encode(Schema(lenient=True).freeze(value)).hex()}")
+            stored = Schema(lenient=True).freeze(value)
+            self.lines.append(f"{name} = {encode(stored).hex()}")
+            self.write_portable(name.partition("[")[0], stored)
         except Unfit:
             self._add_unstorable(name, value)
 
     def _add_unstorable(self, name: str, value: Any) -> None:
         """Describe a constant such as a table of functions. Skip objects such as loggers."""
         if type(value) in _PRINTABLE:
-            self.lines.append(f"{name} = {hex(value) if type(value) is int else value}")
+            self.write(name, f"{name} = {hex(value) if type(value) is int else value}")
         elif type(value) is frozenset:
             self.add(name, set(value))
         elif isinstance(value, re.Pattern):
@@ -128,7 +167,7 @@ class Description:
         if self._given_packages is None or (
             module != "__main__" and Path(code.co_filename).is_file()
         ):
-            self.lines.append(self._syntax(function) or _bytecode(code))
+            self.write(f"{code.co_name}()", self._syntax(function) or _bytecode(code))
         self.add("defaults", (function.__defaults__, function.__kwdefaults__))
         steps = _instructions(code)
         loaded = {step.argval for step in steps if step.opname in ("LOAD_GLOBAL", "LOAD_NAME")}
@@ -169,6 +208,18 @@ class Description:
         )
 
 
+def digest(lines: list[str]) -> str:
+    """Return the fingerprint of `lines`."""
+    return hashlib.sha256("\n".join(lines).encode()).hexdigest()[:16]
+
+
+def _homes(package: str) -> list[Path]:
+    """Return the folder that holds a top-level package or module, with and without symlinks."""
+    module = sys.modules.get(package)
+    path = next(iter(getattr(module, "__path__", ())), None) or getattr(module, "__file__", None)
+    return [Path(os.path.abspath(path)).parent, Path(path).resolve().parent] if path else []
+
+
 def _package(module: str) -> str:
     return module.partition(".")[0]
 
@@ -178,15 +229,14 @@ def _folder(package: str) -> Path | None:
     module = sys.modules.get(package)
     if module is None or package == "concur" or package in sys.stdlib_module_names:
         return None
-    path = next(iter(getattr(module, "__path__", ())), None) or getattr(module, "__file__", None)
-    if path is None:  # a notebook imports from the working directory
+    if not (homes := _homes(package)):  # a notebook imports from the working directory
         return Path.cwd() if package == "__main__" else None
-    folder = Path(path).resolve().parent
+    folder = homes[-1]
     return None if folder.name in ("site-packages", "dist-packages") else folder
 
 
 def _mutable(value: Any) -> bool:
-    return isinstance(value, list | dict | set) or is_named(type(value))
+    return isinstance(value, list | dict | set) or is_named(type(value), extended=False)
 
 
 def _instructions(code: CodeType) -> list[dis.Instruction]:

@@ -1,63 +1,122 @@
-"""Keep code from running on state that is stored under names which the code does not have.
+"""Keep code from running on state whose names or types it does not have.
 
-An edit under a pinned fingerprint may rename a field or reorder a dataclass. Lookups would then
-miss what is stored. An object therefore records the *layout* of the code that last changed it. If
-other code lacks one of those names, the state is searched for it.
+An edit under a pinned fingerprint may rename a field, reorder a dataclass or retype a key. Lookups
+would then miss what is stored. An object therefore records the *layout* of the code that last
+changed it. If other code lacks one of its lines, the state is checked against that code.
+
+A line starts with its kind. Release 0.3 wrote only the first, and checks the state on any other.
+
+    the field total, the dataclass Seat(row, col), the member State.SOLD
+    type Seat.row: int
+    wider Seat             some records have more fields, after those of the class
+    code 839f174ffd927005  a fingerprint of the first code that was not pinned
+    part add() 1f2e...     the digest of a part of that code
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from typing import Any
 
-from concur.embedded.objects.classes import Code
-from concur.embedded.objects.state import Instance
-from concur.embedded.objects.stored import Member, Record, StoredDict, StoredList
+from concur._codec.records import record_class
+from concur.embedded.objects.code import Code
+from concur.embedded.objects.state import Instance, ObjectsState
+from concur.embedded.objects.stored import BOXED, Member, Record, StoredDict, StoredList
 from concur.values import Map
 
 FIELD = ""
 """The field of an `Instance` that holds its layout."""
 
+Layout = tuple[str, ...]
+
+
+@lru_cache(1024)
+def lines(layout: Layout, kind: str) -> frozenset[str]:
+    """Return the rest of each line of this `kind`."""
+    return frozenset(line.partition(" ")[2] for line in layout if line.startswith(f"{kind} "))
+
 
 @lru_cache(256)
-def layout_of(code: Code) -> tuple[str, ...]:
-    """Return a description of each field, dataclass and enum member that `code` can store."""
-    names = [f"the field {name}" for name in code.fields]
+def layout_of(code: Code, recorded: Layout, is_mixed: bool) -> Layout:
+    """Return the layout with which `code` replaces `recorded`."""
+    found = [f"the field {name}" for name in code.fields]
     for name, kind in code.schema.classes.items():
         if name in code.schema.fields:
-            names.append(_dataclass(name, [*code.schema.fields[name]]))
+            found.append(_dataclass(name, code.schema.fields[name]))
         else:
-            names += [f"the member {name}.{each.name}" for each in kind.__members__.values()]
-    return tuple(sorted(set(names)))
+            found += [f"the member {name}.{each.name}" for each in kind.__members__.values()]
+    found += [line for line in recorded if not line.startswith(("the ", "type "))]
+    if not is_mixed:
+        for owner, shapes in [("", code.fields), *code.schema.fields.items()]:
+            found += [f"type {owner}.{name}: {shape.text}" for name, shape in shapes.items()]
+        if code.parts and not lines(recorded, "code"):
+            found += [f"code {each}" for each in code.fingerprints]
+            found += [f"part {name} {digest}" for name, digest in code.parts.items()]
+    return tuple(sorted(set(found)))
 
 
-def adapted(instance: Instance, code: Code) -> tuple[Instance, str]:
+def widened(instance: Instance, names: Iterable[str]) -> Instance:
+    """Return `instance` after recording that the classes `names` have unknown fields."""
+    layout = tuple(sorted({*instance.fields[FIELD], *(f"wider {name}" for name in names)}))
+    return Instance(instance.release, instance.fields.put(FIELD, layout))
+
+
+def description(state: ObjectsState, name: str) -> Layout:
+    """Return an object's layout, with the fingerprints that were announced with its own."""
+    own = state.instances[name].release
+    offers = [each for offer in state.replicas.values() if own in offer for each in offer]
+    same = [each for each in offers if (each.name, each.version) == (name, own.version)]
+    return (*state.instances[name].fields.get(FIELD, ()), *(f"code {x.fingerprint}" for x in same))
+
+
+def adapted(
+    instance: Instance, code: Code, is_mixed: bool, checked: set[str]
+) -> tuple[Instance, str]:
     """Return `instance` with every field of `code` and its layout, and "".
 
-    If `code` lacks a name that the state uses, return the state as it is, and that name.
+    If the state does not fit `code`, return the state as it is, and what does not fit. A pinned
+    object without recorded types is checked once, and then added to `checked`.
     """
-    fields = dict(instance.fields.items())
-    recorded, layout = fields.pop(FIELD, None), layout_of(code)
-    if recorded is None or not set(recorded) <= set(layout):
-        used = {f"the field {name}" for name in fields}.union(*map(_names_in, fields.values()))
+    recorded, name = instance.fields.get(FIELD, ()), instance.release.name
+    layout = layout_of(code, recorded, is_mixed)
+    is_doubtful = not (code.parts or name in checked or lines(recorded, "type"))
+    if layout == recorded and FIELD in instance.fields and not is_doubtful:
+        return instance, ""
+    fields = {k: value for k, value in instance.fields.items() if k != FIELD}
+    if is_doubtful or not recorded or not set(recorded) <= set(layout):
+        used = set(_used(fields, code, recorded))
         if lost := used - set(layout):
-            fields[FIELD] = tuple(sorted(used)) if recorded is None else recorded
+            fields[FIELD] = recorded or tuple(sorted(used))
             return Instance(instance.release, Map(fields)), min(lost)
+        checked.add(name)
     return Instance(instance.release, Map(code.defaults | fields | {FIELD: layout})), ""
 
 
-def _dataclass(name: str, fields: list[str]) -> str:
+def _dataclass(name: str, fields: Iterable[str]) -> str:
     return f"the dataclass {name}({', '.join(fields)})"
 
 
-def _names_in(value: Any) -> Iterator[str]:
-    todo = [value]
+def _used(fields: dict[str, Any], code: Code, recorded: Layout) -> Iterator[str]:
+    """Yield the names that the state uses, and the places where it does not fit `code`."""
+    yield from (f"the field {name}" for name in fields)
+    schema = code.schema
+    todo: list[Any] = [Record("", tuple(fields.items()))]
     while todo:
         kind = type(value := todo.pop())
         if kind is Member:
             yield f"the member {value.kind}.{value.name}"
         elif kind is Record:
-            yield _dataclass(value.kind, [name for name, _ in value.fields])
-            todo += [each for _, each in value.fields]
+            name, items = value.kind, value.fields
+            shapes = schema.fields.get(name, {}) if name else code.fields
+            record = record_class(schema.classes.get(name))
+            is_wider = name in lines(recorded, "wider") and _dataclass(name, shapes) in recorded
+            items = items[: len(shapes)] if is_wider or (record and record.is_open) else items
+            if name and name not in BOXED:
+                yield _dataclass(name, dict(items))
+            for field, each in items:
+                todo.append(each)
+                if field in shapes and not schema.fits(each, shapes[field]):
+                    place = f"{name}.{field}".lstrip(".")
+                    yield f"the type that {place} had before it became {shapes[field].text}"
         elif kind is StoredDict:
             todo += [each for entry in value.walk() for each in (entry.key, entry.value)]
         elif kind is tuple or kind is StoredList:

@@ -1,25 +1,45 @@
 """`Schema`: convert between Python values and stored values, and check them on the way in."""
 
 import dataclasses
-from collections.abc import Iterable, Mapping
+from collections import deque
+from collections.abc import Collection, Iterable, Mapping
+from copy import deepcopy
 from datetime import datetime, timezone
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
 from itertools import product
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, NamedTuple, Self
+from zoneinfo import ZoneInfo
 
-from concur.embedded.objects.changes import Origins
-from concur.embedded.objects.drafts import Draft, DraftDict, DraftList, DraftSet, sorted_keys
-from concur.embedded.objects.shapes import ANY, STORABLE, Shape, Unfit, is_named
+from concur._codec.leaves import LEAVES, PARSERS, STORABLE, Unfit
+from concur._codec.records import Model, RecordClass, record_class
+from concur._codec.restoring import check_derived, restore
+from concur.embedded.objects import derived
+from concur.embedded.objects.changes import ABSENT, Origins
+from concur.embedded.objects.class_state import contents
+from concur.embedded.objects.drafts import (
+    EQUAL_FIELDS,
+    Draft,
+    DraftDict,
+    DraftList,
+    DraftSet,
+    checked_key,
+    ordered_set,
+    sorted_keys,
+)
+from concur.embedded.objects.shapes import ANY, Shape, is_named
 from concur.embedded.objects.stored import (
-    PARSERS,
-    SCALARS,
+    BIG_INT,
+    BOXED,
+    FROZENSET,
+    ZONED,
     Member,
     Record,
     StoredDict,
     StoredList,
+    encode,
 )
 from concur.machines.base import int_error
 from concur.values import Map
@@ -32,7 +52,7 @@ class Unknown(SimpleNamespace):
     """A returned dataclass instance, in a program that lacks its class."""
 
     def __hash__(self) -> int:  # type: ignore[override]
-        return hash(tuple(vars(self).values()))
+        return hash(tuple(each for each in vars(self).values() if type(each) in LEAVES))
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _new_unknown, (type(self).__name__, vars(self))
@@ -48,15 +68,41 @@ def _unknown(name: str) -> type[Unknown]:
     return type(name, (Unknown,), {})
 
 
+class Note(NamedTuple):
+    """What an `instance` does not show of the stored record `node` that it was read from.
+
+    `unknown` has the stored fields that its class lacks. `filled` has the encoded values that
+    came from a default or a conversion, and `derived` the contents of its other attributes.
+    `carried` names the fields that a caller only passed on. It sends those twice, which an
+    evaluator of any release accepts.
+    """
+
+    instance: Any
+    node: Record | None = None
+    unknown: Mapping[str, Any] = {}
+    filled: Mapping[str, bytes] = {}
+    derived: Mapping[str, Any] = {}
+    carried: Collection[str] = ()
+
+
+_NO_NOTE = Note(None)
+
+
 @dataclasses.dataclass(eq=False)
 class Schema:
-    """The dataclasses and enums that one class uses, and the shapes of their fields, by name.
+    """The records and enums that one class uses, and the shapes of their fields, by name.
 
     A replica rejects all other classes. A caller's schema is `lenient` and accepts them.
     `forms` maps the members of enums such as `StrEnum`, and their values, to all stored values that
     equal them. `own_equality` names the other classes whose instances may be equal although their
     stored forms differ, or the reverse. `origins` collects how drafts have changed. It is None for
     the calls that replicas execute themselves, which must find exactly the keys they always did.
+
+    Those calls, and fingerprints, must also give the results of earlier releases, so their schema
+    is not `extended`: it knows no other records than dataclasses, and no `BOXED` values. In a
+    cluster that `is_mixed`, nothing is stored that an earlier release could not evaluate.
+    `notes` is by the `id` of instances, and `wider` names the classes that have unknown fields.
+    `has_drawn` tells that a read has filled a field with a default that may vary.
     """
 
     classes: dict[str, Any] = dataclasses.field(default_factory=dict)
@@ -65,6 +111,25 @@ class Schema:
     forms: dict[Any, list[Any]] = dataclasses.field(default_factory=dict)
     own_equality: set[str] = dataclasses.field(default_factory=set)
     origins: Origins | None = None
+    extended: bool = False
+    is_mixed: bool = False
+    notes: dict[int, Note] = dataclasses.field(default_factory=dict)
+    wider: frozenset[str] = frozenset()
+    has_drawn: bool = False
+    _in_model: bool = False
+
+    @classmethod
+    def like(cls, schema: "Schema", **changes: Any) -> Self:
+        """Return a copy of `schema` for one call."""
+        copy = object.__new__(cls)
+        copy.__dict__ = {**vars(schema), "notes": {}, **changes}
+        return copy
+
+    def widen(self, name: str) -> None:
+        """Note that records of the class `name` may have unknown fields, which `==` ignores."""
+        self.wider |= {name}
+        if name in self.classes and self.classes[name].__hash__:
+            self.own_equality = self.own_equality | {name}
 
     def layout(self, name: str) -> list[Any] | None:
         """Return the fields or the members of the class `name`, or None if it is unknown."""
@@ -96,24 +161,52 @@ class Schema:
             return (Record(key.kind, tuple(zip(names, each, strict=True))) for each in forms)
         return self.forms.get(key, (key,))
 
+    def fits(self, node: Any, shape: Shape) -> bool:
+        """Return whether a stored value fits `shape`, without looking inside its records."""
+        kind = type(node)
+        if shape.options is None or (kind in LEAVES and kind in shape.options):
+            return True
+        if kind in LEAVES:
+            return any(type(each) is kind and each == node for each in shape.literals)
+        if kind is tuple:
+            items = shape.of_tuple(len(node))
+            return items is not None and all(map(self.fits, node, items))
+        if kind is StoredDict:
+            items = shape.items(set if node.is_set else dict)
+            return items is not None and all(
+                self.fits(e.key, items[0]) and self.fits(e.value, items[1]) for e in node.walk()
+            )
+        if kind is StoredList or node.kind == FROZENSET:
+            items = shape.items(list if kind is StoredList else frozenset)
+            members = node if kind is StoredList else node.fields[0][1]
+            return items is not None and all(self.fits(each, items[0]) for each in members)
+        if node.kind in BOXED:
+            return BOXED[node.kind] in shape.options
+        if node.kind not in self.classes:  # it may be a subclass that this program lacks
+            return any(type(each) is str for each in shape.options)
+        return any(base.__name__ in shape.options for base in self.classes[node.kind].__mro__)
+
     # --- from Python values to stored values ------------------------------------------------------
 
     def freeze(self, value: Any, shape: Shape = ANY, depth: int = 0) -> Any:
         """Return `value` as a stored value. Raises Unfit unless it is storable and fits `shape`."""
         kind = type(value)
-        if kind in SCALARS or kind in PARSERS:
-            fits = shape.options is None or kind in shape.options
-            if not (fits or any(type(each) is kind and each == value for each in shape.literals)):
+        if kind in LEAVES:
+            if not (shape.options is None or kind in shape.options or self.fits(value, shape)):
                 raise Unfit(f"{value!r:.40}, expected {shape.text}")
-            return _scalar(value, kind)
+            return _scalar(value, kind, self.extended and not self.is_mixed)
         if depth >= DEPTH_MAX:
             raise Unfit(f"nested more than {DEPTH_MAX} levels deep, or contains itself")
         if isinstance(value, Draft):
             kind = value._kind
-        elif is_named(kind):
-            return self._freeze_named(value, shape, depth)
         elif kind not in (tuple, list, dict, set):
-            raise Unfit(f"a {kind.__name__} cannot be stored, expected {STORABLE}")
+            if is_named(kind, self.extended):
+                return self._freeze_named(value, shape, depth)
+            if self.lenient and isinstance(value, Unknown):
+                fields = self.freeze_fields(vars(value), dict.fromkeys(vars(value), ANY), depth)
+                return Record(kind.__name__, tuple(fields.items()))
+            if kind is not frozenset or not self.extended or self.is_mixed:
+                raise Unfit(f"a {kind.__name__} cannot be stored, expected {STORABLE}")
         items = shape.of_tuple(len(value)) if kind is tuple else shape.items(kind)
         if items is None:
             raise Unfit(f"a {kind.__name__} of length {len(value)}, expected {shape.text}")
@@ -121,16 +214,18 @@ class Schema:
             return tuple(self.freeze_item(i, x, items[i], depth) for i, x in enumerate(value))
         # The untouched items of a draft were checked when they were stored.
         checked = isinstance(value, Draft) and value._schema is self and depth <= value._depth
-        if checked and value._shapes == items:
+        if checked and value._shapes == items and not self._in_model:
             return value._freeze()
         if kind is list:
             frozen = [self.freeze_item(i, x, items[0], depth) for i, x in enumerate(value)]
             return StoredList(Map(enumerate(frozen)))
         keys = [self.freeze_key(key, items[0], depth) for key in value]
         if self.origins is not None and self.own_equality and len(set(keys)) < len(keys):
-            raise Unfit("two keys that differ but have equal fields, expected them to be equal")
+            raise Unfit(EQUAL_FIELDS)
+        if kind is frozenset:
+            return Record(FROZENSET, (("members", tuple(sorted_keys(keys))),))
         if kind is set:
-            keys = sorted_keys(keys) if type(value) is set else keys
+            keys = sorted_keys(keys) if type(value) is set or self._in_model else keys
             return StoredDict.of(True, [(key, None) for key in keys])
         values = [self.freeze_item(key, x, items[1], depth) for key, x in value.items()]
         return StoredDict.of(False, zip(keys, values, strict=True))
@@ -145,7 +240,7 @@ class Schema:
     def freeze_key(self, key: Any, shape: Shape, depth: int) -> Any:
         """Freeze a key or a member of a container that is at `depth`."""
         try:
-            return self.freeze(key, shape, depth + 1)
+            return checked_key(self.freeze(key, shape, depth + 1))
         except Unfit as error:
             raise Unfit(f"key or member {error}") from None
 
@@ -167,8 +262,8 @@ class Schema:
 
     def _freeze_named(self, value: Any, shape: Shape, depth: int) -> Member | Record:
         name = type(value).__name__
-        known = self.classes.get(name)
-        if all(shape.items(base.__name__) is None for base in type(value).__mro__):
+        bases = type(value).__mro__
+        if shape.items(name) is None and all(shape.items(x.__name__) is None for x in bases):
             raise Unfit(f"a {name}, expected {shape.text}")
         if isinstance(value, Enum):
             if value.name not in type(value).__members__:
@@ -176,16 +271,48 @@ class Schema:
             if not self.lenient:
                 self._member(Member(name, value.name))
             return Member(name, value.name)
-        names = [field.name for field in dataclasses.fields(value)]
-        values = {each: getattr(value, each) for each in names if hasattr(value, each)}
+        record: Any = record_class(value.__class__)
+        was_in_model, self._in_model = self._in_model, self._in_model or type(record) is Model
+        try:
+            return self._freeze_record(value, record, depth)
+        finally:
+            self._in_model = was_in_model
+
+    def _freeze_record(self, value: Any, record: RecordClass, depth: int) -> Record:
+        name, note = type(value).__name__, self.notes.get(id(value), _NO_NOTE)
+        values, unknown = _by_stored_name(record, record.values(value)), note.unknown
+        if self.extended and isinstance(value, _COLLECTIONS) and len(value):
+            raise Unfit(f"a {name} that is itself a container, expected its items in a field")
+        shapes = dict.fromkeys(values, ANY) if self.lenient else self._shapes(name)
+        if not self.lenient and type(value) is not self.classes[name]:  # as during an upgrade
+            values |= {k: x for k, x in record.derived(value).items() if k in shapes}
+            carried = {k: self.thaw(x) for k, x in unknown.items() if k in shapes}
+            unknown = {k: x for k, x in unknown.items() if k not in shapes}
+            own, _, removed = self._adapted(name, carried | values)
+            values = _by_stored_name(self.record(name), own) | {k: values[k] for k in removed}
+        if record.is_open:
+            shapes = shapes | {k: ANY for k in values if k not in shapes}
+        fields = self.freeze_fields(values, shapes, depth)
         if self.lenient:
-            shapes = dict.fromkeys(names, ANY)
-        else:
-            shapes = self._shapes(name)
-            values |= getattr(value, "__dict__", {})
-            if type(value) is not known:  # the previous version's class, during an upgrade
-                values = _with_defaults(known, values)
-        return Record(name, tuple(self.freeze_fields(values, shapes, depth).items()))
+            if type(record) is Model and record.derived(value):  # which its `==` compares
+                check_derived(record, value, restore(record, deepcopy(record.values(value))))
+            return Record(name, _as_sent(record, fields, note))
+        if unknown:
+            self.widen(name)
+        node = Record(name, (*fields.items(), *unknown.items()))
+        self._check_attributes(value, record, node, note)
+        is_same = type(record) is Model and note.node and encode(note.node) == encode(node)
+        return note.node if is_same and note.node else node
+
+    def _check_attributes(self, value: Any, record: RecordClass, node: Record, note: Note) -> None:
+        """Raise Unfit if `value` has a changed attribute that a read of `node` would not give."""
+        if not self.extended:
+            others = getattr(value, "__dict__", {}).keys() - {*record.fields, *dict(node.fields)}
+            self.freeze_fields(dict.fromkeys(sorted(others)), {}, 0)
+        elif (found := derived.attributes(record, value)) or note.derived:
+            found = dict.fromkeys(note.derived, ABSENT) | found
+            if changed := {k: x for k, x in found.items() if contents(x) != note.derived.get(k)}:
+                derived.check(changed, self.open(node, ANY, 0))
 
     # --- from stored values to Python values ------------------------------------------------------
 
@@ -198,50 +325,118 @@ class Schema:
         if kind is tuple:
             items = shape.of_tuple(len(node)) or (ANY,) * len(node)
             return tuple(self.open(x, items[i], depth + 1) for i, x in enumerate(node))
-        if kind is Record:
-            shapes = self._shapes(node.kind)
-            values = {k: self.open(x, shapes.get(k, ANY), depth + 1) for k, x in node.fields}
-            return self._instance(node.kind, values)
-        return self._member(node) if kind is Member else node
+        if kind is not Record:
+            return self._member(node) if kind is Member else node
+        if node.kind in BOXED:
+            return self.thaw(node)
+        shapes, record = self._shapes(node.kind), self.record(node.kind)
+        if type(record) is Model:  # pydantic accepts only built-in containers
+            return self.thaw(node)
+        return self._instance(node, record, lambda k, x: self.open(x, shapes[k], depth + 1), True)
 
-    def thaw(self, node: Any) -> Any:
+    def thaw(self, node: Any, plain: bool = False) -> Any:
         """Return a copy of the stored value `node` made of built-in containers.
 
-        On a replica, sets are drafts, so that they iterate in the same order everywhere.
+        On a replica, sets are drafts unless `plain`, so that they iterate in one order everywhere.
         """
         kind = type(node)
-        if kind is tuple or kind is StoredList:
-            return (tuple if kind is tuple else list)(map(self.thaw, node))
-        if kind is StoredDict:
-            items = {self.thaw(entry.key): self.thaw(entry.value) for entry in node.walk()}
-            if not node.is_set:
-                return items
-            return set(items) if self.lenient else self.open(node, ANY, 0)
-        if kind is not Record and kind is not Member:
+        if kind in LEAVES:
             return node
-        values = {name: self.thaw(value) for name, value in getattr(node, "fields", ())}
-        try:
-            return self._member(node) if kind is Member else self._instance(node.kind, values)
-        except Unfit:
-            if not self.lenient:
-                raise
-            return node.name if kind is Member else _unknown(node.kind)(**values)
+        if kind is tuple or kind is StoredList:
+            items = [self.thaw(each, plain) for each in node]
+            return tuple(items) if kind is tuple else items
+        if kind is StoredDict:
+            pairs = {self.thaw(e.key, plain): self.thaw(e.value, plain) for e in node.walk()}
+            if self.extended and len(pairs) < len(node.entries):
+                raise Unfit("two keys that are equal in this version of their class")
+            if not node.is_set or self.lenient or plain:
+                return set(pairs) if node.is_set else pairs
+            return ordered_set([*pairs], self) if self.extended else self.open(node, ANY, 0)
+        if kind is Member:
+            is_known = node.name in getattr(self.classes.get(node.kind), "__members__", ())
+            return self._member(node) if is_known or not self.lenient else node.name
+        if node.kind in BOXED and self.extended:
+            return _UNBOX[node.kind](*[self.thaw(each, plain) for _, each in node.fields])
+        if self.lenient and node.kind not in self.fields:
+            return _unknown(node.kind)(**{name: self.thaw(each) for name, each in node.fields})
+        record = self.record(node.kind)
+        plain = plain or type(record) is Model
+        return self._instance(node, record, lambda _, each: self.thaw(each, plain), False)
+
+    def record(self, name: str) -> RecordClass:
+        """Return the record class `name`. Raises Unfit if it is unknown."""
+        self._shapes(name)
+        return record_class(self.classes[name])  # type: ignore[return-value]
 
     def _shapes(self, name: str) -> dict[str, Shape]:
         if name not in self.fields:
             raise Unfit(f"a {name}, expected a dataclass that the class names in an annotation")
         return self.fields[name]
 
-    def _instance(self, name: str, values: dict[str, Any]) -> Any:
-        shapes, kind = self._shapes(name), self.classes[name]
-        if values.keys() != shapes.keys():
-            values = _with_defaults(kind, values)
-            if odd := sorted(values.keys() ^ shapes.keys()):
-                raise Unfit(f"a {name} that differs in {odd}, expected the fields {list(shapes)}")
-        instance = object.__new__(kind)
-        for field, value in values.items():
-            object.__setattr__(instance, field, value)
+    def _instance(self, node: Record, record: RecordClass, read: Any, has_drafts: bool) -> Any:
+        """Return the instance for `node`. `read(name, stored)` gives the value of a field."""
+        shapes, stored = self.fields[node.kind], dict(node.fields)
+        values = {k: read(k, x) if k in shapes or record.is_open else x for k, x in node.fields}
+        filled: dict[str, bytes] = {}
+        unknown = {}
+        if values.keys() != shapes.keys() or not _is_simple(record):
+            values, changed, names = self._adapted(node.kind, values, stored)
+            unknown = {name: stored[name] for name in names}
+            if unknown and ((self.is_mixed and not has_drafts) or not self.extended):
+                raise Unfit(
+                    f"a {node.kind} that differs in {names}, expected the fields {list(shapes)} "
+                    "until all nodes have upgraded Concur"
+                )
+            filled = {k: encode(self.freeze(x)) for k, x in changed.items() if self.extended}
+        for name, each in node.fields if self.lenient else ():
+            if name not in filled and not self.fits(each, shape := shapes.get(name, ANY)):
+                problem = Unfit(f"{self.thaw(each)!r:.40}, expected {shape.text}")
+                raise problem.inside(f"{node.kind}.{name}")
+        instance, others = record.new(values), {}
+        if record.hooks and self.extended and derived.may_derive(record):
+            if has_drafts:  # the hooks get drafts of their own, so that they change nothing
+                same = [f for f in record.fields.values() if f.stored not in filled]
+                scratch = values | {f.name: read(f.stored, stored[f.stored]) for f in same}
+            instance = derived.restored(record, scratch if has_drafts else values)
+            for name, value in values.items():
+                record.set_field(instance, name, value)
+            others = {k: contents(x) for k, x in derived.attributes(record, instance).items()}
+        if carried := dict(node.fields[len(stored) :]):
+            now = _by_stored_name(record, values)
+            filled |= {k: encode(self.freeze(now[k])) for k in carried if k in shapes}
+        self.notes[id(instance)] = Note(instance, node, unknown, filled, others, carried)
         return instance
+
+    def _adapted(
+        self, name: str, values: dict[str, Any], stored: Mapping[str, Any] | None = None
+    ) -> tuple[dict[str, Any], dict[str, Any], list[str]]:
+        """Match `values`, from any version of the class `name`, with the fields of this version.
+
+        Returns the attributes, the defaults and conversions by stored name, and the unknown names.
+        """
+        record, shapes, filled = self.record(name), self.fields[name], {}
+        try:
+            found, missing, unknown = record.match(values)
+        except Unfit as error:
+            raise error.inside(name if stored else "") from None
+        own = {
+            attribute: self.thaw(stored[k]) if stored and k not in shapes else values[k]
+            for attribute, k in found.items()
+        }
+        for field in map(record.fields.__getitem__, found):
+            if field.convert:
+                value, any_class = own[field.name], Schema(lenient=True, extended=True)
+                node = stored[found[field.name]] if stored else any_class.freeze(value)
+                if not self.fits(node, shapes[field.stored]):
+                    own[field.name] = filled[field.stored] = field.convert(value)
+        for field in missing:
+            if field.default is None:
+                raise Unfit(f"a {name} without {field.name}, expected a default for a new field")
+            own[field.name] = filled[field.stored] = field.default.make(own)
+            self.has_drawn |= not field.default.is_constant
+        if record.is_open:
+            return own | {k: values[k] for k in unknown}, filled, []
+        return own, filled, unknown
 
     def _member(self, node: Member) -> Any:
         members = getattr(self.classes.get(node.kind), "__members__", {})
@@ -250,18 +445,40 @@ class Schema:
         return members[node.name]
 
 
-def _with_defaults(kind: Any, values: dict[str, Any]) -> dict[str, Any]:
-    """Add the defaults of the dataclass `kind` for the fields that `values` lacks."""
-    for field in dataclasses.fields(kind):
-        if field.name not in values:
-            if field.default is not dataclasses.MISSING:
-                values[field.name] = field.default
-            elif field.default_factory is not dataclasses.MISSING:
-                values[field.name] = field.default_factory()
-    return values
+@lru_cache(1024)
+def _is_simple(record: RecordClass) -> bool:
+    return all(f.name == f.stored and not f.convert for f in record.fields.values())
 
 
-def _scalar(value: Any, kind: type) -> Any:
+def _by_stored_name(record: RecordClass, values: dict[str, Any]) -> dict[str, Any]:
+    if _is_simple(record):
+        return values
+    return {record.fields[k].stored if k in record.fields else k: x for k, x in values.items()}
+
+
+def _as_sent(record: RecordClass, fields: dict[str, Any], note: Note) -> tuple[Any, ...]:
+    """Return the fields of an argument. What the caller has not chosen goes back as it came."""
+    came, carried = dict(note.node.fields if note.node else ()), dict(note.unknown)
+    for field in record.fields.values() if note.filled else ():
+        if (name := field.stored) in note.filled and note.filled[name] == encode(fields[name]):
+            if name in came:
+                fields[name] = came[name]
+            elif field.default and field.default.is_constant:
+                del fields[name]
+            else:
+                carried[name] = fields[name]
+    return (*(fields | carried).items(), *carried.items())
+
+
+def _zoned(at: datetime, zone: str, fold: int) -> datetime:
+    return at.replace(tzinfo=ZoneInfo(zone), fold=fold)
+
+
+_UNBOX: dict[str, Any] = {FROZENSET: frozenset, BIG_INT: lambda x: int(x, 16), ZONED: _zoned}
+_COLLECTIONS = (list, dict, set, deque, bytearray)
+
+
+def _scalar(value: Any, kind: type, may_box: bool) -> Any:
     """Return `value` exactly as a snapshot would restore it, or raise Unfit."""
     if kind is str:
         if not value.isascii():
@@ -271,9 +488,14 @@ def _scalar(value: Any, kind: type) -> Any:
                 raise Unfit("a string with a lone surrogate, expected valid Unicode") from None
     elif kind is int:
         if problem := int_error(value):
-            raise Unfit(problem)
+            if not may_box:
+                raise Unfit(problem)
+            return Record(BIG_INT, (("hex", hex(value)),))
     elif (kind is float and value != value) or (kind is Decimal and value.is_nan()):
         raise Unfit("NaN, expected a value that equals itself")
     elif kind is datetime and not isinstance(value.tzinfo, timezone | None):
+        if may_box and isinstance(zone := value.tzinfo, ZoneInfo) and zone.key:
+            at = datetime.fromisoformat(str(value))
+            return Record(ZONED, (("at", at), ("zone", zone.key), ("fold", value.fold)))
         raise Unfit("a datetime in a named time zone, expected UTC, a fixed offset or none")
     return PARSERS[kind](str(value)) if kind in PARSERS else value

@@ -7,35 +7,17 @@ from enum import Enum
 from types import UnionType
 from typing import Any, NamedTuple
 
-from concur.embedded.objects.stored import PARSERS, SCALARS
-
-STORABLE = (
-    "None, bool, int, float, str, bytes, Decimal, UUID, date, datetime, tuple, list, dict, set, "
-    "an enum or a dataclass"
-)
+from concur._codec.leaves import PARSERS, SCALARS, STORABLE, Unfit
+from concur._codec.records import record_class
 
 _CONTAINERS: dict[Any, tuple[type, ...]] = {
-    **{kind: (kind,) for kind in (tuple, list, dict, set)},
+    **{kind: (kind,) for kind in (tuple, list, dict, set, frozenset)},
     abc.Mapping: (dict,),
     abc.Set: (set,),
     abc.Sequence: (list, tuple),
     abc.Collection: (list, set, tuple),
     abc.Iterable: (list, set, tuple),
 }
-
-
-class Unfit(TypeError):
-    """A value cannot be stored, or does not fit its annotation. `path` leads to the value."""
-
-    path = ""
-
-    def inside(self, step: str) -> "Unfit":
-        """Prepend `step`, such as ".balances" or "['ann']", to the path, and return this error."""
-        self.path = (step + self.path)[:200]
-        return self
-
-    def __str__(self) -> str:
-        return f"{self.path}: {self.args[0]}" if self.path else str(self.args[0])
 
 
 class Shape(NamedTuple):
@@ -64,16 +46,22 @@ class Shape(NamedTuple):
 ANY = Shape("Any")
 
 
-def is_named(kind: Any) -> bool:
-    """Return whether `kind` is a dataclass or an enum. Those are stored under their names."""
-    return isinstance(kind, type) and (dataclasses.is_dataclass(kind) or issubclass(kind, Enum))
+def is_named(kind: Any, extended: bool = True) -> bool:
+    """Return whether `kind` is a record class or an enum. Those are stored under their names.
+
+    `extended` is as in `Schema`.
+    """
+    is_record: Any = record_class if extended else dataclasses.is_dataclass
+    return isinstance(kind, type) and bool(is_record(kind) or issubclass(kind, Enum))
 
 
 def shape_of(annotation: Any, named: list[type], aliases: tuple[Any, ...] = ()) -> Shape:
-    """Return the shape of `annotation`, and append its dataclasses and enums to `named`.
+    """Return the shape of `annotation`, and append its records, enums and frozensets to `named`.
 
     A recursive alias is unchecked where it refers to itself. Raises Unfit for an unsupported type.
     """
+    if isinstance(annotation, Unfit):
+        raise Unfit(*annotation.args)
     origin = typing.get_origin(annotation) or annotation or type(None)
     arguments = typing.get_args(annotation)
     if origin in (Any, object, *aliases) or isinstance(origin, typing.TypeVar | typing.ForwardRef):
@@ -95,6 +83,7 @@ def shape_of(annotation: Any, named: list[type], aliases: tuple[Any, ...] = ()) 
     if origin not in _CONTAINERS:
         name = getattr(origin, "__name__", origin)
         raise Unfit(f"{name} cannot be stored, expected {STORABLE}")
+    named += [frozenset] * (origin is frozenset)
     items = tuple(shape_of(item, named, aliases) for item in arguments if item is not ...)
     text = ", ".join([item.text for item in items] + ["..."] * (... in arguments))
     text = f"{origin.__name__}[{text}]" if items else origin.__name__

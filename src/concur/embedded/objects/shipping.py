@@ -11,7 +11,7 @@ from types import ModuleType
 
 import cloudpickle
 
-from concur.embedded.objects.classes import Code, versions_of
+from concur.embedded.objects.code import Code, versions_of
 from concur.embedded.objects.execution import CodeMismatch
 from concur.errors import BadInput
 

@@ -9,6 +9,7 @@ from collections.abc import Generator, Iterator
 from itertools import islice, repeat
 from typing import Any
 
+from concur._codec.leaves import SCALARS
 from concur.embedded.objects import stored
 from concur.embedded.objects.state import ObjectsState
 from concur.embedded.objects.stored import StoredDict, StoredList
@@ -38,7 +39,7 @@ def from_frames(reader: FrameReader) -> Generator[None, None, ObjectsState]:
     for rows in reader.section(Any):
         try:
             for row in rows:
-                if type(row) in stored.SCALARS:
+                if type(row) in SCALARS:
                     stack.append(row)
                     continue
                 (count,) = row

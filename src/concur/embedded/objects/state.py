@@ -11,8 +11,8 @@ from typing import Annotated, Any
 import msgspec
 from msgspec.structs import replace
 
-from concur.embedded.objects.changes import ABSENT, patched
-from concur.embedded.objects.classes import NAME_LENGTH_MAX
+from concur.embedded.objects.changes import ABSENT, may_grow, patched
+from concur.embedded.objects.code import NAME_LENGTH_MAX
 from concur.features import ANNOUNCED
 from concur.machines.base import MachineCommand
 from concur.messages import decode
@@ -177,3 +177,18 @@ def stepped(old: Instance, steps: bytes) -> Instance:
             value = before[name] if patch is None else patched(before.get(name, ABSENT), patch)
             fields = fields.put(name, value)
     return Instance(release, fields, old.commits)
+
+
+def steps_add_data(steps: bytes) -> bool:
+    """Return whether the encoded `steps` may enlarge a field other than the layout."""
+    return any(may_grow(x) for step in _decode_steps(steps) for k, x in step.patches.items() if k)
+
+
+def adds_data(command: Any) -> bool:
+    """Return whether a full cluster must refuse `command`, which is one of the objects'."""
+    if type(command) is not ObjectCommit or not command.data:
+        return False
+    try:
+        return command.count > 1 or steps_add_data(decode(command.data, Effects).steps)
+    except Exception:  # it is malformed
+        return True

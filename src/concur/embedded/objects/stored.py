@@ -5,27 +5,20 @@ structure with the previous version. Anything but a MessagePack scalar is encode
 starts with its kind, such as `["list", 1, 2]` or `["dict", key, value, key, value]`.
 """
 
-from collections.abc import Callable, Iterable, Iterator
-from datetime import date, datetime
-from decimal import Decimal
+from collections.abc import Iterable, Iterator
+from datetime import datetime
 from itertools import chain, islice
 from typing import Any
-from uuid import UUID
 
 import msgspec
 
+from concur._codec.leaves import PARSERS, SCALARS
 from concur.errors import BadInput
 from concur.values import Map
 
-SCALARS = frozenset({type(None), bool, int, float, str, bytes})
-
-PARSERS: dict[type, Callable[[str], Any]] = {
-    Decimal: Decimal,
-    UUID: UUID,
-    date: date.fromisoformat,
-    datetime: datetime.fromisoformat,
-}
-"""Immutable types that are encoded as their `str`, and the functions that parse it."""
+FROZENSET, BIG_INT, ZONED = "<frozenset>", "<int>", "<datetime>"
+BOXED = {FROZENSET: frozenset, BIG_INT: int, ZONED: datetime}
+"""Built-in values that are stored as records, so that replicas of any release can hold them."""
 
 
 class Member(msgspec.Struct, frozen=True):
@@ -36,7 +29,7 @@ class Member(msgspec.Struct, frozen=True):
 
 
 class Record(msgspec.Struct, frozen=True):
-    """An instance of the dataclass called `kind`, as (field, value) pairs."""
+    """An instance of the record class called `kind`, as (field, value) pairs."""
 
     kind: str
     fields: tuple[tuple[str, Any], ...]

@@ -1,0 +1,259 @@
+"""`Code`: the checked form of a replicated class."""
+
+import dataclasses
+import inspect
+import typing
+from collections.abc import Mapping
+from contextlib import suppress
+from enum import Enum
+from typing import Any, ClassVar, NamedTuple
+
+import msgspec
+
+from concur._codec.leaves import LEAVES, Unfit
+from concur._codec.records import record_class
+from concur.embedded.objects.class_state import Initial
+from concur.embedded.objects.fingerprint import Description, digest
+from concur.embedded.objects.schema import Schema
+from concur.embedded.objects.shapes import Shape, is_named, shape_of
+from concur.embedded.objects.stored import Member, encode
+from concur.errors import BadInput
+
+NAME_LENGTH_MAX = 256
+"""The most characters in the name of an object, a method or a replica."""
+
+_RESERVED = ("local", "with_timeout")
+
+
+class Method(NamedTuple):
+    """A command or query: its signature without `self`, and the shape of each parameter."""
+
+    read_only: bool
+    signature: inspect.Signature
+    shapes: dict[str, Shape]
+
+
+class Code:
+    """One version of a replicated class, with resolved annotations and its fingerprint.
+
+    `fingerprints` adds the portable one, if it differs. `parts` has a digest for each name in the
+    code, unless the fingerprint is pinned. `extended` is as in `Schema`.
+    Raises Unfit for an invalid field or method.
+    """
+
+    def __init__(self, cls: type, version: int, fingerprint: str | None, extended: bool) -> None:
+        self.cls, self.version = cls, version
+        description = Description(cls)
+        description.add("class", cls)
+        named: list[type] = []
+        self.fields = _field_shapes(cls, named)
+        self.methods: dict[str, Method] = {}
+        for name in dir(cls):
+            member = inspect.getattr_static(cls, name)
+            if hasattr(getattr(member, "__func__", member), "__concur_read_only__"):
+                self.methods[name] = _method(name, member, named)
+            elif isinstance(member, dataclasses.Field):
+                problem = "a dataclasses.field(), expected concur.field(), as in concur.field(list)"
+                raise Unfit(problem).inside(f".{name}")
+            elif isinstance(member, list | dict | set) and not (
+                name in self.fields or name.isupper() or name.endswith("_")
+            ):
+                problem = "a mutable attribute, expected an annotated field or a CONSTANT"
+                raise Unfit(problem).inside(f".{name}")
+        self.schema = Schema(extended=extended)
+        for kind in named:
+            self._register(kind, description)
+        for kind in description.named:  # these may be helpers that are never stored
+            with suppress(Exception):
+                self._register(kind, description)
+        initial = {name: getattr(cls, name) for name in self.fields if hasattr(cls, name)}
+        self.defaults = Schema.like(self.schema).freeze_fields(initial, self.fields, 0)
+        self.errors = description.errors
+        groups = [(name, {name: shape}) for name, shape in self.fields.items()]
+        groups += [(f"{name}()", method.shapes) for name, method in self.methods.items()]
+        for part, shapes in groups + sorted(self.schema.fields.items()):
+            for name, shape in shapes.items():
+                description.write(part, f"{name}: {shape.text}")
+        for name, method in self.methods.items():
+            description.write(f"{name}()", f"{name} {method.read_only}")
+        description.lines.append(encode(tuple(self.defaults.values())).hex())
+        for name, value in self.defaults.items():
+            description.write_portable(name, value)
+            if type(value) not in LEAVES and name in vars(cls):
+                setattr(cls, name, Initial(f"{cls.__name__}.{name}", initial[name]))
+        self.fingerprint = fingerprint or digest(description.lines)
+        self.parts = {} if fingerprint else {k: digest(x) for k, x in description.parts.items()}
+        self.fingerprints = [self.fingerprint]
+        if self.parts and not description.is_portable:
+            self.fingerprints.append(digest([*self.parts, *self.parts.values()]))
+        self.schema.extended = True
+        for kind in description.named:  # the helpers that earlier releases could not store
+            with suppress(Exception):
+                self._register(kind, description)
+        self.schema.extended = extended
+        self._packages = description.covered
+        self._imported = None if fingerprint else self._describe_imported()
+
+    def is_current(self) -> bool:
+        """Return whether the helpers and constants in this process are those of `fingerprint`.
+
+        A copy of a class brings its `Code` along, but imports the modules that it uses again.
+        """
+        return self._imported is None or self._imported == self._describe_imported()
+
+    def _describe_imported(self) -> list[str]:
+        description = Description(self.cls, self._packages)
+        description.add("classes", [self.cls, *self.schema.classes.values()])
+        return description.lines
+
+    def _register(self, kind: type, description: Description) -> None:
+        """Add a record or an enum to the schema, with the classes that its fields use."""
+        name, extended = kind.__name__, self.schema.extended
+        if not is_named(kind, extended):
+            if extended:
+                return
+            raise Unfit(f"{name} needs an extended schema")
+        if name in self.schema.classes:
+            if self.schema.classes[name] is not kind:
+                raise Unfit(f"uses two classes called {name}, expected unique names")
+            return
+        nested: list[type] = []
+        if record := record_class(kind):
+            shapes = _field_shapes(kind, nested, extended)
+            if not extended and not all(is_named(each, False) for each in nested):
+                raise Unfit(f"{name} needs an extended schema")
+            self.schema.fields[name] = shapes
+            for field in record.fields.values() if extended else ():
+                if field.default and field.default.is_constant:
+                    description.add(field.name, field.default.make({}))
+        self.schema.classes[name] = kind
+        if _equals_its_value(kind):
+            for member in dict.fromkeys(kind.__members__.values()):  # type: ignore[attr-defined]
+                forms = self.schema.forms.setdefault(member.value, [member.value])
+                forms.append(Member(name, member.name))
+                self.schema.forms[forms[-1]] = forms
+        elif _has_own_equality(kind):
+            self.schema.own_equality.add(name)
+        description.add(name, kind)
+        for each in nested:
+            self._register(each, description)
+
+
+def _equals_its_value(kind: Any) -> bool:
+    """Return whether `kind` is an enum such as a `StrEnum`, whose members equal their values."""
+    return issubclass(kind, Enum) and any(
+        kind.__eq__ is base.__eq__
+        and kind.__hash__ is base.__hash__
+        and all(type(each.value) is base and each == each.value for each in kind)
+        for base in (str, int, float, bytes)
+    )
+
+
+def _has_own_equality(kind: Any) -> bool:
+    """Return whether `kind` can be a key, and does not compare by its name or by all its fields."""
+    if kind.__hash__ is None or issubclass(kind, Enum):
+        return kind.__hash__ is not None and kind.__eq__ is not object.__eq__
+    code = getattr(vars(kind).get("__eq__"), "__code__", None)
+    is_generated = code is not None and code.co_filename.startswith(("<string>", "<attrs "))
+    if dataclasses.is_dataclass(kind):
+        return not (is_generated and all(each.compare for each in dataclasses.fields(kind)))
+    if issubclass(kind, msgspec.Struct):
+        return kind.__eq__ is not msgspec.Struct.__eq__ or not kind.__struct_config__.eq
+    if hasattr(kind, "__attrs_attrs__"):
+        return not (is_generated and all(x.eq and not x.eq_key for x in kind.__attrs_attrs__))
+    return not getattr(kind.__eq__, "__module__", "").startswith("pydantic.")
+
+
+@dataclasses.dataclass
+class Declaration:
+    """The arguments of `replicated`. `code` is built on first use, when all names are defined."""
+
+    version: int
+    previous: type | None
+    fingerprint: str | None
+    code: Code | None = None
+
+
+def declaration_of(cls: Any) -> Declaration:
+    """Return how `cls` was declared. Raises BadInput unless it is a replicated class."""
+    if not isinstance(cls, type) or "__concur__" not in vars(cls):
+        raise BadInput(f"{cls!r}: expected a class that is decorated with @concur.replicated")
+    declaration: Declaration = vars(cls)["__concur__"]
+    return declaration
+
+
+def code_of(cls: type) -> Code:
+    """Return the checked form of a replicated class. Raises BadInput if the class is invalid."""
+    declaration = declaration_of(cls)
+    if declaration.code is None:
+        arguments = cls, declaration.version, declaration.fingerprint
+        with suppress(Unfit):  # a class that earlier releases accept keeps their fingerprint
+            declaration.code = Code(*arguments, extended=False)
+        try:
+            declaration.code = declaration.code or Code(*arguments, extended=True)
+        except Unfit as error:
+            raise BadInput(f"class {error.inside(cls.__name__)}") from None
+    return declaration.code
+
+
+def versions_of(objects: Mapping[str, type] | None) -> dict[str, dict[int, Code]]:
+    """Return each object's code by version, newest first. Raises BadInput for an invalid class."""
+    if not isinstance(objects, Mapping | None):
+        raise BadInput(f"objects: {objects!r}, expected a dict such as {{'bank': Bank}}")
+    found: dict[str, dict[int, Code]] = {}
+    for name, newest in (objects or {}).items():
+        if not isinstance(name, str) or not 0 < len(name) <= NAME_LENGTH_MAX:
+            raise BadInput(f"objects: name {name!r}, expected 1 to {NAME_LENGTH_MAX} characters")
+        code: Code | None = code_of(newest)
+        while code is not None:
+            found.setdefault(name, {})[code.version] = code
+            previous = declaration_of(code.cls).previous
+            code = None if previous is None else code_of(previous)
+    return found
+
+
+def _hints(owner: Any) -> dict[str, Any]:
+    try:
+        return typing.get_type_hints(owner)
+    except NameError as error:
+        raise Unfit(f"{error}, expected annotations that name module-level types") from None
+
+
+def _field_shapes(cls: type, named: list[type], extended: bool = False) -> dict[str, Shape]:
+    hints = {} if extended else _hints(cls)
+    if record := record_class(cls):
+        hints = {f.stored: hints.get(f.name, f.annotation) for f in record.fields.values()}
+    shapes = {}
+    for name, hint in hints.items():
+        if (typing.get_origin(hint) or hint) not in (ClassVar, typing.Final):
+            try:
+                shapes[name] = shape_of(hint, named)
+            except Unfit as error:
+                owner = f" uses {cls.__name__}" if record else ""
+                raise error.inside(f"{owner}.{name}") from None
+    return shapes
+
+
+def _method(name: str, function: Any, named: list[type]) -> Method:
+    try:
+        inner = inspect.unwrap(function)
+        suspends = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
+        if not inspect.isfunction(function) or inner.__code__.co_flags & suspends:
+            raise Unfit("expected a plain method: not async, static, or a generator")
+        if name.startswith("_") or name in _RESERVED:
+            raise Unfit(f"a reserved name, expected none of _..., {', '.join(_RESERVED)}")
+        hints = _hints(function)
+        parameters = list(inspect.signature(function).parameters.values())[1:]
+        shapes = {}
+        for parameter in parameters:
+            hint: Any = hints.get(parameter.name, Any)
+            if parameter.kind is parameter.VAR_POSITIONAL:
+                hint = tuple[hint, ...]
+            elif parameter.kind is parameter.VAR_KEYWORD:
+                hint = dict[str, hint]
+            shapes[parameter.name] = shape_of(hint, named)
+        shape_of(hints.get("return"), named)
+    except Unfit as error:
+        raise error.inside(f".{name}") from None
+    read_only: bool = function.__concur_read_only__  # type: ignore[attr-defined]
+    return Method(read_only, inspect.Signature(parameters), shapes)

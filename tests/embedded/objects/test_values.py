@@ -1,0 +1,275 @@
+"""The shared values in objects, results that do not fit, full clusters and local instances."""
+
+import asyncio
+import copy
+import itertools
+import json
+import pickle
+import re
+from dataclasses import dataclass, field, make_dataclass, replace
+from datetime import datetime
+from enum import Flag
+from functools import cached_property
+from typing import Annotated, Any, ClassVar
+from unittest import mock
+from zoneinfo import ZoneInfo
+
+import pydantic
+import pytest
+
+import concur
+from concur.embedded.objects.client import Objects
+from concur.embedded.objects.state import adds_data
+from concur.features import ANNOUNCED
+from concur.machines import MachineError
+from tests.embedded.objects.bank import ACTIONS, Account, Bank, Overdrawn
+from tests.embedded.objects.harness import Blocking, Replica, wait
+from tests.embedded.objects.test_calls import action, lines_run
+
+
+@dataclass
+class Order:
+    prices: list[int]
+    status: str = ""
+    made: ClassVar[int] = 0
+
+    def __post_init__(self):
+        Order.made += 1
+        self.status, self.total, self.pattern = "new", sum(self.prices), re.compile("a")
+
+    @cached_property
+    def first(self):
+        return self.prices[0]
+
+
+@dataclass(unsafe_hash=True)
+class Seat:
+    number: int = field(default_factory=itertools.count().__next__)
+    numbers = itertools.count()
+
+    def note(self, notes=[]):  # noqa: B006
+        notes.append(1)
+        return len(notes)
+
+
+class User(pydantic.BaseModel):
+    tags: set[str] = set()
+    scores: list[int] = []
+    _visits: int = 0
+
+
+Access = Flag("Access", "READ WRITE")
+
+
+def box(hint, initial=None, **options):
+    @concur.replicated(fingerprint="box", **options)
+    class Box:
+        value: hint | None = initial
+
+        @concur.command
+        def save(self, value: hint) -> Any:
+            self.value = value
+            return value
+
+        @concur.command
+        def do(self, name: str) -> Any:
+            return ACTIONS[name](self)
+
+        @concur.query
+        def get(self) -> Any:
+            return self.value
+
+    return Box
+
+
+@pytest.fixture(params=["cluster", "local"])
+def start(request):
+    return lambda cls: cls() if request.param == "local" else Replica({"it": cls})["it"]
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        (int, -(10**30)),
+        (dict[frozenset[int], frozenset[Seat]], {frozenset({1, 2}): frozenset({Seat(1)})}),
+        (datetime, datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Oslo"))),
+        (User, User(tags={"a"}, scores=[1])),
+    ],
+)
+def test_the_values_of_recipes_read_back_the_same(start, hint, value):
+    it = start(box(hint))
+    assert repr(it.save(value)) == repr(it.get()) == repr(value)
+
+
+def test_a_read_restores_fields_and_derives_attributes(start):
+    it, order = start(box(Order)), Order([1, 2])
+    order.status = "paid"
+    it.save(order)
+    look = action(lambda s: (s.value.prices.append(4), s.value.total, s.value.first)[1:])
+    assert (it.do(look), it.get().total, it.get().status) == ((3, 1), 7, "paid")
+    with pytest.raises(TypeError, match=r"value\.total: not a declared field"):
+        it.do(action(lambda s: setattr(s.value, "total", 0)))
+
+
+def test_a_model_works_inside_a_method_and_loses_no_private_attribute(start):
+    it = start(box(User, User(scores=[1])))
+    assert it.do(action(lambda s: s.value.model_dump_json())) == '{"tags":[],"scores":[1]}'
+    with pytest.raises(TypeError, match="_visits: not a declared field"):
+        it.do(action(lambda s: setattr(s.value, "_visits", 1)))
+    visited = User()
+    visited._visits = 1
+    with pytest.raises(TypeError, match="_visits"):
+        it.save(visited)
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        (lambda s: Seat(), "attribute Seat.number"),
+        (lambda s: next(Seat.numbers), "attribute Seat.numbers"),
+        (lambda s: Seat(1).note(), "attribute Seat.note.__defaults__"),
+        (lambda s: type(s).value.clear(), "attribute Box.value"),
+        (lambda s: setattr(next(iter(s.value)), "number", 2), "a field that it compares"),
+    ],
+)
+def test_a_refused_change_leaves_no_trace(start, change, message):
+    it = start(cls := box(set[Seat], {Seat(1)}))
+    with pytest.raises(concur.CommandRefused, match=message):
+        it.do(action(change))
+    assert it.get() == cls.value == {Seat(1)}
+    assert (repr(Seat.numbers), Seat.note.__defaults__) == ("count(0)", ([],))
+
+
+def test_the_caches_that_python_keeps_in_classes_may_change(start):
+    it = start(box(Access | (fresh := make_dataclass("Fresh", []))))
+    assert it.do(action(lambda s: bool(copy.copy(fresh()) and ~Access.READ | Access.READ)))
+
+
+def test_the_work_of_a_call_does_not_grow_with_an_initial_value(start):
+    def work(size):
+        it = start(box(set[Seat], set(map(Seat, range(size)))))
+        it.do(name := action(lambda s: s.value.add(s.value.pop())))
+        return lines_run(lambda: it.do(name))
+
+    assert work(2000) < work(10) + 1000
+
+
+def two_versions(old, new, hint=lambda item: item):
+    """Return a cluster at version 1, and the proxy and the dataclass of each version."""
+    one, two = (make_dataclass("Item", each, frozen=True) for each in (old, new))
+    replica = Replica({"it": (first := box(hint(one)))})
+    replica.restart({"it": box(hint(two), version=2, previous=first)})
+    return replica, Blocking(Objects(replica, {"it": first})["it"]), one, replica["it"], two
+
+
+@pytest.mark.parametrize("changed", [("title", int, 0), ("name", str)])
+def test_an_undeclared_change_raises_and_does_not_deny_a_commit(changed):
+    replica, old, one, new, two = two_versions([("name", int)], [changed])
+    with pytest.raises(concur.CommandRefused):
+        new.save(two(changed[1](5)))
+    with pytest.raises(concur.UnreadableResult, match="has succeeded") as caught:
+        new.do(action(lambda s: s.save(one(7))))
+    assert not isinstance(caught.value, concur.DefiniteError | concur.BadInput)
+    assert pickle.loads(pickle.dumps(caught.value)).raw.name == old.get().name == 7
+    with pytest.raises(concur.CommandRefused):
+        wait(replica.objects.upgrade("it", 2))
+
+
+def test_a_declared_type_is_converted():
+    text = Annotated[str, concur.Formerly(convert=str)]
+    replica, old, one, new, two = two_versions([("name", int)], [("name", text)])
+    old.save(one(7))
+    assert (new.save(new.get()), old.get()) == (two("7"), one(7))
+    wait(replica.objects.upgrade("it", 2))
+    assert new.do(action(lambda s: s.value.name)) == "7"
+
+
+NARROW = [("id", int), ("count", int)]
+WIDE = [*NARROW, ("note", str, "")]
+
+
+def test_a_member_with_an_unknown_field_is_found_and_keeps_it():
+    replica, old, one, new, two = two_versions(NARROW, WIDE, lambda item: set[item])
+    new.save({two(1, 0, "x")})
+    assert old.do(action(lambda s: one(1, 0) in s.value))
+    old.do(action(lambda s: s.value.add(replace(s.value.pop(), count=1))))
+    wait(replica.objects.upgrade("it", 2))
+    assert new.do(action(lambda s: two(1, 1, "x") in s.value))
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_unknown_fields_follow_their_record_and_not_its_position(is_upgraded):
+    replica, old, one, new, two = two_versions(NARROW, WIDE, lambda item: list[item])
+    new.save([two(1, 0, "a"), two(2, 0, "b")])
+    if is_upgraded:
+        wait(replica.objects.upgrade("it", 2))
+    old.save([one(3, 0), one(2, 5), one(1, 0)])
+    assert new.get() == [two(3, 0), two(2, 5, "b"), two(1, 0, "a")]
+
+
+def test_a_mixed_cluster_stores_only_what_the_earlier_release_can_evaluate():
+    replica, old, one, new, two = two_versions(NARROW, WIDE)
+    replica.feature_level = ANNOUNCED
+    old.save(one(1, 0))
+    assert new.save(new.get()) == two(1, 0)
+    for value in (two(1, 0, "x"), one(1 << 70, 0)):
+        with pytest.raises(concur.CommandRefused):
+            new.save(value)
+    assert all(line.startswith("the ") for line in replica.contents()[0][1][""])
+
+
+def test_a_full_cluster_refuses_only_the_calls_that_add_data(monkeypatch):
+    replica = Replica({"it": box(list[int], [1, 2])})
+    it, propose = replica.objects["it"], replica.propose
+    wait(it.do(action(lambda s: None)))
+
+    async def when_full(command):
+        if adds_data(command):
+            raise concur.CommandRefused(MachineError("Full", "the disk of a is full"))
+        return await propose(command)
+
+    async def both():
+        changes = action(lambda s: s.value.append(3)), action(lambda s: s.value.pop(0))
+        return await asyncio.gather(*map(it.do, changes), return_exceptions=True)
+
+    monkeypatch.setattr(replica, "propose", when_full)
+    refused, popped = wait(both())
+    assert refused.error == MachineError("Full", "the disk of a is full")
+    assert (popped, wait(it.get())) == (1, [2])
+
+
+def test_a_local_instance_rolls_back_checks_and_copies_like_a_cluster():
+    bank = Bank()
+    with pytest.raises(Overdrawn):
+        bank.transfer("ann", "bob", 1)
+    with pytest.raises(TypeError, match="expected float"):
+        bank.deposit("ann", "5")
+    with pytest.raises(TypeError, match="is a query but changed"):
+        bank.look(action(lambda s: s.names.append("x")))
+    bank.get("names").append("x")
+    assert (bank.accounts, bank.names) == ({}, [])
+
+
+def test_a_unit_test_can_read_hold_and_assign_fields():
+    bank = Bank()
+    bank.accounts["ann"] = ann = Account(5)
+    bank.names = names = ["a"]
+    for owner in bank.accounts:
+        assert bank.deposit(owner) == ann.balance == 6
+    bank.do(action(lambda s: s.names.append("b") or s.accounts.update(ann=Account())))
+    assert (json.dumps(names), ann.balance, bank.balance("ann")) == ('["a", "b"]', 6, 0)
+    bank.do(action(lambda s: s.tags.update("zay")))
+    assert bank.tags == set("ayz")
+    assert bank.look(action(lambda s: "".join(s.tags))) == "zay"
+    for twin in (copy.deepcopy(bank), pickle.loads(pickle.dumps(bank))):
+        assert isinstance(twin, Bank)
+        assert vars(twin) == vars(bank)
+        assert (twin.deposit("ann"), bank.balance("ann")) == (1, 0)
+
+
+@pytest.mark.parametrize("on_class", [False, True])
+def test_a_unit_test_can_patch_a_method(on_class):
+    bank = Bank()
+    with mock.patch.object(Bank if on_class else bank, "balance", return_value=9):
+        assert bank.deposit("ann") == 9
+    assert bank.balance("ann") == 1
