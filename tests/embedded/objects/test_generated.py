@@ -50,6 +50,7 @@ def record(library, name, hints, factories=(), frozen=False, slots=False):
         bases, options, field = (msgspec.Struct,), {"frozen": frozen}, msgspec.field
     elif library == "pydantic":
         bases, options, field = (pydantic.BaseModel,), {"frozen": frozen}, pydantic.Field
+        options["arbitrary_types_allowed"] = True
     members = {k: field(default_factory=factories[k]) for k in factories}
     members |= {"__annotations__": hints, "__module__": __name__}
     members["fields"] = lambda self: {k: getattr(self, k) for k in hints}

@@ -467,3 +467,33 @@ def test_nodes_in_different_folders_run_and_upgrade_an_object(define, path):
         assert cluster["shop"].add("pen", 3) == 4
     wait(cluster.objects.upgrade("shop", 2))
     assert cluster["shop"].add("ink", 3) == 4
+
+
+STRUCTS = """
+import concur, msgspec
+
+class Size(enum.Enum):
+    SMALL = 1
+
+class Base(msgspec.Struct, kw_only=True, rename="upper"):
+    size: Size = Size.SMALL
+    parts: list[Base] = []
+
+class Item(Base):
+    price: typing.Annotated[int, concur.Formerly("cents")]
+
+    def __post_init__(self):
+        self.price += FEE
+
+    def cost(self):
+        return self.price
+"""
+
+
+def test_a_child_process_gets_the_structs_of_a_script(tmp_path, request):
+    source = HEADER + "FEE = 1" + STRUCTS + SHOP[SHOP.index("class SoldOut") :] + START
+    (script := tmp_path / "shop.py").write_text(source)
+    output = subprocess.check_output(
+        [sys.executable, script], cwd=request.config.rootpath, timeout=120
+    )
+    assert output.split()[3:] == [b"4", b"SMALL"]

@@ -7,10 +7,16 @@ import pickle
 import sys
 import threading
 from collections.abc import Mapping
+from contextlib import suppress
+from io import BytesIO
 from types import ModuleType
+from typing import Any
 
 import cloudpickle
+import msgspec
 
+from concur._codec.leaves import Unfit
+from concur._codec.records import record_class
 from concur.embedded.objects.code import Code, versions_of
 from concur.embedded.objects.execution import CodeMismatch
 from concur.errors import BadInput
@@ -41,7 +47,8 @@ def dump_classes(objects: Mapping[str, type] | None) -> bytes:
         for module in copied:
             cloudpickle.register_pickle_by_value(module)
         try:
-            classes = cloudpickle.dumps(dict(objects or {}))
+            _Pickler(file := BytesIO()).dump(dict(objects or {}))
+            classes = file.getvalue()
             return pickle.dumps((sys.path, classes, [code.fingerprint for code in codes]))
         except (pickle.PicklingError, TypeError, AttributeError) as error:
             raise BadInput(
@@ -70,6 +77,48 @@ def load_classes(data: bytes) -> dict[str, type]:
                 "initial value that it uses is not a constant"
             )
     return objects
+
+
+class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+    """Copies record classes with evaluated annotations, since the child lacks their modules.
+
+    A subclass of `msgspec.Struct` must get its fields when it is created.
+    """
+
+    def reducer_override(self, value: Any) -> Any:
+        reduced = super().reducer_override(value)
+        record = record_class(value) if isinstance(value, type) else None
+        if reduced is NotImplemented or record is None:
+            return reduced
+        kind, members = record.cls, reduced[2][0]
+        with suppress(Exception):  # a helper that is never stored may have any annotations
+            hints = {k: x for k, x in record.hints.items() if not isinstance(x, Unfit)}
+            own = members["__annotations__"]
+            members["__annotations__"] = own | {k: hints[k] for k in record.fields if k in own}
+        if not issubclass(kind, msgspec.Struct):
+            return reduced
+        members["__module__"], config = kind.__module__, kind.__struct_config__
+        fields = {
+            f.name: {
+                "name": f.encode_name,
+                "default": f.default,
+                "default_factory": f.default_factory,
+            }
+            for f in msgspec.structs.fields(kind)
+            if f.name in members.get("__annotations__", ())
+        }
+        options = {name: getattr(config, name) for name in dir(config) if name[0] != "_"}
+        options["kw_only"] = not fields.keys() <= set(kind.__match_args__)
+        kept = {k: x for k, x in members.items() if k not in fields and "__struct_" not in k}
+        arguments = kind.__name__, kind.__bases__, fields, options, "__post_init__" in members
+        return _new_struct, arguments, (kept, {}), *reduced[3:]
+
+
+def _new_struct(name: str, bases: Any, fields: Any, options: Any, has_hook: bool) -> Any:
+    declared = [(each, Any, msgspec.field(**fields[each])) for each in fields]
+    # msgspec binds the hook now, and the class gets its methods later.
+    hook = {"__post_init__": lambda self: self.__post_init__()} if has_hook else {}
+    return msgspec.defstruct(name, declared, bases=bases, namespace=hook, **options)
 
 
 def _codes(objects: Mapping[str, type] | None) -> list[Code]:
