@@ -14,7 +14,7 @@ from concur.embedded.leases import RETRY_S, expire_leases
 from concur.embedded.objects import snapshot as objects_snapshot
 from concur.embedded.objects.evaluator import Evaluator
 from concur.embedded.objects.execution import COMMANDS, READS, Executor, ObjectAnnounce
-from concur.embedded.objects.state import ObjectCommit, ObjectsState
+from concur.embedded.objects.state import ObjectCommit, ObjectsState, adds_data
 from concur.embedded.objects.worker import ForkedWorker
 from concur.errors import DefiniteError, IndefiniteError
 from concur.machines.base import Footprint, Machine
@@ -108,7 +108,7 @@ class Embedded(Machine[EmbeddedState, Any]):
 
     def may_grow(self, command: Any) -> bool:
         if type(command) in _OBJECT_COMMANDS:
-            return False
+            return adds_data(command)
         return self._store.may_grow(command)
 
     def footprint(self, state: EmbeddedState) -> Footprint:
