@@ -83,6 +83,11 @@ class Parameter(msgspec.Struct, frozen=True):
         text = f"{kind} {' and '.join(bounds)}".strip()
         return f"{text}, ascending" if self.ascending else text
 
+    def describe_scope(self) -> str:
+        """Say whether nodes may differ in it, for help."""
+        meaning = "nodes may differ" if self.scope == "node" else "the same on all nodes"
+        return f"{self.scope} scope: {meaning}" if self.scope else "scope not declared"
+
     def accepts(self, value: Any) -> bool:
         if not _is_a(value, self.kind) or (self.one_of and value not in self.one_of):
             return False
@@ -308,6 +313,8 @@ class Protocol(_Described):
     such as "Replica on Prepare". A campaign lists those that never did."""
     later_parameters: ClassVar[tuple[str, ...]] = ()
     """The parameters that clients of an earlier release do not know (docs/guides/upgrades.md)."""
+    safe_to_differ: ClassVar[tuple[str, ...]] = ()
+    """The cluster-scoped parameters in which a running cluster can differ without wrong results."""
     cluster_defaults: ClassVar[Mapping[str, Any]] = {}
     """The defaults that differ in a real cluster, by parameter. They select the variant that runs
     without special hardware, and timeouts that suit processes."""
@@ -575,9 +582,9 @@ class Protocol(_Described):
     def tolerated_differences(self, other: Self, replicas: int) -> Collection[str]:
         """Return the cluster-scoped parameters whose values in `other` are safe beside these.
 
-        A cluster that already differs in them is not stopped. By default there are none.
+        A cluster that already differs in them is not stopped. By default: `safe_to_differ`.
         """
-        return ()
+        return self.safe_to_differ
 
     def set_params(self, **params: Any) -> Self:
         """Set parameters, nested ones as `outer__inner`, and return self.

@@ -15,6 +15,7 @@ hooks that a protocol must implement. A replica lists the parts that it needs as
 | | `SlicedExecution` | the same in bounded steps | `Execution` |
 | `batching` | `Batching` | a leader's queue, batches and pipeline | |
 | `reads` | `QuorumReads` | linearizable reads without the log | `Batching` |
+| `leases` | `Leases` | leases as long as their grantors promised | `QuorumReads` |
 | `leader_liveness` | `LeaderLiveness` | heartbeats and CheckQuorum | `QuorumReads` |
 | `membership` | `Operator` | submitting admin commands | |
 | | `OrderReplies` | a leader's replies to them | `QuorumReads` |

@@ -5,10 +5,14 @@ sizes and snapshot intervals.
 """
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, ClassVar, Self
+from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeVar
+
+from msgspec.structs import replace
 
 from concur.base import Circumstances, Protocol, Role, parameter
 from concur.search_hints import SearchContext, SearchSpace, two_digits
+
+P = TypeVar("P", bound=Protocol)
 
 DEADLINE_RATIOS = (None, None, None, None, 3, 8)
 """The test values of a deadline. Most runs keep the default, which the liveness check needs."""
@@ -189,6 +193,21 @@ SHARED = BatchedProtocol.parameters | {
     "log_entries_max": LOG_ENTRIES_MAX,
 }
 """The declarations above. A protocol's own parameter of the same name has their test values."""
+
+
+def cluster_wide(name: str, **changes: Any) -> Any:
+    """Return a shared declaration, for a protocol whose nodes must not differ in it."""
+    return replace(SHARED[name], scope="cluster", **changes)
+
+
+def with_room(params: P, name: str, held: int, slack: int = 0) -> P:
+    """Return the parameters for a node that restarts with `held` items under the limit `name`.
+
+    If it holds more than the limit and its `slack` allow, the limit has been lowered. Until its
+    next restart the node then gets that much room on top, since it must make progress to shed any.
+    """
+    limit = getattr(params, name)
+    return params if held <= limit + slack else params.clone().set_params(**{name: held + limit})
 
 
 class HeartbeatProtocol(BatchedProtocol):

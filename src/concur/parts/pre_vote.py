@@ -58,8 +58,9 @@ class PreVoter(Node[V]):
 
     @on(PreVoteRequest)
     def handle_pre_vote_request(self, source: str, m: PreVoteRequest) -> None:
-        understood = self.params.pre_vote and self.feature_level >= ANNOUNCED
-        if understood and self.may_elect() and self.uptime >= self.quiet_until:
+        """Grant it unless a leader is alive. A voter without pre-votes has no quiet period."""
+        is_quiet = self.params.pre_vote and self.uptime < self.quiet_until
+        if self.feature_level >= ANNOUNCED and self.may_elect() and not is_quiet:
             self.send(source, PreVoteGrant())
 
 

@@ -28,7 +28,7 @@ class CrossFaultTolerant(BatchedProtocol):
         scope="node",
         above=0,
         test_ratios=(1 / 3,),
-        doc="bound on the delay between correct replicas, disk included",
+        doc="bound on the delay between correct replicas, disk included; the smallest must hold",
     )
     sign_s: float = parameter(
         default=25e-6,

@@ -20,12 +20,12 @@ class Arms:
         self.params, self.members = params, members
         self.nodes = tuple([node for node in nodes if params.moves_members or node in members])
         self.regions = params.region_of_nodes()
-        self.loglet = cache(partial(params.make_loglet, members=len(members)))
+        self.loglet = cache(params.chosen_loglet)
 
     def usable(self) -> Iterator[str]:
         for name in self.params.all_arms:
             try:
-                self.loglet(name)
+                self.loglet(name).validate(len(self.members))
             except BadInput:  # its quorums do not fit since the members have changed
                 continue
             yield name

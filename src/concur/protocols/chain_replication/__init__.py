@@ -36,7 +36,8 @@ the chain is repaired. For loads that mostly read, use `concur.protocols.craq`.
 * Idle: 2N(N - 1) messages per heartbeat.
 
 **Leases.** A removed member may not know that it was removed, so a member serves reads only under a
-lease from a majority. The lease lasts the shortest election timeout, and a new chain commits
+lease from a majority. Each grantor promises its own shortest election timeout, and the lease lasts
+as long as a majority has promised, at most the holder's own timeout. A new chain commits
 nothing until the leases of removed members have expired. This assumes that no `uptime` drifts by
 more than `clock_drift_ppm_max`; a member whose clock stops can serve stale reads. Writes never
 depend on clocks. With `reads="quorum"` reads do not either, and the model checker explores that.
@@ -124,6 +125,7 @@ class ChainReplication(shared.BatchedProtocol):
         "lease_awaited",
         "suffix_discarded",
     )
+    safe_to_differ = ("chain_length",)
     tags = Tags(leader=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)
@@ -146,7 +148,7 @@ class ChainReplication(shared.BatchedProtocol):
         at_least=0,
         at_most=100_000,
         test_values=(200, 200, 50_000),
-        doc="bound on clock drift that leases assume, in parts per million",
+        doc="bound on this node's clock drift that leases assume, in parts per million",
     )
     heartbeat_s: float = parameter(
         default=0.1, scope="node", above=0, doc="interval between heartbeats"

@@ -139,8 +139,9 @@ class Master(Incarnations["ChainReplication"]):
         return tuple([replica for replica in self.config.members if replica in members])
 
     def check_order(self, members: tuple[str, ...]) -> None:
-        """Schedule the reordering of the working chain, if it needs one. A new epoch cancels it."""
-        if self.misordered is None and members != self.in_preferred_order(members):
+        """Schedule a new chain if this one is misordered or too long. A new epoch cancels that."""
+        length = self.params.length(len(self.config.members))
+        if self.misordered is None and members != self.in_preferred_order(members)[:length]:
             self.misordered = Chain(self.latest, members, Map())
             self.set_timer(
                 "reorder", seconds(self.reorder_wait * self.params.election_timeout_s[1])
@@ -247,8 +248,13 @@ class Master(Incarnations["ChainReplication"]):
         ranked = sorted(sealed, key=lambda r: (sealed[r].last, -sealed[r].rank), reverse=True)
         voters = [replica for replica in ranked if not sealed[replica].recovering]
         wiped = [replica for replica in ranked if sealed[replica].recovering]
-        # A wiped replica recovers only as a member, so it goes before a spare.
-        places = self.params.length(len(self.config.members)) - len(wiped)
+        # A wiped replica recovers only as a member, so it goes before a spare. It has forgotten the
+        # leases that it granted. If a holder may be unsealed, a majority therefore precedes it, and
+        # `check_order` shortens the chain later.
+        replicas = len(self.config.members)
+        places = self.params.length(replicas) - len(wiped)
+        if len(sealed) < replicas:
+            places = max(places, replicas // 2 + 1)
         members = (*self.fill(places, voters), *wiped)
         preferred = self.in_preferred_order(members)
         if not wiped and self.may_lead(preferred[0], sealed):

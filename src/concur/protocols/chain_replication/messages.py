@@ -86,12 +86,16 @@ class Heartbeat(Message, frozen=True):
 
 
 class HeartbeatAck(Message, frozen=True):
-    """The sender is alive. If `granted`, it is in the heartbeat's epoch, and grants the lease."""
+    """The sender is alive. If `granted`, it is in the heartbeat's epoch.
+
+    It grants a lease of `promise_ns` (`concur.parts.leases`).
+    """
 
     is_urgent = True
 
     stamp: Stamp
     granted: bool
+    promise_ns: int = 0
 
 
 # --- to and from a master -------------------------------------------------------------------------

@@ -17,7 +17,8 @@ from concur.parts.batching import Batching
 from concur.parts.client import NotLeader, Read, Reply
 from concur.parts.execution import SlicedExecution
 from concur.parts.incarnations import Incarnations
-from concur.parts.reads import READ_ROUNDS_MAX, PendingRead, QuorumReads
+from concur.parts.leases import Leases
+from concur.parts.reads import READ_ROUNDS_MAX, PendingRead
 from concur.parts.recovery import Recoverable, StoredLog, stored_after
 from concur.parts.rejoin import UNBORN, has_lost_state
 from concur.parts.reorder import ReorderBuffer
@@ -72,7 +73,7 @@ def position_of(mark: Mark) -> Position:
 
 class Replica(
     SlicedExecution["ChainReplication"],
-    QuorumReads["ChainReplication"],
+    Leases["ChainReplication"],
     Incarnations["ChainReplication"],
     Recoverable["ChainReplication"],
 ):
@@ -131,7 +132,7 @@ class Replica(
     def spare(self) -> bool:
         """Whether the chain is complete without this replica, and has no stand-in for it."""
         members, rank = self.chain.members, self.config.members.index
-        complete = len(members) == self.params.length(len(self.config.members))
+        complete = len(members) >= self.params.length(len(self.config.members))
         if not complete or self.id in members or self.recovering:
             return False
         return all(rank(member) < rank(self.id) for member in members[1:])
@@ -154,9 +155,11 @@ class Replica(
             self.born = event.incarnation if self.recovering else 0
             self.note_incarnation(self.id, self.born)
             self.chain = Chain(FIRST_EPOCH, replicas[: self.params.length(len(replicas))], Map())
-        if event.kind != "new":
-            for holder in replicas:  # it may have granted these just before the crash
-                self.grant_lease(holder)
+        if self.params.reads == "lease":
+            self.begin_granting(self.lease_ns(+1), self.params.clock_drift_ppm_max)
+        if event.kind != "new" and self.lease_hold_ns:
+            until_ns = self.uptime + self.lease_hold_ns  # for what it granted just before the crash
+            self.granted_until_ns = Map((holder, until_ns) for holder in replicas)
         self.load_saved(event.snapshot)
         if event.snapshot is not None:
             self.applied = position_of(event.snapshot.mark)
@@ -201,7 +204,7 @@ class Replica(
         self.place, self.leader, self.upstream, self.successor = OUTSIDE, "", "", ""
         self.matched, self.early, self.incoming = 0, ReorderBuffer(), None
         self.caught_up = self.transferred = False
-        self.lease_until_ns, self.working = 0, Set()
+        self.lease_until_ns, self.promised_until, self.working = 0, Map(), Set()
         self.redirect_queued()
         self.reject_reads()
 
@@ -411,8 +414,9 @@ class Replica(
     # later epoch is a majority, so it includes some Y from any majority that has acknowledged a
     # heartbeat of X in the epoch of X. Y had not been sealed then, which confirms the reads that
     # arrived before the heartbeat left. With leases, Y also passes on nothing in a chain without X
-    # until a whole lease after its acknowledgement, and X counts the lease from when it sent the
-    # heartbeat. If X is in the later chain itself, it gave up its lease when it was sealed.
+    # for as long as it promised, which X counts from when it sent the heartbeat. If X is in the
+    # later chain itself, it gave up its lease when it was sealed. A wiped replica has forgotten its
+    # promises, so it enters a chain only behind a majority that has not.
 
     @on(Timer("heartbeat"))
     def on_heartbeat_timeout(self) -> None:
@@ -446,9 +450,11 @@ class Replica(
         self.note_restart(source, m.stamp.incarnation)
         current = m.chain.epoch == self.promised
         granted = current and (self.place != OUTSIDE or not self.recovering)
-        if granted and source in self.chain.members:
+        promise_ns = self.own_promise_ns if granted and source in self.chain.members else 0
+        if promise_ns:
             self.grant_lease(source)
-        self.send(source, HeartbeatAck(m.stamp, granted))
+        self.forget_earlier_hold()
+        self.send(source, HeartbeatAck(m.stamp, granted, promise_ns))
         self.commit(m.committed)  # in case an Ack was lost
         if current and source == self.upstream:
             if not self.holds(m.last):
@@ -470,8 +476,11 @@ class Replica(
             if is_healthy:
                 self.working = self.working.add(source)
             self.record_round_ack(source, stamp.round)
-            if stamp.round == self.confirmed:
-                self.lease_until_ns = stamp.sent_ns + self.lease_ns(-1)
+            if m.promise_ns > 0:
+                own_ns = self.lease_ns(-1)
+                self.lease_until_ns = self.record_promise(
+                    source, m.promise_ns, stamp.sent_ns, own_ns
+                )
 
     @cached_property
     def beats_per_timeout(self) -> int:
@@ -498,7 +507,7 @@ class Replica(
 
     def grant_lease(self, holder: str) -> None:
         if self.params.reads == "lease":
-            until_ns = self.uptime + self.lease_ns(+1)
+            until_ns = max(self.uptime + self.own_hold_ns, self.granted_until_ns.get(holder, 0))
             self.granted_until_ns = self.granted_until_ns.put(holder, until_ns)
 
     def lease_wait_ns(self) -> int:

@@ -114,6 +114,7 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
     paper = "Whittaker et al., Scaling Replicated State Machines with Compartmentalization, 2021"
     write_cost = ("3", "N+7")
     situations = ("slot_recovered", "acceptor_rejoined", "snapshot_installed")
+    safe_to_differ = ("log_entries_max",)
     tags = Tags(leader=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)
@@ -175,7 +176,8 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
     election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
     resend_s: float = shared.RESEND_S
     lag_max: int = shared.LAG_MAX
-    log_entries_max: int = shared.LOG_ENTRIES_MAX
+    # Leaders and acceptors discard votes and pages that reach further than their own limit.
+    log_entries_max: int = shared.cluster_wide("log_entries_max")
 
     # Mutants replace one of these and nothing else.
     replica: ClassVar[type[Node["CompartmentalizedPaxos"]]] = Replica

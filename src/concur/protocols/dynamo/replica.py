@@ -5,6 +5,7 @@ from typing import ClassVar
 from concur.effects import Start, Timer
 from concur.messages import digest, encode
 from concur.node import durable, invariant, on, seconds
+from concur.parts.parameters import with_room
 from concur.protocols.dynamo.anti_entropy import AntiEntropy
 from concur.protocols.dynamo.messages import (
     Coordinate,
@@ -31,6 +32,7 @@ class Replica(AntiEntropy):
 
     @on(Start)
     def start(self, event: Start) -> None:
+        self.params = with_room(self.params, "hints_max", len(self.hints))
         self.load_objects(event)
         self.set_timer("repair", seconds(self.params.repair_s))
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from concur.effects import Start, Timer
 from concur.logs import Log
 from concur.node import durable, invariant, on, seconds
+from concur.parts.parameters import with_room
 from concur.parts.transactions.commit import Coordinated
 from concur.parts.transactions.messages import (
     ABORTED,
@@ -86,6 +87,7 @@ class Server(Participant["Eiger"], Coordinated["Eiger"], LogicalClock["Eiger"]):
         return (self.datacenter[shard],)
 
     def start(self, event: Start) -> None:
+        self.params = with_room(self.params, "outbox_max", len(self.outbox))
         super().start(event)
         self.restore_time()
         self.resend_updates()

@@ -118,10 +118,12 @@ class Mu(shared.BatchedProtocol):
     paper = "Aguilera et al., Microsecond Consensus for Microsecond Applications, 2020"
     write_cost = ("2", "2N")
     situations = ("gave_up", "recovered", "snapshot_installed")
+    safe_to_differ = ("heartbeats",)
     tags = Tags(leader=True, durable=False, recovers_wiped=True, needs=("one_sided_memory",))
 
     retry_s = 0.05
-    pipeline_max = 32
+    # A new leader stops reading the log after this many empty slots, so none may write further.
+    pipeline_max: int = shared.cluster_wide("pipeline_max", default=32)
 
     reads: str = parameter(
         default="quorum",

@@ -22,6 +22,7 @@ from concur.parts.execution import SlicedExecution
 from concur.parts.incarnations import Incarnations
 from concur.parts.leader_liveness import AnnounceCommit, LeaderLiveness
 from concur.parts.membership import ClaimLeadership
+from concur.parts.parameters import with_room
 from concur.parts.pre_vote import PreCandidate, PreVoter
 from concur.parts.recovery import Recoverable, StoredLog
 from concur.parts.rejoin import UNBORN, Rejoining
@@ -159,6 +160,9 @@ class Replica(
 
     @on(Start)
     def start(self, event: Start) -> None:
+        self.params = with_room(
+            self.params, "log_entries_max", len(self.votes), MESSAGE_COMMANDS_MAX - 1
+        )
         self.load_saved(event.snapshot)
         if event.snapshot is not None:
             self.committed = self.compacted = self.known_chosen = event.snapshot.mark[0]

@@ -170,7 +170,7 @@ class Raft(shared.HeartbeatProtocol):
         at_least=0,
         at_most=500_000,
         test_values=(200, 200, 50_000),
-        doc="bound on clock drift that leases assume, in parts per million",
+        doc="bound on this node's clock drift that leases assume, in parts per million",
     )
     pre_vote: bool = parameter(
         default=True,

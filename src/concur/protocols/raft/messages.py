@@ -95,6 +95,9 @@ class Appended(Message, frozen=True):
     On success, the sender's log matches the leader's up to `index`. Otherwise the check failed at
     `rejected`, `index` is the last index at which the logs may match, and `index_term` is the
     sender's term at that index.
+
+    A success has no such term, and carries `promise_ns` in its place, which earlier releases send
+    as 0 and ignore.
     """
 
     term: Count
@@ -104,6 +107,11 @@ class Appended(Message, frozen=True):
     rejected: int
     round: int
     name: Name
+
+    @property
+    def promise_ns(self) -> int:
+        """For how long after this heartbeat the sender will not vote (`concur.parts.leases`)."""
+        return self.index_term if self.success else 0
 
     @property
     def is_urgent(self) -> bool:

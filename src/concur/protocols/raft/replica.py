@@ -25,6 +25,7 @@ from concur.node import durable, invariant, on, seconds
 from concur.parts.client import NotLeader
 from concur.parts.execution import SlicedExecution
 from concur.parts.leader_liveness import AnnounceCommit, LeaderLiveness
+from concur.parts.leases import Leases
 from concur.parts.membership import (
     ChangeMembers,
     Done,
@@ -33,6 +34,7 @@ from concur.parts.membership import (
     TransferLeadership,
     from_operators,
 )
+from concur.parts.parameters import with_room
 from concur.parts.pre_vote import BACK_OFF_MAX
 from concur.parts.recovery import Recoverable, StoredLog, stored_after
 from concur.parts.rejoin import UNBORN, Rejoining
@@ -79,6 +81,9 @@ BUFFERED_MAX = 256
 BUFFERED_BYTES_MAX = 1 << 24
 """Maximum total size of those messages. One that does not fit is rejected and sent again."""
 
+LATE_ROUNDS_MAX = 16
+"""Number of confirmed heartbeat rounds whose late promises still extend the lease."""
+
 
 class SentRound(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A heartbeat round, and the leader's uptime when it sent that round."""
@@ -108,6 +113,7 @@ class Replica(
     SlicedExecution["Raft"],
     LeaderLiveness["Raft"],
     OrderReplies["Raft"],
+    Leases["Raft"],
     Rejoining["Raft"],
     Recoverable["Raft"],
 ):
@@ -158,7 +164,7 @@ class Replica(
     unordered_: ClassVar[tuple[str, ...]] = ("progress",)  # for symmetry reduction
 
     # Leader: leases.
-    lease_rounds: tuple[SentRound, ...] = ()  # sent and not yet confirmed
+    lease_rounds: tuple[SentRound, ...] = ()  # those for which a promise may still arrive
     leased_until: int = 0  # uptime at which the lease expires
     sent_timeout_now: bool = False  # in this term, which rules out leases
 
@@ -175,6 +181,7 @@ class Replica(
 
     @on(Start)
     def start(self, event: Start) -> None:
+        self.params = with_room(self.params, "log_entries_max", len(self.log), EMPTY_MAX)
         self.load_saved(event.snapshot)
         self.load_incarnation(event)
         self.name = name_of(self.id, self.born)
@@ -183,9 +190,12 @@ class Replica(
             self.committed = self.installing = snapshot_position(event.snapshot.mark)[0]
             self.cut_log(event.snapshot)  # a crash may have come between saving and compacting
         self.matched = self.committed
-        if event.kind == "restart" and self.params.reads == "lease":
+        if self.params.reads == "lease":
+            hold_ns = seconds(self.params.election_timeout_s[0])
+            self.begin_granting(hold_ns, self.params.clock_drift_ppm_max)
+        if event.kind == "restart":
             # The leader's lease may rest on a promise that this server made before the crash.
-            self.quiet_until = seconds(self.params.election_timeout_s[0])
+            self.quiet_until = self.lease_hold_ns
         if self.recovering:
             self.observe("recovering", self.born)
             self.request_rejoin()
@@ -436,7 +446,8 @@ class Replica(
         """Grant at most one vote per term, and only to a candidate whose log is up to date."""
         if source not in self.servers:
             return
-        if self.params.check_quorum and not m.transfer and self.leader_is_alive():
+        is_sticky = self.params.check_quorum or self.lease_hold_ns
+        if is_sticky and not m.transfer and self.leader_is_alive():
             return
         if m.term > self.term:
             self.become_follower(m.term)
@@ -464,7 +475,7 @@ class Replica(
 
     def has_quiet_period(self) -> bool:
         """Return whether a recent heartbeat keeps this server from voting and campaigning."""
-        return self.params.pre_vote or self.params.check_quorum
+        return self.params.pre_vote or self.params.check_quorum or self.lease_hold_ns > 0
 
     def leader_is_alive(self) -> bool:
         """Return whether this server is the leader or is within its quiet period."""
@@ -657,13 +668,16 @@ class Replica(
             return
         if m.term > self.term or self.leader != source:
             self.follow_leader(source, m.term)
+        promise = 0
         if not m.entries:
             if self.has_quiet_period():
-                self.quiet_until = self.uptime + seconds(self.params.election_timeout_s[0])
+                until = self.uptime + seconds(self.params.election_timeout_s[0])
+                self.quiet_until, promise = max(self.quiet_until, until), self.own_promise_ns
+                self.forget_earlier_hold()
             self.reset_election_timer()
         if self.installing:
             if m.round:  # acknowledge the heartbeat, but append nothing
-                response = Appended(self.term, True, self.matched, 0, 0, m.round, self.name)
+                response = Appended(self.term, True, self.matched, promise, 0, m.round, self.name)
                 self.send(source, response)
             return
         before = m.prev_index
@@ -680,7 +694,7 @@ class Replica(
         self.append_from_leader(m)
         if self.buffered.held:
             self.drain_buffered()
-        self.send(source, Appended(self.term, True, self.matched, 0, 0, m.round, self.name))
+        self.send(source, Appended(self.term, True, self.matched, promise, 0, m.round, self.name))
         committed = self.commit_limit(m)
         if committed > self.committed:
             self.execute_to(committed, later=self.params.acknowledge_first)
@@ -769,6 +783,7 @@ class Replica(
             self.track_new_name(source, m.name)
             return
         if m.round:
+            self.extend_lease(m)
             self.record_round_ack(m.name, m.round)
         old = p
         p = p.advance(m.index) if m.success else self.back_off(p, m)
@@ -893,7 +908,11 @@ class Replica(
 
     def send_round(self) -> None:
         if self.params.reads == "lease":
-            self.lease_rounds = (*self.lease_rounds, SentRound(self.round, self.uptime))
+            # A round that followers without leases have confirmed may still get promises.
+            recent = [s for s in self.lease_rounds if s.round > self.confirmed - LATE_ROUNDS_MAX]
+            self.lease_rounds = (*recent, SentRound(self.round, self.uptime))
+            if self.is_read_quorum((self.id,)):
+                self.leased_until = self.uptime + self.lease_ns()
         last: AppendEntries | None = None
         for p in self.progress:
             last = self.send_heartbeat(p, last)
@@ -950,15 +969,18 @@ class Replica(
     # Leases (`reads="lease"`; dissertation 6.4.1) save the round. After a heartbeat, a follower
     # neither votes nor campaigns for T, the minimum election timeout, by its own clock. Once a
     # quorum has acknowledged a heartbeat sent at time s, no other leader can be elected before s +
-    # T, and until then the leader serves reads immediately. Four details matter:
+    # T, and until then the leader serves reads immediately. Five details matter:
     #
+    # * Settings. Servers may differ in T, and only those with leases keep to it after a restart. So
+    #   the leader counts what each follower has promised (`concur.parts.leases`).
     # * Drift. All times are `uptime`, which ignores jumps of the wall clock and runs within a
     #   fraction r (`clock_drift_ppm_max`) of the true rate. T lasts T/(1-r) on a slow clock and
     #   T/(1+r) on a fast one. The lease must expire on a slow leader before the quiet period does
     #   on a fast follower, so it lasts T(1-r)/(1+r) from when the heartbeat was sent. If clocks
     #   drift further, reads can be stale (mutant R9).
     # * Restarts. A restarted follower has forgotten its quiet period, so it waits T before it votes
-    #   or campaigns. A wiped follower has a new name, and the old name never votes again.
+    #   or campaigns: the T that it promised, whatever its parameters are now. A wiped follower has
+    #   a new name, and the old name never votes again.
     # * Transfers. TimeoutNow lets a candidate bypass the quiet period, and can be delayed for any
     #   time. A leader that has sent it holds no lease for the rest of its term.
     # * Membership changes. A new configuration ends the lease, and heartbeats sent before it grant
@@ -980,13 +1002,7 @@ class Replica(
         return self.configuration.quorums.is_phase1((self.name, *replicas[1:]))
 
     def serve_reads(self) -> None:
-        """Extend the lease, serve reads, and reply to rejoin requests, as confirmed rounds
-        allow.
-        """
-        if self.lease_rounds and self.lease_rounds[0].round <= self.confirmed:
-            confirmed = [sent for sent in self.lease_rounds if sent.round <= self.confirmed]
-            self.lease_rounds = self.lease_rounds[len(confirmed) :]
-            self.leased_until = confirmed[-1].at_ns + self.lease_ns()
+        """Serve reads, and reply to rejoin requests, as confirmed rounds allow."""
         super().serve_reads()
         if self.pending_rejoins and self.pending_rejoins[0][2] <= self.confirmed:
             ready = [a for a in self.pending_rejoins if a[2] <= self.confirmed]
@@ -994,6 +1010,12 @@ class Replica(
             for server, name, _ in ready:
                 if not self.configuration.name_at(server):
                     self.send(server, NotNeeded(name))
+
+    def extend_lease(self, m: Appended) -> None:
+        for sent in self.lease_rounds:
+            if sent.round == m.round and m.promise_ns > 0:
+                until = self.record_promise(m.name, m.promise_ns, sent.at_ns, self.lease_ns())
+                self.leased_until = max(self.leased_until, until)
 
     def holds_lease(self) -> bool:
         return (
@@ -1010,7 +1032,7 @@ class Replica(
         return shortest * (1_000_000 - drift) // (1_000_000 + drift)
 
     def end_lease(self) -> None:
-        self.lease_rounds, self.leased_until = (), 0
+        self.lease_rounds, self.leased_until, self.promised_until = (), 0, Map()
 
     # --- snapshots (section 7) --------------------------------------------------------------------
 

@@ -101,6 +101,7 @@ class TwoPhaseCommit(CommitProtocol):
     paper = "Corbett et al., OSDI 2012"
     write_cost = ("2", "2N")
     situations = ("transaction_recovery", "version_collected", "Server on Ticketed")
+    safe_to_differ = ("versions_max",)
     tags = Tags(
         leader=True, consistency="strict-serializable", ordering="none", needs=("bounded_clock",)
     )

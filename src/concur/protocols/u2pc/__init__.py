@@ -117,6 +117,7 @@ class U2PC(CommitProtocol):
     paper = "Jensen et al., PaPoC 2024"
     write_cost = ("1", "4N")
     situations = ("transaction_recovery", "reconfigured", "recovered", "Replica on Unlock")
+    safe_to_differ = ("members_min",)
     tags = Tags(consistency="strict-serializable", ordering="none")
     server, client = Replica, Client
     master: ClassVar[type[Node["U2PC"]]] = Master

@@ -30,6 +30,7 @@ from concur.parts.membership import (
     TransferLeadership,
     from_operators,
 )
+from concur.parts.parameters import with_room
 from concur.parts.recovery import Recoverable, StoredLog, stored_after
 from concur.parts.rejoin import UNBORN, has_lost_state
 from concur.parts.reorder import ReorderBuffer
@@ -202,6 +203,7 @@ class BaseReplica(
 
     @on(Start)
     def handle_start(self, event: Start) -> None:
+        self.params = with_room(self.params, "log_entries_max", len(self.log), MESSAGE_COMMANDS_MAX)
         self.load_saved(event.snapshot)
         first = self.config.members
         initial = Configuration(0, 0, first, (0,) * len(first))

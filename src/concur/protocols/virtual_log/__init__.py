@@ -169,6 +169,13 @@ class VirtualLog(shared.HeartbeatProtocol):
         BadInput
             If the protocol cannot be a loglet, or its parameters are invalid for `members`.
         """
+        return self.chosen_loglet(specification).validate(members)
+
+    def chosen_loglet(self, specification: str) -> shared.HeartbeatProtocol:
+        """Return `make_loglet`'s result for a segment that some node has already validated.
+
+        It must open here too, although this node's defaults may not suit the segment's settings.
+        """
         if len(specification) > SPECIFICATION_CHARS_MAX:
             raise BadInput(f"loglet: expected at most {SPECIFICATION_CHARS_MAX} characters")
         name, settings = split_settings(specification)
@@ -190,7 +197,7 @@ class VirtualLog(shared.HeartbeatProtocol):
         common = {
             key: getattr(self, key) for key in VirtualLog.parameters if key in kind.parameters
         }
-        return kind(**common, **LOGLETS[name].defaults).set_params(**own).validate(members)
+        return kind(**common, **LOGLETS[name].defaults).set_params(**own)
 
     def make_forced(
         self, loglet: shared.HeartbeatProtocol, factor: float

@@ -184,7 +184,7 @@ class Loglet(Snapshots[Any], Batching[Any], Recoverable[Any]):
         self.forced = tuple(sorted({*self.forced, self.id, source}))
         log = self.virtual_log.params
         segment = next(s for s in self.virtual_log.chain if s.number == self.number)
-        own = log.make_loglet(segment.loglet, len(segment.members))
+        own = log.chosen_loglet(segment.loglet)
         self.params = self.adapt(own, log.make_forced(own, factor))
         self.long_ns = max(self.long_ns, 2 * seconds(factor * log.election_timeout_s[1]))
         for name in self.long_timers:

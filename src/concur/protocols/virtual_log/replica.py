@@ -311,7 +311,9 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
             if name not in known or members.count(name) > 1:
                 raise BadInput(f"member {name[:60]!r}: expected each once among {', '.join(known)}")
         loglet, members = loglet or last.loglet, members or last.members
-        protocol = self.params.make_loglet(loglet, len(members))
+        protocol = self.params.chosen_loglet(loglet)
+        if (loglet, len(members)) != (last.loglet, len(last.members)):
+            protocol.validate(len(members))
         if loglet != last.loglet:
             self.params.check_switch(protocol)
         if leader and leader not in members:
@@ -452,7 +454,7 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
             self.observe(RECOVERED, self.born)
         if segment.includes(self.id, self.born):
             self.active = segment.child
-            params = self.params.make_loglet(segment.loglet, len(segment.members))
+            params = self.params.chosen_loglet(segment.loglet)
             role, kind = self.children_[segment.protocol], "restart" if again else "new"
             loglet: Any = self.child(self.active, role, params, self.machine, kind)
             if not again and segment.number > 1:  # a new cluster starts as its protocol does alone
@@ -638,7 +640,7 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
         absent = [m for m in wanted.members if not self.is_up(m)]
         absent += [m for m in new if m not in absent and not self.peers.get(m, Peer()).base]
         count = len(wanted.members)
-        tolerance = self.params.make_loglet(wanted.loglet, count).crash_tolerance(count)
+        tolerance = self.params.chosen_loglet(wanted.loglet).crash_tolerance(count)
         if len(absent) > min(tolerance, (count - 1) // 2) or set(absent) & {wanted.leader, *new}:
             return f"no answer from {', '.join(absent)}"  # first, so that a spare says so too
         if loglet is None:

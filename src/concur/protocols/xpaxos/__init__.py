@@ -102,6 +102,7 @@ class XPaxos(CrossFaultTolerant):
     paper = "Liu, Viotti, Cachin, Quéma and Vukolić, XFT, OSDI 2016"
     write_cost = ("2", "(N+1)²/4+1")
     situations = ("view_installed", "rolled_back", "fault_detected", "snapshot_installed")
+    safe_to_differ = ("snapshot_every", "snapshot_every_bytes", "log_entries_max")
     tags = Tags(
         leader=True,
         recovers_wiped=False,
@@ -110,7 +111,10 @@ class XPaxos(CrossFaultTolerant):
     )
     promises = staticmethod(promises)
 
-    log_entries_max: int = shared.LOG_ENTRIES_MAX
+    # A checkpoint needs the signatures of a whole group, which must all take it at the same index.
+    snapshot_every: int = shared.cluster_wide("snapshot_every")
+    snapshot_every_bytes: int = shared.cluster_wide("snapshot_every_bytes")
+    log_entries_max: int = shared.cluster_wide("log_entries_max")
 
     # Mutants replace one of these and nothing else.
     replica: ClassVar[type[Node["XPaxos"]]] = Replica
