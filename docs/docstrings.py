@@ -118,6 +118,7 @@ def _describe_protocol(obj: Any, kind: type[Protocol]) -> None:
     rows, signature = [], [griffe.Parameter("self")]
     for name, declared in kind.parameters.items():
         meaning = written.get(name) or f"{declared.doc[:1].upper()}{declared.doc[1:]}."
+        meaning += f" {declared.describe_scope().capitalize()}."
         default = repr(declared.default)
         rows.append(
             griffe.DocstringParameter(

@@ -166,6 +166,7 @@ def _print(protocol: "Protocol") -> None:
         if declared.doc:
             indented(declared.doc, 6)
         indented(f"accepts {declared.describe()}", 6, "dim")
+        indented(declared.describe_scope(), 6, "dim")
     console.print()
     example = f"{protocol.label}:{next(iter(parameters))}=VALUE"
     indented(f"To set one: {shell_command('concur', 'compare', example)}", 2)

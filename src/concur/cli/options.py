@@ -234,6 +234,7 @@ def plain_parameters(protocol: "Protocol") -> dict[str, Any]:
             "default": getattr(declared.default, "label", declared.default),  # a nested protocol
             "expected": declared.describe(),
             "doc": declared.doc,
+            "scope": declared.scope,
         }
         for name, declared in type(protocol).parameters.items()
     }

@@ -4,7 +4,7 @@ from concur.faults.base import FOLLOWER as FOLLOWER, LEADER as LEADER, Fault as 
 from concur.faults.catalogue import (
     Amnesia as Amnesia, Blackout as Blackout, ClientCrash as ClientCrash, ClockDrift as ClockDrift,
     ClockJump as ClockJump, ClockSkew as ClockSkew, Crash as Crash, Duplication as Duplication,
-    GcPause as GcPause,
+    GcPause as GcPause, Settings as Settings,
     Isolation as Isolation, Lasting as Lasting, LeadershipTransfer as LeadershipTransfer,
     Loss as Loss, MembershipChange as MembershipChange, OneWayPartition as OneWayPartition,
     Partition as Partition, Pause as Pause, ProtocolSwitch as ProtocolSwitch,

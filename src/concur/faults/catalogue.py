@@ -52,6 +52,28 @@ class Crash(_Outage, frozen=True):
         return f"crash of {_display(self.host)}"
 
 
+class Settings(Fault, frozen=True):
+    """From its next start on, a host runs with `parameters` in place of the run's own values.
+
+    It replaces the host's earlier `Settings`, and is never undone. At 0 s it applies from the first
+    start. Any parameter may be given, also one in which nodes must not differ.
+    """
+
+    momentary: ClassVar[bool] = True
+    host: str
+    parameters: dict[str, Any]
+
+    def begin(self, cluster: FaultTarget) -> object:
+        return self.host  # the driver looks these faults up when it starts a host
+
+    def __hash__(self) -> int:
+        return hash((self.at_s, self.host))
+
+    def __str__(self) -> str:
+        values = ", ".join(f"{name}={value}" for name, value in self.parameters.items())
+        return f"{self.host} next starts with {values or 'the usual settings'}"
+
+
 class TornWrite(Fault, frozen=True):
     """A host crashes during its next sync, leaving its last record half written.
 
@@ -729,6 +751,7 @@ class Lasting(Fault, frozen=True):
 
 AnyFault = (
     Crash
+    | Settings
     | TornWrite
     | Wipe
     | Amnesia

@@ -8,6 +8,7 @@ A schedule specification is one of the following (docs/reference/faults.md):
   (`concur.faults.episodes`);
 * `reactive`, random faults that strike at the nodes' own steps (`concur.faults.reactive`);
 * `races`, fewer of those, while all messages are late enough to race with each other and timers;
+* `mixed-settings`, one of those, while hosts differ in parameters (`concur.simulate.settings`);
 * `byzantine`, a random schedule in which replicas lie, and which stays outside anarchy;
 * `lies`, the same, steered so that a view change follows each lie;
 * `kind[=count],...`, the named faults spread over the middle of the run, and then the lasting ones
@@ -65,6 +66,7 @@ from concur.faults.catalogue import (
     Pause,
     ProtocolSwitch,
     RegionDown,
+    Settings,
     SlowLink,
     Wipe,
     hosts_of,
@@ -95,7 +97,9 @@ from concur.parts.signatures import LIES
 from concur.runtime.tolerance import Tier, is_tolerated, tiers_of
 
 STEERED = ("steered", *(f"steered:{name}" for name in EPISODES))
-RANDOM = ("all", "reactive", "races", "byzantine", "lies", *STEERED)
+MIXED = "mixed-settings"
+MIXED_WITH = ("all", "reactive", "steered:deposed-leader", "steered:restart-within-lease")
+RANDOM = ("all", "reactive", "races", MIXED, "byzantine", "lies", *STEERED)
 """The specifications that draw from every fault kind that applies to the protocol."""
 NAMES = (*KINDS, *ON_REQUEST, *LASTING)
 """The kinds that a specification may list, apart from `region-down:REGION`."""
@@ -231,6 +235,8 @@ def _schedule(
         return _validate(read_schedule(path), topology, f"faults file {path}")
     if text == "none":
         return Schedule()
+    if text == MIXED:
+        text = Stream(seed, "fault", MIXED).choice(MIXED_WITH) if topology.members[1:] else "all"
     if text in RANDOM and text.startswith("steered"):
         return steered_schedule(seed, topology, world.protocol, seconds, text.partition(":")[2])
     lies = LIES in tags.tolerates and Stream(seed, "fault", "lies").chance(BYZANTINE_CHANCE)
@@ -335,7 +341,10 @@ def parse(spec: str) -> dict[str, int]:
     return counts
 
 
-_EXPECTED = "none, all, steered, reactive, races, byzantine, lies, a .json file or kind[=count],..."
+_EXPECTED = (
+    "none, all, steered, reactive, races, mixed-settings, byzantine, lies, a .json file or "
+    "kind[=count],..."
+)
 
 
 def obstacles(spec: "str | Schedule", topology: Topology) -> dict[str, str]:
@@ -386,6 +395,8 @@ def _validate(found: Schedule, topology: Topology, where: str) -> Schedule:
         for field in fault.__struct_fields__:
             _check_number(f"{here}: {field}", field, getattr(fault, field))
         _check_hosts(here, hosts_of(fault), known)
+        if isinstance(fault, Settings):
+            _check_hosts(here, [fault.host], {*topology.servers, *topology.clients})
         if isinstance(fault, Twins) and fault.host not in topology.servers:
             raise BadInput(f"{here}: host {fault.host!r}, expected {', '.join(topology.servers)}")
         if isinstance(fault, Lie) and fault.host in topology.clients:

@@ -12,6 +12,9 @@ USUAL_TIMEOUT_S = 0.5
 """The base timeout that defaults are taken to suit, unless one is below a tenth of it."""
 LONG_S = 2.0
 """A longer timer would seldom fire in a run, so it is also tried at two base timeouts."""
+WAN_ROUND_TRIP_S, WAN_WINDOW_MIN = 0.01, 16
+"""A follower catches up by one window per round trip. Above this round trip a smaller window would
+miss the liveness bound without any bug."""
 STANDARD = (
     *("election_timeout_s", "heartbeat_s", "resend_s", "retry_s"),
     *("snapshot_every", "lag_max", "chunk_bytes_max", "batch_max", "pipeline_max"),

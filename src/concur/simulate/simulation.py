@@ -40,6 +40,7 @@ from concur.simulate.networks import Network, network
 from concur.simulate.preload import preloaded
 from concur.simulate.revisions import Revisions
 from concur.simulate.scenario import Scenario
+from concur.simulate.settings import apply_settings
 from concur.simulate.world import World
 from concur.workloads import Workload, default_machine, default_workload, require_served, workload
 
@@ -269,6 +270,7 @@ class Simulation:
         if is_random and not has_phase and world.serving is None:
             self.schedule_ = self._with_liveness_phase(self.schedule_, world)
         world.add_twins(self.schedule_)
+        self.schedule_ = apply_settings(faults, self.schedule_, world, self.replicas)
         self._anarchy = None
         if self.schedule_.lies and isinstance(self.protocol, CrossFaultTolerant):
             self._anarchy = Anarchy(world, self.protocol)

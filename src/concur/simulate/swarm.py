@@ -18,6 +18,7 @@ from concur._internal.rng import Stream
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.faults.episodes import failover_s
+from concur.faults.schedule import MIXED
 from concur.histories.declared import needs_registers
 from concur.machines import all_machines
 from concur.machines.kv import Scan
@@ -27,6 +28,8 @@ from concur.parts.signatures import LIES
 from concur.simulate.case import Case
 from concur.simulate.networks import network
 from concur.simulate.parameters import (
+    WAN_ROUND_TRIP_S,
+    WAN_WINDOW_MIN,
     is_duration,
     parameters_to_draw,
     suits_any_network,
@@ -49,9 +52,6 @@ BASE_TIMEOUTS_S = (0.04, 0.1, 0.25)
 """The unit of `test_ratios`, unless the network needs a longer one."""
 ROUND_TRIPS_MIN = 3
 """An election timeout is at least this many round trips, or elections would never end."""
-WAN_ROUND_TRIP_S, WAN_WINDOW_MIN = 0.01, 16
-"""A follower catches up by one window per round trip. Above this round trip a smaller window would
-miss the liveness bound without any bug."""
 
 PAUSES = (0.05, 0.1, 0.1, 0.3, 0.3, 1.0, 8.0)
 """A client's think time, in failovers. With the last the cluster is idle most of the time."""
@@ -92,6 +92,14 @@ FOCUS: dict[str, dict[str, tuple[Any, ...]]] = {
         "network": ("lan", "datacenter"),
         "think": (0.02, 0.05, 0.1, 0.2),
         "retry_s": (0.15, 0.4),
+    },
+    MIXED: {
+        "replicas": (3, 3, 3, 5),
+        "clients": (4, 6),
+        "reads": ("lease", "lease", "lease", "quorum"),
+        "think": (0.05, 0.1, 0.3),
+        "retry_s": (0.1, 0.4),
+        "deadline_s": (None,),
     },
     "lies": {
         "replicas": (3, 3, 3, 5),
@@ -163,6 +171,8 @@ FAULTS = (
 """Consecutive seeds cycle through these, so that even a short campaign includes each."""
 MORE_RACES = (3, 4, 8, 9, 17, 19)
 """The positions in `FAULTS` that get races if elections are only a small part of a protocol."""
+MIXED_AT = (26, 31, 32, 33, 36)
+"""The positions in two cycles of `FAULTS` at which hosts differ in their parameters."""
 CALM = ("none", "all")
 """The faults that leave few outcomes unknown. Each of those doubles the search through a history
 with commands over several keys, so only these runs have such commands, and no short deadline."""
@@ -186,6 +196,12 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
     }
 
     faults = _faults(case) if case.faults == "all" else case.faults
+    # Given values must stay, and a protocol that leaves a scope undeclared has claimed nothing.
+    may_differ = all(
+        each.scope == "cluster" or (each.scope and name in free) for name, each in declared.items()
+    )
+    if case.faults == "all" and may_differ and case.seed % (2 * len(FAULTS)) in MIXED_AT:
+        faults = faults if faults in ("lies", "byzantine") else MIXED
     focus = FOCUS.get(faults, {}) if isinstance(faults, str) else {}
     if focus and str(faults).startswith("steered:"):
         focus = UNTHROTTLED | focus
@@ -210,7 +226,7 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
 
     replicas = field("replicas", REPLICAS, lambda count: _accepts(protocol, count, {}))
     is_alone = len(Config.of(protocol.roles(), replicas, 1, 0).members) < 2
-    if is_alone and faults not in (case.faults, "races"):
+    if is_alone and faults not in (case.faults, "races", MIXED):
         faults = "all"  # episodes need a follower
     for name, each in declared.items():  # a focus only narrows what a parameter declares
         own = (each.default, *each.test_values) if each.test_values else each.test_ratios
