@@ -89,6 +89,7 @@ nav:
       - Command line: reference/cli.md
       - Networks: reference/networks.md
       - Workloads: reference/workloads.md
+      - Parameter scopes: reference/parameters.md
       - Faults: reference/faults.md
       - Stored values: reference/values.md
       - Node file: reference/node-file.md

@@ -30,6 +30,7 @@ from concur.machines import Machine
 from concur.node import SECOND
 from concur.simulate.networks import network
 from concur.simulate.scenario import Scenario
+from concur.simulate.settings import apply_settings
 from concur.simulate.simulation import CLIENTS, SECONDS_MAX, Simulation
 from concur.simulate.world import World
 
@@ -90,7 +91,7 @@ class Program(Scenario):
         self._validate(simulation, machine)
         run = _Run(self, simulation, machine, faults)
         world = simulation.world_ = run.world
-        simulation.schedule_ = schedule(
+        drawn = schedule(
             faults,
             seed=world.seed,
             world=world,
@@ -98,6 +99,7 @@ class Program(Scenario):
             tags=world.protocol.tags,
             region=world.network.region,
         )
+        simulation.schedule_ = apply_settings(faults, drawn, world, simulation.replicas)
         run.execute(simulation.schedule_)
         simulation.results_, simulation.history_ = run.results, run.recording.history
         simulation.violations_, simulation.coverage_ = tuple(world.violations), dict(world.count)
