@@ -26,6 +26,7 @@ from concur.node import SECOND
 from concur.serve.ops import profiler
 from concur.serve.server import Server
 from concur.serve.storage import disk as storage_disk
+from concur.serve.storage import fullness
 from concur.serve.storage.disk import Disk
 from concur.serve.system import process as serving
 from concur.serve.system.environment import env
@@ -238,6 +239,7 @@ class Simulation(ExitStack):
             ),
             (Disk, {"sync": sync, "sync_names": sync, "reserve_bytes": 8192}),
             (storage_disk, {"os": SimpleNamespace(**vars(os) | {"pwrite": self._pwrite})}),
+            (fullness, {"PREALLOCATIONS": 48}),  # they are scaled down, and sectors are not
             (Server, {"start": note_server}),
             # A step takes no time, and the settings of the whole interpreter stay as they are.
             (time, {"thread_time": lambda: 0.0, "perf_counter_ns": lambda: clock.now}),

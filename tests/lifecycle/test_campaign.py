@@ -17,6 +17,8 @@ SHORT_RUN = (
     "epaxos db 3 bootstrap 3 keep-image:1 stop:1 partition:1 roll-back:1 follow-advice:1 recover:1",
     "virtual-log r 3 old 4 upgrade:1 transfer-leadership:1 upgrade:2 upgrade:3 switch:1 back-up:1",
     "virtual-log db 2 bootstrap 5 kill-in-a-write:1 set-clock:1 switch-badly:1 outage:1",
+    "multi-paxos db 3 bootstrap 6 edit-parameters:1 fail-resolver:1 fill-disks:1",
+    "raft db 3 bootstrap 7 move-live-storage:1",
 )
 
 FOUND = {
@@ -28,6 +30,10 @@ FOUND = {
     ),
     "rollback-unnoticed": ("no stop", "raft db 3 grown 1 roll-back:11"),
     "rollback-in-a-run-unnoticed": ("no stop", "raft r 3 bootstrap 1 roll-back:1"),
+    "settings-unshared": ("lost write", "multi-paxos r 3 init 244 edit-parameters:273"),
+    "moved-journal-unnoticed": ("lost write", "epaxos db 1 bootstrap 40 move-live-storage:553"),
+    "live-copy-unnoticed": ("lost write", "raft db 1 bootstrap 1 move-live-storage:685"),
+    "no-reserve": ("full disk", "raft db 3 bootstrap 2 fill-disks:1"),
 }  # fmt: skip
 """For each fault, the kind of violation and the shrunk schedule in which the campaign found it."""
 
@@ -50,6 +56,14 @@ def test_a_schedule_fails_with_a_fault_and_passes_without(fault):
     with FAULTS[fault]():
         assert run(Schedule.parse(text)).violation.kind == kind
     passes(Schedule.parse(text))
+
+
+def test_random_schedules_of_lone_nodes_find_the_loss_in_a_moved_journal():
+    drawn = (Schedule.draw(protocol, seed) for seed in range(300) for protocol in PROTOCOLS)
+    moving = (each for each in drawn if each.size == 1 and "move-live-storage" in dict(each.steps))
+    with FAULTS["moved-journal-unnoticed"]():
+        violations = filter(None, (run(each).violation for each in moving))
+        assert any(violation.kind == "lost write" for violation in violations)
 
 
 def test_a_founder_that_starts_alone_is_excused_and_its_cluster_returns():

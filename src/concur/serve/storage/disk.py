@@ -175,6 +175,13 @@ class Disk:
     def size(self, name: str) -> int:
         return os.stat(self.directory / name).st_size
 
+    def check_room(self, size: int) -> None:
+        """Raise OSError if a file of `size` bytes would take the space that the journal needs."""
+        if self.reserve.refills:
+            total, free = env.disk_space(self.directory)
+            if total and size > free + max(self.reserve.size - 2 * self.reserve_bytes, 0):
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
     def folder_size(self, name: str) -> int:
         """Return the total size of the files in a subdirectory, in bytes."""
         return sum(entry.stat().st_size for entry in os.scandir(self.directory / name))
@@ -240,7 +247,7 @@ class Disk:
 
     def remove(self, name: str) -> None:
         with contextlib.suppress(FileNotFoundError):
-            freed = self.size(name) if self.reserve.short else 0
+            freed = self.size(name) if self.reserve.refills else 0
             (self.directory / name).unlink()
             self.reserve.adjust(freed)  # before the program that has filled the disk takes it
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from concur.effects import Ok, Outcome
 from concur.parts.transfer import Snapshots, TakeSnapshot
 from concur.serve.findings import Finding
-from concur.serve.maintenance import LAG_ENTRIES_MAX, SETTLE_S
+from concur.serve.maintenance import LAG_ENTRIES_MAX
 from concur.serve.ops.readiness import PROBE
 from concur.serve.service import Service
 from concur.serve.storage.disk import SyncFailed
@@ -32,6 +32,7 @@ RESERVE_STEP_BYTES = 32 << 20
 """The most by which one measurement grows the reserve. Some file systems allocate slowly."""
 AMPLE_BYTES = 1 << 40
 """The room of a volume that does not tell its size."""
+PAD_REST_S_MAX = 30.0
 REST_FACTOR = 5
 """Unless the journal grows fast, a node rests this many times as long as a compaction took."""
 
@@ -53,6 +54,8 @@ class Fullness(Service):
         server.store.on_sync.append(self._on_sync)
         server.spawn(self._watch())
         server.spawn(self._reclaim())
+        if server.shards is None and any(role.name == "client" for _, role in server.roles):
+            server.spawn(self._pad_log())
 
     def status(self) -> dict[str, Any]:
         return {
@@ -95,19 +98,22 @@ class Fullness(Service):
     def _measure(self) -> None:
         """Resize the reserve, and work out the room that is left."""
         server, store, disk = self.server, self.server.store, self.server.store.disk
+        held = disk.reserve.size
         try:
             usage, (total, free) = store.usage(), env.disk_space(disk.directory)
         except OSError:  # a file was removed meanwhile, or no descriptor is left
             return
         unit = disk.reserve_bytes
         budget = 2 * usage.snapshots + JOURNAL_COPIES * usage.journal + PREALLOCATIONS * unit
-        lacking = max(budget - usage.total, unit) // unit * unit - disk.reserve.size
+        lacking = max(budget - usage.total, unit) // unit * unit - held
         self._headroom = min(total // HEADROOM_SHARE, HEADROOM_BYTES_MAX)
         self._free = free
         self._spare = free - lacking - self._headroom if total else AMPLE_BYTES
         obtainable = max(free - self._headroom // 4, 0)  # the rest is left to other programs
-        disk.reserve.short = lacking > obtainable
-        disk.reserve.adjust(min(lacking, obtainable, RESERVE_STEP_BYTES))
+        disk.reserve.refills = self._spare < self._headroom
+        # What a full disk gives back is gone, and a small excess may be a file in mid-removal.
+        if self._spare > 0 or not -budget // 2 < lacking < 0:
+            disk.reserve.adjust(min(lacking, obtainable, RESERVE_STEP_BYTES))
         step = max(unit // 4, min(self._spare, usage.journal) // 8)
         self._measured = range(store.bytes_on_disk, store.bytes_on_disk + step)
         room = (self._spare + self._headroom // 2) // JOURNAL_COPIES
@@ -119,45 +125,54 @@ class Fullness(Service):
     # --- freeing space ----------------------------------------------------------------------------
 
     async def _reclaim(self) -> None:
-        """Compact whenever half of the room is used up, and after any change on a low disk."""
-        store, size, due_s = self.server.store, 0, 0.0
-        while not self.server.host.failed.done():
+        """Compact whenever half of the room is used up, and after any command on a low disk."""
+        server, store, unit = self.server, self.server.store, self.server.store.disk.reserve_bytes
+        size, covered, due_s = 0, 0, 0.0  # as of the last compaction
+        while not server.host.failed.done():
             await asyncio.sleep(POLL_S)
-            grown, now_s = store.bytes_on_disk - size, env.monotonic()
-            is_low = self._spare < self._headroom or self.server.capacity.lacks_memory
-            is_large = store.bytes_on_disk + store.snapshot_bytes > store.disk.reserve_bytes // 2
-            is_urgent = grown > max(self._spare // JOURNAL_COPIES, store.disk.reserve_bytes)
-            if is_urgent or (is_low and is_large and grown and now_s >= due_s):
-                await self._compact(is_low)
-                size, due_s = store.bytes_on_disk, now_s + REST_FACTOR * (env.monotonic() - now_s)
+            is_urgent = store.bytes_on_disk - size > max(self._spare // JOURNAL_COPIES, unit)
+            is_worthwhile = store.bytes_on_disk + store.snapshot_bytes > unit // 2
+            if is_urgent or (self._is_low and is_worthwhile and env.monotonic() >= due_s):
+                executed = sum(replica.executed for replica in self._replicas().values())
+                if is_urgent or executed != covered:
+                    began_s = env.monotonic()
+                    await self._compact()
+                    size, covered = store.bytes_on_disk, executed
+                    due_s = began_s + REST_FACTOR * (env.monotonic() - began_s)
 
-    async def _compact(self, is_low: bool) -> None:
+    @property
+    def _is_low(self) -> bool:
+        return self._spare < self._headroom or self.server.capacity.lacks_memory
+
+    def _replicas(self) -> dict[str, Snapshots[Any]]:
+        """Return the nodes that take snapshots, by path. In a shard, a child does."""
+        top = self.server.replica
+        paths = getattr(top, "children_", ()) if self.server.shards else ()
+        nodes = {"": top} | {path: top.child(path) for path in paths}
+        return {path: node for path, node in nodes.items() if isinstance(node, Snapshots)}
+
+    async def _compact(self) -> None:
         """Replace the log with a snapshot, and the journal with a checkpoint."""
-        server, store, node = self.server, self.server.store, self.server.config.node
-        replicas = {"": server.replica}
-        if server.shards is not None:  # a child node keeps a shard's log
-            replicas |= {
-                p: server.replica.child(p) for p in getattr(server.replica, "children_", ())
-            }
-        elif is_low and store.bytes_on_disk > store.disk.reserve_bytes:
-            await self._pad_log()
-        for path, replica in replicas.items():
-            if isinstance(replica, Snapshots):
-                server.host.receive(replica.id, node, path, TakeSnapshot())
+        host, store = self.server.host, self.server.store
+        for path, replica in self._replicas().items():
+            host.receive(replica.id, self.server.config.node, path, TakeSnapshot())
+            await asyncio.sleep(POLL_S)
+            while replica.saving and not store.snapshot_error:
                 await asyncio.sleep(POLL_S)
-                while replica.saving and not store.snapshot_error:
-                    await asyncio.sleep(POLL_S)
         steps = store.rewrite_journal()
-        while not server.host.failed.done() and next(steps, False):
+        while not host.failed.done() and next(steps, False):
             await asyncio.sleep(0)
 
     async def _pad_log(self) -> None:
-        """Push the large entries out of the tail that a replica keeps below its snapshot."""
-        server, outcomes = self.server, asyncio.Queue[Outcome]()
-        if all(role.name != "client" for _, role in server.roles):
-            return
-        for _ in range(min(getattr(server.protocol, "lag_max", 0), LAG_ENTRIES_MAX)):
-            server.host.invoke(server.client, PROBE, outcomes.put_nowait)
-            if not isinstance(await outcomes.get(), Ok):
-                return
-        await asyncio.sleep(SETTLE_S)
+        """While the disk is low, push large entries out of the tail that compaction keeps."""
+        server, outcomes, rest_s = self.server, asyncio.Queue[Outcome](), POLL_S
+        while True:
+            await asyncio.sleep(rest_s)
+            if not self._is_low or server.store.bytes_on_disk <= server.store.disk.reserve_bytes:
+                rest_s = POLL_S
+                continue
+            for _ in range(min(getattr(server.protocol, "lag_max", 0), LAG_ENTRIES_MAX)):
+                server.host.invoke(server.client, PROBE, outcomes.put_nowait)
+                if not isinstance(await outcomes.get(), Ok):
+                    break
+            rest_s = min(2 * (rest_s + 1), PAD_REST_S_MAX)

@@ -16,13 +16,13 @@ BLOCK_BYTES = 4096
 class Reserve:
     """A file with allocated blocks and no contents. Losing it loses no data.
 
-    Its size is all of its state, so a snapshot's child process can draw on it too. `short` says
-    that it is smaller than it should be.
+    Its size is all of its state, so a snapshot's child process can draw on it too. With
+    `refills`, space is scarce or not measured yet, and that of removed files goes to the reserve.
     """
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.short = False
+        self.refills = os.path.exists(path)
 
     @property
     def size(self) -> int:
@@ -55,7 +55,8 @@ class Reserve:
             except OSError as error:
                 if error.errno not in FULL:
                     raise
-                before, self.short = self.size, True
+                before = self.size
+                self.refills |= before > 0
                 self.adjust(-step)
                 if step > 2 * before:
                     raise

@@ -320,6 +320,7 @@ def _write_snapshot(disk: Disk, job: Job, file: int) -> str:
     assert job.encode is not None
     try:
         data = memoryview(job.encode())
+        disk.check_room(len(data))
         for at in range(0, len(data) or 1, SYNC_BYTES):
             disk.write(file, data[at : at + SYNC_BYTES], at)
             disk.sync(file)

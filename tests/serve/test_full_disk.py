@@ -1,0 +1,88 @@
+"""On a full disk, a node refuses growth, and can still restart, delete and compact."""
+
+import errno
+import os
+import subprocess
+
+import pytest
+
+from concur.errors import ConcurError
+from concur.machines.kv import Delete, Get, Put
+from concur.serve.storage.reserve import Reserve
+from concur.serve.system.environment import env
+from tests.serve.backup.clusters import play, until
+from tests.serve.named import Named
+
+MIB = 1 << 20
+VALUE = "v" * 200_000
+
+pytestmark = pytest.mark.skipif(not hasattr(os, "posix_fallocate"), reason="there is no reserve")
+
+
+@pytest.fixture
+def volume(tmp_path):
+    """A file system of 24 MiB."""
+    if subprocess.call(["mount", "-t", "tmpfs", "-o", "size=24m", "concur-test", tmp_path]):
+        pytest.skip("mounting is not permitted")
+    yield tmp_path
+    subprocess.check_call(["umount", "--lazy", tmp_path])
+
+
+@pytest.mark.parametrize(("code", "left"), [(errno.ENOSPC, 0), (errno.EIO, MIB)])
+def test_a_reserve_is_spent_only_for_lack_of_space(tmp_path, code, left):
+    def write():
+        raise OSError(code, "failed")
+
+    reserve = Reserve(tmp_path / "reserve")
+    with reserve.path.open("wb") as sparse_copy:
+        sparse_copy.truncate(MIB)
+    assert reserve.size == 0
+    reserve.adjust(MIB)
+    with pytest.raises(OSError, match="failed"):
+        reserve.cover(write)
+    assert reserve.size == left
+
+
+def test_one_full_follower_refuses_growth_everywhere_until_it_has_room(tmp_path, monkeypatch):
+    free = dict.fromkeys("abc", 1 << 40)
+    monkeypatch.setattr(env, "disk_space", lambda directory: (1 << 40, free[directory.name]))
+
+    async def scenario():
+        async with Named(tmp_path, "abc") as cluster:
+            await cluster.start()
+            leader = cluster["a"].leader
+            follower, room = min(free.keys() - {leader}), cluster[leader].upgrades.room
+            assert cluster[follower].status()["disk_reserve_bytes"] == 3 * MIB
+            free[follower] = 0
+            await until(lambda: room.refusal() == f"the disk of {follower} is full")
+            (found,) = cluster[follower].space.findings()
+            assert (found.check, found.severity) == ("disk", "warning")
+            await cluster.ready(follower)
+            free[follower] = 1 << 40
+            await until(lambda: not room.refusal())
+
+    play(scenario)
+
+
+@pytest.mark.long
+def test_a_node_without_a_free_byte_restarts_deletes_and_resumes(volume):
+    async def scenario():
+        async with Named(volume, "a") as cluster:
+            await cluster.start()
+            keys = []
+            with pytest.raises(ConcurError, match="the disk of a is"):  # noqa: PT012
+                for key in map(str, range(200)):
+                    await cluster.ask(Put(key, VALUE))
+                    keys.append(key)
+            assert len(keys) > 20
+            await cluster.crash("a")
+            with pytest.raises(OSError, match="No space"):
+                (volume / "other").write_bytes(bytes(24 * MIB))
+            await cluster.start()
+            for key in keys:
+                assert await cluster.ask(Get(key)) == VALUE
+                await cluster.ask(Delete(key))
+            await until(lambda: not cluster["a"].upgrades.room.refusal(len(VALUE)))
+            await cluster.ask(Put("again", VALUE))
+
+    play(scenario)
