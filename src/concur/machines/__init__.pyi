@@ -2,8 +2,8 @@
 
 from concur.machines.adaptor import Adaptor as Adaptor
 from concur.machines.base import (
-    Machine as Machine, MachineCommand as MachineCommand, MachineError as MachineError,
-    Refused as Refused, RolledBack as RolledBack, Scalar as Scalar,
+    Footprint as Footprint, Machine as Machine, MachineCommand as MachineCommand,
+    MachineError as MachineError, Refused as Refused, RolledBack as RolledBack, Scalar as Scalar,
 )  # fmt: skip
 from concur.machines.batch import Batch as Batch
 from concur.machines.catalogue import all_machines as all_machines, machine as machine

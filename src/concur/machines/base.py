@@ -103,7 +103,15 @@ class MachineError(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Footprint(NamedTuple):
-    """The bytes that a state takes: in `memory` if that is known, and as `used` of its `quota`."""
+    """The size of a state, in bytes.
+
+    Parameters
+    ----------
+    memory : int, optional
+        The memory that it takes. By default a node estimates that.
+    used, quota : int, default 0
+        Its size by the machine's own count, and the limit on that, near which a node warns.
+    """
 
     memory: int | None = None
     used: int = 0

@@ -3,7 +3,7 @@
 A replica must store whatever the others commit, so one full replica stops growth everywhere.
 
 Memory is budgeted, not measured: the allocator keeps the pages of deleted data, and the peak comes
-only with the next snapshot, which holds the state, its encoding twice, and a trial restore.
+only with the next snapshot, whose process copies the state, encodes it twice and restores it.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ STEP_BYTES = 256 << 10
 """The least growth of the journal after which a node measures ahead of its next poll."""
 AMPLE_BYTES = 128 << 20
 """More room than this is not announced."""
-BASE_BYTES, LOG_BYTES, STATE_COPIES = 64 << 20, 256 << 20, 4
+BASE_BYTES, LOG_BYTES, STATE_COPIES = 64 << 20, 256 << 20, 5
 """The memory for an empty node, at most for its log and buffers, and for each byte of state."""
 LOG_SHARE, LOG_BYTES_MIN = 32, 4 << 20
 """`log_bytes_max` is at most this share of the memory. The log can reach three times that."""
