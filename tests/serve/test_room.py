@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import pytest
 import redis.asyncio as redis
@@ -14,6 +15,7 @@ from concur.machines import redis as r
 from concur.machines.transactions import Write
 from concur.messages import encode
 from concur.protocols import protocol
+from concur.serve.backup.capture import write_backup
 from concur.serve.capacity import Capacity
 from concur.serve.client import AsyncClient
 from concur.serve.maintenance import OwnNode
@@ -21,7 +23,9 @@ from concur.serve.room import VALID_S, Report, Room
 from concur.serve.system.environment import env
 from concur.serve.system.memory import OVERRIDE, memory_limit
 from tests.embedded import clusters
+from tests.serve.backup.test_restore import restore
 from tests.serve.etcd.wire import Failed, served
+from tests.serve.named import Named
 from tests.serve.servers import nodes
 from tests.serve.sites import playing_on, until
 from tests.serve.test_redis_clients import real  # noqa: F401
@@ -74,7 +78,7 @@ def test_the_quota_holds_at_every_node_and_a_deletion_counts_at_once(tmp_path, n
                     await two.set("k", "v")
                 assert await client.propose(r.Delete((b"0",))) == 1
             assert await two.set("k", bytes(1000))
-            await until(lambda: {s.capacity.used for s in cluster.servers.values()} == {11131})
+            await until(lambda: {cluster.servers[f"r{n}"].capacity.used for n in "123"} == {11131})
             info = await one.info("memory")
             assert (info["used_memory"], info["maxmemory"]) == (11131, 10240)
             assert [each.check for each in cluster.servers["r3"].capacity.findings()] == ["quota"]
@@ -129,6 +133,38 @@ def test_a_full_store_answers_as_redis_does(tmp_path, real):  # noqa: F811
             with pytest.raises(ResponseError, match="never evicts keys"):
                 await one.config_set("maxmemory", 1, "maxmemory-policy", "allkeys-lru")
             assert await one.config_get("maxmemory") == {"maxmemory": "0"}
+
+    play(main)
+
+
+def test_the_quota_and_the_size_are_restored_onto_another_protocol(tmp_path):
+    async def main():
+        async with Named(tmp_path / "old", ("a",), machine="redis") as cluster:
+            await cluster.start()
+            await cluster.ask(r.SetQuota(100))
+            await cluster.ask(r.ListPush(b"k", (b"v",)))
+            usage = await cluster.ask(r.Usage())
+            backup = await write_backup(cluster["a"], tmp_path / "backup")
+        async with Named(tmp_path / "new", protocol="multi-paxos", machine="redis") as cluster:
+            restore(cluster, backup)
+            await cluster.start()
+            assert (await cluster.ask(r.Usage()), cluster["oslo"].upgrades.used) == (usage, QUOTAS)
+            with pytest.raises(CommandRefused, match="maxmemory"):
+                await cluster.ask(r.Set(b"k", b"v"))
+
+    play(main)
+
+
+@pytest.mark.parametrize("db", [0, 1])
+def test_a_full_store_takes_back_an_element_whose_client_has_left(tmp_path, db):
+    async def main():
+        async with gateways(tmp_path) as (cluster, one, _):
+            await one.config_set("maxmemory", 1)
+            gateway = cluster.servers["r1"].redis.gateway
+            waiter = SimpleNamespace(command=r.PopFirst((b"q",), "left"), db=db)
+            gateway.waiters._give_back(waiter, (b"q", b"job"))
+            await until(lambda: not gateway.room.owed)
+            assert gateway.counters["returned_elements"] == 1
 
     play(main)
 

@@ -158,4 +158,4 @@ class Capacity(Service):
 
 
 def _mb(size: int) -> str:
-    return f"{max(size, 0) / 1e6:,.1f} MB"
+    return f"{size / 1e6:,.1f} MB" if size >= 1e6 else f"{size:,} bytes"

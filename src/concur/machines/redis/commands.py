@@ -527,10 +527,10 @@ class ListTrim(_Level2, frozen=True):
 READS = (
     Get, MGet, Exists, StrLen, ExpireTime, DbSize, Scan, KeysLike, TypeOf, GetRange, Stamps,
     Published, HashGet, HashItems, HashLength, HashFieldLength, ListLength, ListRange, Overdue,
-    KeyOverdue,
+    KeyOverdue, Usage,
 )  # fmt: skip
 WRITES = (
     Set, SetWith, MSet, Delete, GetDelete, IncrBy, Append, Cas, Expire, FlushAll, Tick, Exec,
     FlushDb, GetExpire, IncrByFloat, Rename, ExecIf, Watch, Commit, InDatabase, Publish, HashSet,
-    HashDelete, HashIncrBy, HashIncrByFloat, ListPush, ListPop, ListTrim, DeleteOverdue,
+    HashDelete, HashIncrBy, HashIncrByFloat, ListPush, ListPop, ListTrim, DeleteOverdue, SetQuota,
 )  # fmt: skip

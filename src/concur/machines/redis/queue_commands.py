@@ -349,10 +349,10 @@ class StreamRead(_Level3, frozen=True):
 
 READS = (
     *commands.READS, Length, ScanMembers, AnyExists, ListFind, SetContains, SetMembers, SetPick,
-    SortedScores, SortedRank, SortedRange, SortedCount, StreamRange, StreamRead, commands.Usage,
+    SortedScores, SortedRank, SortedRange, SortedCount, StreamRange, StreamRead,
 )  # fmt: skip
 WRITES = (
     *commands.WRITES, LiftLimits, RemoveMembers, PopFirst, ListPushExisting, ListMove, ListSet,
     ListInsert, ListRemove, SetAdd, SetMove, SetPop, SortedAdd, SortedRemoveRange, SortedPop,
-    StreamAdd, StreamTrim, StreamDelete, commands.SetQuota,
+    StreamAdd, StreamTrim, StreamDelete,
 )  # fmt: skip
