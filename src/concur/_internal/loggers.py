@@ -61,7 +61,9 @@ class _JsonLines(io.TextIOBase, logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         time = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
         fields = {"time": time, "level": record.levelname, "node": self.node}
-        fields |= {"logger": record.name, "message": record.getMessage()}
+        fields |= {"logger": record.name, "message": f"{record.msg} {record.args}"}
+        with suppress(Exception):
+            fields["message"] = record.getMessage()
         if record.exc_info:
             fields["exception"] = self.formatException(record.exc_info)
         return json.dumps(fields)

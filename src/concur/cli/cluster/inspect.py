@@ -7,6 +7,7 @@ import typer
 
 from concur._internal.inputs import read_toml
 from concur.cli.cluster.backup import facts_of, say
+from concur.cli.cluster.serve import Node
 from concur.cli.options import Json
 from concur.cli.terminal import print_json, ticking
 from concur.errors import BadInput
@@ -32,13 +33,16 @@ def inspect(
         ),
     ],
     json: Json = False,
+    node: Node = None,
 ) -> int:
     """Describe a stopped node's storage and verify all its checksums, without changing it."""
     from concur.serve.system.paths import expand
 
     path = expand(path)
+    if node is not None and _is_backup(path):
+        raise BadInput(f"--node {node}: expected a node file, but {path} is not one")
     with ticking(f"reading {path}"):
-        rows = [_backup(path)] if _is_backup(path) else _storage(path)
+        rows = [_backup(path)] if _is_backup(path) else _storage(path, node)
     intact = not any(row["problems"] for row in rows)
     if json:
         print_json({"intact": intact, "items": rows})
@@ -70,11 +74,13 @@ def _backup(path: Path) -> dict[str, Any]:
         return {"file": str(path), "problems": [str(error).removeprefix(f"{path}: ")]}
 
 
-def _storage(path: Path) -> list[dict[str, Any]]:
+def _storage(path: Path, node: str | None) -> list[dict[str, Any]]:
     from concur.serve.backup.stopped import Storage, find_storage, held
 
     rows = []
-    for directory, config in find_storage(path):
+    for directory, config in find_storage(path, node):
+        if node is not None and config is None:
+            raise BadInput(f"--node {node}: expected a node file, but {path} is storage")
         with held(directory):
             storage = Storage(directory, config)
         if storage.recovering:

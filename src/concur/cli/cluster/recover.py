@@ -12,6 +12,7 @@ import typer
 
 from concur._internal.text import shell_command
 from concur.cli.cluster.backup import facts_of, say, up_command, warn
+from concur.cli.cluster.serve import Node
 from concur.cli.options import Json
 from concur.cli.terminal import print_json, ticking
 from concur.errors import BadInput
@@ -84,6 +85,7 @@ def recover(
         ),
     ] = False,
     json: Json = False,
+    node: Node = None,
 ) -> None:
     """Start a new cluster from what a minority still has. Acknowledged writes may be lost.
 
@@ -101,7 +103,9 @@ def recover(
     target = expand(output or time.strftime("recovered-%Y%m%d-%H%M%S.backup"))
     check_target(target, False, "choose another --output")
     machines = {Embedded.name: Embedded(dict(map(_import_object, objects or ())))}
-    found = {d.resolve(): config for path in paths for d, config in find_storage(expand(path))}
+    found = {d.resolve(): c for path in paths for d, c in find_storage(expand(path), node)}
+    if node is not None and not any(found.values()):
+        raise BadInput(f"--node {node}: expected a node file among the survivors")
     # The nodes of `concur up` have one plan, so they are replaced together.
     roots = {d: up for d in found if ((up := d.parent.parent) / local.PLAN).is_file()}
     if any(target.resolve().is_relative_to(d) for d in (*found, *roots.values())):
