@@ -22,7 +22,7 @@ from tests.serve.named import addresses
 from tests.serve.servers import nodes
 
 pytestmark = pytest.mark.xdist_group("processes")
-UNITS = Path(__file__).parents[2] / "examples" / "systemd"
+UNITS = Path(__file__).parents[2] / "deploy" / "systemd"
 UNIT = (UNITS / "concur.service").read_text()
 PROGRAM, *ARGUMENTS = shlex.split(re.findall(r"ExecStart=(.*)", UNIT)[0])
 

@@ -79,6 +79,7 @@ def test_the_runbook_works_as_written(tmp_path, monkeypatch):
                 steps += [(host, line) for host in hosts.split(" and ") for line in last]
             if not steps:
                 continue
+            monkeypatch.setenv("CONCUR_BOOTSTRAP", "1" if title == "Start" else "")
             for step in steps:
                 machines.run(*step)
             if title == "Restore a backup":

@@ -7,6 +7,7 @@ import shutil
 
 import pytest
 
+from concur._internal.text import toml_text
 from concur.errors import BadInput
 from concur.machines.kv import Get, KeyValue, Put
 from concur.serve.backup import file as files
@@ -88,14 +89,18 @@ def test_keep_needs_a_directory_and_a_positive_number(tmp_path):
 
 def test_the_command_of_the_systemd_unit_keeps_seven_and_deletes_none_on_failure(tmp_path):
     (line,) = re.findall(r"ExecStart=\S+ (.*)", (UNITS / "concur-backup.service").read_text())
-    line = line.replace("/var/lib/concur/storage", str(tmp_path / "a"))
+    line = line.replace("/etc/concur", str(tmp_path))
     line = line.replace("/var/lib/concur-backups", str(folder := tmp_path / "backups"))
     folder.mkdir()
 
     async def scenario():
         async with Named(tmp_path, ("a",), listen=Listen(admin="127.0.0.1:0")) as cluster:
             await cluster.start()
-            words = shlex.split(line.replace("127.0.0.1:8001", cluster["a"].addresses["admin"]))
+            values = {"cluster": "c", "protocol": "raft", "directory": "{node}"}
+            values["listen"] = {"admin": cluster["a"].addresses["admin"]}
+            values["nodes"] = cluster["a"].config.nodes
+            (tmp_path / "node.toml").write_text(toml_text(values))
+            words = [*shlex.split(line), "--node", "a"]
             for number in range(9):
                 await cluster.ask(Put("x", number))
                 done = await asyncio.to_thread(concur_json, *words)
