@@ -17,7 +17,7 @@ SHORT_RUN = (
     "epaxos db 3 bootstrap 3 keep-image:1 stop:1 partition:1 roll-back:1 follow-advice:1 recover:1",
     "virtual-log r 3 old 4 upgrade:1 transfer-leadership:1 upgrade:2 upgrade:3 switch:1 back-up:1",
     "virtual-log db 2 bootstrap 5 kill-in-a-write:1 set-clock:1 switch-badly:1 outage:1",
-    "multi-paxos db 3 bootstrap 6 edit-parameters:1 fail-resolver:1 fill-disks:1",
+    "multi-paxos db 3 bootstrap 6 fail-resolver:1 fill-disks:1 edit-parameters:1",
     "raft db 3 bootstrap 7 move-live-storage:1",
 )
 
@@ -30,9 +30,13 @@ FOUND = {
     ),
     "rollback-unnoticed": ("no stop", "raft db 3 grown 1 roll-back:11"),
     "rollback-in-a-run-unnoticed": ("no stop", "raft r 3 bootstrap 1 roll-back:1"),
-    "settings-unshared": ("lost write", "multi-paxos r 3 init 244 edit-parameters:273"),
+    "settings-unshared": (
+        "lost write",
+        "multi-paxos db 3 init 245 edit-parameters:961 partition:551 fail-resolver:968 "
+        "partition:86",
+    ),
     "moved-journal-unnoticed": ("lost write", "epaxos db 1 bootstrap 40 move-live-storage:553"),
-    "live-copy-unnoticed": ("lost write", "raft db 1 bootstrap 1 move-live-storage:685"),
+    "live-copy-unnoticed": ("lost write", "raft db 1 bootstrap 1 move-live-storage:7"),
     "no-reserve": ("full disk", "raft db 3 bootstrap 2 fill-disks:1"),
 }  # fmt: skip
 """For each fault, the kind of violation and the shrunk schedule in which the campaign found it."""

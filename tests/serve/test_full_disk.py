@@ -52,7 +52,7 @@ def test_one_full_follower_refuses_growth_everywhere_until_it_has_room(tmp_path,
             await cluster.start()
             leader = cluster["a"].leader
             follower, room = min(free.keys() - {leader}), cluster[leader].upgrades.room
-            assert cluster[follower].status()["disk_reserve_bytes"] == 3 * MIB
+            assert cluster[follower].status()["disk_reserve_bytes"] == 4 * MIB
             free[follower] = 0
             await until(lambda: room.refusal() == f"the disk of {follower} is full")
             (found,) = cluster[follower].space.findings()

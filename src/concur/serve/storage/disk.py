@@ -177,9 +177,9 @@ class Disk:
 
     def check_room(self, size: int) -> None:
         """Raise OSError if a file of `size` bytes would take the space that the journal needs."""
-        if self.reserve.refills:
+        if held := self.reserve.size:
             total, free = env.disk_space(self.directory)
-            if total and size > free + max(self.reserve.size - 2 * self.reserve_bytes, 0):
+            if total and size > free + max(held - 2 * self.reserve_bytes, 0):
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     def folder_size(self, name: str) -> int:
@@ -254,10 +254,11 @@ class Disk:
     def discard(self, names: Iterable[str]) -> None:
         """Remove files in a background thread, at the latest before `release` returns.
 
-        Freeing a large file takes long enough to stall the event loop.
+        Freeing a large file takes long enough to stall the event loop. A disk without free space
+        accepts that, since a thread would leave other programs time to take what it frees.
         """
         pending = tuple(names)
-        if not env.concurrent:
+        if not env.concurrent or self.reserve.refills:
             self._discard(pending)
         elif pending:
             self._removing = [t for t in self._removing if t.is_alive()]

@@ -88,6 +88,8 @@ class Fullness(Service):
             except SyncFailed as error:
                 server.halt(error)
                 return
+            if self._is_low:
+                server.store.close_unread()
             self._measure()
             await asyncio.sleep(POLL_S)
 
@@ -105,12 +107,12 @@ class Fullness(Service):
             return
         unit = disk.reserve_bytes
         budget = 2 * usage.snapshots + JOURNAL_COPIES * usage.journal + PREALLOCATIONS * unit
-        lacking = max(budget - usage.total, unit) // unit * unit - held
+        lacking = (max(budget - usage.total, 0) // unit + 1) * unit - held
         self._headroom = min(total // HEADROOM_SHARE, HEADROOM_BYTES_MAX)
         self._free = free
         self._spare = free - lacking - self._headroom if total else AMPLE_BYTES
         obtainable = max(free - self._headroom // 4, 0)  # the rest is left to other programs
-        disk.reserve.refills = self._spare < self._headroom
+        disk.reserve.refills = bool(total) and not obtainable
         # What a full disk gives back is gone, and a small excess may be a file in mid-removal.
         if self._spare > 0 or not -budget // 2 < lacking < 0:
             disk.reserve.adjust(min(lacking, obtainable, RESERVE_STEP_BYTES))

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 FULL = (errno.ENOSPC, errno.EDQUOT)
-BLOCK_BYTES = 4096
+BLOCK_BYTES, PIECE_BYTES = 4096, 256 << 10
 
 
 class Reserve:
@@ -41,7 +41,8 @@ class Reserve:
                 os.truncate(self.path, max(size + by, 0))
             elif by and hasattr(os, "posix_fallocate"):
                 with self.path.open("ab") as file:
-                    os.posix_fallocate(file.fileno(), size, by)
+                    for at in range(0, by, PIECE_BYTES):  # a call that fails may allocate nothing
+                        os.posix_fallocate(file.fileno(), size + at, min(by - at, PIECE_BYTES))
 
     def cover(self, operation: Callable[..., T], *arguments: Any) -> T:
         """Call `operation`, and give up more and more space while it fails for lack of it.

@@ -14,7 +14,9 @@ import msgspec
 
 from concur.serve.storage.disk import Disk
 from concur.serve.storage.snapshots import name_of, read_header
+from concur.serve.system.environment import env
 
+UNREAD_S = 3.0
 UNREAD_MAX = 64
 """Open files are closed once more than this many snapshots have been saved without a read."""
 
@@ -34,6 +36,7 @@ class SnapshotReader:
         self.disk = disk
         self._open: dict[tuple[str, str], OpenSnapshot] = {}
         self._saves_since_read = 0
+        self._read_s = 0.0
 
     def part(
         self, place: str, path: str, index: int, offset: int, size: int
@@ -50,7 +53,7 @@ class SnapshotReader:
             if not size:
                 with (self.disk.directory / name_of(place, path, index)).open("rb") as opened:
                     return *read_header(opened.fileno())[1:], b""
-            self._saves_since_read = 0
+            self._saves_since_read, self._read_s = 0, env.monotonic()
             if offset == 0 or found is None or found.index != index:
                 self._close_file(place, path)
                 file = os.open(self.disk.directory / name_of(place, path, index), os.O_RDONLY)
@@ -65,6 +68,11 @@ class SnapshotReader:
         """Count a newly saved snapshot, and close the files if they are no longer being read."""
         self._saves_since_read += 1
         if self._saves_since_read > UNREAD_MAX:
+            self.close()
+
+    def close_unread(self) -> None:
+        """Close the files if no chunk was read for `UNREAD_S`."""
+        if env.monotonic() > self._read_s + UNREAD_S:
             self.close()
 
     def close(self) -> None:

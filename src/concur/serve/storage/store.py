@@ -480,6 +480,10 @@ class Store:
         """Return the function that reads chunks of the slot's saved snapshots, for `Node.bind`."""
         return partial(self._reader.part, place)
 
+    def close_unread(self) -> None:
+        """Free the space of replaced snapshots that a finished transfer has left open."""
+        self._reader.close_unread()
+
     @property
     def completions_fd(self) -> int:
         """A file descriptor that becomes readable when `completed` should be called."""
