@@ -59,9 +59,9 @@ class Authority:
             raise BadInput(f"{path}: has expired; create a new authority in another --dir")
 
     def _create(self, path: Path) -> None:
-        for name in ("password", "token"):
+        for file in ("password", "token"):
             with suppress(FileExistsError):
-                self._write(self.directory / name, f"{secrets.token_hex()}\n".encode())
+                self._write(self.directory / file, f"{secrets.token_hex()}\n".encode())
         name = _subject(f"Concur CA {secrets.token_hex(4)}")  # distinct in a bundle of two
         draft = self._draft(name, self._key, self.now + timedelta(AUTHORITY_DAYS)).issuer_name(name)
         draft = draft.add_extension(x509.BasicConstraints(True, 0), True)

@@ -97,7 +97,7 @@ def snapshot(
     json: Json = False,
 ) -> int:
     """Make nodes save a snapshot now and compact their logs."""
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
+    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node or None)
     rows = [post(endpoint, "/snapshot") for endpoint in nodes]
     return _report(rows, json, lambda row: f"snapshot of {row['snapshot']:,} commands saved")
 

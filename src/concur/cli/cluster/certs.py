@@ -13,7 +13,7 @@ from concur.errors import BadInput
 
 EXAMPLES = """Examples:
 
-concur certs --config node.toml --client client      # again after you add a node to the file
+concur certs --config node.toml --client client      # again for a new node
 
 concur certs db4 --host db4.example.com --host 10.0.0.4
 
@@ -29,7 +29,7 @@ def certs(
     ] = None,
     config: Annotated[Path | None, option("Take nodes and hosts from this node file.")] = None,
     client: Annotated[Names, option("A Python or etcd client. May be repeated.", "NAME")] = None,
-    host: Annotated[Names, option("A further name or IP of the nodes. May be repeated.")] = None,
+    host: Annotated[Names, option("Another name or IP of the nodes. May be repeated.")] = None,
     directory: Annotated[Path, option("Where the files are.", "DIR", flag="--dir")] = Path("certs"),
     days: Annotated[float, option("Lifetime of new certificates, within the authority's.")] = 365,
     renew: Annotated[bool, option("Renew the named certificates, or all.", flag="--renew")] = False,
