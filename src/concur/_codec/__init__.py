@@ -1,6 +1,9 @@
 """The value layer of recipes, replicated objects and the sharded store.
 
-docs/reference/values.md states its rules. A write copies a value into a tree (`trees`), fits that to
-its type (`plans`, `fitting`), adds the unknown fields of the stored value (`pairing`), and encodes
-(`packing`). A read decodes, fits, and builds instances (`records`, `restoring`). Start at `codec`.
+docs/reference/values.md states its rules. Start reading at `codec`.
+
+* A write copies a value into a tree (`trees`), fits that to its type (`plans`, `fitting`), adds the
+  unknown fields of the stored value (`pairing`), and encodes it (`packing`).
+* A read decodes, fits, and builds instances (`records`, `restoring`).
+* A value that has exactly its declared types needs no tree (`quick`).
 """

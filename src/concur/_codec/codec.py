@@ -10,9 +10,9 @@ import msgspec
 from concur._codec.fitting import Fitter
 from concur._codec.leaves import Unfit
 from concur._codec.packing import PLAIN, KeyPacker, Packer, Unpacker, stamped
-from concur._codec.pairing import counterparts
+from concur._codec.pairing import counterparts, locate
 from concur._codec.plans import plan_of
-from concur._codec.quick import pack_exact
+from concur._codec.quick import pack_exact, unpack_exact
 from concur._codec.records import Renamed
 from concur._codec.trees import Fields, flatten, known, records_in, remember
 from concur._internal.inputs import DEPTH_MAX
@@ -45,12 +45,22 @@ class Undecodable(BadInput):
 class Written:
     """A checked copy of `value`, which must fit the type `kind`. Raises BadInput.
 
-    `data` is its encoding for an empty place. If `keeps_fields`, it replaces a stored value only
-    through `over`, or if that starts with `prefix`, which `stamps` asks for. Unless `is_new`, it
-    may nest deeper than 100 levels, as values of release 0.2 do, and its class may reject it.
+    Unless `is_new`, it may nest deeper than 100 levels, as values of release 0.2 do, and its class
+    may reject it. `stamps` asks for a `prefix`.
+
+    Attributes
+    ----------
+    data : bytes
+        The encoding for an absent key.
+    keeps_fields : bool
+        Whether the type has records. If so, `over` gives the encoding that replaces a stored value.
+    has_unknown : bool
+        Whether the value carries fields that the type does not know.
+    prefix : bytes
+        If not empty, `data` may also replace any stored value that starts with it.
     """
 
-    keeps_fields, prefix = False, b""
+    keeps_fields, has_unknown, prefix = False, False, b""
 
     def __init__(
         self, value: Any, kind: Any = None, *, is_new: bool = True, stamps: bool = False
@@ -79,11 +89,13 @@ class Written:
             packed = pack_exact(value, plan, packer)
             may_stamp = plan.record is not None
         except _ERRORS:
-            tree, fitter = flatten(value, self.keeps_fields, levels), Fitter(validates=is_new)
+            is_typed = plan.has_records or plan.has_texts
+            tree, fitter = flatten(value, is_typed, levels), Fitter(validates=is_new)
             self.tree = fitter.fit(tree, plan)
             if fitter.must_build:
                 fitter.build(self.tree)
-            packed = packer.pack(self.tree if self.keeps_fields else tree)
+            packed = packer.pack(self.tree if is_typed else tree)
+            self.has_unknown = fitter.has_unknown
             may_stamp = type(self.tree) is Fields and len(packed) > 1 and not fitter.has_unknown
         if not (self._stamps and may_stamp):
             return packer.version + _encode(packed)
@@ -100,7 +112,7 @@ class Written:
     def over(self, stored: bytes, place: Any) -> bytes:
         """Return the encoding, with the fields of `stored` that the type does not know.
 
-        An instance that was read from another `place` than this brings its own along.
+        An instance that was read from another `place`, or another part of it, brings its own.
         """
         if not self.keeps_fields or (self.prefix and stored.startswith(self.prefix)):
             return self.data
@@ -113,8 +125,9 @@ class Written:
             raise
         except _ERRORS:  # another kind of value has no fields to keep
             return self.data
+        locate(old, place)
         unknown = {
-            new: was.unknown if new.place == place else {**was.unknown, **new.unknown}
+            new: was.unknown if new.place == was.place else {**was.unknown, **new.unknown}
             for new, was in counterparts(self.tree, old)
             if was.unknown or new.unknown
         }
@@ -148,23 +161,24 @@ class Read:
 
     def _read(self, data: bytes, kind: Any, place: Any, later: "Read | None") -> None:
         source = Unpacker(data, kind)
-        self.value, self._data, self._kind = source.value, data, kind
+        self._data, self._kind = data, kind
         if kind is None:
+            self.value = source.unpack(source.packed)
             return
         plan = plan_of(kind)
-        if source.stamp == plan.stamp and plan.is_native:
-            with suppress(*_ERRORS):
-                self.value = msgspec.convert(source.value, kind, builtin_types=(bytes,))
-                return
+        with suppress(*_ERRORS):
+            self.value = unpack_exact(source.packed, plan, source)
+            return
         fitter = Fitter(source)
-        self.tree = fitter.fit(source.value, plan)
+        self.tree = fitter.fit(source.unpack(source.packed), plan)
+        if fitter.has_unknown:
+            locate(self.tree, place)
         if later:
             with suppress(Unfit):
                 for ours, theirs in [*counterparts(self.tree, later.tree)]:
                     ours.update({k: theirs[k] for k in _added(ours) if k in theirs})
         self.value = fitter.build(self.tree)
         for instance, fields in fitter.built if fitter.has_unknown else ():
-            fields.place = place
             remember(instance, fields)
         if fitter.has_generated:
             packer = Packer()
@@ -186,7 +200,7 @@ class Read:
 
 def _tree(data: bytes, kind: Any, is_lenient: bool = False) -> Any:
     source = Unpacker(data, kind)
-    return Fitter(source, is_lenient).fit(source.value, plan_of(kind or Any))
+    return Fitter(source, is_lenient).fit(source.unpack(source.packed), plan_of(kind or Any))
 
 
 def _added(fields: Fields) -> list[str]:

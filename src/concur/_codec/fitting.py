@@ -1,17 +1,19 @@
 """Fit a tree to a type, and build the program's value from it. Reads and writes both do this."""
 
 from contextlib import suppress
+from datetime import date
 from enum import Enum
 from types import UnionType
 from typing import Annotated, Any, Literal
+from uuid import UUID
 
 import msgspec
 
-from concur._codec.leaves import LEAVES, Unfit
-from concur._codec.packing import Unpacker
+from concur._codec.leaves import LEAVES, Unfit, is_textual
+from concur._codec.packing import Packer, Unpacker
 from concur._codec.plans import Plan, plan_of
-from concur._codec.records import CLASS, Mapped, Model, RecordClass, Renamed
-from concur._codec.restoring import check_derived, restore
+from concur._codec.records import CLASS, Default, Mapped, Model, RecordClass, Renamed
+from concur._codec.restoring import restore
 from concur._codec.trees import COLLECTIONS, Fields, Row, flatten, known, records_in
 
 _ANY = plan_of(Any)
@@ -26,6 +28,7 @@ class Fitter:
     """
 
     has_unknown = has_generated = must_build = False
+    _in_union = False  # within an alternative, and not yet within a record
 
     def __init__(
         self, source: Unpacker | None = None, is_lenient: bool = False, validates: bool = False
@@ -53,6 +56,10 @@ class Fitter:
             value = self.fit(value, _ANY, exact)
         if kind is dict or kind in COLLECTIONS or plan.is_row:
             return self._container(value, plan, exact)
+        if actual not in LEAVES and is_textual(actual):
+            if self._in_union or _convert(Packer().pack(value), kind, plan) != value:
+                raise Unfit(f"this {actual.__name__} is stored as a str, and would not read back")
+            return value
         if actual is kind and not plan.limits:
             return value
         result = _convert(value, kind, plan)
@@ -65,7 +72,7 @@ class Fitter:
         return result
 
     def _container(self, value: Any, plan: Plan, exact: bool) -> Any:
-        kind, parts, actual = plan.kind, plan.parts or [_ANY, _ANY], type(value)
+        kind, parts, actual = plan.kind, plan.parts, type(value)
         if self.source and actual is list and kind in (set, frozenset) and plan.has_records:
             actual = kind
         if actual is not kind or plan.limits:
@@ -78,10 +85,6 @@ class Fitter:
             optional = len(getattr(kind, "_field_defaults", ()))
             if not 0 <= len(parts) - len(value) <= optional:
                 raise Unfit(f"{len(value)} items, expected {len(parts)}")
-        elif (
-            kind is list and not parts[0].limits and {*map(type, value)} <= {parts[0].kind} & LEAVES
-        ):
-            return list(value)
         items = {}
         try:
             for key, item in value.items() if kind is dict else enumerate(value):
@@ -97,25 +100,27 @@ class Fitter:
         return row
 
     def _union(self, value: Any, plan: Plan, exact: bool) -> Any:
-        arms = [arm for arm in plan.parts if arm.kind is not type(None)]
-        if value is None and len(arms) < len(plan.parts):
+        if value is None and any(arm.kind is type(None) for arm in plan.parts):
             return None
-        if len(arms) == 1:
-            return self.fit(value, arms[0], exact)
+        if plan.present:
+            return self.fit(value, plan.present, exact)
         if type(value) is Fields or (type(value) is dict and CLASS in value):
-            arms.sort(key=lambda arm: not arm.record)
+            arms = sorted(plan.parts, key=lambda arm: not arm.record)
         else:
-            arms.sort(key=lambda arm: arm.kind is not type(value))
-        errors = []
+            arms = sorted(plan.parts, key=lambda arm: arm.kind is not type(value))
+        errors, outer = [], self._in_union
         for strictly in dict.fromkeys((True, exact)):
             for arm in arms:
+                self._in_union = True
                 try:
                     tree = self.fit(value, arm, strictly)
                 except Unfit as error:
                     errors.append(error)
                     continue
-                for fields in [tree] if arm.record else records_in(tree):
-                    fields.is_tagged = fields.instance is not None
+                self._in_union = outer
+                if any(_may_confuse(arm, other) for other in arms if other is not arm):
+                    for fields in [tree] if arm.record else records_in(tree):
+                        fields.is_tagged = fields.instance is not None
                 return tree
         raise max(errors, key=lambda error: len(error.path))
 
@@ -125,11 +130,14 @@ class Fitter:
             order = [record.tag[0]] * (record.tag[0] != CLASS) + [x for _, x, _ in plan.fields]
             value = dict(zip(order, value, strict=False))
         if type(value) is Fields and type(record) is not Mapped:
-            if value.record.origin is not record.origin:
+            if value.record.origin is record.origin:
+                vars(tree).update(vars(value))
+            elif exact or self._in_union or not _converts(value.record, record):
                 found = value.record.cls.__name__
                 raise Unfit(f"a {found}, expected exactly a {record.cls.__name__}; use a union")
-            vars(tree).update(vars(value))
-            exact = exact or type(record) is not RecordClass
+            else:
+                tree.instance = value.instance
+            exact = exact or type(value.record) is not RecordClass
         elif not isinstance(value, dict) or (type(record) is Model and not self.source):
             raise Unfit(f"a {type(value).__name__}, expected a {record.cls.__name__}")
         elif self.source:
@@ -139,7 +147,8 @@ class Fitter:
             value = dict(value)
             if (found := value.pop(label)) != tag:
                 raise Unfit(f"a {found!s:.40}, expected a {tag}")
-        names, missing, unknown = record.match(value)
+        names, missing, unknown = record.match(value, is_new=not self.source)
+        outer, self._in_union = self._in_union, self._in_union and type(value) is not Fields
         for field, part in zip(record.fields.values(), plan.parts, strict=True):
             try:
                 if field.name in names:
@@ -153,13 +162,14 @@ class Fitter:
                     tree.missing = [*tree.missing, (field, part)]
             except Unfit as error:
                 raise error.inside(f".{field.name}") from None
+        self._in_union = outer
         if record.is_open:
             tree |= self.fit({name: value[name] for name in unknown}, _ANY, exact)
         elif unknown:
             kept = self.source.kept(tree.packed) if self.source and tree.packed else value
             tree.unknown = {name: kept[name] for name in unknown}
         self.has_unknown |= bool(tree.unknown)
-        if record.hooks or tree.instance is None or record.derived(tree.instance):
+        if record.hooks or type(tree.instance) is not record.cls or record.derived(tree.instance):
             self.must_build = True
         return tree
 
@@ -205,19 +215,15 @@ class Fitter:
                 values[field.name] = field.default.make(values)
         is_new = not self.source and tree.instance is None  # a dict, written in place of a record
         free = record.fields if is_new else [field.name for field, _ in absent]
-        instance = restore(record, values, free, self.validates and type(record) is not Model)
-        if self.validates and tree.instance is not None:
-            check_derived(record, tree.instance, instance)
+        written = tree.instance if record.origin in type(tree.instance).__mro__ else None
+        instance = restore(record, values, free, self.validates, written)
         if is_new and type(record) is not Mapped:
             tree.missing, absent = (), [*zip(record.fields.values(), tree.plan.parts, strict=True)]
         final = record.values(instance) if absent else values
         for field, plan in absent:
             with suppress(Unfit):  # a default need not be storable
                 tree[field.stored] = Fitter().fit(flatten(final[field.name], True), plan)
-                default = field.default
-                self.has_generated |= not (
-                    default and default.is_constant and default.make({}) == final[field.name]
-                )
+                self.has_generated |= not _is_literal(field.default, final[field.name])
         self.built.append((instance, tree))
         return instance
 
@@ -225,9 +231,39 @@ class Fitter:
 _BRANCHES = frozenset({Fields, Row, dict, *COLLECTIONS})
 
 
+def _is_literal(default: Default | None, value: Any) -> bool:
+    """Return whether every reader fills in `value`. A time or an id may be drawn at import."""
+    if isinstance(value, date | UUID) or (type(value) is float and value != round(value, 4)):
+        return False
+    return bool(default and default.is_constant and default.make({}) == value)
+
+
+def _converts(written: RecordClass, declared: RecordClass) -> bool:
+    """Return whether a dataclass may stand for another class. A subclass would lose its methods."""
+    return (
+        type(written) is RecordClass
+        and type(declared) is not Model
+        and not issubclass(written.cls, declared.cls)
+        and written.fields.keys() <= declared.fields.keys()
+    )
+
+
+def _may_confuse(arm: Plan, other: Plan) -> bool:
+    """Return whether the records of one alternative of a union might be read as another."""
+    if other.record or other.kind is dict:
+        return bool(arm.record) or arm.kind not in COLLECTIONS
+    if other.kind in COLLECTIONS:
+        return not arm.record
+    return other.kind not in LEAVES
+
+
+def _parse(kind: Any, text: Any) -> Any:
+    return kind(text) if type(text) is str and is_textual(kind) else text
+
+
 def _convert(value: Any, kind: Any, plan: Plan) -> Any:
     try:
         limited = Annotated[kind, *plan.limits] if plan.limits else kind
-        return msgspec.convert(value, limited, builtin_types=(bytes,))
+        return msgspec.convert(value, limited, builtin_types=(bytes,), dec_hook=_parse)
     except (msgspec.ValidationError, TypeError, OverflowError) as error:
         raise Unfit(str(error)) from None

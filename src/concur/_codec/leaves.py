@@ -1,7 +1,7 @@
 """The types that are stored whole, and the error for a value that cannot be stored or read."""
 
 from collections.abc import Callable
-from datetime import date, datetime
+from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
@@ -22,6 +22,20 @@ STORABLE = (
     "None, bool, int, float, str, bytes, Decimal, UUID, date, datetime, tuple, list, dict, set, "
     "an enum or a dataclass, or a class of msgspec, attrs or pydantic"
 )
+
+
+def is_textual(cls: Any) -> bool:
+    """Return whether instances of `cls` are stored as a `str`, which their annotation parses."""
+    package = getattr(cls, "__module__", "").partition(".")[0]
+    is_url = package.startswith("pydantic") and hasattr(cls, "unicode_string")
+    return is_url or package in ("pathlib", "ipaddress") or cls in (time, timedelta)
+
+
+def with_standard_zone(value: datetime) -> datetime:
+    """Replace the fixed offset of a time that pydantic has parsed with a `datetime.timezone`."""
+    if type(value.tzinfo).__module__.startswith("pydantic_core"):
+        return value.replace(tzinfo=timezone(value.utcoffset() or timedelta()))
+    return value
 
 
 class Unfit(TypeError):

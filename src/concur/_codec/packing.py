@@ -111,7 +111,7 @@ class Packer:
             return value.packed
         if isinstance(value, tuple):  # this and the rest are results of a type's conversions
             return self.pack(tuple(value))
-        return msgspec.to_builtins(value, builtin_types=(bytearray,))
+        return msgspec.to_builtins(value, builtin_types=(bytearray,), enc_hook=str)
 
     def pack_rich(self, value: Any) -> list[Any]:
         if isinstance(value, Enum):
@@ -139,9 +139,10 @@ class KeyPacker(Packer):
 
 
 class Unpacker:
-    """Decodes `data` to a plain `value`. `dicts` has the packed form of each dict, by identity."""
+    """Decodes `data` to scalars and lists, which are `packed`, and then those to plain values.
 
-    stamp = b""
+    `dicts` has the packed form of each dict, by identity.
+    """
 
     def __init__(self, data: bytes, kind: Any) -> None:
         self.version, self._kind = data[:1], kind
@@ -150,20 +151,18 @@ class Unpacker:
         self.dicts: dict[int, list[Any]] = {}
         self.packed = packed = _decode(data[1:])
         match packed:
-            case [tag, str(first), bytes(stamp), second, *_] if tag == DICT and first == second:
-                self.stamp = stamp
-                del packed[1:3]
-        self.value = self._unpack(packed)
+            case [tag, str(first), bytes(), second, *_] if tag == DICT and first == second:
+                del packed[1:3]  # the stamp
 
     def kept(self, packed: list[Any]) -> dict[Any, _Kept]:
         """Return the items of a packed dict, in a form that is written back unchanged."""
         pairs = zip(packed[1::2], packed[2::2], strict=True)
-        return {self._unpack(key): _Kept(part, self.version) for key, part in pairs}
+        return {self.unpack(key): _Kept(part, self.version) for key, part in pairs}
 
-    def _unpack(self, packed: Any) -> Any:
+    def unpack(self, packed: Any) -> Any:
         if type(packed) is not list:
             return packed
-        tag, parts = packed[0], [*map(self._unpack, packed[1:])]  # one frame for each level
+        tag, parts = packed[0], [*map(self.unpack, packed[1:])]  # one frame for each level
         if tag in _CONTAINERS:
             return _CONTAINERS[tag](parts)
         if tag == DICT:

@@ -1,7 +1,7 @@
 """Find the stored record that each written record continues, so that it keeps unknown fields."""
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -55,13 +55,27 @@ def pair(new: Sequence[Traits], old: Sequence[Traits]) -> dict[int, int]:
     return pairs
 
 
+def locate(tree: Any, place: Any) -> None:
+    """Give each record of a stored tree its `place`: that of the tree, and the path from there."""
+    if type(tree) is Fields:
+        tree.place = place
+    if isinstance(tree, dict):
+        for key, part in tree.items():
+            locate(part, (place, key))
+    elif isinstance(tree, COLLECTIONS):
+        for at, part in enumerate(tree):
+            keys = [part[name] for name in KEYS if type(part) is Fields and name in part]
+            locate(part, (place, known(keys) if keys or isinstance(tree, Set) else at))
+
+
 def _traits(item: Any) -> Traits:
-    source = next(records_in(item)).packed
+    record = next(records_in(item))
+    source = record.packed and (record.place, repr(record.packed))
     fields = item if isinstance(item, dict) else dict(enumerate(item))
     key, is_guess = next((fields[name] for name in KEYS if name in fields), None), False
     if key is None and type(first := next(iter(fields.values()), None)) in (str, UUID):
         key, is_guess = first, not was_read(first)
-    return Traits(source and repr(source), known(item), known(key), is_guess)
+    return Traits(source, known(item), known(key), is_guess)
 
 
 def counterparts(new: Any, old: Any) -> Iterator[tuple[Fields, Fields]]:
@@ -72,12 +86,7 @@ def counterparts(new: Any, old: Any) -> Iterator[tuple[Fields, Fields]]:
             if new.record.cls is not old.record.cls:
                 return
             yield new, old
-        sources = {repr(x.packed): k for k, x in old.items() if type(x) is Fields}
-        for key, part in new.items():  # an instance that was read may have moved to another key
-            source = part.packed if type(part) is Fields else None
-            stays = source == getattr(old.get(key), "packed", None)
-            if (was := key if stays else sources.get(repr(source), key)) in old:
-                places.append((key, part, old[was]))
+        places = [(key, part, old[key]) for key, part in new.items() if key in old]
     elif type(new) is type(old) is Row:
         places = zip(range(len(new)), new, old, strict=False)
     elif isinstance(new, COLLECTIONS) and isinstance(old, COLLECTIONS):

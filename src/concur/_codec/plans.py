@@ -2,6 +2,7 @@
 
 import typing
 from collections import abc
+from enum import Enum, EnumType
 from functools import cached_property, lru_cache
 from types import UnionType
 from typing import Annotated, Any, get_args, get_origin
@@ -9,11 +10,11 @@ from typing import Annotated, Any, get_args, get_origin
 import msgspec
 from xxhash import xxh3_64_digest
 
-from concur._codec.leaves import Unfit
-from concur._codec.records import Mapped, RecordClass, record_class
+from concur._codec.leaves import Unfit, is_textual
+from concur._codec.records import Mapped, record_class
 
 Scope = tuple[tuple[Any, "Plan"], ...]
-"""The values of type variables."""
+"""The values of type variables. An entry for `Enum` stands for every enum."""
 
 _KINDS: dict[Any, Any] = {
     abc.Mapping: dict, abc.MutableMapping: dict, abc.Set: set, abc.MutableSet: set,
@@ -32,13 +33,12 @@ class Plan:
         self.arguments, self.limits, self._scope = get_args(annotation), limits, scope
         is_mapped = hasattr(origin, "__required_keys__")
         self.record = Mapped(origin) if is_mapped else record_class(origin)
-        self.is_optional = len(self.arguments) == 2 and type(None) in self.arguments
         self.is_row = origin is tuple and bool(self.arguments) and ... not in self.arguments
         if tuple in getattr(origin, "__mro__", ()) and hasattr(origin, "_fields"):
             hints = typing.get_type_hints(origin)
             self.is_row, self.arguments = True, tuple(hints.get(k, Any) for k in origin._fields)
-        elif not self.record and getattr(origin, "__module__", "").startswith("pydantic."):
-            self.kind = Any  # EmailStr, AwareDatetime and the like only select a validator
+        elif not self.arguments and self.kind in (list, tuple, set, frozenset, dict):
+            self.arguments = (Any, Any) if self.kind is dict else (Any,)
 
     @cached_property
     def parts(self) -> "list[Plan]":
@@ -51,24 +51,21 @@ class Plan:
         for cls in self.kind.__mro__:
             for base in vars(cls).get("__orig_bases__", ()):
                 scope += _bound(get_origin(base), get_args(base), scope)
+        if self.record.holds_enum_values:
+            scope += ((Enum, plan_of(Any)),)
         return [plan_of(field.annotation, scope) for field in self.record.fields.values()]
+
+    @cached_property
+    def present(self) -> "Plan | None":
+        """The plan of `T`, if this is `T | None`."""
+        arms = [arm for arm in self.parts if arm.kind is not type(None)]
+        return arms[0] if self.kind is UnionType and len(arms) == 1 else None
 
     @cached_property
     def fields(self) -> "list[tuple[str, str, Plan]]":
         """The name, the stored name and the plan of each field."""
         fields = self.record.fields.values() if self.record else ()
         return [(f.name, f.stored, part) for f, part in zip(fields, self.parts, strict=False)]
-
-    @cached_property
-    def is_native(self) -> bool:
-        """Whether `msgspec.convert` follows the rules for a value that this type has written."""
-        records = [plan.record for plan in self.reachable if plan.record]
-        return (
-            all(type(record) is RecordClass and not record.hooks for record in records)
-            and all(f.name == f.stored for record in records for f in record.fields.values())
-            and all(p.is_optional or p.kind is not UnionType for p in self.reachable)
-            and not any(p._scope for p in self.reachable)
-        )
 
     @cached_property
     def reachable(self) -> "list[Plan]":
@@ -80,6 +77,10 @@ class Plan:
     @cached_property
     def has_records(self) -> bool:
         return any(plan.record for plan in self.reachable)
+
+    @cached_property
+    def has_texts(self) -> bool:
+        return any(is_textual(plan.kind) for plan in self.reachable)
 
     @cached_property
     def stamp(self) -> bytes:
@@ -115,6 +116,11 @@ def _resolve(annotation: Any, scope: Scope, limits: tuple[Any, ...]) -> Plan:
         raise Unfit(*annotation.args)
     if isinstance(annotation, typing.TypeVar):
         return dict(scope).get(annotation) or plan_of(annotation.__bound__ or Any)
+    if isinstance(annotation, EnumType) and Enum in dict(scope):
+        return dict(scope)[Enum]
+    is_pydantic = getattr(origin, "__module__", "").startswith("pydantic.")
+    if is_pydantic and not (record_class(origin) or is_textual(origin)):
+        return plan_of(Any)  # EmailStr, JsonValue and the like only select a validator
     if origin in _WRAPPERS and arguments:
         limits += tuple(each for each in arguments if isinstance(each, msgspec.Meta))
         return plan_of(arguments[0], scope, limits)

@@ -1,13 +1,15 @@
-"""Pack a typed value in one pass, if it has exactly its declared types. No rule applies then."""
+"""Pack or unpack a value in one pass, if it has exactly its declared types and fields.
 
-from types import UnionType
-from typing import Any
+No conversion and no rule about versions applies then. Any other value raises LookupError.
+"""
+
+from typing import Any, Literal
 
 from concur._codec.leaves import LEAVES, SCALARS
-from concur._codec.packing import DICT, TAGS, Packer
-from concur._codec.plans import Plan
-from concur._codec.records import CLASS, Model
-from concur._codec.restoring import check_derived, restore
+from concur._codec.packing import DICT, TAGS, Packer, Unpacker
+from concur._codec.plans import Plan, plan_of
+from concur._codec.records import CLASS, record_class
+from concur._codec.restoring import restore
 from concur._codec.trees import flatten, has_origin
 
 LEVELS_MAX = 16
@@ -15,10 +17,10 @@ _BARE = SCALARS - {int}
 
 
 def pack_exact(value: Any, plan: Plan, packer: Packer, levels: int = LEVELS_MAX) -> Any:
-    """Return what fitting and packing `value` would, or raise LookupError if that takes rules."""
-    kind = type(value)
-    if plan.kind is UnionType and plan.is_optional:
-        plan = plan.parts[plan.parts[0].kind is not kind]
+    """Return what fitting and packing `value` would."""
+    kind: Any = type(value)
+    if kind is not plan.kind:
+        plan = _narrowed(plan, value)
     if kind is not plan.kind or plan.limits or plan.is_row or not levels:
         raise LookupError
     levels -= 1
@@ -38,19 +40,79 @@ def pack_exact(value: Any, plan: Plan, packer: Packer, levels: int = LEVELS_MAX)
         if has_origin(value, getattr(value, plan.fields[0][0])):
             raise LookupError
         if record.hooks or record.derived(value):
-            values = record.values(value)
-            if not LEAVES.issuperset(map(type, values.values())):  # hooks need their own copy
-                raise LookupError
-            check_derived(record, value, restore(record, values, (), type(record) is not Model))
+            restore(record, _copy(record.values(value)), strict=True, written=value)
         return packed
-    if kind is list or kind is tuple:
-        part = plan.parts[0]
-        if part.kind in SCALARS and not part.limits and {*map(type, value)} <= {part.kind}:
-            return packer.pack(value)
-        return [TAGS[kind], *[pack_exact(item, part, packer, levels) for item in value]]
+    if kind is not dict and kind not in TAGS:
+        return packer.pack(flatten(value, False))
+    part = plan.parts[-1]
+    if _are_scalars(value, plan.parts[0]) and (
+        kind is not dict or _are_scalars(value.values(), part)
+    ):
+        return packer.pack(value)
     if kind is dict and not plan.parts[0].has_records:
         pairs = [pair for item in value.items() for pair in zip(item, plan.parts, strict=True)]
         return [DICT, *[pack_exact(item, part, packer, levels) for item, part in pairs]]
-    if kind is dict or kind in TAGS:
+    if kind is list or kind is tuple:
+        return [TAGS[kind], *[pack_exact(item, part, packer, levels) for item in value]]
+    raise LookupError
+
+
+def unpack_exact(packed: Any, plan: Plan, source: Unpacker) -> Any:
+    """Return what unpacking, fitting and building `packed` would."""
+    while plan.present and packed is not None:
+        plan = plan.present
+    kind = plan.kind
+    if plan.limits or plan.is_row:
         raise LookupError
-    return packer.pack(flatten(value, False))
+    if not (plan.record or kind is dict or kind in TAGS):
+        value = source.unpack(packed)
+        if type(value) is not kind and type(value) is not _narrowed(plan, value).kind:
+            raise LookupError
+        return value
+    if type(packed) is not list or packed[0] != TAGS.get(kind, DICT):
+        raise LookupError
+    if plan.record:
+        items, values = dict(zip(packed[1::2], packed[2::2], strict=True)), {}
+        if len(items) != len(plan.fields):
+            raise LookupError
+        for name, stored, part in plan.fields:
+            item = items[stored]
+            is_scalar = type(item) is part.kind and part.kind is not list and not part.limits
+            values[name] = item if is_scalar else unpack_exact(item, part, source)
+        return restore(plan.record, values)
+    if kind is dict:
+        keys = _unpack_all(packed[1::2], plan.parts[0], source)
+        return dict(zip(keys, _unpack_all(packed[2::2], plan.parts[1], source), strict=True))
+    return kind(_unpack_all(packed[1:], plan.parts[0], source))
+
+
+def _unpack_all(items: list[Any], plan: Plan, source: Unpacker) -> list[Any]:
+    return items if _are_scalars(items, plan) else [unpack_exact(x, plan, source) for x in items]
+
+
+def _narrowed(plan: Plan, value: Any) -> Plan:
+    """Return the plan that an optional type, a literal or `Any` means for `value`."""
+    if plan.present:
+        plan = plan_of(None) if value is None else plan.present
+    is_listed = plan.kind is Literal and any(
+        type(x) is type(value) and x == value for x in plan.arguments
+    )
+    if (is_listed or plan.kind is Any) and not (own := plan_of(type(value))).record:
+        return own
+    return plan
+
+
+def _are_scalars(items: Any, plan: Plan) -> bool:
+    kinds = {*map(type, items)}
+    return kinds <= SCALARS and not plan.limits and (plan.kind is Any or kinds <= {plan.kind})
+
+
+def _copy(value: Any) -> Any:
+    """Return a copy that hooks may change. `deepcopy` is slower, and fails for a derived lock."""
+    kind: Any = type(value)
+    if kind is dict:
+        return {k: x if type(x) in LEAVES else _copy(x) for k, x in value.items()}
+    if kind in TAGS:
+        return kind([x if type(x) in LEAVES else _copy(x) for x in value])
+    record = record_class(kind)
+    return restore(record, _copy(record.values(value))) if record else value

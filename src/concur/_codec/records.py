@@ -26,23 +26,21 @@ CLASS = "__class__"
 class Formerly:
     """Declares, in `Annotated`, that a field of a stored class had another name or type.
 
-        Parameters
-        ----------
-        name : str, optional
-            The field's first name. It is still stored under that name, so old code keeps working.
-        convert : callable, optional
-            A pure function that takes a stored value which does not fit the annotation, and returns
-            one that does.
+    Parameters
+    ----------
+    name : str, optional
+        The field's first name. It is still stored under that name, so old code keeps working.
+    convert : callable, optional
+        A pure function that takes a stored value which does not fit the annotation, and returns
+        one that does.
 
-        Examples
-        --------
-        >>> from contextlib import suppress
-    from types import MemberDescriptorType
-    from typing import Annotated
-        >>> @dataclasses.dataclass
-        ... class User:
-        ...     full_name: Annotated[str, Formerly("name")]
-        ...     postcode: Annotated[str, Formerly(convert=str)]
+    Examples
+    --------
+    >>> from typing import Annotated
+    >>> @dataclasses.dataclass
+    ... class User:
+    ...     full_name: Annotated[str, Formerly("name")]
+    ...     postcode: Annotated[str, Formerly(convert=str)]
     """
 
     name: str | None = None
@@ -57,16 +55,14 @@ class Formerly:
 class Added:
     """Declares, in `Annotated`, that a field is new, and not another field under a new name.
 
-        It is needed only if stored values also have a field that the class lacks.
+    It is needed only if stored values also have a field that the class lacks.
 
-        Examples
-        --------
-        >>> from contextlib import suppress
-    from types import MemberDescriptorType
-    from typing import Annotated
-        >>> @dataclasses.dataclass
-        ... class User:
-        ...     banned: Annotated[bool, Added()] = False
+    Examples
+    --------
+    >>> from typing import Annotated
+    >>> @dataclasses.dataclass
+    ... class User:
+    ...     banned: Annotated[bool, Added()] = False
     """
 
 
@@ -88,6 +84,10 @@ class Field(NamedTuple):
     is_added: bool
 
 
+Match = tuple[dict[str, str], list[Field], list[Any]]
+"""The stored name of each field that is present, the missing fields, and the unknown names."""
+
+
 class Renamed(Unfit):
     """A stored record lacks a field and has an unknown one, and nothing declares why."""
 
@@ -99,7 +99,7 @@ class RecordClass:
     type arguments, and `tag` the key and the value that name it in a stored record.
     """
 
-    hook_name, is_open = "__post_init__", False
+    hook_name, is_open, holds_enum_values = "__post_init__", False, False
     set_field: Any = staticmethod(object.__setattr__)
     set_attribute: Any = set_field
 
@@ -198,11 +198,10 @@ class RecordClass:
     def _blank(self) -> Any:
         return object.__new__(self.cls)
 
-    def match(self, stored: Collection[Any]) -> tuple[dict[str, str], list[Field], list[Any]]:
+    def match(self, stored: Collection[Any], is_new: bool = False) -> Match:
         """Compare the names in a stored record with the fields.
 
-        Returns the stored name of each field that is present, the missing fields, and the unknown
-        names. Raises `Renamed` if a missing field may be one of the latter.
+        Raises `Renamed` if a missing field may be an unknown one, unless the record `is_new`.
         """
         found = {f.name: f.stored for f in self.fields.values() if f.stored in stored}
         if len(found) == len(stored) == len(self.fields):
@@ -210,12 +209,13 @@ class RecordClass:
         found = {k: k for k in self.fields if k in stored and k not in found.values()} | found
         missing = [field for name, field in self.fields.items() if name not in found]
         unknown = [name for name in stored if name not in found.values()]
-        if unknown and not self.is_open and (odd := [f.name for f in missing if not f.is_added]):
+        undeclared = [field.name for field in missing if not field.is_added]
+        if unknown and undeclared and not (self.is_open or is_new):
             raise Renamed(
                 f"not stored, but {unknown!r:.80} is, which {self.cls.__name__} lacks; annotate "
                 f"the field with concur.Formerly({unknown[0]!r:.40}) if it was renamed, or else "
                 "with concur.Added()"
-            ).inside(f".{odd[0]}")
+            ).inside(f".{undeclared[0]}")
         return found, missing, unknown
 
 
@@ -228,7 +228,7 @@ class Mapped(RecordClass):
     def new(self, values: Mapping[str, Any]) -> Any:
         return values
 
-    def match(self, stored: Collection[Any]) -> tuple[dict[str, str], list[Field], list[Any]]:
+    def match(self, stored: Collection[Any], is_new: bool = False) -> Match:
         found = {k: f.stored if f.stored in stored else k for k, f in self.fields.items()}
         found = {k: name for k, name in found.items() if name in stored}
         absent = [self.fields[k] for k in self.cls.__required_keys__ - found.keys()]
@@ -291,6 +291,7 @@ class Model(RecordClass):
     def __init__(self, cls: Any) -> None:
         super().__init__(cls)
         self.is_open = cls.model_config.get("extra") == "allow"
+        self.holds_enum_values = cls.model_config.get("use_enum_values", False)
 
     @cached_property
     def hints(self) -> dict[str, Any]:

@@ -4,50 +4,94 @@ Hooks such as `__post_init__` run, and their changes to the fields are undone. I
 what the hooks derived may rest on them, so they run again on a stand-in whose fields never change.
 """
 
-from collections.abc import Collection, Mapping
-from contextlib import suppress
+from collections.abc import Collection, Mapping, Set
 from functools import lru_cache
 from operator import is_
 from typing import Any
 
 from concur._codec.leaves import LEAVES, Unfit
 from concur._codec.records import Model, RecordClass, record_class
+from concur._codec.trees import COLLECTIONS
+from concur._internal.loggers import get_logger
 
 READS_MAX = 10_000
 """Ends a hook that loops until a field of the stand-in changes."""
 
 
 def restore(
-    record: RecordClass, values: Mapping[str, Any], free: Collection[str] = (), strict: bool = False
+    record: RecordClass,
+    values: Mapping[str, Any],
+    free: Collection[str] = (),
+    strict: bool = False,
+    written: Any = None,
 ) -> Any:
     """Return an instance with the fields `values`, of which hooks may change those in `free`.
 
-    If a hook raises, the instance keeps what was derived until then; `strict` raises Unfit instead.
+    If a hook raises, the instance keeps what was derived until then. `strict` raises Unfit instead,
+    and also if the result lacks state of `written`, the instance that `values` were copied from.
     """
-    instance = record.new(values)
-    if not record.hooks:
-        return instance
-    saved = _Saved(instance, {k: v for k, v in values.items() if k not in free})
-    for hook in record.hooks:
-        try:
-            hook(instance)
-        except Exception as error:
-            if strict:
-                raise Unfit(f"{record.cls.__name__} rejects its fields: {error}") from None
-    if saved.undo() and record.derived(instance):
-        with suppress(Exception):
-            _derive_again(record, instance, saved)
-        saved.undo()
+    instance, is_doubtful = record.new(values), False
+    if record.hooks:
+        fixed = {k: v for k, v in values.items() if k not in free}
+        saved = _Saved(instance, fixed)
+        for hook in record.hooks:
+            try:
+                hook(instance)
+            except Exception as error:
+                if strict and type(record) is not Model:
+                    raise Unfit(f"{record.cls.__name__} rejects its fields: {error}") from None
+                _warn_once(record.cls, type(error))
+        assigned = {k: now for k, x in fixed.items() if (now := getattr(instance, k, x)) is not x}
+        has_changed = saved.undo()
+        for name, now in assigned.items() if type(record) is RecordClass else ():
+            if _converts_to(now, fixed[name]) and now != fixed[name]:
+                fixed[name] = now  # as in `self.tags = tuple(self.tags)` for a `Sequence`
+                record.set_field(instance, name, now)
+        if has_changed and record.derived(instance):
+            try:
+                _derive_again(record, instance, saved)
+            except Exception as error:
+                is_doubtful = True
+                _warn_once(record.cls, type(error))
+            saved.undo()
+    if strict and written is not None:
+        check_derived(record, written, instance, is_doubtful)
     return instance
 
 
-def check_derived(record: RecordClass, written: Any, restored: Any) -> None:
-    """Raise Unfit if `written` has state outside its fields that matters, and `restored` lacks."""
+def _converts_to(value: Any, stored: Any) -> bool:
+    """Return whether `value` is `stored`, apart from the types of its containers and records."""
+    if type(stored) is dict:
+        items = record.values(value) if (record := record_class(type(value))) else value
+        has_keys = type(items) is dict and items.keys() == stored.keys()
+        return has_keys and all(_converts_to(items[key], stored[key]) for key in stored)
+    if type(value) not in COLLECTIONS or type(stored) not in COLLECTIONS:
+        return value is stored
+    if isinstance(value, Set) or isinstance(stored, Set):
+        value, stored = sorted(value, key=id), sorted(stored, key=id)
+    return len(value) == len(stored) and all(map(_converts_to, value, stored))
+
+
+@lru_cache(256)
+def _warn_once(cls: type, error: type) -> None:
+    get_logger("concur.values").warning(
+        "a post-init hook of %s raised %s for stored fields; the fields are restored, but "
+        "attributes that the hook derives may be missing or wrong",
+        cls.__name__,
+        error.__name__,
+    )
+
+
+def check_derived(record: RecordClass, written: Any, restored: Any, every: bool = False) -> None:
+    """Raise Unfit if `restored` differs from `written` in an attribute that is not a field.
+
+    Unless `every` attribute counts, one that the class's `==` ignores may differ, as a cache does.
+    """
     derived = record.derived(restored)
     for name, value in record.derived(written).items():
         if type(value) in LEAVES and name in derived and derived[name] == value:
             continue
-        if record.init_vars:
+        if every or record.init_vars:
             is_lost = not hasattr(restored, name) or (
                 type(value).__eq__ is not object.__eq__ and getattr(restored, name) != value
             )
@@ -87,9 +131,9 @@ class _Saved:
         for part, contents in self._parts:
             if record := record_class(type(part)):
                 for name, value in contents.items():
-                    if getattr(part, name, self) is not value:
+                    if (now := getattr(part, name, self)) is not value:
                         record.set_field(part, name, value)
-                        changed = True
+                        changed |= type(value) not in LEAVES or repr(now) != repr(value)
             elif len(part) != len(contents) or not all(map(is_, _items(part), _items(contents))):
                 part.clear()
                 (part.extend if type(part) is list else part.update)(contents)
@@ -114,14 +158,15 @@ def _derive_again(record: RecordClass, instance: Any, saved: _Saved) -> None:
     stand_in = object.__new__(_stand_in_class(record))
     state = vars(stand_in)
     state.update(__read__=read, __pydantic_fields_set__=set(), __pydantic_extra__=None)
+    state["__write__"] = lambda name, value: None
     own = set(state)
     try:
         for hook in record.hooks:
             hook(stand_in)
-    finally:
-        state["__read__"] = instance.__getattribute__  # a derived closure may hold the stand-in
+    finally:  # a derived closure or bound method may hold the stand-in
+        state.update(__read__=instance.__getattribute__, __write__=instance.__setattr__)
     for name in state.keys() - own:
-        record.set_attribute(instance, name, state[name])
+        record.set_attribute(instance, name, instance if state[name] is stand_in else state[name])
 
 
 @lru_cache(256)
@@ -129,7 +174,7 @@ def _stand_in_class(record: RecordClass) -> type:
     """Return a copy of a class. A subclass would show in the registries of the user's program."""
 
     def fixed(name: str) -> property:
-        return property(lambda self: self.__read__(name), lambda self, value: None)
+        return property(lambda self: self.__read__(name), lambda self, x: self.__write__(name, x))
 
     members = {
         name: member

@@ -13,7 +13,7 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 from concur._codec import enums
-from concur._codec.leaves import LEAVES, STORABLE, Unfit
+from concur._codec.leaves import LEAVES, STORABLE, Unfit, is_textual, with_standard_zone
 from concur._codec.plans import Plan
 from concur._codec.records import Field, RecordClass, record_class
 from concur._internal.inputs import DEPTH_MAX
@@ -86,7 +86,7 @@ def flatten(value: Any, is_typed: bool, levels: int = DEPTH_MAX) -> Any:
         if kind is Fields:
             return flatten(value.instance, is_typed, levels)
         if (record := record_class(kind)) is None:
-            return _leaf(value)
+            return value if is_typed and is_textual(kind) else _leaf(value)
         if not is_typed and type(record) is not RecordClass:
             raise Unfit(f"a {kind.__name__} would read back as a dict; name its class in type=")
         if is_typed:
@@ -114,11 +114,13 @@ def flatten(value: Any, is_typed: bool, levels: int = DEPTH_MAX) -> Any:
 def _leaf(value: Any) -> Any:
     if isinstance(value, Enum):
         enums.reference(value)
-    elif type(value) is not datetime:
-        raise Unfit(f"found a {type(value).__name__}, expected {STORABLE}")
-    elif not isinstance(zone := value.tzinfo, timezone | None) and not (
-        isinstance(zone, ZoneInfo) and zone.key
-    ):
+        return value
+    if (kind := type(value)) is not datetime:
+        expected = "an annotation in type= that names its class" if is_textual(kind) else STORABLE
+        raise Unfit(f"found a {kind.__name__}, expected {expected}")
+    value = with_standard_zone(value)
+    zone = value.tzinfo
+    if not (zone.key if isinstance(zone, ZoneInfo) else isinstance(zone, timezone | None)):
         raise Unfit(
             f"found the time zone {zone!r:.60}, expected a datetime.timezone or "
             "zoneinfo.ZoneInfo(name)"

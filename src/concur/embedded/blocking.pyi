@@ -441,7 +441,9 @@ class BlockingTopic:
     def partitions(self) -> int: ...
     def producer(self, name: str, *, timeout_s: float = 30) -> BlockingProducer:
         """Return the producer `name`. Entering it fences all earlier producers of that name."""
-    def consumer(self, group: str, *, ttl_s: float = 10, limit: int = 100) -> BlockingConsumer:
+    def consumer(
+        self, group: str, *, ttl_s: float = 10, limit: int = 100, dead_letter: bool = False
+    ) -> BlockingConsumer:
         """Return a member of `group`, whose batches have up to `limit` records. Enter it to join."""
     def read(self, partition: int = 0, offset: int = 0, *, limit: int = 100) -> list[Record]:
         """Return up to `limit` records of `partition`, from `offset` or the oldest one after it."""

@@ -6,10 +6,12 @@ import subprocess
 import sys
 from collections.abc import Sequence
 from dataclasses import InitVar, dataclass, field, make_dataclass, replace
-from datetime import date, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from functools import cached_property
 from http import HTTPStatus
+from ipaddress import IPv4Address
+from pathlib import Path
 from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
 
 import attrs
@@ -134,6 +136,25 @@ class Positive:
             raise ValueError("x must be positive")
 
 
+@dataclass
+class ByClass:
+    x: int
+
+    def __post_init__(self):
+        self.x += 5
+        self.double = self.x * {ByClass: 2}[type(self)]
+
+
+@dataclass
+class Normalised:
+    tags: Sequence[str]
+    pets: list
+
+    def __post_init__(self):
+        self.tags = tuple(self.tags)
+        self.pets = [Cat(**pet) if type(pet) is dict else pet for pet in self.pets]
+
+
 class Array(msgspec.Struct, array_like=True):
     x: int
 
@@ -168,6 +189,9 @@ def having(instance, **attributes):
         (pydantic.RootModel[list[int]]([1]), pydantic.RootModel[list[int]]),
         ({Hidden(1)}, set[Hidden]),
         (Tagged(1), Cat | Tagged),
+        ([timedelta(-1, 0, 5)], list[timedelta]),
+        (Box(Path("a")), Cat | Box[Path | None]),
+        (Normalised(["a"], [Cat("Tom")]), Normalised),
         (Checked(), Checked),
         (Salted(2), Salted),
         (having(Dog("a"), loud="A"), Dog),
@@ -188,6 +212,8 @@ def test_values_read_back_the_same(value, kind):
         (Box(Cat("a")), Box, Box({"name": "a"})),
         ({"count": 0, "log": ()}, Data, Data(0, [])),
         ((1, 2), list[float], [1.0, 2.0]),
+        (Dog("a"), Cat, Cat("a")),
+        ({"item": 1, "other": 2}, Box, Box(1)),
         ([1], set[int], {1}),
         ((HTTPStatus.OK,), Sequence[Literal[200]], [200]),
         ([1], Array, Array(1)),
@@ -212,6 +238,11 @@ def test_the_listed_conversions(value, kind, read):
         (having(Open(Item=1), _secret=1), Open, "._secret: not a field"),
         (having(Salted(1), salt=1), Salted, ".salt: not a field"),
         (having(Positive(1), x=0), Positive, "x must be positive"),
+        (Box(Path("a")), Box[str | Path], ".item: "),
+        (Box(Path("a")), Box, ".item: found a PosixPath, expected an annotation"),
+        (Box(pydantic.SecretStr("a")), Box[pydantic.SecretStr], ".item: found a SecretStr"),
+        ([Dog("a")], list[Cat] | list[Positive], "[0]: a Dog, expected exactly"),
+        (ByClass(1), ByClass, ".double: not a field"),
         (Tagged(0), Tagged, ".x: Expected `int` >= 1"),
         ({"item": 1}, Open, "a dict, expected a Open"),
     ],
@@ -219,6 +250,77 @@ def test_the_listed_conversions(value, kind, read):
 def test_a_refusal_names_the_field(value, kind, complaint):
     with pytest.raises(BadInput, match=re.escape(complaint)):
         encode(value, kind)
+
+
+@pytest.mark.parametrize("use_enum_values", [False, True])
+@pytest.mark.parametrize(
+    ("annotation", "given"),
+    [
+        (datetime, "2020-01-01T00:00:00Z"),
+        (list[pydantic.AwareDatetime], ["2020-01-01T00:00:00+02:00"]),
+        (timedelta, 5.5),
+        (time, "10:00Z"),
+        (pydantic.HttpUrl | None, "https://example.org"),
+        (IPv4Address, "127.0.0.1"),
+        (pydantic.JsonValue, {"a": [1]}),
+        (list[enum.Enum("Size", {"SMALL": "s"})], ["s"]),
+    ],
+)
+def test_what_pydantic_has_parsed_reads_back(annotation, given, use_enum_values):
+    config = {"use_enum_values": use_enum_values}
+    cls = pydantic.create_model("Parsed", __config__=config, x=(annotation, ...))
+    value = cls(x=given)
+    for stored in (data := encode(value, cls)), encode(decode(data) | {"unknown": 1}):
+        read = decode(stored, cls)
+        assert (read, read.model_dump_json()) == (value, value.model_dump_json())
+        assert Read(stored, cls).equals(Written(value, cls))
+
+
+def test_a_derived_method_changes_the_instance_that_was_read():
+    @dataclass
+    class Counter:
+        count: int
+
+        def __post_init__(self):
+            self.count += 1
+            self.me, self.reset = self, lambda: setattr(self, "count", 0)
+
+    read = decode(encode(Counter(1), Counter), Counter)
+    read.reset()
+    assert (read.count, read.me is read) == (0, True)
+
+
+@pytest.mark.parametrize("defaults", [(datetime.min, datetime.max), (1.5e9 + 1 / 3, 1.6e9 + 1 / 3)])
+def test_a_default_that_was_drawn_at_import_is_stored(defaults):
+    first, second = (make_dataclass("Event", [("at", type(x), x)]) for x in defaults)
+    assert decode(Read(encode({}), first).completed, second).at == defaults[0]
+
+
+def test_a_union_with_one_record_class_stores_no_class_name():
+    assert encode(Cat("a"), Cat | str | list[Cat]) == encode({"name": "a"})
+
+
+@dataclass
+class Kennel:
+    walked: Dog
+    fed: Dog
+    waiting: list[Dog]
+
+
+def kennel(walked, fed, *waiting):
+    walked, fed, *waiting = ({"name": "Rex", "chip": chip} for chip in (walked, fed, *waiting))
+    return encode({"walked": walked, "fed": fed, "waiting": waiting})
+
+
+def test_a_record_that_moves_within_a_value_keeps_its_own_unknown_fields():
+    read = Read(stored := kennel(1, 2, 3, 4), Kennel, place="k").value
+    read.fed, read.walked = read.walked, read.waiting.pop(0)
+    assert Written(read, Kennel).over(stored, "k") == kennel(3, 1, 4)
+
+
+def test_a_change_to_one_of_two_equal_records_survives_a_stale_write():
+    read = Read(kennel(1, 1, 1, 1), Kennel, place="k").value
+    assert Written(read, Kennel).over(changed := kennel(2, 1, 3, 1), "k") == changed
 
 
 def test_a_stricter_class_still_reads_what_is_stored():

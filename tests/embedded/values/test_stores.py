@@ -7,7 +7,8 @@ from uuid import UUID, uuid4
 
 import pytest
 
-from concur import BadInput, Client, CommandRefused, Undecodable
+from concur import BadInput, Client, CommandRefused, NotAcquired, Undecodable
+from concur.embedded.store import AsyncStore
 from concur.machines.coordination import Range
 from concur.machines.transactions import ReadOnly
 from concur.serve.backup import seed
@@ -125,17 +126,61 @@ def test_a_mistyped_job_becomes_a_dead_letter(node):
         assert (good.value, dead.value, job.raw) == (Old(1), BAD, BAD)
 
 
-def test_a_mistyped_record_raises_once_and_becomes_a_dead_letter(node):
+def test_new_code_gets_the_job_that_old_code_could_not_decode(node):
+    old, new = node.queue("deploy", type=Old), node.queue("deploy", type=dict[str, str])
+    new.put({"given": "up"})
+    with new.take() as job:
+        job.dead_letter()
+    new.put(BAD)
+    for error in Undecodable, Undecodable, NotAcquired:
+        with pytest.raises(error), old.take(timeout_s=0) as job:
+            print(job.value)
+    with new.take(timeout_s=0) as job:
+        assert job.value == BAD
+    assert (new.size(), new.dead_letters().size()) == (0, 1)
+
+
+def test_a_write_outlasts_a_key_that_comes_and_goes(node, monkeypatch):
+    lists, get, misses = node.dict("flicker", type=list[Old]), AsyncStore.get, [None] * 3
+    lists["k"] = []
+
+    async def absent_at_first(*arguments, **options):
+        return misses.pop() if misses else await get(*arguments, **options)
+
+    monkeypatch.setattr(AsyncStore, "get", absent_at_first)
+    lists["k"] = [Old(1)]
+    assert lists["k"] == [Old(1)]
+
+
+def test_cas_keeps_the_unknown_fields_of_an_item_that_was_edited_in_place(node):
+    raw, old = node.dict("edit"), node.dict("edit", type=list[Old])
+    raw["k"] = [{"note": "a", "visits": 1}, {"note": "b", "visits": 2}]
+    seen, edited = old["k"], old["k"]
+    edited[1].visits = 3
+    assert old.cas("k", seen, edited)
+    assert raw["k"] == [{"note": "a", "visits": 1}, {"note": "b", "visits": 3}]
+
+
+def test_items_stores_the_added_fields_of_many_values(node):
+    old, new = versions(node.dict, "many")
+    old.update({key: Old(key) for key in range(100)})
+    new[50] = New(50)
+    assert dict(new.items()) == {key: New(key, new[key].card) for key in range(100)}
+
+
+def test_a_mistyped_record_is_skipped_only_on_request(node):
     topic = node.topic("bad", type=Old)
     with node.topic("bad").producer("p") as producer:
         producer.send_all([("k", Old(1)), ("k", BAD), ("k", Old(2))])
     with topic.consumer("c") as consumer:
         batch = consumer.poll()
         assert (batch.records, batch.commit()) == ([(0, 0, "k", Old(1))], True)
-        with pytest.raises(Undecodable, match="offset 1"):
-            consumer.poll()
-    with topic.consumer("c") as consumer:
-        assert consumer.poll().records == [(0, 2, "k", Old(2))]
+        for _ in range(3):
+            with pytest.raises(Undecodable, match="offset 1"):
+                consumer.poll()
+    with topic.consumer("c", dead_letter=True) as consumer:
+        batch = consumer.poll()
+        assert (batch.records, batch.skipped, batch.commit()) == ([(0, 2, "k", Old(2))], 0, True)
     assert topic.dead_letters("c").read() == [(0, 0, "k", BAD)]
 
 

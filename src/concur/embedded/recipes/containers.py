@@ -50,6 +50,11 @@ class Snapshot(NamedTuple):
 class _Keyed(Recipe):
     """A container with one key in the store for each of its keys or members."""
 
+    _type: Any = None
+
+    def _place(self, key: Any) -> str:
+        return f"{self}, key {key!r:.60}"
+
     def _key(self, key: Any, is_new: bool = False) -> bytes:
         return self.prefix + codec.encode_key(key, is_new)
 
@@ -64,11 +69,12 @@ class _Keyed(Recipe):
     async def _read(self, local: bool, *, keys_only: bool) -> tuple[list[tuple[Any, Any]], int]:
         """Return the pairs and their revision. A Python dict would merge keys such as 1 and 1.0."""
         page = await self._store.range(prefix=self.prefix, local=local, keys_only=keys_only)
-        pairs = []
-        for item in page.items:
-            key = codec.decode_key(item.key[len(self.prefix) :])
-            pairs.append((key, None if keys_only else await self._decode(item, key)))
-        return pairs, page.revision
+        keys = [codec.decode_key(item.key[len(self.prefix) :]) for item in page.items]
+        values = [None] * len(keys)
+        if not keys_only:
+            named = list(zip(page.items, map(self._place, keys), strict=True))
+            values = await typed.read_all(self._store, named, self._type)
+        return list(zip(keys, values, strict=True)), page.revision
 
     async def contains(self, key: Any, *, local: bool = False) -> bool:
         """Return whether `key` is present. With `local`, the answer may be stale."""
@@ -113,9 +119,6 @@ class AsyncDict(_Keyed):
     def __init__(self, node: "AsyncNode", name: str, type: Any = None) -> None:
         super().__init__(node, name)
         self._type = type
-
-    def _place(self, key: Any) -> str:
-        return f"{self}, key {key!r:.60}"
 
     async def _decode(self, item: Item, key: Any) -> Any:
         return await typed.read(self._store, item, self._type, self._place(key))
@@ -197,19 +200,20 @@ class AsyncDict(_Keyed):
         if expected is MISSING:
             return (await self._store.txn([absent(stored)], [write])).succeeded
         old = self._written(expected, is_new=False)
-        data, same = old.data, Compare(stored, "value", "==", old.data)
+        item = await self._store.get(stored) if old.has_unknown else None
+        same = Compare(stored, "value", "==", old.data)
+        if old.has_unknown and not item:
+            return False
         while True:
-            write = Put(stored, new.over(data, stored)) if new else write
+            if item:  # equal values can have different encodings, such as dicts in different orders
+                if not codec.Read(item.value, self._type, self._place(key)).equals(old):
+                    return False
+                same = unchanged(item)
+                write = Put(stored, new.over(item.value, stored)) if new else write
             result = await self._store.txn([same], [write], [Range(stored)])
-            if result.succeeded:
-                return True
-            # Equal values can have different encodings, such as dicts in different orders.
-            items = result.results[0].items
-            if not items or not codec.Read(items[0].value, self._type, self._place(key)).equals(
-                old
-            ):
-                return False
-            data, same = items[0].value, unchanged(items[0])
+            if result.succeeded or not result.results[0].items:
+                return result.succeeded
+            (item,) = result.results[0].items
 
     async def keys(self, *, local: bool = False) -> list[Any]:
         """Return the keys. Strings come first, in order."""

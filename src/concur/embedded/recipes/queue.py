@@ -8,15 +8,20 @@ Workers line up in `line/`, and the worker with r others ahead takes the ready j
 ahead, so they do not compete. A worker without a job watches the worker ahead and the one future
 job that would be its own; the first in line watches the claims as well. A new job therefore wakes
 at most two workers, and no step reads more keys than there are workers.
+
+A job that workers fail to decode becomes a dead letter, and `undecodable/` lists its id there. It
+may have come from newer code, so each program tries each of those once, and puts back what fits.
 """
 
 import asyncio
 from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary
 
 from concur import errors
 from concur._codec import codec
+from concur._codec.plans import plan_of
 from concur.embedded.errors import LeaseLost, NotAcquired, cause_of
 from concur.embedded.leases import AsyncLease, LossGuard, check_ttl
 from concur.embedded.recipes import typed
@@ -34,6 +39,9 @@ REDELIVERIES_MAX = 100
 
 UNDECODABLE_DELIVERIES_MAX = 2
 """The delivery after which a job that a worker has failed to decode becomes a dead letter."""
+
+_tried: "WeakKeyDictionary[AsyncNode, dict[Any, bytes]]" = WeakKeyDictionary()
+"""For each queue and type of a node, the first key of `undecodable/` that it has not tried."""
 
 
 class AsyncJob:
@@ -82,6 +90,15 @@ class AsyncJob:
 
         Raises `LeaseLost`, and changes nothing, if this worker no longer has the job.
         """
+        await self._remove(*operations)
+
+    async def _set_aside(self) -> None:
+        queue = self._queue
+        id = (await self._remove(*queue.dead_letters()._appends(self._data)))[-1]
+        log.warning("%s is a dead letter until a worker can decode it", self)
+        await queue._store.txn(then=[Append(queue._undecodable, b"%d" % id)])
+
+    async def _remove(self, *operations: Operation) -> Any:
         if self._acknowledged:
             raise errors.BadInput(f"{self} was already acknowledged")
         queue = self._queue
@@ -90,6 +107,7 @@ class AsyncJob:
         if not result.succeeded:
             raise LeaseLost(f"{self}: the lease ended, so another worker may have taken the job")
         self._acknowledged = True
+        return result.results
 
 
 class AsyncDelivery:
@@ -144,8 +162,7 @@ class AsyncDelivery:
                 await self._job.ack()  # even if the lease is in doubt: the cluster decides
             elif job._is_undecodable and job.deliveries >= UNDECODABLE_DELIVERIES_MAX:
                 with suppress(errors.ConcurError):  # the block's own error propagates
-                    await job.dead_letter()
-                    log.warning("%s cannot be decoded, and is now a dead letter", job)
+                    await job._set_aside()
         finally:
             await self._lease.revoke(wait=not self._job._acknowledged and self._lease.valid)
 
@@ -165,7 +182,7 @@ class AsyncQueue(Recipe):
 
     def __init__(self, node: "AsyncNode", name: str, type: Any = None) -> None:
         super().__init__(node, name)
-        self._type = type
+        self._type, self._undecodable = type, self.prefix + b"undecodable"
         self._jobs, self._ready, self._taken, self._claims, self._line = (
             self.prefix + part for part in (b"jobs", b"ready", b"taken", b"claims", b"line")
         )
@@ -211,6 +228,8 @@ class AsyncQueue(Recipe):
         join = below(self._line, count_only=True), Append(self._line, b"", lease.id)
         ahead, number = (await self._store.txn(then=join)).results
         place = numbered(self._line, number)
+        tried, reader = _tried.setdefault(self._node, {}), (self.name, plan_of(self._type))
+        marks = below(self._undecodable)
         while True:
             reads = (
                 Range(self._line + b"/", place, limit=1, descending=True),
@@ -218,12 +237,16 @@ class AsyncQueue(Recipe):
                 Range(self._ready),
                 below(self._taken, count_only=True),
                 below(self._claims, count_only=True),
+                Range(tried.get(reader, marks.key), marks.end, limit=1),
             )
             state = await self._store.txn([Compare(place, "version", ">", 0)], reads)
             if not state.succeeded:
                 return None
-            ahead, ready, counter, taken, claims = state.results
-            if taken.total > claims.total:
+            ahead, ready, counter, taken, claims, untried = state.results
+            if untried.items and self._type is not None:
+                await self._put_back(untried.items[0])
+                tried[reader] = untried.items[0].key + b"\0"
+            elif taken.total > claims.total:
                 await self._redeliver()
             elif len(ready.items) > ahead.total:
                 if job := await self._claim(ready.items[ahead.total], place, lease):
@@ -262,6 +285,18 @@ class AsyncQueue(Recipe):
             with suppress(codec.Undecodable):  # `job.value` raises it
                 job.value = await typed.read(self._store, item, self._type, repr(job))
         return job
+
+    async def _put_back(self, mark: Item) -> None:
+        """Append the dead letter that `mark` names to this queue, if it fits the queue's type."""
+        dead, id = self.dead_letters(), int(mark.value)
+        job, ready = await self._store.get(numbered(dead._jobs, id)), numbered(dead._ready, id)
+        if job is None:
+            await self._store.delete(mark.key)
+            return
+        with suppress(codec.Undecodable):
+            codec.decode(job.value, self._type)
+            move = Delete(mark.key), Delete(ready), Delete(job.key), *self._appends(job.value)
+            await self._store.txn([Compare(ready, "version", ">", 0)], move)
 
     async def _redeliver(self) -> None:
         """Make the jobs that lost their workers ready."""

@@ -102,12 +102,16 @@ class AsyncTopic(Recipe):
         """
         return AsyncProducer(self, name, timeout_s)
 
-    def consumer(self, group: str, *, ttl_s: float = 10, limit: int = 100) -> "AsyncConsumer":
+    def consumer(
+        self, group: str, *, ttl_s: float = 10, limit: int = 100, dead_letter: bool = False
+    ) -> "AsyncConsumer":
         """Return a member of `group`, whose batches have up to `limit` records. Enter it to join.
 
-        If it dies, its partitions move to the other members after `ttl_s` seconds.
+        If it dies, its partitions move to the other members after `ttl_s` seconds. A record that
+        does not fit the topic's type raises `Undecodable`, and holds up its partition until a
+        member can read it. With `dead_letter`, it moves to `dead_letters(group)` instead.
         """
-        return AsyncConsumer(self, group, ttl_s, limit)
+        return AsyncConsumer(self, group, ttl_s, limit, dead_letter)
 
     async def read(self, partition: int = 0, offset: int = 0, *, limit: int = 100) -> list[Record]:
         """Return up to `limit` records of `partition`, from `offset` or the oldest one after it."""
@@ -350,14 +354,13 @@ class AsyncBatch:
 
         for topic in self._topics.values():
             await topic._declare()
-        return await typed.write(self._store, self._puts, commit)
+        return await typed.write(self._store, self._puts, commit, may_abort=bool(operations))
 
 
 class AsyncConsumer:
     """A member of a consumer group. Use it in `async with`, and iterate over it to get batches.
 
-    Each batch starts at the group's committed offset, so an uncommitted batch comes again. A record
-    that does not fit the topic's type raises `Undecodable` once, and then becomes a dead letter.
+    Each batch starts at the group's committed offset, so an uncommitted batch comes again.
 
     Attributes
     ----------
@@ -365,13 +368,15 @@ class AsyncConsumer:
         The partitions that were assigned to this member when it last looked.
     """
 
-    def __init__(self, topic: AsyncTopic, group: str, ttl_s: float, limit: int) -> None:
+    def __init__(
+        self, topic: AsyncTopic, group: str, ttl_s: float, limit: int, dead_letter: bool
+    ) -> None:
         whole("limit", limit, 1, WRITES_MAX)
         self._topic, self._limit, name = topic, limit, segment("group", group)
         self._group, self._offset_keys = topic._groups + name, topic._offset_keys(name)
         self._key = b"%b/members/%b" % (self._group, topic._node.unique().encode())
         self._membership = AsyncRegistration(topic._node, self._key, None, ttl_s)
-        self._dead_letters = topic.dead_letters(group)
+        self._dead_letters = topic.dead_letters(group) if dead_letter else None
         self._joined, self._last_partition = False, -1
         self.partitions: list[int] = []
 
@@ -417,31 +422,40 @@ class AsyncConsumer:
             start, tail = int(offset.value) if offset else 0, tails[partition].items
             if not tail or number_of(tail[0]) <= start:
                 continue
-            conditions = [
-                unchanged(offset) if offset else absent(key),
-                unchanged(stored[self._key]),
-            ]
-            self._last_partition, records = partition, []
-            try:
-                for item in await topic._items(partition, start, self._limit):
-                    records.append(await topic._record(partition, item))
-            except codec.Undecodable as error:
-                if not records:
-                    # The mark is in the store, because the error may well end this process.
-                    mark = Put(key + b"/undecodable", item.key)
-                    if mark.key not in stored or stored[mark.key].value != mark.value:
-                        await store.txn(conditions, [mark])
-                        raise
-                    move = Append(self._dead_letters._logs[0], item.value)
-                    await store.txn(conditions, [move, Put(key, b"%d" % number_of(item))])
-                    logger.warning("%s; it is now in %s", error, self._dead_letters)
-                    return await self._fetch(wait)
-            if records:
-                return AsyncBatch(topic, records, start, conditions)
+            uncommitted = unchanged(offset) if offset else absent(key)
+            self._last_partition = partition
+            if batch := await self._batch(
+                partition, start, uncommitted, unchanged(stored[self._key])
+            ):
+                return batch
         if wait:
             prefixes = [self._group + b"/members", *(topic._logs[p] for p in self.partitions)]
             await any_change(*(store.watch(prefix=p + b"/", since=revision) for p in prefixes))
         return None
+
+    async def _batch(
+        self, partition: int, start: int, uncommitted: Compare, is_member: Compare
+    ) -> AsyncBatch | None:
+        """Return the records from the offset `start`, up to one that cannot be decoded."""
+        topic, key = self._topic, uncommitted.key
+        records: list[Record] = []
+        while not records and (items := await topic._items(partition, start, self._limit)):
+            try:
+                for item in items:
+                    records.append(await topic._record(partition, item))
+            except codec.Undecodable as error:
+                if records:
+                    break
+                if not self._dead_letters:
+                    raise
+                start = number_of(item)
+                move = Append(self._dead_letters._logs[0], item.value), Put(key, b"%d" % start)
+                revision, moved, _ = await topic._store.txn([uncommitted, is_member], move)
+                if not moved:
+                    break
+                logger.warning("%s; it is now in %s", error, self._dead_letters)
+                uncommitted = Compare(key, "mod", "==", revision)
+        return AsyncBatch(topic, records, start, [uncommitted, is_member]) if records else None
 
     def _assign(self, members: list[bytes]) -> list[int]:
         if self._key not in members:

@@ -20,8 +20,8 @@ from concur.machines.coordination.guarded import ABORT, put_if_prefix
 
 T = TypeVar("T")
 
-READS_MAX = 64
-"""The reads that one write has in flight."""
+REQUESTS_MAX = 64
+"""The requests that one call has in flight."""
 
 
 async def read(store: AsyncStore, item: Item, kind: Any, where: str) -> Any:
@@ -32,6 +32,23 @@ async def read(store: AsyncStore, item: Item, kind: Any, where: str) -> Any:
         while latest.completed and (newer := await complete(store, current, latest.completed)):
             current, latest = newer, Read(newer.value, kind)
     return (first if latest is first else Read(item.value, kind, where, item.key, latest)).value
+
+
+async def read_all(store: AsyncStore, items: list[tuple[Item, str]], kind: Any) -> list[Any]:
+    """Like `read`, for pairs of an item and its `where`. Its writes run concurrently."""
+    reads = (Read(item.value, kind, where, item.key) for item, where in items)
+    values = {at: found.value for at, found in enumerate(reads) if not found.completed}
+    todo = [at for at in range(len(items)) if at not in values]
+    rest = await _in_parallel(lambda at: read(store, items[at][0], kind, items[at][1]), todo)
+    values.update(zip(todo, rest, strict=True))
+    return [values[at] for at in range(len(items))]
+
+
+async def _in_parallel(request: Callable[[Any], Awaitable[T]], arguments: list[Any]) -> list[T]:
+    results: list[T] = []
+    for start in range(0, len(arguments), REQUESTS_MAX):
+        results += await asyncio.gather(*map(request, arguments[start : start + REQUESTS_MAX]))
+    return results
 
 
 async def complete(store: AsyncStore, item: Item, data: bytes) -> Item | None:
@@ -50,8 +67,12 @@ async def write(
     values: Mapping[bytes, Written],
     commit: Callable[[list[Operation]], Awaitable[T]],
     lease: int = 0,
+    may_abort: bool = False,
 ) -> T:
-    """Call `commit` with the writes of `values`, and again if they would have erased fields."""
+    """Call `commit` with the writes of `values`, and again if they would have erased fields.
+
+    `may_abort` tells that `commit` adds the user's operations, which can fail as `ABORT` does.
+    """
     writes: dict[bytes, Operation] = {}
     unseen = []
     for key, value in values.items():
@@ -61,17 +82,14 @@ async def write(
             unseen.append(key)
     refused = None
     while True:
-        for start in range(0, len(unseen), READS_MAX):
-            keys = unseen[start : start + READS_MAX]
-            for key, item in zip(keys, await asyncio.gather(*map(store.get, keys)), strict=True):
-                put = Put(
-                    key, values[key].over(item.value, key) if item else values[key].data, lease
-                )
-                writes[key] = Txn((unchanged(item) if item else absent(key),), (put,), ABORT)
+        items = await _in_parallel(store.get, unseen) if unseen else []
+        for key, item in zip(unseen, items, strict=True):
+            put = Put(key, values[key].over(item.value, key) if item else values[key].data, lease)
+            writes[key] = Txn((unchanged(item) if item else absent(key),), (put,), ABORT)
         try:
             return await commit(list(writes.values()))
         except CommandRefused as error:
             # If nothing has changed, the refusal is for one of the caller's own operations.
-            if error.error.message != FUTURE_REVISION or writes == refused:
+            if error.error.message != FUTURE_REVISION or (may_abort and writes == refused):
                 raise
         refused, unseen = dict(writes), [key for key in values if values[key].keeps_fields]
