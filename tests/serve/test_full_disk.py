@@ -12,6 +12,7 @@ from concur.serve.storage.reserve import Reserve
 from concur.serve.system.environment import env
 from tests.serve.backup.clusters import play, until
 from tests.serve.named import Named
+from tests.serve.test_shards import store
 
 MIB = 1 << 20
 VALUE = "v" * 200_000
@@ -84,5 +85,20 @@ def test_a_node_without_a_free_byte_restarts_deletes_and_resumes(volume):
                 await cluster.ask(Delete(key))
             await until(lambda: not cluster["a"].upgrades.room.refusal(len(VALUE)))
             await cluster.ask(Put("again", VALUE))
+
+    play(scenario)
+
+
+def test_a_shard_on_a_low_disk_takes_a_snapshot(tmp_path, monkeypatch):
+    monkeypatch.setattr(env, "disk_space", lambda directory: (1 << 40, 100 * MIB))
+
+    async def put(transaction):
+        transaction.put("key", VALUE[:16_000])
+
+    async def scenario():
+        async with store(tmp_path) as (cluster, client):
+            for _ in range(50):
+                await client.transact(put)
+            await until(lambda: any(each.store.snapshot_bytes for each in cluster.servers.values()))
 
     play(scenario)
