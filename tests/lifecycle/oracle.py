@@ -111,7 +111,8 @@ class Oracle:
         # A restored node with `join` may enter a cluster from its backup that has never had it.
         joins = host.join and host.name not in cluster.held and cluster.restore
         joins = joins and restore and restore.backup is cluster.restore.backup
-        cluster.held.add(host.name)
+        if not seen.recovering or host.name in cluster.voters:  # otherwise it is still joining
+            cluster.held.add(host.name)
         earlier = (
             restore and restore is not cluster.restore and cluster.born_s <= storage.restored_s
         )
