@@ -51,6 +51,11 @@ class OwnNode:
         """The level of the cluster."""
         return self._server.upgrades.level
 
+    def use_level(self, level: int) -> None:
+        """Keep nodes below `level` away, before proposing what they would misread."""
+        if self._server.upgrades.used < level:
+            self._server.upgrades.use(level)
+
     def unique(self) -> str:
         """Return a new, globally unique identifier."""
         return env.token()

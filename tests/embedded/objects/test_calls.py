@@ -130,7 +130,7 @@ def cycle(self):
         (lambda s: setattr(s, "other", [threading.Lock()]), r"bank.other\[0\]: a lock cannot be"),
         (lambda s: setattr(s, "other", deque()), "a deque cannot be stored"),
         (lambda s: setattr(s, "other", {1 << 70}), "(71|over 64) bits"),
-        (lambda s: setattr(s, "other", float("nan")), "NaN"),
+        (lambda s: setattr(s, "other", {float("nan")}), "NaN"),
         (lambda s: setattr(s, "other", "\ud800"), "surrogate"),
         (lambda s: setattr(s, "other", datetime(2024, 1, 1, tzinfo=tzinfo())), "named time zone"),
         (lambda s: setattr(s, "other", dataclasses.make_dataclass("Odd", [])()), "a Odd"),

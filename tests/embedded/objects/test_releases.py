@@ -13,7 +13,7 @@ from tests.serve.test_rolling_upgrade import earlier
 pytestmark = pytest.mark.long
 
 MODEL = """
-import dataclasses, datetime, os, zoneinfo, msgspec, concur
+import dataclasses, datetime, os, time, typing, zoneinfo, msgspec, concur
 
 class Rule(msgspec.Struct):
     most: int = 1 << 70
@@ -25,18 +25,23 @@ class Helper:
 @dataclasses.dataclass
 class Sale:
     cents: int
+    at: float = dataclasses.field(default_factory=time.time)
 
 FILE = os.path.join(os.path.dirname(__file__), "rate.txt")
 ODD = Rule(), 1 << 70, frozenset("a")
 ODD = ODD, datetime.datetime(2030, 1, 1, tzinfo=zoneinfo.ZoneInfo("UTC"))
 
-@concur.replicated
+@dataclasses.dataclass
+class Table:
+    row: typing.TypedDict("Row", {"cents": int})
+
+@concur.replicated(version=2)
 class Till:
     sales: list[Sale] = []
 
     @concur.command
     def sell(self, sale: Sale) -> int:
-        assert FILE and ODD and Helper and Rule
+        assert FILE and ODD and Helper and Rule and Table
         self.sales.append(sale)
         return len(self.sales)
 """
@@ -99,3 +104,10 @@ def test_both_releases_share_a_cluster(start):
         programs[name].communicate("", 60)
         programs[name] = start(name, nodes, "one")
     assert sell(programs["c"]) == next(counts)
+
+
+def test_a_value_that_the_earlier_release_lacks_shuts_it_out(start, capfd):
+    nodes, model = addresses("a"), MODEL.replace("append(sale)", "append(Sale(1 << 70))")
+    assert start("a", nodes, "one", model=model).communicate("\n", 60)[0] == "1\n"
+    assert start("a", nodes, "one", is_old=True).communicate("\n", 60)[0] == ""
+    assert "has used feature level 4" in capfd.readouterr().err

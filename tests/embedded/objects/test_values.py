@@ -4,16 +4,23 @@ import asyncio
 import copy
 import itertools
 import json
+import logging
 import pickle
 import re
-from dataclasses import dataclass, field, make_dataclass, replace
+import threading
+import time
+from dataclasses import InitVar, dataclass, field, make_dataclass, replace
 from datetime import datetime
+from decimal import Decimal
 from enum import Flag
 from functools import cached_property
-from typing import Annotated, Any, ClassVar
+from types import SimpleNamespace
+from typing import Annotated, Any, ClassVar, NotRequired, TypedDict
 from unittest import mock
 from zoneinfo import ZoneInfo
 
+import attrs
+import msgspec
 import pydantic
 import pytest
 
@@ -25,6 +32,7 @@ from concur.machines import MachineError
 from tests.embedded.objects.bank import ACTIONS, Account, Bank, Overdrawn
 from tests.embedded.objects.harness import Blocking, Replica, wait
 from tests.embedded.objects.test_calls import action, lines_run
+from tests.serve.test_full_disk import volume  # noqa: F401
 
 
 @dataclass
@@ -56,6 +64,11 @@ class User(pydantic.BaseModel):
     tags: set[str] = set()
     scores: list[int] = []
     _visits: int = 0
+
+
+class Row(TypedDict):
+    seats: list[Seat]
+    next: NotRequired["Row"]
 
 
 Access = Flag("Access", "READ WRITE")
@@ -93,6 +106,8 @@ def start(request):
         (int, -(10**30)),
         (dict[frozenset[int], frozenset[Seat]], {frozenset({1, 2}): frozenset({Seat(1)})}),
         (datetime, datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Oslo"))),
+        (tuple[float, Decimal], (float("nan"), Decimal("-NaN"))),
+        (Row, {"seats": [Seat(1)], "next": {"seats": []}}),
         (User, User(tags={"a"}, scores=[1])),
     ],
 )
@@ -238,6 +253,37 @@ def test_a_full_cluster_refuses_only_the_calls_that_add_data(monkeypatch):
     assert (popped, wait(it.get())) == (1, [2])
 
 
+@pytest.mark.long
+def test_a_node_with_a_full_disk_refuses_growth_and_resumes_after_removals(volume):  # noqa: F811
+    @concur.replicated
+    class Files:
+        files: dict[int, bytes] = concur.field(dict)
+
+        @concur.command
+        def put(self, name: int, size: int) -> None:
+            self.files[name] = bytes(size)
+
+        @concur.command
+        def pop(self, name: int) -> int:
+            return len(self.files.pop(name, b""))
+
+    def put(name):
+        try:
+            return node["it"].put(name, 200_000)
+        except concur.CommandRefused as refused:
+            return refused.error.type
+
+    with concur.embed(directory=volume / "a", objects={"it": Files}) as node:
+        count, cause = next((name, cause) for name in range(200) if (cause := put(name)))
+        assert (count > 10, cause) == (True, "Full")
+    with concur.embed(directory=volume / "a", objects={"it": Files}) as node:
+        assert [*map(node["it"].pop, range(count + 1))] == [200_000] * count + [0]
+        deadline = time.monotonic() + 30
+        while put(0):
+            assert time.monotonic() < deadline
+            time.sleep(0.1)
+
+
 def test_a_local_instance_rolls_back_checks_and_copies_like_a_cluster():
     bank = Bank()
     with pytest.raises(Overdrawn):
@@ -273,3 +319,97 @@ def test_a_unit_test_can_patch_a_method(on_class):
     with mock.patch.object(Bank if on_class else bank, "balance", return_value=9):
         assert bank.deposit("ann") == 9
     assert bank.balance("ann") == 1
+
+
+def test_a_local_instance_has_its_own_class_and_can_be_spied_on():
+    cls = box(int, 0)
+    cls.bump = lambda self: setattr(self, "value", self.value + 1)
+    it = cls()
+    assert (type(it), cls.__subclasses__(), it.save.__self__, it.save) == (cls, [], it, it.save)
+    with mock.patch.object(it, "bump", wraps=it.bump):
+        it.do(action(lambda s: (s.bump(), it.save(s.value + 10))))
+    assert it.get() == it.value == 11
+    with mock.patch.object(cls, "save", autospec=True) as save:
+        it.save(1)
+    save.assert_called_once_with(it, 1)
+
+
+def test_a_typed_dict_is_checked_by_key(start):
+    it = start(box(Row, {"seats": []}))
+    with pytest.raises(TypeError, match=r"\['seats'\]\[0\]: 5, expected Seat"):
+        it.do(action(lambda s: s.value["seats"].append(5)))
+    with pytest.raises(TypeError, match="without 'seats'"):
+        it.do(action(lambda s: s.value.clear()))
+
+
+def test_reads_run_only_the_hooks_that_derive(start):
+    checked = []
+
+    def label(record):
+        object.__setattr__(record, "label", f"#{record.number}")
+
+    @dataclass
+    class Counted:
+        number: int
+        made = 0
+
+        def __post_init__(self):
+            type(self).made += 1
+            checked.append(self)
+            logging.getLogger("shop").debug("made %s", self)
+            object.__setattr__(self, "number", abs(self.number))
+
+    @dataclass
+    class Labelled(Counted):
+        def __post_init__(self):
+            label(self)
+
+    it = start(box(Counted | Labelled))
+    assert it.save(Counted(1)) == it.get()
+    assert (Counted.made, len(checked), it.save(Labelled(2)).label) == (1, 1, "#2")
+
+
+def test_state_outside_the_fields_is_not_dropped(start):
+    @dataclass
+    class Price:
+        percent: InitVar[int] = 0
+        cents: int = field(default=0, init=False)
+
+        def __post_init__(self, percent):
+            self.tax, self.show = percent, lambda: "a"
+
+    it = start(box(Price))
+    with pytest.raises(TypeError, match="tax: not a field"):
+        it.save(Price(5))
+    with pytest.raises(TypeError, match="show: not a declared field"):
+        it.do(action(lambda s: setattr(s.save(Price()), "show", lambda: "b")))
+
+
+@pytest.mark.parametrize(
+    "define",
+    [
+        lambda f: attrs.make_class("Ticket", {"id": attrs.field(factory=f)}),
+        lambda f: msgspec.defstruct("Ticket", [("id", int, msgspec.field(default_factory=f))]),
+        lambda f: pydantic.create_model("Ticket", id=(int, pydantic.Field(default_factory=f))),
+    ],
+)
+def test_a_counting_default_is_refused_in_every_library(start, define):
+    it = start(box(ticket := define(itertools.count().__next__)))
+    with pytest.raises(TypeError, match=r"class attribute Ticket\.id"):
+        it.do(action(lambda s: s.save(ticket())))
+
+
+def test_a_class_may_hold_a_lock_but_no_counter_behind_it(start):
+    class Last:
+        number = 0
+
+    @dataclass
+    class Ticket:
+        ids = SimpleNamespace(lock=threading.Lock(), last=Last())
+        shared, _next_ = Last, 0
+
+    it = start(box(Ticket))
+    it.do(action(lambda s: (Ticket.ids.lock.acquire(), Ticket.ids.lock.release())))
+    for place in ((Ticket.ids.last, "number"), (Last, "number"), (Ticket, "_next_")):
+        with pytest.raises(TypeError, match="class attribute"):
+            it.do(action(lambda s, place=place: setattr(*place, 1)))

@@ -36,7 +36,7 @@ class Route:
         self._callers: dict[Mode, Caller] = {}
 
     async def call(
-        self, mode: Mode, method: str, arguments: bytes, timeout_s: float | None
+        self, mode: Mode, method: str, arguments: bytes, timeout_s: float | None, offer: bytes = b""
     ) -> Result:
         """Return the outcome of a call. Raises DefiniteError or IndefiniteError without one."""
         connection = self._connection
@@ -48,7 +48,7 @@ class Route:
         if mode not in self._callers:
             self._callers[mode] = Caller(connection, self._name, mode)
         timeout_s = min(timeout_s or connection.timeout_s, connection.timeout_s)
-        return await self._callers[mode].call(method, arguments, timeout_s)
+        return await self._callers[mode].call(method, arguments, timeout_s, offer)
 
     async def _evaluates(self, timeout_s: float | None) -> bool:
         """Return whether every node can apply commits. A user's own connection may not say."""
@@ -89,10 +89,12 @@ class Caller:
         self._sender: asyncio.Task[None] | None = None
         self._calls = 0  # that have not returned
 
-    async def call(self, method: str, arguments: bytes, timeout_s: float) -> Result:
+    async def call(
+        self, method: str, arguments: bytes, timeout_s: float, offer: bytes = b""
+    ) -> Result:
         """Return the outcome of a call. Raises DefiniteError or IndefiniteError without one."""
         loop = asyncio.get_running_loop()
-        call = Call(method, arguments, LIMIT_SHARE * timeout_s)
+        call = Call(method, arguments, LIMIT_SHARE * timeout_s, offer)
         self._queue.append(pending := _Pending(call, loop.create_future(), timeout_s))
         if self._sender is None or self._sender.done():
             self._sender = loop.create_task(self._send_all())
@@ -139,7 +141,7 @@ class Caller:
         while self._queue and size < BATCH_BYTES and len(batch) < CALLS_MAX:
             if not (pending := self._queue.popleft()).future.done():
                 batch.append(pending)
-                size += len(pending.call.arguments)
+                size += len(pending.call.arguments) + len(pending.call.offer)
         return batch
 
     async def _send(self, batch: list[_Pending]) -> None:

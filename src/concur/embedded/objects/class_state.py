@@ -5,13 +5,15 @@ import decimal
 import logging
 import pickle
 import random
+from _thread import LockType, RLock
 from collections.abc import Iterable
 from contextlib import suppress
 from contextvars import ContextVar
 from copy import deepcopy
-from enum import Enum
+from enum import Enum, EnumType
 from functools import cached_property
 from io import BytesIO
+from itertools import count
 from types import FunctionType, GeneratorType, MemberDescriptorType, ModuleType
 from typing import Any
 
@@ -23,7 +25,7 @@ WATCH: ContextVar["ClassWatch | None"] = ContextVar("watch", default=None)
 _LIBRARIES = ("builtins", "abc", "enum", "typing", "msgspec", "pydantic")
 _STATELESS = (
     type, FunctionType, ModuleType, MemberDescriptorType, property, cached_property,
-    logging.Logger, random.Random, decimal.Context,
+    logging.Logger, random.Random, decimal.Context, logging.Handler, LockType, RLock,
 )  # fmt: skip
 
 
@@ -62,9 +64,9 @@ class ClassWatch:
                 self._add_owner(base.__name__, base)
         for name, member in kind.__members__.items() if issubclass(kind, Enum) else ():
             self._add_owner(f"{kind.__name__}.{name}", member)
-        for field in dataclasses.fields(kind) if dataclasses.is_dataclass(kind) else ():
-            if (factory := field.default_factory) is not dataclasses.MISSING:
-                self.add_value(f"{kind.__name__}.{field.name}", None, field.name, factory)
+        for name, factory in _factories(kind).items():
+            if callable(factory):
+                self.add_value(f"{kind.__name__}.{name}", None, name, factory)
 
     def _add_owner(self, label: str, owner: Any) -> None:
         self._owners[id(owner)] = label, owner
@@ -75,17 +77,18 @@ class ClassWatch:
             if type(value) is FunctionType:
                 for part in ("__defaults__", "__kwdefaults__"):
                     self.add_value(f"{label}.{name}.{part}", value, part, getattr(value, part))
-            elif isinstance(value, type) and value.__qualname__.endswith(f"{label}.{name}"):
-                self._add_class(value)
+            elif isinstance(value, type) and value.__module__ == owner.__module__:
+                if id(value) not in self._owners:
+                    self._add_class(value)
             elif not (hasattr(value, "__set__") and dataclasses.is_dataclass(owner)):
                 self.add_value(f"{label}.{name}", owner, name, value)
 
     def add_value(self, label: str, owner: Any, name: str, value: Any) -> None:
         """Watch the contents of `value`, which is the attribute `name` of `owner`."""
         if (key := (id(owner), label)) not in self._values and not _is_fixed(value):
-            spare = []
+            spare: list[Any] = []
             with suppress(Exception):
-                spare.append(deepcopy(value))
+                spare += [] if owner is None else [_copy(value)]
             self._values[key] = label, owner, name, value, contents(value), spare
 
     def changes(self, undo: bool = False) -> list[str]:
@@ -123,9 +126,27 @@ class ClassWatch:
         return found
 
 
+def _copy(value: Any) -> Any:
+    if type(value) is count:
+        return count(*map(int, repr(value).strip("count()").split(",")))
+    return deepcopy(value)
+
+
+def _factories(kind: Any) -> dict[str, Any]:
+    if hasattr(kind, "__attrs_attrs__"):
+        return {x.name: getattr(x.default, "factory", None) for x in kind.__attrs_attrs__}
+    if hasattr(kind, "__struct_fields__"):
+        pairs = zip(kind.__struct_fields__[::-1], kind.__struct_defaults__[::-1], strict=False)
+        return {name: getattr(default, "factory", None) for name, default in pairs}
+    fields = getattr(kind, "__dataclass_fields__", None) or getattr(kind, "model_fields", {})
+    return {name: field.default_factory for name, field in fields.items()}
+
+
 def _is_cache(owner: Any, name: str) -> bool:
     """Return whether Python or a library maintains this attribute."""
-    is_special = (name[:1] == "_" == name[-1:] and name != "_value_") or name == "_abc_impl"
+    mark = "_" if isinstance(owner, Enum | EnumType) else "__"
+    is_marked = name.startswith(mark) and name.endswith(mark)
+    is_special = (is_marked and name != "_value_") or name == "_abc_impl"
     return is_special or isinstance(getattr(type(owner), name, None), cached_property)
 
 
@@ -142,6 +163,8 @@ class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
         if type(value) is GeneratorType and (frame := value.gi_frame):
             return str, (f"{frame.f_lasti} {frame.f_locals}",)
+        if type(value) is count:  # Python 3.14 cannot pickle or copy it
+            return str, (repr(value),)
         if isinstance(value, _STATELESS) and value is not str:
             return str, (id(value),)
         return (str, ()) if type(value).__module__.startswith("numpy.random.") else NotImplemented
@@ -151,6 +174,6 @@ def contents(value: Any) -> Any:
     """Return a value that differs once `value` has changed in place."""
     try:
         _Pickler(file := BytesIO()).dump(value)
-    except Exception:  # it holds a lock, a file or the like
+    except Exception:  # it holds a socket, a file or the like
         return repr(value), repr(getattr(value, "__dict__", None))
     return file.getvalue()

@@ -2,13 +2,13 @@
 
 import builtins
 import weakref
-from collections import deque
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections import ChainMap, OrderedDict, deque
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import Any
 
 from concur._codec.leaves import LEAVES, Unfit
 from concur.embedded.connection import Connection
-from concur.embedded.objects import execution, stored
+from concur.embedded.objects import copies, defaults, execution, stored
 from concur.embedded.objects.caller import Route
 from concur.embedded.objects.code import NAME_LENGTH_MAX, Code, versions_of
 from concur.embedded.objects.refusals import refusal
@@ -20,6 +20,9 @@ from concur.errors import BadInput, ConcurError, DefiniteError, between, whole
 
 NOTES_MAX = 10_000
 """How many results without weak references keep the fields that their class lacks."""
+TRACES_MAX = 4096
+"""How many fields of the latest such results identify the copies that a program makes."""
+OFFERS_MAX = 8
 
 
 class UnreadableResult(ConcurError):
@@ -154,12 +157,15 @@ class AsyncObject:
         async def call(*args: Any, **kwargs: Any) -> Any:
             data = encode_arguments(where := f"{self._name}.{method}()", args, kwargs)
             mode: Mode = "local" if self._local else "query" if read_only else "command"
-            result = await self._route.call(mode, method, data, self._timeout_s)
-            value, has_drawn = _read(result, code, where)
-            if has_drawn and mode == "query":  # as a command, it can store one default for all
-                result = await self._route.call("command", method, data, self._timeout_s)
-                return unpack(result, code, where)
-            return value
+            offer = defaults.first_offer(code) if code else b""
+            for _ in range(OFFERS_MAX):
+                result = await self._route.call(mode, method, data, self._timeout_s, offer)
+                if code is None or result[0] != execution.NEEDS_DEFAULTS:
+                    return unpack(result, code, where)
+                mode, offer = "command", defaults.offer(code, result[1])
+                if len(offer) > VALUE_BYTES_MAX:
+                    break
+            raise DefiniteError(f"{where}: too many records lack a new field; call upgrade() first")
 
         call.__name__ = call.__qualname__ = method
         return call
@@ -175,14 +181,16 @@ _LENIENT = Schema(lenient=True, extended=True)
 """Its notes are those of the results that differed from this program's classes."""
 _NO_KEYWORDS = stored.StoredDict(False)
 _pinned: deque[Any] = deque()
+_by_trace: OrderedDict[int, Note] = OrderedDict()
 
 
 def encode_arguments(where: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
     """Encode the arguments of a call. Raises CommandRefused if they cannot be sent."""
     schema = Schema.like(_LENIENT, notes=_LENIENT.notes)
     try:
-        positional = tuple(schema.freeze_item(i, x, ANY, 0) for i, x in enumerate(args))
-        data = stored.encode((positional, schema.freeze(kwargs) if kwargs else _NO_KEYWORDS))
+        data = _encoded(schema, args, kwargs)
+        if _by_trace and (copied := dict(_copies_in((args, kwargs)))):
+            data = _encoded(Schema.like(schema, notes=ChainMap(schema.notes, copied)), args, kwargs)
     except Unfit as error:
         raise refusal(TypeError, "TypeError", str(error.inside(f"{where}: arguments"))) from None
     if len(data) > VALUE_BYTES_MAX:
@@ -191,9 +199,31 @@ def encode_arguments(where: str, args: tuple[Any, ...], kwargs: dict[str, Any]) 
     return data
 
 
+def _encoded(schema: Schema, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
+    positional = tuple(schema.freeze_item(i, x, ANY, 0) for i, x in enumerate(args))
+    return stored.encode((positional, schema.freeze(kwargs) if kwargs else _NO_KEYWORDS))
+
+
+def _copies_in(arguments: Any) -> Iterator[tuple[int, Note]]:
+    """Yield the `id` of each copy of a recent result, with the note of that result."""
+    for value in copies.records_in(arguments):
+        notes = filter(None, map(_by_trace.get, copies.traces(value)))
+        ranked = {
+            copies.Likeness.of(value, note.instance): note
+            for note in notes
+            if type(note.instance) is type(value)
+        }
+        if ranked and max(ranked).is_copy:
+            yield id(value), ranked[max(ranked)]
+
+
 def _remember(note: Note) -> None:
     """Keep `note` while its instance lives, so that the instance can be sent back whole."""
     _LENIENT.notes[key := id(note.instance)] = note._replace(instance=None)
+    for trace in copies.traces(note.instance) if note.unknown else ():
+        _by_trace[trace] = note
+        if len(_by_trace) > TRACES_MAX:
+            _by_trace.popitem(last=False)
     try:
         weakref.finalize(note.instance, _LENIENT.notes.pop, key)
     except TypeError:
@@ -204,14 +234,9 @@ def _remember(note: Note) -> None:
 
 def unpack(result: Result, code: Code | None, where: str = "") -> Any:
     """Return the value in the `result` of the call `where`, or raise the error in it."""
-    return _read(result, code, where)[0]
-
-
-def _read(result: Result, code: Code | None, where: str) -> tuple[Any, bool]:
-    """Like `unpack`, but also return `Schema.has_drawn`."""
     status, node = result[0], stored.decode(result[1])
     if status == execution.OK and type(node) in LEAVES:
-        return node, False
+        return node
     schema = Schema.like(code.schema if code else _LENIENT, lenient=True, extended=True)
     try:
         value = schema.thaw(node)
@@ -228,7 +253,7 @@ def _read(result: Result, code: Code | None, where: str) -> tuple[Any, bool]:
         if note.unknown or note.filled:
             _remember(note)
     if status == execution.OK:
-        return value, schema.has_drawn
+        return value
     if status == execution.MISMATCH:
         raise execution.CodeMismatch(value)
     if status == execution.PENDING:

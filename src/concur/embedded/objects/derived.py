@@ -1,9 +1,12 @@
 """The attributes of a record that are not fields. They are not stored, but derived at each read."""
 
 import dis
+import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import lru_cache
-from itertools import pairwise
+from inspect import getattr_static
+from types import CodeType, FunctionType
 from typing import Any
 
 from concur._codec.leaves import Unfit
@@ -14,23 +17,47 @@ from concur.embedded.objects.class_state import WATCH, contents
 
 @lru_cache(1024)
 def may_derive(record: RecordClass) -> bool:
-    """Return False if reads can skip the class's hook, because it uses only the fields of `self`.
+    """Return whether the class's hook, or a function that it names, sets other attributes.
 
-    Safety does not depend on this: `check` refuses an attribute that a read would not restore.
+    Reads skip a hook that only counts, logs or validates, as earlier releases did. Safety does not
+    depend on this: `check` refuses an attribute that a read would not restore.
     """
-    methods = [record.hook_name] if record.hooks else []
-    for name in methods:
-        code = getattr(getattr(record.cls, name, None), "__code__", None)
-        if code is None or not code.co_argcount or "super" in code.co_names:
+    hook = getattr(record.cls, record.hook_name, None)
+    if type(record) is Model or type(hook) is not FunctionType:
+        return bool(record.hooks)
+    for function in (functions := [hook]):
+        steps = [x for x in instructions(function.__code__) if x.opname != "PUSH_NULL"]
+        if any(_sets_attribute(record, *steps[at : at + 3]) for at in range(len(steps) - 2)):
             return True
-        for step, use in pairwise(dis.get_instructions(code)):
-            names = step.argval if type(step.argval) is tuple else (step.argval,)
-            if code.co_varnames[0] in names:
-                if not use.opname.endswith(("_ATTR", "_METHOD", "_CONST")):
-                    return True
-                if str(use.argval) not in (*record.fields, *methods):
-                    methods.append(str(use.argval))
+        names = {step.argval for step in steps if type(step.argval) is str}
+        owners = [*record.cls.__mro__, *map(function.__globals__.get, names)]
+        for cell in function.__closure__ or ():
+            with suppress(ValueError):  # the variable has no value yet
+                owners.append(cell.cell_contents)
+        for each in owners + [getattr_static(x, name, None) for x in owners for name in names]:
+            each = each.__func__ if type(each) in (staticmethod, classmethod) else each
+            if type(each) is FunctionType and each not in functions:
+                is_standard = str(each.__module__).partition(".")[0] in sys.stdlib_module_names
+                functions += [] if is_standard or each.__name__ == "__setattr__" else [each]
     return False
+
+
+def _sets_attribute(record: RecordClass, first: Any, second: Any, third: Any) -> bool:
+    if first.argval in ("setattr", "__setattr__", "force_setattr", "vars", "__dict__"):
+        return third.opname != "LOAD_CONST" or third.argval not in record.fields
+    is_local = ("LOAD_FAST" in first.opname or "DEREF" in first.opname) and first.argval != "cls"
+    target = third if second.opname == "COPY" else second  # as in `self.count += 1`
+    is_store = second.opname in ("STORE_ATTR", "COPY") and target.opname.endswith("_ATTR")
+    return is_local and is_store and target.argval not in record.fields
+
+
+def instructions(code: CodeType) -> list[dis.Instruction]:
+    """Return the instructions of `code` and of the functions that it defines."""
+    steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            steps += instructions(constant)
+    return steps
 
 
 def attributes(record: RecordClass, instance: Any) -> dict[str, Any]:
@@ -44,6 +71,8 @@ def attributes(record: RecordClass, instance: Any) -> dict[str, Any]:
 
 def restored(record: RecordClass, values: Mapping[str, Any]) -> Any:
     """Like `restore`. What the hooks do to classes is undone, and not blamed on the command."""
+    if not may_derive(record):
+        return record.new(values)
     watch = WATCH.get()
     is_clean = watch and not watch.changes()
     instance = restore(record, values)
@@ -59,6 +88,7 @@ def check(changed: Mapping[str, Any], copy: Any) -> None:
         if (value == other) is True or contents(value) == contents(other):
             continue
         is_opaque = callable(value) or type(value).__module__ == "_thread"
-        if not (is_opaque and type(value) is type(other)):
+        kinds = {getattr(each, "__code__", type(each)) for each in (value, other)}
+        if not is_opaque or len(kinds) > 1:
             problem = Unfit("not a declared field, expected an annotation in the class")
             raise problem.inside(f".{name}")

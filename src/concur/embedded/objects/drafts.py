@@ -260,8 +260,8 @@ def checked_key(key: Any) -> Any:
             members = part.fields[0][1] if part.kind == FROZENSET else [part]
             if not all(type(each) in SCALARS for each in members):
                 raise Unfit(
-                    "a key holds a named time zone, an int of over 64 bits, or a frozenset of "
-                    "other than strings and numbers; expected UTC, a string or a tuple"
+                    "a key holds NaN, a named time zone, an int of over 64 bits, or a frozenset "
+                    "of other than strings and numbers; expected UTC, a string or a tuple"
                 )
     return key
 
@@ -293,7 +293,7 @@ class _Keyed(Draft):
             return entry
         if entry is None:
             return self._find_equal(key, stored)
-        if schema.own_equality and schema.open(entry.key, ANY, 0) != key:
+        if schema.own_equality and schema.peek(entry.key) != key:
             raise Unfit(
                 f"the key {key!r:.40} differs from its own copy, expected equal fields to suffice"
             )
@@ -327,6 +327,10 @@ class _Keyed(Draft):
             self._keys[id(stored)] = self._keys[id(key)] = stored, key
         return key
 
+    def _live_keys(self) -> list[Any]:
+        """Return the keys with records that the method has had, unless it has removed them."""
+        return [key for n, (was, key) in self._keys.items() if n == id(was) and self._entry(was)]
+
     def _changed_keys(self) -> dict[Any, Any]:
         """Return the new stored form of each key that the method has changed in place."""
         changed, schema = {}, self._schema
@@ -335,7 +339,7 @@ class _Keyed(Draft):
                 continue
             new = schema.freeze_key(key, self._shapes[0], self._depth)
             if not (unchanged(new, stored) or encode(new) == encode(stored)):
-                if schema.open(stored, ANY, 0) == schema.open(stored, ANY, 0) != key:
+                if schema.peek(stored) == schema.peek(stored) != key:
                     raise Unfit(
                         f"key or member {key!r:.40} was changed in a field that it compares, "
                         "expected it to be removed first and added again"
@@ -346,7 +350,7 @@ class _Keyed(Draft):
     def _search(self, key: Any) -> Any:
         """Find a key whose stored form does not show what it equals, as a built-in dict would."""
         if not hasattr(self, "_index"):
-            self._index = {self._schema.open(e.key, ANY, 0): e.key for e in self._node.walk()}
+            self._index = {self._schema.peek(e.key): e.key for e in self._node.walk()}
         return self._node.entries.get(self._index[key]) if key in self._index else None
 
     def __contains__(self, key: object) -> bool:
@@ -367,7 +371,7 @@ class _Keyed(Draft):
             self._node = self._node.put(stored := self._stored(key), None)
             self._key(stored, key)
             if hasattr(self, "_index"):
-                self._index[self._schema.open(stored, ANY, 0)] = stored
+                self._index[self._schema.peek(stored)] = stored
         self._live[stored if entry is None else entry.key] = value
 
     def _remove(self, key: Any) -> bool:
@@ -385,9 +389,9 @@ class _Keyed(Draft):
     def _freeze(self) -> StoredDict:
         node, schema = self._node, self._schema
         for stored, value in list(self._live.items()):
-            key = schema.open(stored, ANY, 0)
+            key = schema.peek(stored)
             schema.freeze_key(key, self._shapes[0], self._depth)
-            new = schema.freeze_item(key, value, self._shapes[1], self._depth)
+            new = schema.freeze_item(key, value, self._shapes[1].at(key), self._depth)
             if not unchanged(new, node.entries[stored].value):
                 node = node.put(stored, new)
         if not (self._keys and (changed := self._changed_keys())):
@@ -412,7 +416,7 @@ class DraftDict(_Keyed, MutableMapping[Any, Any]):
     def __getitem__(self, key: Any) -> Any:
         if (entry := self._find(key)) is None:
             raise KeyError(key)
-        return self._read(entry.key, entry.value, self._shapes[1])
+        return self._read(entry.key, entry.value, self._shapes[1].at(entry.key))
 
     def __setitem__(self, key: Any, value: Any) -> None:
         self._put(key, value)

@@ -1,5 +1,6 @@
 """Run calls of an object's methods on its state, and describe their effects as patches."""
 
+import re
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, TypeVar
@@ -11,8 +12,10 @@ from concur.embedded.objects import layout, stored
 from concur.embedded.objects.changes import ABSENT, Origins, diff
 from concur.embedded.objects.class_state import WATCH, ClassWatch
 from concur.embedded.objects.code import Code
+from concur.embedded.objects.defaults import NeedsDefaults
 from concur.embedded.objects.execution import (
     MISMATCH,
+    NEEDS_DEFAULTS,
     OK,
     RAISED,
     CodeMismatch,
@@ -29,6 +32,9 @@ T = TypeVar("T")
 
 BYTES_ENOUGH = 1 << 20
 """An evaluation ends with the call that brings its results and patches to this size."""
+
+_BOXES = re.compile(b"\xa6record.(%s)" % "|".join(stored.BOXED).encode(), re.DOTALL)
+"""Finds the start of a boxed value in MessagePack."""
 
 
 class ClassChanged(Unfit):
@@ -57,11 +63,13 @@ class Evaluation(msgspec.Struct, array_like=True):
     """The outcomes of the first few calls, and their encoded steps.
 
     `spoiled` says that the last one changed its class, so that its process must not run another.
+    `is_extended` says that release 0.3 could not evaluate the state after the steps.
     """
 
     outcomes: list[Result]
     steps: bytes
     spoiled: bool = False
+    is_extended: bool = False
 
 
 def evaluate(
@@ -98,6 +106,8 @@ def evaluate(
                 if job.full and steps_add_data(_joined([step])):
                     raise Full(job.full)
             outcome = OK, result
+        except NeedsDefaults as error:
+            new, outcome = instance, (NEEDS_DEFAULTS, error.args[0])
         except CodeMismatch as error:
             new, outcome = instance, (MISMATCH, stored.encode(str(error)))
         except BaseException as error:  # even `sys.exit()` fails only its own call
@@ -110,7 +120,9 @@ def evaluate(
                 code = executor.code(new.release)
         instance, size = new, size + len(outcome[1])
         outcomes.append(outcome)
-    return Evaluation(outcomes, _joined(steps), spoiled)
+    data, wider = _joined(steps), layout.lines(instance.fields[layout.FIELD], "wider")
+    is_extended = not job.is_mixed and bool(wider or _BOXES.search(data))
+    return Evaluation(outcomes, data, spoiled, is_extended)
 
 
 def _joined(steps: list[bytes]) -> bytes:
@@ -133,11 +145,8 @@ def _run(
             new = Instance(new.release, new.fields.put(layout.FIELD, names))
             new = layout.widened(new, schema.wider)
         return new, stored.encode(None)
-    upcoming = executor.versions[old.release.name].get(code.version + 1)
-    upcoming = None if job.read_only or job.is_mixed else upcoming
-    new, result = run_method(
-        code, schema, old, call.method, call.arguments, job.read_only, upcoming
-    )
+    offer = b"" if job.is_mixed else call.offer
+    new, result = run_method(code, schema, old, call.method, call.arguments, job.read_only, offer)
     return new if new is old or schema.wider == wider else layout.widened(new, schema.wider), result
 
 

@@ -42,7 +42,10 @@ REQUESTS_MAX = 256
 
 
 class Log(typing.Protocol):
-    """The part of a `Connection` that an evaluator uses. A server's has a `feature_level` too."""
+    """The part of a `Connection` that an evaluator uses.
+
+    A server's also has `feature_level` and `use_level`.
+    """
 
     async def propose(self, command: Any) -> Any: ...
 
@@ -190,6 +193,8 @@ class _Lane:
                 repeated.append((waiting, receipt.outcomes if receipt and is_same else None))
         done, outcomes = await self._evaluate(instance, fresh, full)
         receipts = tuple((w.request.caller, w.request.number, each) for w, each in outcomes)
+        if done.is_extended and hasattr(self._log, "use_level"):
+            self._log.use_level(QUOTAS)
         try:
             if await self._commit(instance, Effects(done.steps, receipts)):
                 self._answer(ledger.serial + 1, [*repeated, *outcomes])

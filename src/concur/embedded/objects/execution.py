@@ -10,10 +10,11 @@ when all known replicas have a class for it and most members have the same one, 
 start cannot lock the others out. It is upgraded when all members have announced the same code.
 """
 
+import operator
 import re
 import sys
 import traceback
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from copy import copy
 from pathlib import PurePath
 from typing import Annotated, Any
@@ -22,8 +23,9 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from concur._codec.leaves import Unfit
-from concur.embedded.objects import layout, stored, versions
-from concur.embedded.objects.code import Code, versions_of
+from concur.embedded.objects import defaults, layout, stored, versions
+from concur.embedded.objects.code import Code, Method, versions_of
+from concur.embedded.objects.copies import Sources
 from concur.embedded.objects.requests import VALUE_BYTES_MAX, ObjectHead, ObjectRequest
 from concur.embedded.objects.schema import Schema
 from concur.embedded.objects.state import (
@@ -53,6 +55,8 @@ DIGEST_VERSION = 1
 
 OK, RAISED, MISMATCH, PENDING = "ok", "raised", "mismatch", "pending"
 """A result is one of these and an encoded value: the method's result, its error, or a message."""
+NEEDS_DEFAULTS = "defaults"
+"""The result of a call that has had no effect, because its offer was short (`defaults`)."""
 
 RECENT_MAX, RECENT_BYTES_MAX = 1024, 16 << 20
 """How many commits, and how many bytes of their steps, a replica keeps for its workers."""
@@ -379,12 +383,12 @@ def run_method(
     called: str,
     arguments: bytes,
     is_query: bool,
-    upcoming: Code | None = None,
-    patched: Mapping[str, Any] = {},
+    offer: bytes = b"",
+    invoke: Callable[..., Any] = operator.call,
 ) -> tuple[Instance, bytes]:
     """Call a method on a draft of `old`. Return the object after it, and the encoded result.
 
-    `upcoming` is the next version, and `patched` has the attributes that a unit test has set.
+    `offer` is as in `defaults`. `invoke` gets the method's function, its `self` and its arguments.
     """
     where, method = f"{old.release.name}.{called}()", code.methods.get(called)
     if method is None:
@@ -394,8 +398,43 @@ def run_method(
         )
     if is_query and not method.read_only:
         raise TypeError(f"{where} is a command, expected a query")
+    sent, added = stored.decode(arguments), defaults.added(code, offer) if offer else []
+    for kind, *_ in added:
+        schema.widen(kind)
+    # A caller of an earlier version omits fields. The first run shows which stored records its
+    # arguments replace, and the second gets the omitted fields from those.
+    for _ in range(2):
+        args, kwargs = _arguments(schema, method, where, sent)
+        given, completed = list(schema.notes.values()), len(schema.completions)
+        target = _open(code, old.fields, schema)
+        returned = invoke(getattr(code.cls, called), target, *args, **kwargs)
+        result, changes = _outcome(code, schema, old, where, target, returned)
+        if changes and method.read_only:
+            problem = f"{where} is a query but changed {min(changes)}, expected @concur.command"
+            raise TypeError(problem)
+        if schema.wider or (given and any(note.filled for note in given)):
+            sources = Sources(schema, {id(note.node) for note in given}, vars(target))
+            for name, value in () if method.read_only else vars(target).items():
+                versions.inherit(schema, value, old.fields.get(name), sources)
+            versions.inherit(schema, returned, None, sources)
+            result, changes = _outcome(code, schema, old, where, target, returned)
+        if len(schema.completions) == completed:
+            break
+        schema.notes = {}
+    else:
+        raise TypeError(f"{where} would erase fields that this program lacks; upgrade the program")
+    if added and defaults.settle(schema, added, returned, method.read_only):
+        result, changes = _outcome(code, schema, old, where, target, returned)
+    fields = old.fields
+    for name, value in changes.items():
+        fields = fields.put(name, value)
+    return replace(old, fields=fields) if changes else old, result
+
+
+def _arguments(schema: Schema, method: Method, where: str, sent: Any) -> tuple[Any, Any]:
+    """Return the positional and the keyword arguments. Raises TypeError unless they fit."""
     try:
-        args, kwargs = schema.thaw(stored.decode(arguments))
+        args, kwargs = schema.thaw(sent)
         for name, value in method.signature.bind(*args, **kwargs).arguments.items():
             try:
                 schema.freeze(value, method.shapes[name])
@@ -403,28 +442,7 @@ def run_method(
                 raise error.inside(f"argument {name}") from None
     except TypeError as error:
         raise TypeError(f"{where}: {error}") from None
-
-    given = set(schema.notes)
-    target = _open(code, old.fields, schema)
-    vars(target).update(patched)
-    returned = getattr(code.cls, called)(target, *args, **kwargs)
-    for name, value in patched.items():
-        if vars(target).get(name) is value:
-            del vars(target)[name]
-
-    result, changes = _outcome(code, schema, old, where, target, returned)
-    if changes and method.read_only:
-        raise TypeError(f"{where} is a query but changed {min(changes)}, expected @concur.command")
-    if changes and (schema.wider or (given and any(schema.notes[each].filled for each in given))):
-        for name in changes:
-            versions.inherit(schema, vars(target)[name], old.fields.get(name), given)
-        result, changes = _outcome(code, schema, old, where, target, returned)
-    if upcoming and versions.settle_defaults(schema, upcoming.schema, returned):
-        result, changes = _outcome(code, schema, old, where, target, returned)
-    fields = old.fields
-    for name, value in changes.items():
-        fields = fields.put(name, value)
-    return replace(old, fields=fields) if changes else old, result
+    return args, kwargs
 
 
 def _outcome(

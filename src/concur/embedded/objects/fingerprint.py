@@ -12,7 +12,6 @@ where the program is installed. The *portable* form of each line leaves that fol
 import ast
 import dataclasses
 import datetime
-import dis
 import hashlib
 import inspect
 import linecache
@@ -30,6 +29,7 @@ from typing import Any
 
 from concur._codec.leaves import Unfit
 from concur.embedded.objects.class_state import Initial
+from concur.embedded.objects.derived import instructions
 from concur.embedded.objects.schema import Schema
 from concur.embedded.objects.shapes import is_named
 from concur.embedded.objects.stored import encode, to_arrays
@@ -169,7 +169,7 @@ class Description:
         ):
             self.write(f"{code.co_name}()", self._syntax(function) or _bytecode(code))
         self.add("defaults", (function.__defaults__, function.__kwdefaults__))
-        steps = _instructions(code)
+        steps = instructions(code)
         loaded = {step.argval for step in steps if step.opname in ("LOAD_GLOBAL", "LOAD_NAME")}
         used = {name: function.__globals__[name] for name in loaded & function.__globals__.keys()}
         for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
@@ -239,18 +239,9 @@ def _mutable(value: Any) -> bool:
     return isinstance(value, list | dict | set) or is_named(type(value), extended=False)
 
 
-def _instructions(code: CodeType) -> list[dis.Instruction]:
-    """Return the instructions of `code` and of the functions that it defines."""
-    steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            steps += _instructions(constant)
-    return steps
-
-
 def _bytecode(code: CodeType) -> str:
     """Describe a function that has no source. This text depends on the Python version."""
-    return " ".join(f"{step.opname} {_operand(step.argval)}" for step in _instructions(code))
+    return " ".join(f"{step.opname} {_operand(step.argval)}" for step in instructions(code))
 
 
 def _operand(value: Any) -> str:

@@ -8,8 +8,8 @@ place after it.
 import threading
 import weakref
 from copy import deepcopy
-from functools import lru_cache, wraps
-from inspect import ismethod
+from functools import lru_cache, partial, wraps
+from types import MethodType
 from typing import Any
 
 from concur._codec.leaves import LEAVES
@@ -92,68 +92,90 @@ def _has_same_keys(old: Any, new: Any) -> bool:
 
 
 class _Local:
-    """The stored fields of an instance, whose `attributes` are those that a test has used."""
+    """The stored fields of an instance. Its `attributes` have those that a test has used."""
 
-    def __init__(self, code: Code) -> None:
-        self.code, self._shown = code, _showing(code, {})
+    def __init__(self, code: Code, attributes: dict[str, Any]) -> None:
+        self.code, self.attributes, self._shown = code, attributes, _showing(code, {})
+        self.is_running = False
         initial = {name: getattr(code.cls, name) for name in code.fields}  # a test may patch them
         self._fields = Schema.like(code.schema).freeze_fields(initial, code.fields, 0)
 
     def show(self, name: str) -> Any:
         return self._shown.thaw(self._fields[name])
 
-    def call(self, attributes: dict[str, Any], method: str, args: Any, kwargs: Any) -> Any:
-        code, name = self.code, self.code.cls.__name__
+    def call(self, instance: Any, method: str, args: Any, kwargs: Any) -> Any:
+        code, name, attributes = self.code, self.code.cls.__name__, self.attributes
         where = f"{name}.{method}()"
         arguments = encode_arguments(where, args, kwargs)
         shown = {k: code.fields[k] for k in attributes if k in code.fields}
-        patched = {k: value for k, value in attributes.items() if k not in shown}
         links = {"extended": True, "held": {}, "sets": self._shown.sets, "origins": {}}
         storing = _Linking.like(code.schema, **links, notes=self._shown.notes, is_storing=True)
         self._fields |= storing.freeze_fields({k: attributes[k] for k in shown}, shown, 0)
         old = Instance(Release(name, code.version, code.fingerprint), Map(self._fields))
         schema, is_query = _Linking.like(code.schema, **links), code.methods[method].read_only
-        call = code, schema, old, method, arguments, is_query, None, patched
+        call = code, schema, old, method, arguments, is_query, b"", partial(self._invoke, instance)
         try:
             new, result = guarded(None if is_query else watch_over(code), where, run_method, *call)
         except Exception as error:
             return unpack((RAISED, encode_error(error, code, extended=True)), code)
         if new is not old:
             self._fields, self._shown = dict(new.fields.items()), _showing(code, schema.held)
-            attributes.update({each: self.show(each) for each in shown})
+            attributes.update({each: self.show(each) for each in attributes if each in code.fields})
         return unpack((OK, result), code, where)
+
+    def _invoke(self, instance: Any, function: Any, target: Any, /, *args: Any, **kw: Any) -> Any:
+        """Run a method. A spy or a callback that uses `instance` meanwhile gets the same drafts."""
+        patched = {k: x for k, x in self.attributes.items() if k not in self.code.fields}
+        vars(target).update(patched)
+        self.is_running = True
+        object.__setattr__(instance, "__dict__", vars(target))
+        try:
+            return function(target, *args, **kw)
+        finally:
+            object.__setattr__(instance, "__dict__", self.attributes)
+            self.is_running = False
+            for name, value in patched.items():
+                if vars(target).get(name, self) is value:
+                    del vars(target)[name]
+
+
+@lru_cache(1024)
+def _wrapper(name: str, function: Any) -> Any:
+    @wraps(function)
+    def call(instance: Any, /, *args: Any, **kwargs: Any) -> Any:
+        with _lock:
+            if (local := _objects[id(instance)]).is_running:
+                return function(instance, *args, **kwargs)
+            return local.call(instance, name, args, kwargs)
+
+    return call
 
 
 def _get(instance: Any, name: str) -> Any:
-    local, attributes = _objects[id(instance)], object.__getattribute__(instance, "__dict__")
+    """The `__getattribute__` of a class that has had a local instance."""
+    if (local := _objects.get(id(instance))) is None:
+        return object.__getattribute__(instance, name)
     code = local.code
-    if name in code.methods and name not in attributes:
-
-        @wraps(method := object.__getattribute__(instance, name))
-        def call(*args: Any, **kwargs: Any) -> Any:
-            with _lock:
-                return local.call(attributes, name, args, kwargs)
-
-        return call if ismethod(method) else method  # which a test has replaced with a mock
-    for field in code.fields if name == "__dict__" else code.fields.keys() & {name}:
-        if field not in attributes:
-            attributes[field] = local.show(field)
-    return code.cls if name == "__class__" else object.__getattribute__(instance, name)
-
-
-@lru_cache(256)
-def _local_class(cls: Any) -> Any:
-    members = {name: getattr(cls, name) for name in ("__module__", "__qualname__", "__doc__")}
-    members |= {"__getattribute__": _get, "__reduce_ex__": lambda self, _: (cls, (), vars(self))}
-    return type(cls)(cls.__name__, (cls,), members | {"__concur__": cls.__concur__})
+    for field in code.fields if name in ("__dict__", "__reduce_ex__") else [name]:
+        if field in code.fields and field not in local.attributes:
+            local.attributes[field] = local.show(field)
+    if name == "__reduce_ex__":
+        return lambda _: (code.cls, (), instance.__getstate__())
+    found = object.__getattribute__(instance, name)
+    is_method = name in code.methods and name not in local.attributes
+    if is_method and hasattr(found, "__concur_read_only__"):  # a mock lacks it
+        return MethodType(_wrapper(name, found.__func__), instance)
+    return found
 
 
 def initialize(self: Any) -> None:
     """Make a new instance of a replicated class a local object, unless a command has created it."""
-    code = code_of(type(self))
-    if WATCH.get() and type(self) is code.cls:
-        vars(self).update({name: deepcopy(getattr(self, name)) for name in code.fields})
+    code, cls = code_of(type(self)), self.__class__
+    if WATCH.get() or cls.__getattribute__ not in (object.__getattribute__, _get):
+        vars(self).update({name: deepcopy(getattr(cls, name)) for name in code.fields})
         return
-    _objects[id(self)] = _Local(code)
-    weakref.finalize(self, _objects.pop, id(self)).atexit = False
-    self.__class__ = _local_class(code.cls)
+    cls.__getattribute__ = _get  # not sooner, since it slows methods down
+    for name in code.fields:  # a test may call `__init__` again
+        object.__getattribute__(self, "__dict__").pop(name, None)
+    _objects[id(self)] = _Local(code, object.__getattribute__(self, "__dict__"))
+    weakref.finalize(self, _objects.pop, id(self), None).atexit = False

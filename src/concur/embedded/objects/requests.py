@@ -21,12 +21,16 @@ Answer = tuple[int, tuple[Result, ...] | None]
 """The object's serial, and the outcomes of the first few calls; None if those are forgotten."""
 
 
-class Call(msgspec.Struct, frozen=True, array_like=True):
-    """A call of `method`, which may run for `limit_s`. `arguments` are encoded as two values."""
+class Call(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+    """A call of `method`, which may run for `limit_s`. `arguments` are encoded as two values.
+
+    `offer` is as in `defaults`. Release 0.3 ignores it.
+    """
 
     method: Name
     arguments: Annotated[bytes, msgspec.Meta(max_length=VALUE_BYTES_MAX)]
     limit_s: Annotated[float, msgspec.Meta(gt=0, le=1e9)]
+    offer: Annotated[bytes, msgspec.Meta(max_length=VALUE_BYTES_MAX)] = b""
 
 
 class ObjectRequest(MachineCommand, frozen=True):

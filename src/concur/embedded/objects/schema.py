@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo
 
 from concur._codec.leaves import LEAVES, PARSERS, STORABLE, Unfit
 from concur._codec.records import Model, RecordClass, record_class
-from concur._codec.restoring import check_derived, restore
+from concur._codec.restoring import check_derived
 from concur.embedded.objects import derived
 from concur.embedded.objects.changes import ABSENT, Origins
 from concur.embedded.objects.class_state import contents
@@ -33,6 +33,8 @@ from concur.embedded.objects.shapes import ANY, Shape, is_named
 from concur.embedded.objects.stored import (
     BIG_INT,
     BOXED,
+    DECIMAL_NAN,
+    FLOAT_NAN,
     FROZENSET,
     ZONED,
     Member,
@@ -102,7 +104,7 @@ class Schema:
     is not `extended`: it knows no other records than dataclasses, and no `BOXED` values. In a
     cluster that `is_mixed`, nothing is stored that an earlier release could not evaluate.
     `notes` is by the `id` of instances, and `wider` names the classes that have unknown fields.
-    `has_drawn` tells that a read has filled a field with a default that may vary.
+    `completions` has, by the `id` of an argument's node, stored fields that its caller lacks.
     """
 
     classes: dict[str, Any] = dataclasses.field(default_factory=dict)
@@ -115,14 +117,14 @@ class Schema:
     is_mixed: bool = False
     notes: dict[int, Note] = dataclasses.field(default_factory=dict)
     wider: frozenset[str] = frozenset()
-    has_drawn: bool = False
+    completions: dict[int, dict[str, Any]] = dataclasses.field(default_factory=dict)
     _in_model: bool = False
 
     @classmethod
     def like(cls, schema: "Schema", **changes: Any) -> Self:
         """Return a copy of `schema` for one call."""
         copy = object.__new__(cls)
-        copy.__dict__ = {**vars(schema), "notes": {}, **changes}
+        copy.__dict__ = {**vars(schema), "notes": {}, "completions": {}, **changes}
         return copy
 
     def widen(self, name: str) -> None:
@@ -173,8 +175,11 @@ class Schema:
             return items is not None and all(map(self.fits, node, items))
         if kind is StoredDict:
             items = shape.items(set if node.is_set else dict)
-            return items is not None and all(
-                self.fits(e.key, items[0]) and self.fits(e.value, items[1]) for e in node.walk()
+            if items is None or not all(key in node.entries for key in items[1].required):
+                return False
+            return all(
+                self.fits(e.key, items[0]) and self.fits(e.value, items[1].at(e.key))
+                for e in node.walk()
             )
         if kind is StoredList or node.kind == FROZENSET:
             items = shape.items(list if kind is StoredList else frozenset)
@@ -212,6 +217,9 @@ class Schema:
             raise Unfit(f"a {kind.__name__} of length {len(value)}, expected {shape.text}")
         if kind is tuple:
             return tuple(self.freeze_item(i, x, items[i], depth) for i, x in enumerate(value))
+        for key in items[1].required:
+            if key not in value:
+                raise Unfit(f"a dict without {key!r}, expected {shape.text}")
         # The untouched items of a draft were checked when they were stored.
         checked = isinstance(value, Draft) and value._schema is self and depth <= value._depth
         if checked and value._shapes == items and not self._in_model:
@@ -227,7 +235,7 @@ class Schema:
         if kind is set:
             keys = sorted_keys(keys) if type(value) is set or self._in_model else keys
             return StoredDict.of(True, [(key, None) for key in keys])
-        values = [self.freeze_item(key, x, items[1], depth) for key, x in value.items()]
+        values = [self.freeze_item(key, x, items[1].at(key), depth) for key, x in value.items()]
         return StoredDict.of(False, zip(keys, values, strict=True))
 
     def freeze_item(self, key: Any, value: Any, shape: Shape, depth: int) -> Any:
@@ -294,8 +302,9 @@ class Schema:
             shapes = shapes | {k: ANY for k in values if k not in shapes}
         fields = self.freeze_fields(values, shapes, depth)
         if self.lenient:
-            if type(record) is Model and record.derived(value):  # which its `==` compares
-                check_derived(record, value, restore(record, deepcopy(record.values(value))))
+            if self.extended and record.derived(value):
+                copy = derived.restored(record, deepcopy(record.values(value)))
+                check_derived(record, value, copy)
             return Record(name, _as_sent(record, fields, note))
         if unknown:
             self.widen(name)
@@ -312,7 +321,7 @@ class Schema:
         elif (found := derived.attributes(record, value)) or note.derived:
             found = dict.fromkeys(note.derived, ABSENT) | found
             if changed := {k: x for k, x in found.items() if contents(x) != note.derived.get(k)}:
-                derived.check(changed, self.open(node, ANY, 0))
+                derived.check(changed, self.peek(node))
 
     # --- from stored values to Python values ------------------------------------------------------
 
@@ -333,6 +342,10 @@ class Schema:
         if type(record) is Model:  # pydantic accepts only built-in containers
             return self.thaw(node)
         return self._instance(node, record, lambda k, x: self.open(x, shapes[k], depth + 1), True)
+
+    def peek(self, node: Any) -> Any:
+        """Like `open`, for a value that the method never gets, and that needs no notes."""
+        return node if type(node) in LEAVES else Schema.like(self).open(node, ANY, 0)
 
     def thaw(self, node: Any, plain: bool = False) -> Any:
         """Return a copy of the stored value `node` made of built-in containers.
@@ -376,7 +389,9 @@ class Schema:
     def _instance(self, node: Record, record: RecordClass, read: Any, has_drafts: bool) -> Any:
         """Return the instance for `node`. `read(name, stored)` gives the value of a field."""
         shapes, stored = self.fields[node.kind], dict(node.fields)
-        values = {k: read(k, x) if k in shapes or record.is_open else x for k, x in node.fields}
+        carried = dict(node.fields[len(stored) :])
+        stored.update(completed := self.completions.get(id(node), {}))
+        values = {k: read(k, x) if k in shapes or record.is_open else x for k, x in stored.items()}
         filled: dict[str, bytes] = {}
         unknown = {}
         if values.keys() != shapes.keys() or not _is_simple(record):
@@ -401,9 +416,9 @@ class Schema:
             for name, value in values.items():
                 record.set_field(instance, name, value)
             others = {k: contents(x) for k, x in derived.attributes(record, instance).items()}
-        if carried := dict(node.fields[len(stored) :]):
+        if carried or completed:
             now = _by_stored_name(record, values)
-            filled |= {k: encode(self.freeze(now[k])) for k in carried if k in shapes}
+            filled |= {k: encode(self.freeze(now[k])) for k in carried | completed if k in shapes}
         self.notes[id(instance)] = Note(instance, node, unknown, filled, others, carried)
         return instance
 
@@ -433,7 +448,6 @@ class Schema:
             if field.default is None:
                 raise Unfit(f"a {name} without {field.name}, expected a default for a new field")
             own[field.name] = filled[field.stored] = field.default.make(own)
-            self.has_drawn |= not field.default.is_constant
         if record.is_open:
             return own | {k: values[k] for k in unknown}, filled, []
         return own, filled, unknown
@@ -474,7 +488,7 @@ def _zoned(at: datetime, zone: str, fold: int) -> datetime:
     return at.replace(tzinfo=ZoneInfo(zone), fold=fold)
 
 
-_UNBOX: dict[str, Any] = {FROZENSET: frozenset, BIG_INT: lambda x: int(x, 16), ZONED: _zoned}
+_UNBOX: dict[str, Any] = {**BOXED, BIG_INT: lambda x: int(x, 16), ZONED: _zoned}
 _COLLECTIONS = (list, dict, set, deque, bytearray)
 
 
@@ -492,7 +506,9 @@ def _scalar(value: Any, kind: type, may_box: bool) -> Any:
                 raise Unfit(problem)
             return Record(BIG_INT, (("hex", hex(value)),))
     elif (kind is float and value != value) or (kind is Decimal and value.is_nan()):
-        raise Unfit("NaN, expected a value that equals itself")
+        if not may_box:
+            raise Unfit("NaN, expected a value that equals itself")
+        return Record(FLOAT_NAN if kind is float else DECIMAL_NAN, (("text", str(value)),))
     elif kind is datetime and not isinstance(value.tzinfo, timezone | None):
         if may_box and isinstance(zone := value.tzinfo, ZoneInfo) and zone.key:
             at = datetime.fromisoformat(str(value))

@@ -8,7 +8,7 @@ from types import UnionType
 from typing import Any, NamedTuple
 
 from concur._codec.leaves import PARSERS, SCALARS, STORABLE, Unfit
-from concur._codec.records import record_class
+from concur._codec.records import Mapped, record_class
 
 _CONTAINERS: dict[Any, tuple[type, ...]] = {
     **{kind: (kind,) for kind in (tuple, list, dict, set, frozenset)},
@@ -25,12 +25,19 @@ class Shape(NamedTuple):
 
     `options` maps each allowed built-in type, and the name of each allowed dataclass or enum, to
     the shapes of its items; None allows everything. `tuple[int, ...]` has one shape for all items,
-    and `tuple[int, str]` is listed under the key `(tuple, 2)`.
+    and `tuple[int, str]` is listed under the key `(tuple, 2)`. The shape of the values of a
+    TypedDict has its `required` keys, and a shape for each key in `by_key`.
     """
 
     text: str
     options: "dict[Any, tuple[Shape, ...]] | None" = None
     literals: tuple[Any, ...] = ()
+    by_key: "dict[str, Shape] | None" = None
+    required: tuple[str, ...] = ()
+
+    def at(self, key: Any) -> "Shape":
+        """Return the shape of a dict's value at `key`, given that of all its values."""
+        return self if self.by_key is None else self.by_key.get(key, ANY)
 
     def items(self, kind: Any) -> "tuple[Shape, ...] | None":
         """Return the shapes of the items of a `kind` of value, or None if it is not allowed."""
@@ -56,7 +63,7 @@ def is_named(kind: Any, extended: bool = True) -> bool:
 
 
 def shape_of(annotation: Any, named: list[type], aliases: tuple[Any, ...] = ()) -> Shape:
-    """Return the shape of `annotation`, and append its records, enums and frozensets to `named`.
+    """Return the shape of `annotation`, and append the classes that it uses to `named`.
 
     A recursive alias is unchecked where it refers to itself. Raises Unfit for an unsupported type.
     """
@@ -66,7 +73,7 @@ def shape_of(annotation: Any, named: list[type], aliases: tuple[Any, ...] = ()) 
     arguments = typing.get_args(annotation)
     if origin in (Any, object, *aliases) or isinstance(origin, typing.TypeVar | typing.ForwardRef):
         return ANY
-    if origin is typing.Annotated:
+    if origin in (typing.Annotated, typing.Required, typing.NotRequired):
         return shape_of(arguments[0], named, aliases)
     if inner := getattr(origin, "__supertype__", None) or getattr(origin, "__value__", None):
         return shape_of(inner, named, (*aliases, origin))  # NewType, or a `type` statement
@@ -77,6 +84,14 @@ def shape_of(annotation: Any, named: list[type], aliases: tuple[Any, ...] = ()) 
     if is_named(origin):
         named.append(origin)
         return Shape(origin.__name__, {origin.__name__: ()})
+    if hasattr(origin, "__required_keys__"):
+        named.append(origin)
+        record = Mapped(origin)
+        by_key = {k: shape_of(x, named, (*aliases, origin)) for k, x in record.hints.items()}
+        required = tuple(sorted(field.name for field in record.match(())[1]))
+        text = ", ".join(f"{k}{'?' * (k not in required)}: {x.text}" for k, x in by_key.items())
+        values = ANY._replace(by_key=by_key, required=required)
+        return Shape(f"{{{text}}}", {dict: (shape_of(str, named), values)})
     if origin in SCALARS or origin in PARSERS:
         kinds = (float, int) if origin is float else (origin,)
         return Shape(origin.__name__.removesuffix("Type"), dict.fromkeys(kinds, ()))

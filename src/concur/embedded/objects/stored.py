@@ -7,6 +7,7 @@ starts with its kind, such as `["list", 1, 2]` or `["dict", key, value, key, val
 
 from collections.abc import Iterable, Iterator
 from datetime import datetime
+from decimal import Decimal
 from itertools import chain, islice
 from typing import Any
 
@@ -17,7 +18,9 @@ from concur.errors import BadInput
 from concur.values import Map
 
 FROZENSET, BIG_INT, ZONED = "<frozenset>", "<int>", "<datetime>"
+FLOAT_NAN, DECIMAL_NAN = "<float>", "<Decimal>"
 BOXED = {FROZENSET: frozenset, BIG_INT: int, ZONED: datetime}
+BOXED |= {FLOAT_NAN: float, DECIMAL_NAN: Decimal}
 """Built-in values that are stored as records, so that replicas of any release can hold them."""
 
 

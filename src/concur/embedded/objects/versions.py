@@ -1,67 +1,82 @@
 """Keep the fields that only one version of a record's class has, while two versions are in use.
 
 An instance carries the stored fields that its class lacks in its `Note`. A new instance has none,
-so it inherits them from the record that it replaces.
+so it inherits them from its source (`copies`), or from the record that it replaces.
 """
 
-from collections.abc import Collection, Iterable, Iterator
-from contextlib import suppress
-from functools import lru_cache
+from collections.abc import Iterable
+from itertools import zip_longest
 from typing import Any
-from uuid import UUID
 
 from concur._codec.leaves import LEAVES, Unfit
 from concur._codec.pairing import KEYS, Traits, pair
 from concur._codec.records import record_class
+from concur.embedded.objects.copies import Sources, identity
 from concur.embedded.objects.drafts import Draft, DraftDict, DraftList, DraftSet
 from concur.embedded.objects.schema import Note, Schema
-from concur.embedded.objects.stored import Record, StoredDict, StoredList, encode
+from concur.embedded.objects.stored import FROZENSET, Record, StoredDict, StoredList, encode
 
 
-def inherit(schema: Schema, value: Any, old: Any, given: Collection[int]) -> None:
-    """Give the records in `value`, which replaces `old`, the fields that their writer did not know.
+def inherit(schema: Schema, value: Any, old: Any, sources: Sources) -> None:
+    """Give the records in `value`, which replaces `old`, the fields that the method does not know.
 
-    `given` has the `id` of each record in the call's arguments. `value` must be storable.
+    Those that only its caller does not know go to `Schema.completions`. `value` must be storable.
     """
     if type(value) in LEAVES:
         return
     if record := record_class(value.__class__):
         note = schema.notes.get(id(value), Note(value))
-        if note.node and id(value) not in given:  # a stored record keeps its own, wherever it goes
-            old = note.node
-        elif type(old) is Record and old.kind == type(value).__name__:
+        old = old if _continues(schema, note, old) else None
+        if not note.node and (source := sources.find(value, old)):
+            note = schema.notes[id(value)] = source._replace(instance=value, derived={})
+        if note.node and id(note.node) not in sources.given:
+            old = note.node  # a stored record keeps its own, wherever it goes
+        elif old:
             _inherit_fields(schema, note, old)
-        before = dict(old.fields) if type(old) is Record else {}
+        before = dict(old.fields) if old else {}
         pairs: Any = [(getattr(value, k), before.get(f.stored)) for k, f in record.fields.items()]
     else:
-        pairs = _replacements(schema, value, old)
+        pairs = _keys(schema, value, old) + _replacements(schema, value, old)
     for item, replaced in pairs:
-        inherit(schema, item, replaced, given)
+        inherit(schema, item, replaced, sources)
+
+
+def _continues(schema: Schema, note: Note, old: Any) -> bool:
+    """Return whether a record is a later state of `old`, whose place it takes."""
+    if type(old) is not Record or old.kind != type(note.instance).__name__:
+        return False
+    if old is note.node or not (dict(old.fields).keys() & KEYS or note.carried):
+        return True
+    return bool(_identity(schema.freeze(note.instance)) == _identity(old))
 
 
 def _inherit_fields(schema: Schema, note: Note, old: Record) -> None:
-    value, before = note.instance, dict(old.fields)
-    record, now = schema.record(old.kind), schema.freeze(value)
-    if _identity(now) != _identity(old) and (before.keys() & KEYS or note.carried):
-        return
-    for field, (name, each) in zip(record.fields.values(), now.fields, strict=False):
-        was_sent = note.node and name in dict(note.node.fields) and name not in note.carried
-        if not was_sent and note.filled.get(name) == encode(each):
-            kept = schema.open(before[name], schema.fields[old.kind][name], 0)
-            record.set_field(value, field.name, kept)
+    record, sent = schema.record(old.kind), dict(note.node.fields if note.node else ())
+    for name, kept in old.fields:
+        is_filled = name in note.filled and (name not in sent or name in note.carried)
+        if is_filled and encode(kept) != note.filled[name]:
+            first = schema.completions.setdefault(id(note.node), {}).setdefault(name, kept)
+            if encode(first) != encode(kept):
+                raise Unfit(f"a {old.kind} without {name} replaces two that differ in it")
     if not record.is_open:
         chosen = {k: x for k, x in note.unknown.items() if k not in note.carried}
         unknown = {**note.unknown, **dict(old.fields[len(record.fields) :]), **chosen}
-        schema.notes[id(value)] = note._replace(unknown=unknown)
+        schema.notes[id(note.instance)] = note._replace(unknown=unknown)
 
 
-def _identity(node: Any) -> Any:
-    """Return what tells a record from others: one of `KEYS`, or a first field that is a name."""
-    fields = dict(node.fields) if type(node) is Record else {}
-    first = next(iter(fields.values()), None)
-    return next(
-        (fields[k] for k in KEYS if k in fields), first if type(first) in (str, UUID) else None
-    )
+def _identity(node: Record) -> Any:
+    return identity(dict(node.fields))
+
+
+def _keys(schema: Schema, value: Any, old: Any) -> list[tuple[Any, Any]]:
+    """Like `_replacements`, for the keys of a dict and the members of a set."""
+    if isinstance(value, DraftDict | DraftSet) and value._base is old is not None:
+        return _paired(schema, value._live_keys(), value._removed, False)
+    if not isinstance(value, dict | set | frozenset):
+        return []
+    if type(old) is Record and old.kind == FROZENSET:
+        return _paired(schema, [*value], old.fields[0][1], False)
+    return _paired(schema, [*value], old.entries if type(old) is StoredDict else (), False)
 
 
 def _replacements(schema: Schema, value: Any, old: Any) -> list[tuple[Any, Any]]:
@@ -82,15 +97,8 @@ def _replacements(schema: Schema, value: Any, old: Any) -> list[tuple[Any, Any]]
             return [(x, None if id(was) in moved else was) for x, was in places]
         left = {*value._live, *range(old.start, start), *range(end, old.start + len(old.items))}
         return _paired(schema, [*value._live.values()], map(old.items.get, sorted(left)), False)
-    if type(value) is DraftSet and schema.wider:
-        members = [
-            key
-            for number, (was, key) in value._keys.items()
-            if number == id(key) and value._entry(was)
-        ]
-        return _paired(schema, members, value._removed, False)
     if type(value) is type(old) is tuple and len({*map(type, value)}) > 1:
-        return list(zip(value, old, strict=False))
+        return list(zip_longest(value, old))
     if isinstance(value, list | tuple):
         return _paired(schema, list(value), old if type(old) in (tuple, StoredList) else (), True)
     return []
@@ -126,39 +134,3 @@ def _paired(
         found = {}
     replaced = {id(news[at].instance): olds[was] for at, was in found.items()}
     return [(each, replaced.get(id(each))) for each in items]
-
-
-def settle_defaults(schema: Schema, upcoming: Schema, result: Any) -> bool:
-    """Give the records in `result` the next version's fields whose defaults vary, such as an id.
-
-    Otherwise each reader would draw its own. Returns whether any record lacked one.
-    """
-    lacked = False
-    for value in _records_in(result):
-        note = schema.notes.get(id(value), Note(value))
-        if names := varying_fields(upcoming, value.__class__) - note.unknown.keys():
-            with suppress(Unfit):  # the caller reports that the versions do not match
-                after = Schema.like(upcoming, extended=True, notes=schema.notes).freeze(value)
-                added = {name: each for name, each in after.fields if name in names}
-                schema.notes[id(value)] = note._replace(unknown={**note.unknown, **added})
-                lacked = True
-    return lacked
-
-
-@lru_cache(1024)
-def varying_fields(upcoming: Schema, kind: type) -> set[str]:
-    """Return the fields that the next version adds to the class `kind` with a default factory."""
-    old, new = record_class(kind), record_class(upcoming.classes.get(kind.__name__))
-    if not old or not new:
-        return set()
-    varying = {f.stored for f in new.fields.values() if f.default and not f.default.is_constant}
-    return varying - {f.stored for f in old.fields.values()}
-
-
-def _records_in(value: Any) -> Iterator[Any]:
-    for each in (todo := [value]):
-        if record := record_class(each.__class__):
-            yield each
-            todo += record.values(each).values()
-        elif isinstance(each, list | tuple | set | dict):
-            todo.extend(each.items() if isinstance(each, dict) else each)

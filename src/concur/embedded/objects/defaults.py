@@ -1,0 +1,74 @@
+"""Give all readers one value for an added field whose default varies, such as `uuid4()`.
+
+The node that runs a call may lack the caller's newer classes. So the caller names those fields in
+an *offer*. If the result has records without them, the call has no effect, and the caller repeats
+it as a command, with enough values for the node to store.
+
+An offer is the encoding of (version, ((class, field, values), ...)).
+"""
+
+from collections import defaultdict
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any
+
+from concur.embedded.objects.code import Code
+from concur.embedded.objects.copies import fields_of, records_in
+from concur.embedded.objects.schema import Note, Schema
+from concur.embedded.objects.stored import decode, encode
+
+
+class NeedsDefaults(Exception):
+    """An offer has too few values. The argument is the encoded `needs` of `offer`."""
+
+
+def offer(code: Code, needs: bytes = b"") -> bytes:
+    """Return the offer of a caller. `needs` has ((class, field), (count, running fields)) pairs."""
+    found, wanted = [], dict(decode(needs) if needs else ())
+    schema = Schema(lenient=True, extended=True)
+    for kind in code.schema.fields if code.version > 1 else ():
+        for field in (record := code.schema.record(kind)).fields.values():
+            if field.default and not field.default.is_constant:
+                count, names = wanted.get((kind, field.stored), (0, ()))
+                # A read reports an undeclared rename, and computes a default from other fields.
+                with suppress(Exception):
+                    record.match(names)
+                    values = tuple(field.default.make({}) for _ in range(count + count // 4))
+                    found.append((kind, field.stored, schema.freeze(values)))
+    return encode((code.version, tuple(found))) if found else b""
+
+
+first_offer = lru_cache(256)(offer)
+
+
+def added(code: Code, offered: bytes) -> list[Any]:
+    """Return the (class, field, values) of an offer that the running `code` has yet to get."""
+    version, fields = decode(offered)
+    known = code.schema.fields if version > code.version else {}
+    return [each for each in fields if each[0] in known and each[1] not in known[each[0]]]
+
+
+def settle(schema: Schema, fields: list[Any], result: Any, is_query: bool) -> bool:
+    """Give the `added` fields to the records in `result`. Return whether any lacked one."""
+    notes, needs, is_short = schema.notes, [], False
+    returned = [notes.setdefault(id(each), Note(each)) for each in records_in(result)]
+    twins = defaultdict(list)  # a stored record and its copies
+    for key, note in notes.items():
+        twins[id(note.node or note.instance)].append(key)
+    for kind, name, values in fields:
+        lacking = {
+            id(note.node or note.instance)
+            for note in returned
+            if type(note.instance).__name__ == kind
+            and (note.node or not is_query)
+            and name not in (*note.unknown, *fields_of(note.instance))
+        }
+        for record, value in zip(filter(lacking.__contains__, twins), values, strict=False):
+            for key in twins[record]:
+                notes[key] = notes[key]._replace(unknown={name: value, **notes[key].unknown})
+        if lacking:
+            needs.append(((kind, name), (len(lacking), tuple(schema.fields[kind]))))
+            is_short |= len(values) < len(lacking)
+    if is_short:
+        raise NeedsDefaults(encode(tuple(needs)))
+    return bool(needs)

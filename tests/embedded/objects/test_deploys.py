@@ -1,0 +1,146 @@
+"""An added field survives copies, and has one value for all readers, throughout a deploy."""
+
+from copy import deepcopy
+from dataclasses import asdict, field, make_dataclass, replace
+from typing import Any
+from uuid import UUID, uuid4
+
+import pytest
+
+import concur
+from concur.embedded.objects.client import Objects
+from tests.embedded.objects.bank import ACTIONS
+from tests.embedded.objects.harness import Blocking, Replica, wait
+from tests.embedded.objects.test_calls import action
+
+FIELDS = [("id", Any), ("owner", Any), ("count", int)]
+NOTE = "note", str, ""
+
+
+def shop(item, **options):
+    @concur.replicated(fingerprint="shop", **options)
+    class Shop:
+        items: dict[str, Any] = {}
+
+        @concur.command
+        def do(self, name: str, *given: item) -> Any:
+            return ACTIONS[name](self.items, *given)
+
+        @concur.query
+        def get(self, key: str, copies: bool = False) -> Any:
+            return deepcopy(self.items[key]) if copies else self.items[key]
+
+    return Shop
+
+
+class Deploy:
+    """A replica that has only version 1, and a program of each version."""
+
+    def __init__(self, old=FIELDS, new=(*FIELDS, NOTE)):
+        self.one, self.two = (make_dataclass("Item", each, frozen=True) for each in (old, new))
+        first = shop(self.one)
+        self.second = shop(self.two, version=2, previous=first)
+        self.replica = Replica({"it": first})
+        self.old, self.new = (
+            Blocking(Objects(self.replica, {"it": each})["it"]) for each in (first, self.second)
+        )
+
+    def upgrade(self):
+        self.replica.restart({"it": self.second})
+        wait(self.replica.objects.upgrade("it", 2))
+
+
+def put(key, change=lambda item: item):
+    return action(lambda items, item: items.update({key: change(item)}))
+
+
+copies = pytest.mark.parametrize(
+    "copy",
+    [deepcopy, lambda x: type(x)(**asdict(x)), lambda x: replace(x, count=x.count + 1)],
+)
+values = pytest.mark.parametrize("values", [("o-1", "ann", 0), (1, "ann", 0), (1, 2, 0)])
+
+
+@copies
+@values
+def test_old_code_stores_copies_of_arguments_and_of_stored_records(copy, values):
+    d = Deploy()
+    d.old.do(put("a"), d.one(*values))
+    for note in ("first", "", "last"):
+        d.new.do(put("a", copy), item := d.two(*values, note))
+        assert d.new.get("a") == d.new.get("a", copies=True) == copy(item)
+    d.old.do(action(lambda items: items.update(b={copy(items.pop("a"))})))
+    d.old.do(action(lambda items: items.update(b={copy(x): 1 for x in items["b"]})))
+    d.upgrade()
+    assert d.new.get("b") == {copy(copy(copy(item))): 1}
+
+
+@values
+def test_old_code_gives_an_argument_its_id(values):
+    d = Deploy()
+    d.new.do(put("a", lambda x: replace(x, id=7, count=1)), d.two(*values, "gift"))
+    assert d.new.get("a") == d.two(7, values[1], 1, "gift")
+
+
+@copies
+@values
+def test_new_code_sees_the_stored_field_in_an_argument_that_lacks_it(copy, values):
+    d = Deploy()
+    d.upgrade()
+    d.new.do(put("a"), d.two(*values, "gift"))
+    for change, note in [
+        (copy, "gift"),
+        (lambda x: replace(x, note=x.note + "!"), "gift!"),
+        (lambda x: replace(x, note=""), ""),
+    ]:
+        d.old.do(put("a", change), d.one(*values))
+        assert d.new.get("a").note == note
+
+
+@copies
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_an_old_program_puts_a_copy_in_a_new_place(copy, is_upgraded):
+    d = Deploy()
+    d.new.do(put("a"), item := d.two(1, "ann", 0, "gift"))
+    if is_upgraded:
+        d.upgrade()
+    d.old.do(put("b"), copy(d.old.get("a")))
+    d.old.do(put("c"), d.one(1, "ann", 0))
+    assert (d.new.get("b"), d.new.get("c").note) == (copy(item), "")
+
+
+def test_a_new_record_takes_nothing_from_another_and_a_doubt_is_refused():
+    d = Deploy()
+    d.new.do(put("a"), item := d.two(1, "ann", 0, "gift"))
+    d.old.do(action(lambda s: s.update(b=d.one(2, s["a"].owner, 5), c=d.one(1, "bob", 0))))
+    assert d.new.get("b").note == d.new.get("c").note == ""
+    with pytest.raises(concur.CommandRefused, match="cannot tell whether"):
+        d.old.do(action(lambda s: s.update(d=d.one(3, s.pop("a").owner, 5))))
+    assert d.new.get("a") == item
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda it: it.get("a"),
+        lambda it: it.local.get("a"),
+        lambda it: it.get("a", copies=True),
+        lambda it: it.do(action(lambda s: s["a"].append(replace(s["a"][0], id=9)) or s["a"])),
+    ],
+)
+def test_a_varying_default_has_one_value_although_no_node_has_its_class(read):
+    d = Deploy(new=[*FIELDS, ("card", UUID, field(default_factory=uuid4))])
+    d.old.do(action(lambda s: s.update(a=[d.one(n, "ann", 0) for n in range(3)])))
+    first = read(d.new)
+    assert len({each.card for each in first[:3]}) == 3
+    length = len(d.replica.log)
+    assert (d.new.get("a"), len(d.replica.log)) == (first, length)
+    d.upgrade()
+    assert d.new.get("a") == first
+
+
+def test_a_varying_default_does_not_hide_a_rename():
+    d = Deploy([("id", UUID)], [("card", UUID, field(default_factory=uuid4))])
+    d.old.do(put("a"), d.one(uuid4()))
+    with pytest.raises(concur.UnreadableResult, match="Formerly"):
+        d.new.get("a")
