@@ -12,10 +12,10 @@ import time
 from dataclasses import InitVar, dataclass, field, make_dataclass, replace
 from datetime import datetime
 from decimal import Decimal
-from enum import Flag
+from enum import Flag, StrEnum
 from functools import cached_property
 from types import SimpleNamespace
-from typing import Annotated, Any, ClassVar, NotRequired, TypedDict
+from typing import Annotated, Any, ClassVar, Literal, NotRequired, TypedDict
 from unittest import mock
 from zoneinfo import ZoneInfo
 
@@ -26,7 +26,9 @@ import pytest
 
 import concur
 from concur.embedded.objects.client import Objects
+from concur.embedded.objects.schema import Schema
 from concur.embedded.objects.state import adds_data
+from concur.embedded.objects.stored import to_arrays
 from concur.features import ANNOUNCED
 from concur.machines import MachineError
 from tests.embedded.objects.bank import ACTIONS, Account, Bank, Overdrawn
@@ -413,3 +415,42 @@ def test_a_class_may_hold_a_lock_but_no_counter_behind_it(start):
     for place in ((Ticket.ids.last, "number"), (Last, "number"), (Ticket, "_next_")):
         with pytest.raises(TypeError, match="class attribute"):
             it.do(action(lambda s, place=place: setattr(*place, 1)))
+
+
+def test_a_model_keeps_which_fields_were_set(start):
+    class Patch(pydantic.BaseModel, frozen=True):
+        address: str | None = None
+        note: str | None = None
+
+    it = start(box(Patch | set[Patch]))
+    it.save(Patch(note=None))
+    assert it.do(action(lambda s: s.value.model_dump(exclude_unset=True))) == {"note": None}
+    assert it.get().model_fields_set == {"note"}
+    it.save({Patch()})
+    assert it.do(action(lambda s: Patch(note=None) in s.value and Patch() in s.value))
+
+
+@pytest.mark.parametrize("has_values", [False, True])
+def test_a_model_that_was_parsed_from_a_request_reads_back_equal(start, has_values):
+    state = StrEnum("State", "NEW PAID")
+
+    class Body(pydantic.BaseModel, use_enum_values=has_values):
+        at: pydantic.AwareDatetime
+        now: state
+        first: Literal[state.NEW] = state.NEW
+
+    body = Body.model_validate_json('{"at": "2030-01-01T10:00:00Z", "now": "paid"}')
+    assert start(box(Body)).save(body) == body
+    with pytest.raises(TypeError, match=r"expected State\.NEW"):
+        start(box(Literal[state.NEW])).save(state.PAID)
+
+
+def test_the_stored_forms_of_boxed_values_never_change():
+    value = float("nan"), Decimal("NaN"), 1 << 64, frozenset({1}), User(scores=[])
+    assert to_arrays(Schema(lenient=True, extended=True).freeze(value))[1:] == [
+        ["record", "<float>", "text", "nan"],
+        ["record", "<Decimal>", "text", "NaN"],
+        ["record", "<int>", "hex", "0x10000000000000000"],
+        ["record", "<frozenset>", "members", ["tuple", 1]],
+        ["record", "User", "tags", ["record", "<unset>", "value", ["set"]], "scores", ["list"]],
+    ]

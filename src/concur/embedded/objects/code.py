@@ -223,11 +223,11 @@ def _field_shapes(cls: type, named: list[type], extended: bool = False) -> dict[
     hints = {} if extended else _hints(cls)
     if record := record_class(cls):
         hints = {f.stored: hints.get(f.name, f.annotation) for f in record.fields.values()}
-    shapes = {}
+    shapes, unchecked = {}, (Enum,) if record and record.holds_enum_values else ()
     for name, hint in hints.items():
         if (typing.get_origin(hint) or hint) not in (ClassVar, typing.Final):
             try:
-                shapes[name] = shape_of(hint, named)
+                shapes[name] = shape_of(hint, named, unchecked)
             except Unfit as error:
                 owner = f" uses {cls.__name__}" if record else ""
                 raise error.inside(f"{owner}.{name}") from None

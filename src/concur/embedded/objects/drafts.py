@@ -35,7 +35,9 @@ from concur.embedded.objects.stored import (
     Record,
     StoredDict,
     StoredList,
+    bare,
     encode,
+    is_unset,
     unchanged,
 )
 
@@ -256,6 +258,8 @@ def _parts(key: Any) -> Iterator[Any]:
 def checked_key(key: Any) -> Any:
     """Return the stored `key`. Raises Unfit if it holds a built-in value with many equal forms."""
     for part in _parts(key) if type(key) in (tuple, Record) else ():
+        if is_unset(part):
+            return checked_key(bare(key))
         if type(part) is Record and part.kind in BOXED:
             members = part.fields[0][1] if part.kind == FROZENSET else [part]
             if not all(type(each) in SCALARS for each in members):

@@ -20,7 +20,7 @@ from typing import Any
 from concur._codec.records import record_class
 from concur.embedded.objects.code import Code
 from concur.embedded.objects.state import Instance, ObjectsState
-from concur.embedded.objects.stored import BOXED, Member, Record, StoredDict, StoredList
+from concur.embedded.objects.stored import BOXED, UNSET, Member, Record, StoredDict, StoredList
 from concur.values import Map
 
 FIELD = ""
@@ -110,7 +110,7 @@ def _used(fields: dict[str, Any], code: Code, recorded: Layout) -> Iterator[str]
             record = record_class(schema.classes.get(name))
             is_wider = name in lines(recorded, "wider") and _dataclass(name, shapes) in recorded
             items = items[: len(shapes)] if is_wider or (record and record.is_open) else items
-            if name and name not in BOXED:
+            if name and name not in (*BOXED, UNSET):
                 yield _dataclass(name, dict(items))
             for field, each in items:
                 todo.append(each)

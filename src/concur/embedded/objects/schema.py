@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple, Self
 from zoneinfo import ZoneInfo
 
-from concur._codec.leaves import LEAVES, PARSERS, STORABLE, Unfit
+from concur._codec.leaves import LEAVES, PARSERS, STORABLE, Unfit, with_standard_zone
 from concur._codec.records import Model, RecordClass, record_class
 from concur._codec.restoring import check_derived
 from concur.embedded.objects import derived
@@ -36,12 +36,15 @@ from concur.embedded.objects.stored import (
     DECIMAL_NAN,
     FLOAT_NAN,
     FROZENSET,
+    UNSET,
     ZONED,
     Member,
     Record,
     StoredDict,
     StoredList,
+    bare,
     encode,
+    is_unset,
 )
 from concur.machines.base import int_error
 from concur.values import Map
@@ -168,8 +171,12 @@ class Schema:
         kind = type(node)
         if shape.options is None or (kind in LEAVES and kind in shape.options):
             return True
+        if any(type(each) is kind and each == node for each in shape.literals):
+            return True
         if kind in LEAVES:
-            return any(type(each) is kind and each == node for each in shape.literals)
+            return False
+        if is_unset(node):
+            return self.fits(node.fields[0][1], shape)
         if kind is tuple:
             items = shape.of_tuple(len(node))
             return items is not None and all(map(self.fits, node, items))
@@ -271,7 +278,9 @@ class Schema:
     def _freeze_named(self, value: Any, shape: Shape, depth: int) -> Member | Record:
         name = type(value).__name__
         bases = type(value).__mro__
-        if shape.items(name) is None and all(shape.items(x.__name__) is None for x in bases):
+        is_literal = isinstance(value, Enum) and Member(name, value.name) in shape.literals
+        is_named_here = is_literal or shape.items(name) is not None
+        if not is_named_here and all(shape.items(x.__name__) is None for x in bases):
             raise Unfit(f"a {name}, expected {shape.text}")
         if isinstance(value, Enum):
             if value.name not in type(value).__members__:
@@ -301,6 +310,9 @@ class Schema:
         if record.is_open:
             shapes = shapes | {k: ANY for k in values if k not in shapes}
         fields = self.freeze_fields(values, shapes, depth)
+        for each in record.fields.values() if type(record) is Model else ():
+            if each.name not in value.model_fields_set and each.stored in fields:
+                fields[each.stored] = Record(UNSET, (("value", fields[each.stored]),))
         if self.lenient:
             if self.extended and record.derived(value):
                 copy = derived.restored(record, deepcopy(record.values(value)))
@@ -336,7 +348,7 @@ class Schema:
             return tuple(self.open(x, items[i], depth + 1) for i, x in enumerate(node))
         if kind is not Record:
             return self._member(node) if kind is Member else node
-        if node.kind in BOXED:
+        if node.kind in BOXED or node.kind == UNSET:
             return self.thaw(node)
         shapes, record = self._shapes(node.kind), self.record(node.kind)
         if type(record) is Model:  # pydantic accepts only built-in containers
@@ -368,6 +380,8 @@ class Schema:
         if kind is Member:
             is_known = node.name in getattr(self.classes.get(node.kind), "__members__", ())
             return self._member(node) if is_known or not self.lenient else node.name
+        if node.kind == UNSET:
+            return self.thaw(node.fields[0][1], plain)
         if node.kind in BOXED and self.extended:
             return _UNBOX[node.kind](*[self.thaw(each, plain) for _, each in node.fields])
         if self.lenient and node.kind not in self.fields:
@@ -402,7 +416,7 @@ class Schema:
                     f"a {node.kind} that differs in {names}, expected the fields {list(shapes)} "
                     "until all nodes have upgraded Concur"
                 )
-            filled = {k: encode(self.freeze(x)) for k, x in changed.items() if self.extended}
+            filled = {k: encode(bare(self.freeze(x))) for k, x in changed.items() if self.extended}
         for name, each in node.fields if self.lenient else ():
             if name not in filled and not self.fits(each, shape := shapes.get(name, ANY)):
                 problem = Unfit(f"{self.thaw(each)!r:.40}, expected {shape.text}")
@@ -416,9 +430,14 @@ class Schema:
             for name, value in values.items():
                 record.set_field(instance, name, value)
             others = {k: contents(x) for k, x in derived.attributes(record, instance).items()}
+        for field in record.fields.values() if type(record) is Model else ():
+            each = stored.get(field.stored, stored.get(field.name, ABSENT))
+            if each is ABSENT or is_unset(each):
+                instance.model_fields_set.discard(field.name)
         if carried or completed:
             now = _by_stored_name(record, values)
-            filled |= {k: encode(self.freeze(now[k])) for k in carried | completed if k in shapes}
+            for name in (carried | completed).keys() & shapes.keys():
+                filled[name] = encode(bare(self.freeze(now[name])))
         self.notes[id(instance)] = Note(instance, node, unknown, filled, others, carried)
         return instance
 
@@ -474,7 +493,7 @@ def _as_sent(record: RecordClass, fields: dict[str, Any], note: Note) -> tuple[A
     """Return the fields of an argument. What the caller has not chosen goes back as it came."""
     came, carried = dict(note.node.fields if note.node else ()), dict(note.unknown)
     for field in record.fields.values() if note.filled else ():
-        if (name := field.stored) in note.filled and note.filled[name] == encode(fields[name]):
+        if note.filled.get(name := field.stored) == encode(bare(fields[name])):
             if name in came:
                 fields[name] = came[name]
             elif field.default and field.default.is_constant:
@@ -510,6 +529,8 @@ def _scalar(value: Any, kind: type, may_box: bool) -> Any:
             raise Unfit("NaN, expected a value that equals itself")
         return Record(FLOAT_NAN if kind is float else DECIMAL_NAN, (("text", str(value)),))
     elif kind is datetime and not isinstance(value.tzinfo, timezone | None):
+        if may_box and (standard := with_standard_zone(value)) is not value:
+            return PARSERS[kind](str(standard))
         if may_box and isinstance(zone := value.tzinfo, ZoneInfo) and zone.key:
             at = datetime.fromisoformat(str(value))
             return Record(ZONED, (("at", at), ("zone", zone.key), ("fold", value.fold)))

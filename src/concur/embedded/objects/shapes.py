@@ -7,8 +7,9 @@ from enum import Enum
 from types import UnionType
 from typing import Any, NamedTuple
 
-from concur._codec.leaves import PARSERS, SCALARS, STORABLE, Unfit
+from concur._codec.leaves import PARSERS, SCALARS, STORABLE, Unfit, is_textual
 from concur._codec.records import Mapped, record_class
+from concur.embedded.objects.stored import Member
 
 _CONTAINERS: dict[Any, tuple[type, ...]] = {
     **{kind: (kind,) for kind in (tuple, list, dict, set, frozenset)},
@@ -65,7 +66,8 @@ def is_named(kind: Any, extended: bool = True) -> bool:
 def shape_of(annotation: Any, named: list[type], aliases: tuple[Any, ...] = ()) -> Shape:
     """Return the shape of `annotation`, and append the classes that it uses to `named`.
 
-    A recursive alias is unchecked where it refers to itself. Raises Unfit for an unsupported type.
+    A recursive alias is unchecked where it refers to itself, as are enums if `aliases` has `Enum`.
+    Raises Unfit for an unsupported type.
     """
     if isinstance(annotation, Unfit):
         raise Unfit(*annotation.args)
@@ -79,10 +81,17 @@ def shape_of(annotation: Any, named: list[type], aliases: tuple[Any, ...] = ()) 
         return shape_of(inner, named, (*aliases, origin))  # NewType, or a `type` statement
     if origin is typing.Literal and all(type(value) in SCALARS for value in arguments):
         return Shape(" | ".join(sorted(map(ascii, arguments))), {}, arguments)
+    if origin is typing.Literal and all(isinstance(value, Enum) for value in arguments):
+        named += [typing.Literal, *map(type, arguments)]
+        members = tuple(Member(type(each).__name__, each.name) for each in arguments)
+        text = " | ".join(sorted(f"{each.kind}.{each.name}" for each in members))
+        return ANY if Enum in aliases else Shape(text, {}, members)
     if origin in (typing.Union, UnionType):
         return _union([shape_of(argument, named, aliases) for argument in arguments])
     if is_named(origin):
         named.append(origin)
+        if Enum in aliases and issubclass(origin, Enum):
+            return ANY
         return Shape(origin.__name__, {origin.__name__: ()})
     if hasattr(origin, "__required_keys__"):
         named.append(origin)
@@ -95,6 +104,9 @@ def shape_of(annotation: Any, named: list[type], aliases: tuple[Any, ...] = ()) 
     if origin in SCALARS or origin in PARSERS:
         kinds = (float, int) if origin is float else (origin,)
         return Shape(origin.__name__.removesuffix("Type"), dict.fromkeys(kinds, ()))
+    if getattr(origin, "__module__", "").startswith("pydantic.") and not is_textual(origin):
+        named.append(origin)
+        return ANY  # EmailStr, AwareDatetime and the like only select a validator
     if origin not in _CONTAINERS:
         name = getattr(origin, "__name__", origin)
         raise Unfit(f"{name} cannot be stored, expected {STORABLE}")

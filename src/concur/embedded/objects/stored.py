@@ -22,6 +22,8 @@ FLOAT_NAN, DECIMAL_NAN = "<float>", "<Decimal>"
 BOXED = {FROZENSET: frozenset, BIG_INT: int, ZONED: datetime}
 BOXED |= {FLOAT_NAN: float, DECIMAL_NAN: Decimal}
 """Built-in values that are stored as records, so that replicas of any release can hold them."""
+UNSET = "<unset>"
+"""A record of this kind wraps a field that is not in its pydantic model's `model_fields_set`."""
 
 
 class Member(msgspec.Struct, frozen=True):
@@ -122,6 +124,19 @@ def linked(keys: list[Any], values: Iterable[Any]) -> Iterator[tuple[Any, Entry]
 
 def _link(entries: Map[Any, Entry], key: Any, **link: Any) -> Map[Any, Entry]:
     return entries.put(key, msgspec.structs.replace(entries[key], **link))
+
+
+def is_unset(value: Any) -> bool:
+    """Return whether `value` is the wrapper of an unset field."""
+    return type(value) is Record and value.kind == UNSET
+
+
+def bare(value: Any) -> Any:
+    """Return `value` without the `UNSET` wrappers, which `==` ignores, down to its containers."""
+    if type(value) is Record:
+        fields = bare(value.fields)
+        return fields[0][1] if value.kind == UNSET else Record(value.kind, fields)
+    return tuple(map(bare, value)) if type(value) is tuple else value
 
 
 def unchanged(new: Any, old: Any) -> bool:

@@ -14,7 +14,15 @@ from concur._codec.records import record_class
 from concur.embedded.objects.copies import Sources, identity
 from concur.embedded.objects.drafts import Draft, DraftDict, DraftList, DraftSet
 from concur.embedded.objects.schema import Note, Schema
-from concur.embedded.objects.stored import FROZENSET, Record, StoredDict, StoredList, encode
+from concur.embedded.objects.stored import (
+    FROZENSET,
+    Record,
+    StoredDict,
+    StoredList,
+    bare,
+    encode,
+    is_unset,
+)
 
 
 def inherit(schema: Schema, value: Any, old: Any, sources: Sources) -> None:
@@ -24,6 +32,7 @@ def inherit(schema: Schema, value: Any, old: Any, sources: Sources) -> None:
     """
     if type(value) in LEAVES:
         return
+    old = old.fields[0][1] if is_unset(old) else old
     if record := record_class(value.__class__):
         note = schema.notes.get(id(value), Note(value))
         old = old if _continues(schema, note, old) else None
@@ -54,7 +63,7 @@ def _inherit_fields(schema: Schema, note: Note, old: Record) -> None:
     record, sent = schema.record(old.kind), dict(note.node.fields if note.node else ())
     for name, kept in old.fields:
         is_filled = name in note.filled and (name not in sent or name in note.carried)
-        if is_filled and encode(kept) != note.filled[name]:
+        if is_filled and encode(bare(kept)) != note.filled[name]:
             first = schema.completions.setdefault(id(note.node), {}).setdefault(name, kept)
             if encode(first) != encode(kept):
                 raise Unfit(f"a {old.kind} without {name} replaces two that differ in it")
@@ -65,7 +74,7 @@ def _inherit_fields(schema: Schema, note: Note, old: Record) -> None:
 
 
 def _identity(node: Record) -> Any:
-    return identity(dict(node.fields))
+    return identity(dict(bare(node.fields)))
 
 
 def _keys(schema: Schema, value: Any, old: Any) -> list[tuple[Any, Any]]:
@@ -120,11 +129,11 @@ def _paired(
 
     def traits(node: Record) -> Traits:
         own = tuple(x for x in node.fields[: len(schema.fields[node.kind])] if x[0] not in filled)
-        return Traits(encode(node), encode(own), _identity(node))
+        return Traits(encode(node), encode(bare(own)), _identity(node))
 
     def has_more(node: Record) -> bool:
         is_wider = len(node.fields) > len(schema.fields[node.kind])
-        return is_wider or any(encode(x) != filled[k] for k, x in node.fields if k in filled)
+        return is_wider or any(encode(x) != filled[k] for k, x in bare(node.fields) if k in filled)
 
     try:
         found = pair([traits(schema.freeze(x.instance)) for x in news], [*map(traits, olds)])
