@@ -11,7 +11,7 @@ import concur
 from concur.embedded.objects.client import Objects
 from tests.embedded.objects.bank import ACTIONS
 from tests.embedded.objects.harness import Blocking, Replica, wait
-from tests.embedded.objects.test_calls import action
+from tests.embedded.objects.test_calls import action, lines_run
 
 FIELDS = [("id", Any), ("owner", Any), ("count", int)]
 NOTE = "note", str, ""
@@ -144,3 +144,14 @@ def test_a_varying_default_does_not_hide_a_rename():
     d.old.do(put("a"), d.one(uuid4()))
     with pytest.raises(concur.UnreadableResult, match="Formerly"):
         d.new.get("a")
+
+
+def test_replacing_many_records_takes_linear_work():
+    def work(size):
+        d = Deploy()
+        items = [d.two(n, "ann", 0, "gift") for n in range(size)]
+        d.new.do(action(lambda s, *given: s.update(a=list(given))), *items)
+        renew = action(lambda s: s.update(a=[d.one(x.id + size, "bob", 3) for x in s["a"]]))
+        return lines_run(lambda: d.old.do(renew))
+
+    assert work(100) < 5 * work(25)

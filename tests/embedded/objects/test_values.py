@@ -437,6 +437,7 @@ def test_a_model_that_was_parsed_from_a_request_reads_back_equal(start, has_valu
     class Body(pydantic.BaseModel, use_enum_values=has_values):
         at: pydantic.AwareDatetime
         now: state
+        more: pydantic.JsonValue = [1]
         first: Literal[state.NEW] = state.NEW
 
     body = Body.model_validate_json('{"at": "2030-01-01T10:00:00Z", "now": "paid"}')

@@ -88,18 +88,30 @@ class Sources:
         kept = {id(self._notes.get(id(each), Note(each)).node) for each in held}
         return {id(note.node): note for note in self._read if id(note.node) not in kept}
 
+    @cached_property
+    def _untraceable(self) -> list[Note]:
+        """The dropped records whose copies may share neither a trace nor an identity with them."""
+        return [
+            note
+            for node, note in self._dropped.items()
+            if node in self.given or (note.unknown and not self._keys(note.instance))
+        ]
+
     def find(self, value: Any, replaced: Record | None) -> Note | None:
         """Return the source of the new instance `value`. Raises Unfit rather than lose a field."""
         if type(value) not in self._kinds:
             return None
         related = [note for key in self._keys(value) for note in self._index.get(key, ())]
         ranked = self._ranked(value, related, replaced)
-        ranked = ranked or self._ranked(value, self._dropped.values(), replaced)
+        ranked = ranked or self._ranked(value, self._untraceable, replaced)
         if ranked:
             best = ranked[max(ranked)]
             if len({_chosen(note) for note in best} - {()}) <= 1:
                 return max(best, key=lambda note: (_chosen(note), id(note.node) in self.given))
-        elif replaced or not any(_may_be_edit(value, note) for note in self._dropped.values()):
+        elif replaced or not any(
+            id(note.node) in self._dropped and _may_be_edit(value, note)
+            for note in related + self._untraceable
+        ):
             return None
         raise Unfit(
             f"cannot tell whether a new {type(value).__name__} is a copy of one with fields that "

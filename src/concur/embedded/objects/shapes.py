@@ -77,6 +77,10 @@ def shape_of(annotation: Any, named: list[type], aliases: tuple[Any, ...] = ()) 
         return ANY
     if origin in (typing.Annotated, typing.Required, typing.NotRequired):
         return shape_of(arguments[0], named, aliases)
+    is_pydantic = getattr(origin, "__module__", "").startswith("pydantic.")
+    if is_pydantic and not (is_named(origin) or is_textual(origin)):
+        named.append(origin)
+        return ANY  # EmailStr, JsonValue and the like only select a validator
     if inner := getattr(origin, "__supertype__", None) or getattr(origin, "__value__", None):
         return shape_of(inner, named, (*aliases, origin))  # NewType, or a `type` statement
     if origin is typing.Literal and all(type(value) in SCALARS for value in arguments):
@@ -104,9 +108,6 @@ def shape_of(annotation: Any, named: list[type], aliases: tuple[Any, ...] = ()) 
     if origin in SCALARS or origin in PARSERS:
         kinds = (float, int) if origin is float else (origin,)
         return Shape(origin.__name__.removesuffix("Type"), dict.fromkeys(kinds, ()))
-    if getattr(origin, "__module__", "").startswith("pydantic.") and not is_textual(origin):
-        named.append(origin)
-        return ANY  # EmailStr, AwareDatetime and the like only select a validator
     if origin not in _CONTAINERS:
         name = getattr(origin, "__name__", origin)
         raise Unfit(f"{name} cannot be stored, expected {STORABLE}")
