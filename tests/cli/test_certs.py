@@ -8,7 +8,7 @@ from cryptography import x509
 
 from concur._internal.text import toml_text
 from concur.serve.net.tls import server_context
-from tests.cli.helpers import concur_json, refused
+from tests.cli.helpers import concur, concur_json, refused
 from tests.serve.etcd.deployment import needs
 from tests.serve.test_certificates import RECIPE
 
@@ -89,7 +89,7 @@ def test_it_renews_the_certificates_of_openssl(key):
         ("", "r1 --client c1", "or a node"),
         ("", "--client a", "belongs to a node"),
         ("", "b --host lb:6379", "expected a name or IP"),
-        ("", "--renew --host lb", "with NODE or --config"),
+        ("", "--renew --host lb", "a NODE or --config"),
         ("", "b --days nan", "expected more than 0"),
         ("", "b --renew", "has no b.pem"),
         ("", "--renew --dir typo", "has no *.pem"),
@@ -107,3 +107,29 @@ def test_bad_input_changes_nothing(damage, line, error):
     before = contents()
     assert error in refused("certs", *line.split())
     assert contents() == before
+
+
+def test_a_forgotten_option_is_not_taken_for_a_node():
+    assert "did you mean --renew" in refused("certs", "renew")
+    assert "did you mean --config node.toml" in refused("certs", "node.toml")
+    assert not contents()
+
+
+def test_the_authority_is_beside_the_node_file_from_any_directory(monkeypatch):
+    fields = {"cluster": "c", "protocol": "raft", "directory": "d", "nodes": {"a": "a:1"}}
+    Path("node.toml").write_text(toml_text(fields))
+    assert "created a new authority" in concur("certs", "--config", "node.toml").stderr
+    monkeypatch.chdir("certs")
+    assert written("--config ../node.toml") == []
+
+
+def test_an_expired_certificate_that_was_not_named_is_reported():
+    written("--client app --days 1e-9")
+    assert "app.pem has expired" in concur("certs", "a").stderr
+
+
+def test_a_second_authority_keeps_the_secrets_that_it_is_given():
+    Path("next").mkdir()
+    Path("next/token").write_text("kept")
+    assert "token" not in written("a --dir next")
+    assert Path("next/token").read_text() == "kept"

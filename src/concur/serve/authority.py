@@ -83,7 +83,9 @@ class Authority:
             try:
                 old.verify_directly_issued_by(ca)
             except (ValueError, InvalidSignature):
-                raise BadInput(f"{path}: from another authority; move it away") from None
+                raise BadInput(
+                    f"{path}: from another authority; use its --dir, or move this away"
+                ) from None
             usage = _extension(old, x509.ExtendedKeyUsage) or NODE
             had = list(_extension(old, x509.SubjectAlternativeName) or ())
             if client not in (None, usage == CLIENT):
@@ -105,6 +107,15 @@ class Authority:
             made = draft.issuer_name(ca.subject).sign(self._key, digest)
             self._write(path, made.public_bytes(pem.Encoding.PEM), 0o644, overwrite=True)
         return end
+
+    def expired(self) -> list[Path]:
+        """Return the certificates in the directory that have expired."""
+        found = []
+        for path in sorted(self.directory.glob("*.pem")):
+            with suppress(BadInput):  # another kind of PEM file
+                if _load(path, x509.load_pem_x509_certificate).not_valid_after_utc <= self.now:
+                    found.append(path)
+        return found
 
     def _draft(self, subject: x509.Name, key: Any, end: datetime) -> x509.CertificateBuilder:
         draft = x509.CertificateBuilder().subject_name(subject).public_key(key.public_key())

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from concur._internal.extras import install_extra
-from concur.cli.cluster.backup import say
+from concur.cli.cluster.backup import say, warn
 from concur.cli.options import Json, Panel
 from concur.cli.terminal import print_json
 from concur.errors import BadInput
@@ -30,7 +30,9 @@ def certs(
     config: Annotated[Path | None, option("Take nodes and hosts from this node file.")] = None,
     client: Annotated[Names, option("A Python or etcd client. May be repeated.", "NAME")] = None,
     host: Annotated[Names, option("Another name or IP of the nodes. May be repeated.")] = None,
-    directory: Annotated[Path, option("Where the files are.", "DIR", flag="--dir")] = Path("certs"),
+    directory: Annotated[
+        Path | None, option("Default: certs, beside --config or here.", "DIR", flag="--dir")
+    ] = None,
     days: Annotated[float, option("Lifetime of new certificates, within the authority's.")] = 365,
     renew: Annotated[bool, option("Renew the named certificates, or all.", flag="--renew")] = False,
     json: Json = False,
@@ -47,7 +49,12 @@ def certs(
         from concur.serve.authority import AUTHORITY_DAYS, Authority
     except ImportError:
         raise BadInput(f"certs needs cryptography; run: {install_extra('certs')}") from None
-    directory, clients, hosts = expand(directory), client or [], host or []
+    directory = expand(directory or (config or Path()).parent / "certs")
+    clients, hosts = client or [], host or []
+    for node in () if config else nodes or ():
+        if node == "renew" or node.endswith(".toml"):
+            meant = "--renew" if node == "renew" else f"--config {node}"
+            raise BadInput(f"{node}: expected the name of a node; did you mean {meant}?")
     known = _names_in(config) if config else {node: _names_of(node) for node in nodes or ()}
     if unknown := [node for node in nodes or () if node not in known]:
         raise BadInput(f"node {unknown[0]!r}, expected one of {', '.join(known)}, as in {config}")
@@ -57,8 +64,10 @@ def certs(
         if name.lower() == "ca" or (name in clients and any(name in n for n in known.values())):
             raise BadInput(f"name {name}: used by the authority or a node, expected another")
     for name in hosts:
-        if not (wanted and name and is_host(name)) or "/" in name:
-            raise BadInput(f"--host {name!r}: expected a name or IP, with NODE or --config")
+        if not wanted:
+            raise BadInput(f"--host {name!r}: expected a NODE or --config as well")
+        if not (name and is_host(name)) or "/" in name:
+            raise BadInput(f"--host {name!r}: expected a name or IP")
     if not 0 < days <= AUTHORITY_DAYS:
         raise BadInput(f"--days {days:g}: expected more than 0, and at most {AUTHORITY_DAYS}")
     wanted |= {name: [name] for name in clients}
@@ -74,6 +83,10 @@ def certs(
         end = authority.issue(name, names, name in clients if names else None, days, renew)
         ends[name] = f"{end:%Y-%m-%dT%H:%M:%SZ}"
     written = [str(path.relative_to(directory)) for path in authority.written]
+    if "ca.pem" in written:
+        warn(f"created a new authority in {directory}; no existing cluster accepts it")
+    for path in authority.expired():
+        warn(f"{path} has expired; concur certs --renew renews all")
     if json:
         print_json({"directory": str(directory), "written": written, "expires": ends})
     else:
