@@ -293,3 +293,25 @@ def test_the_first_upgraded_node_takes_its_values_from_the_earlier_release(tmp_p
     finally:
         for node in list(cluster.running):
             cluster.stop(node, signal.SIGKILL)
+
+
+@pytest.mark.parametrize(
+    ("protocol", "setting"),
+    [
+        ("raft", 'reads = "lease"'),
+        ("craq", 'reads = "lease"'),
+        ("virtual-log", 'loglet = "raft:reads=lease"'),
+    ],
+)
+def test_nodes_with_leases_upgrade_and_roll_back(protocol, setting, tmp_path):
+    old, cluster = earlier("3c89c6f", tmp_path), Processes(tmp_path, protocol)
+    try:
+        for node in cluster.names:
+            cluster.edit(node, setting)
+        load = upgrade(cluster, old, ANNOUNCED)
+        for node in cluster.replicas:
+            with cluster.client(node) as client:
+                assert client.mget(load.keys) == load.keys
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)
