@@ -538,26 +538,13 @@ class Protocol(_Described):
         """
         return {}
 
-    def scoped_params(self, scope: Scope | None, replicas: int) -> dict[str, Any]:
-        """Return the effective values of the parameters of `scope`; None selects undeclared ones.
+    def lease_params(self) -> tuple[str, ...]:
+        """Return the parameters that its leases rest on, nested ones as `outer__inner`.
 
-        Equivalent spellings give equal results for the same number of `replicas`. A nested protocol
-        appears by its name, and its parameters as `outer__inner` in their own scopes.
-
-        Examples
-        --------
-        >>> from concur import MultiPaxos
-        >>> MultiPaxos(phase2_quorum=2).scoped_params("cluster", replicas=5)
-        {'phase1_quorum': 4, 'phase2_quorum': 2}
+        Below feature level 4, a lease holder assumes that every node has its own values of them.
         """
-        found: dict[str, Any] = {}
-        for name, value in (self.get_params(deep=False) | self.derived_params(replicas)).items():
-            if self.parameters[name].scope == scope:
-                found[name] = value.label if isinstance(value, Protocol) else value
-            if isinstance(value, Protocol):
-                inner = value.scoped_params(scope, replicas)
-                found |= {f"{name}__{key}": each for key, each in inner.items()}
-        return found
+        nested = {k: v for k, v in self.get_params(deep=False).items() if isinstance(v, Protocol)}
+        return tuple(f"{k}__{name}" for k, v in nested.items() for name in v.lease_params())
 
     def unsafe_beside(self, other: Self, replicas: int) -> str:
         """Return why nodes with these parameters and with `other`'s are unsafe together, or "".

@@ -35,40 +35,38 @@ OFF = SHORT | {"reads": "quorum"}
 
 @pytest.mark.parametrize("kind", all_protocols())
 def test_every_shipped_parameter_declares_its_scope(kind):
-    assert kind().scoped_params(None, 3) == {}
+    assert [name for name, each in kind.parameters.items() if each.scope is None] == []
 
 
 def test_a_scope_is_optional_and_checked():
     class Own(Protocol):
         size: int = parameter(default=1)
 
-    assert Own().scoped_params(None, 3) == {"size": 1}
+    assert Own.parameters["size"].scope is None
     assert not Own().unsafe_beside(Own(size=2), 3)
     with pytest.raises(TypeError, match="scope: 'global'"):
         parameter(default=1, scope="global")
 
 
 @pytest.mark.parametrize(
-    ("one", "other", "is_same", "unsafe"),
+    ("one", "other", "unsafe"),
     [
-        (MultiPaxos(), MultiPaxos(phase2_quorum=3), True, ""),
-        (MultiPaxos(), MultiPaxos(phase2_quorum=2), False, "phase1_quorum"),
-        (MultiPaxos(), MultiPaxos(phase1_quorum=3, phase2_quorum=4), False, ""),
-        (FastPaxos(), FastPaxos(phase1_quorum=5, phase2_quorum=3), False, "phase1_quorum"),
-        (CRAQ(), CRAQ(chain_length=5, reads="quorum"), True, ""),
-        (Mu(), Mu(pipeline_max=4), False, "pipeline_max"),
-        (TwoPhaseCommit(), TwoPhaseCommit(raft=Raft(batch_max=1)), True, ""),
-        (VirtualLog(), VirtualLog(loglet="zab"), False, "loglet"),
+        (MultiPaxos(), MultiPaxos(phase2_quorum=3), ""),
+        (MultiPaxos(), MultiPaxos(phase2_quorum=2), "phase1_quorum"),
+        (MultiPaxos(), MultiPaxos(phase1_quorum=3, phase2_quorum=4), ""),
+        (FastPaxos(), FastPaxos(phase1_quorum=5, phase2_quorum=3), "phase1_quorum"),
+        (CRAQ(), CRAQ(chain_length=5, reads="quorum"), ""),
+        (Mu(), Mu(pipeline_max=4), "pipeline_max"),
+        (TwoPhaseCommit(), TwoPhaseCommit(raft=Raft(batch_max=1)), ""),
+        (VirtualLog(), VirtualLog(loglet="zab"), "loglet"),
         (
             VirtualLog(loglet="multi-paxos"),
             VirtualLog(loglet="multi-paxos:phase2_quorum=2"),
-            False,
             "loglet__phase1_quorum",
         ),
     ],
 )
-def test_settings_are_compared_by_their_effect(one, other, is_same, unsafe):
-    assert (one.scoped_params("cluster", 5) == other.scoped_params("cluster", 5)) == is_same
+def test_settings_are_compared_by_their_effect(one, other, unsafe):
     assert one.unsafe_beside(other, 5).partition(" ")[0] == unsafe
     assert other.unsafe_beside(one, 5).partition(" ")[0] == unsafe
 
@@ -193,6 +191,19 @@ def test_replicas_restart_over_logs_that_exceed_a_lowered_limit(name, entries):
     table.run(3)
     assert table.read() == entries - 1
     table.write("new")
+
+
+def test_a_forced_seal_keeps_the_room_of_a_log_that_exceeds_a_lowered_limit():
+    table = Hosts(VirtualLog(snapshot_every=5000, pipeline_max=4))
+    table.run(0.3)
+    for value in range(1100):
+        table.write(value)
+    table.images["r3"][table.nodes["r3"].active, "forced"] = ("r3",)
+    table.protocol = VirtualLog(snapshot_every=10, lag_max=0, log_entries_max=50, pipeline_max=4)
+    table.restart("r3")
+    loglet = table.nodes["r3"].loglet
+    assert loglet.forced
+    assert loglet.params.log_entries_max > len(loglet.log) >= 1100
 
 
 def run(protocol, *faults):

@@ -25,7 +25,7 @@ CHANGES = {
     "chain-replication": {"chain_length": 2},
     "compartmentalized-paxos": {
         "leaders": 3, "batchers": 2, "proxy_leaders": 3, "grid_rows": 3, "grid_columns": 3,
-        "unbatchers": 2,
+        "unbatchers": 2, "log_entries_max": 50_000,
     },
     "craq": {"chain_length": 2},
     "dynamo": {"n": 2},
@@ -34,7 +34,7 @@ CHANGES = {
     "hydra": {"sequencers": 3},
     "multi-paxos": QUORUMS,
     "pig-paxos": QUORUMS,
-    "ramp": {"variant": "hybrid", "bloom_bytes": 16},
+    "ramp": {"variant": "hybrid", "bloom_bytes": 16, "late_writes": "accept"},
     "two-phase-commit": {"shards": 1, "versions_max": 100},
     "u2pc": {"shards": 1, "members_min": 3, "masters": 1},
     "virtual-log": {"loglet": "epaxos"},

@@ -315,3 +315,26 @@ def test_nodes_with_leases_upgrade_and_roll_back(protocol, setting, tmp_path):
     finally:
         for node in list(cluster.running):
             cluster.stop(node, signal.SIGKILL)
+
+
+def test_an_alarm_lasts_while_an_earlier_release_assumes_longer_leases(tmp_path):
+    old, cluster = earlier("3c89c6f", tmp_path), Processes(tmp_path, "raft")
+
+    def alarms(node):
+        return [each for each in cluster.status(node)["alarms"] if "can be stale" in each]
+
+    try:
+        for node in ("r1", "r2"):
+            cluster.edit(node, 'reads = "lease"')
+        for node in cluster.names:
+            cluster.start(node, old if node == "r1" else CURRENT, "--init")
+        cluster.ready()
+        wait("r3 raises the alarm", lambda: alarms("r3"))
+        assert "r1 has reads='lease', but r3 has reads='quorum';" in alarms("r3")[0]
+        assert not alarms("r2")
+        cluster.stop("r1", signal.SIGTERM)
+        cluster.start("r1", CURRENT)
+        wait("the alarm ends", lambda: not alarms("r3"))
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)

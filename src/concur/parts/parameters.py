@@ -14,6 +14,9 @@ from concur.search_hints import SearchContext, SearchSpace, two_digits
 
 P = TypeVar("P", bound=Protocol)
 
+LEASE_PARAMS = ("reads", "election_timeout_s", "clock_drift_ppm_max")
+"""The parameters that decide whether a node grants leases, and for how long."""
+
 DEADLINE_RATIOS = (None, None, None, None, 3, 8)
 """The test values of a deadline. Most runs keep the default, which the liveness check needs."""
 

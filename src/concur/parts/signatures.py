@@ -25,10 +25,10 @@ class CrossFaultTolerant(BatchedProtocol):
 
     delta_s: float = parameter(
         default=0.25,
-        scope="node",
+        scope="cluster",
         above=0,
         test_ratios=(1 / 3,),
-        doc="bound on the delay between correct replicas, disk included; the smallest must hold",
+        doc="bound on the delay between correct replicas, disk included",
     )
     sign_s: float = parameter(
         default=25e-6,

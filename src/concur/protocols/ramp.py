@@ -239,7 +239,7 @@ class RAMP(CommitProtocol):
     )
     late_writes: str = parameter(
         default="accept",
-        scope="node",
+        scope="cluster",
         one_of=("accept", "retry"),
         doc="a write below the key's latest timestamp commits unseen, or is repeated",
     )

@@ -174,6 +174,9 @@ class ChainReplication(shared.BatchedProtocol):
     def derived_params(self, replicas: int) -> dict[str, object]:
         return {"chain_length": self.length(replicas)}
 
+    def lease_params(self) -> tuple[str, ...]:
+        return shared.LEASE_PARAMS if self.reads == "lease" else ()
+
     def problems(self, replicas: int) -> Iterable[str]:
         if not replicas // 2 < self.length(replicas) <= replicas:
             yield (

@@ -203,6 +203,9 @@ class Raft(shared.HeartbeatProtocol):
     # Mutants replace the replica and nothing else.
     replica: ClassVar[type[Node["Raft"]]] = Replica
 
+    def lease_params(self) -> tuple[str, ...]:
+        return shared.LEASE_PARAMS if self.reads == "lease" else ()
+
     def problems(self, replicas: int) -> Iterable[str]:
         yield from super().problems(replicas)
         if self.reads == "lease" and not self.check_quorum:

@@ -239,6 +239,9 @@ class VirtualLog(shared.HeartbeatProtocol):
     def derived_params(self, replicas: int) -> dict[str, object]:
         return {"loglet": self.make_loglet(self.loglet, replicas)}
 
+    def lease_params(self) -> tuple[str, ...]:
+        return ("election_timeout_s",)  # any later segment may have leases, and inherits this
+
     def problems(self, replicas: int) -> Iterable[str]:
         yield from super().problems(replicas)
         try:

@@ -185,7 +185,8 @@ class Loglet(Snapshots[Any], Batching[Any], Recoverable[Any]):
         log = self.virtual_log.params
         segment = next(s for s in self.virtual_log.chain if s.number == self.number)
         own = log.chosen_loglet(segment.loglet)
-        self.params = self.adapt(own, log.make_forced(own, factor))
+        # The current limits may exceed those of `own`, after a restart over a longer log.
+        self.params = self.adapt(own, log.make_forced(self.params, factor))
         self.long_ns = max(self.long_ns, 2 * seconds(factor * log.election_timeout_s[1]))
         for name in self.long_timers:
             self.set_timer(name, self.jitter(0, log.election_timeout_s[0]))

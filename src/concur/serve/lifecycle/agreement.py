@@ -127,6 +127,7 @@ class Agreement(Service):
         self.earlier: dict[str, Record] = {}
         """What each peer of an earlier release has answered."""
         self._asked: dict[str, bytes] = {}  # the process of each such peer
+        self._lease_conflicts: dict[str, str] = {}  # how each such peer's leases differ from ours
         self._has_votes = False
         self.own = self.file
 
@@ -247,8 +248,18 @@ class Agreement(Service):
             report = await ask(server.nodes[peer], Question(), server.transport.client_tls)
             if report.node == peer and (record := report.record_for(server.config)):
                 self.earlier[peer] = record
+                self._lease_conflicts[peer] = self._lease_conflict(report)
         self._asked[peer] = process
         server.peers.update()
+
+    def _lease_conflict(self, report: Report) -> str:
+        """Describe what a lease holder of an earlier release wrongly assumes of this node."""
+        if report.records:  # it has been upgraded since it connected
+            return ""
+        config = self.server.config
+        holder = replace(config, parameters=report.parameters)._protocol()
+        assumed = {name: holder.get_params()[name] for name in holder.lease_params()}
+        return difference(report.node, assumed, config.node, self.server.protocol.get_params())
 
     def refusal(self, peer: str) -> str:
         """Return why `peer` is refused, if it runs an earlier release; otherwise ""."""
@@ -282,6 +293,9 @@ class Agreement(Service):
             if len({id, record.id} - {""}) < 2:
                 if why := difference(peer, record.settings.values, node, own.values):
                     yield Finding("settings", "alarm", why, Remedy.SAME_PARAMETERS)
+                if peer in self.earlier and (why := self._lease_conflicts.get(peer, "")):
+                    why += f"; until {peer} is upgraded, its reads under a lease can be stale"
+                    yield Finding("settings", "alarm", why, Remedy.SAME_LEASES)
                 if why := difference(peer, record.settings.undeclared, node, own.undeclared):
                     yield Finding("settings", "warning", why, Remedy.DECLARE)
 

@@ -18,6 +18,7 @@ class Remedy(StrEnum):
         "give every node the same values in [parameters], and restart those that differ; move "
         "away any storage that --init created with other values"
     )
+    SAME_LEASES = "upgrade that node, or restart this one with its values"
     CLUSTER_VALUES = "give this node the cluster's values (omit a None), and restart it"
     NEW_CLUSTER = "stop the clients, and take and restore a backup with the new values"
     COPY_KEYS = "stop the clients, and copy the keys to a new cluster with the new values"
