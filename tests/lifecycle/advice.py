@@ -9,6 +9,7 @@ from functools import partial
 
 from concur.serve.lifecycle.lineage import ACCEPT_LOSS
 from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.lifecycle.table import FOUND_ANEW
 from concur.serve.storage.journal import PUT_BACK
 from tests.lifecycle.hosts import Backup
 from tests.lifecycle.oracle import Violation
@@ -68,6 +69,13 @@ def _correct_clocks(site, host, said):
 def restart(site, host, said=""):
     site.kill(host)
     site.start(host, "--bootstrap")
+
+
+@handles(FOUND_ANEW)
+def _permit_founding(site, host, said):
+    for note in host.witness.glob("displaced-*"):
+        note.unlink()
+    restart(site, host)
 
 
 @handles(Remedy.START_MISSING)

@@ -233,7 +233,7 @@ class Simulation(ExitStack):
                     "connect": self.connect,
                     "disk_space": self._disk_space,
                     "memory_limit": lambda: (1 << 40, "the simulation"),
-                    "witness_directory": lambda: self.current.host.witness,
+                    "witness_directory": lambda: self.current.host.witness if self.current else "",
                     "thread_time": lambda: 0.0,
                 },
             ),

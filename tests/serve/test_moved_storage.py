@@ -8,6 +8,7 @@ import shutil
 import pytest
 
 from concur._internal.text import toml_text
+from concur.errors import BadInput
 from concur.machines.kv import Get, Put
 from concur.parts.transfer import TakeSnapshot
 from concur.serve.lifecycle import witness
@@ -92,11 +93,39 @@ def test_a_copy_from_a_move_under_continuous_writes_does_not_start(tmp_path, nam
                 file = tmp_path / "a.toml"
                 file.write_text(toml_text({k: getattr(cluster.configs["a"], k) for k in keys}))
                 arguments = "recover", file, "--output", tmp_path / "saved", "--yes"
-                await asyncio.to_thread(concur, *map(str, arguments))
+                said = (await asyncio.to_thread(concur, *map(str, arguments))).output
+                assert "is a copy or an older state" in said
+                assert "would lose nothing" not in said
             else:
                 (tmp_path / "a").unlink()
             await cluster.start()
             assert await cluster.ask(Get("x")) >= (copied if names == "a" else acknowledged[-1])
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("is_put_back", [True, False])
+def test_a_restart_in_the_middle_of_a_move_founds_no_cluster(tmp_path, is_put_back):
+    async def scenario():
+        async with Named(tmp_path, "a") as cluster:
+            await cluster.start()
+            await cluster.ask(Put("x", 1))
+            (tmp_path / "a").rename(tmp_path / "moved")
+            with pytest.raises(Displaced):
+                await cluster["a"].host.failed
+            await cluster.crash("a")
+            for _ in range(2):
+                with pytest.raises(BadInput, match="moved while the node ran") as raised:
+                    await cluster.launch("a")
+            if is_put_back:
+                put_in_place(tmp_path / "moved", tmp_path / "a")
+            else:
+                os.unlink(str(raised.value).rpartition("delete ")[2])
+            await cluster.start()
+            assert await cluster.ask(Get("x")) == (1 if is_put_back else None)
+            await cluster.crash("a")
+            shutil.rmtree(tmp_path / "a")  # a stopped node may be wiped
+            await cluster.start()
 
     play(scenario)
 
@@ -109,10 +138,14 @@ def test_a_live_copy_is_refused_at_any_path_and_after_later_runs(tmp_path):
             await cluster.ask(Put("x", 1))
             for _ in range(2):
                 await cluster.crash("a")
-                with pytest.raises(Outdated):
+                with pytest.raises(Outdated) as raised:
                     await cluster.launch("a", directory="copy")
                 await cluster.launch("a", directory="a")
                 assert await cluster.ask(Get("x")) == 1
+            await cluster.crash("a")
+            os.unlink(str(raised.value).rpartition("delete ")[2])
+            await cluster.launch("a", directory="copy")
+            assert await cluster.ask(Get("x")) is None
 
     play(scenario)
 

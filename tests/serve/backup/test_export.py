@@ -47,6 +47,18 @@ def test_any_majorities_give_every_acknowledged_transaction(tmp_path):
         export(tmp_path, "r1", "r2", "s3", "copy")
 
 
+def test_a_copy_of_running_storage_does_not_count(tmp_path):
+    async def main():
+        async with store(tmp_path) as (_, client):
+            await client.transact(fill)
+            shutil.copytree(tmp_path / "s1", tmp_path / "copy")
+            await client.transact(fill, 20)
+
+    play(main)
+    with pytest.raises(BadInput, match="s1 has intact storage of no"):
+        export(tmp_path, "r1", "copy")
+
+
 @pytest.mark.parametrize(("dropped", "value"), [("Commit", 10), ("Resolve", 20)])
 def test_a_prepared_transaction_follows_its_coordinator(tmp_path, monkeypatch, dropped, value):
     async def main():

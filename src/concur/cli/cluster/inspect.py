@@ -49,7 +49,10 @@ def inspect(
         return 0 if intact else 1
     for row in rows:
         where, problems = row.pop("directory", None) or row.pop("file"), row.pop("problems")
-        say(f"{where}: {'damaged' if problems else 'intact'}", *(f"  ! {p}" for p in problems))
+        verdict = (
+            "damaged" if problems else "intact, but outdated" if "retired" in row else "intact"
+        )
+        say(f"{where}: {verdict}", *(f"  ! {p}" for p in problems))
         say(*(f"  {k.replace('_', ' '):<18}{_text(v)}" for k, v in row.items() if _text(v)))
     return 0 if intact else 1
 

@@ -17,6 +17,7 @@ from concur.serve.backup import seed
 from concur.serve.config import NodeConfig, read_chosen
 from concur.serve.lifecycle import lineage
 from concur.serve.lifecycle.agreement import read_current
+from concur.serve.lifecycle.remedies import Outdated
 from concur.serve.members import book as books
 from concur.serve.preflight import roles_of
 from concur.serve.settings import configured
@@ -173,6 +174,11 @@ class Storage:
                     raise
                 self.lost, journal = self._text(error), Journal(disk, owner, Fields(kinds), 0)
                 journal.salvage(record.format)
+            try:
+                if not self.lost:
+                    lineage.vet(disk, journal.groups)
+            except Outdated as error:
+                self.facts["retired"] = self._text(error)
             self.image = journal.images[owner.node]
             self.recovering = self.image.get(("", "recovering")) is True
             written = [disk.directory / name for name in journal.old] or [disk.directory]

@@ -24,9 +24,9 @@ from concur.messages import Count, decode, encode
 from concur.serve.config import NODES_MAX
 from concur.serve.findings import Finding
 from concur.serve.lifecycle.remedies import Outdated, Remedy
-from concur.serve.lifecycle.witness import Witness
+from concur.serve.lifecycle.witness import Witness, displacement_note
 from concur.serve.service import Service
-from concur.serve.storage.disk import Damaged, Disk, SyncFailed
+from concur.serve.storage.disk import Damaged, Disk, Displaced, SyncFailed
 from concur.serve.storage.layout import LINEAGE as FILE
 from concur.serve.storage.records import RecordFile
 from concur.serve.system.environment import env
@@ -113,11 +113,14 @@ def vet(disk: Disk, syncs: int) -> None:
     for token, _ in record.history.runs[-1:] if record else ():
         witness = Witness(token)
         if (reached := witness.read()) > syncs:
-            rejoin = f"{Remedy.REJOIN}. If there is none, " if record and record.marks else ""
+            advice = f"{ACCEPT_LOSS}. A lone node also accepts it if you delete {witness.path}"
+            if record and record.marks:
+                advice = f"{Remedy.REJOIN}. If there is none, collect every node's storage and "
+                advice += ACCEPT_LOSS
             raise Outdated(
                 f"{disk}: this is a copy or an older state, taken while the node ran: it has "
                 f"{syncs} of {reached} syncs, and may lack acknowledged writes. Put the current "
-                f"storage back, or else {rejoin}{ACCEPT_LOSS}"
+                f"storage back, or else {advice}"
             )
 
 
@@ -180,6 +183,7 @@ class Lineage(Service):
     def start(self) -> None:
         self._witness.open(self.server.store.syncs)
         self.server.store.on_sync.append(self._witness.write)
+        self._note_displacement(False)
         self._timer = self.server.host.loop.call_later(SEND_S, self._poll)
 
     def stop(self) -> None:
@@ -187,7 +191,21 @@ class Lineage(Service):
             self._timer.cancel()
             self._send(list(self.server.nodes), self._update())
             self._witness.close()
+            errors = [
+                each.exception()
+                for each in self.server.failures
+                if each.done() and not each.cancelled()
+            ]
+            self._note_displacement(Displaced in map(type, errors))
         self._store_marks()
+
+    def _note_displacement(self, is_displaced: bool) -> None:
+        note = displacement_note(self.server.store.disk.directory)
+        with suppress(OSError):  # `findings` reports an unusable witness directory
+            if not is_displaced:
+                note.unlink()
+            elif not self._witness.error:
+                note.touch(0o600)
 
     def link_up(self, peer: str) -> None:
         if peer in self.server.nodes:

@@ -1,6 +1,7 @@
 """Gather the facts that `concur.serve.lifecycle.table` needs, and carry out its decision."""
 
 import asyncio
+import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -23,6 +24,7 @@ from concur.serve.lifecycle.table import (
     decide,
     disagreement,
 )
+from concur.serve.lifecycle.witness import displacement_note
 from concur.serve.members import book as books
 from concur.serve.members.book import Book, Stored
 from concur.serve.net.query import NoAnswer
@@ -142,7 +144,8 @@ def _survey(server: "Server", disk: Disk, situation: Situation, asks: bool) -> S
         situation.own = replace(situation.own, token=env.token())
         _read_verdict(disk, situation)
         return stored
-    backup = seed.find(disk.directory)
+    backup, note = seed.find(disk.directory), displacement_note(disk.directory)
+    situation.displaced = str(note) if os.path.exists(note) else ""
     situation.asks = asks or (not config.init and (backup is not None or identity.has_token(disk)))
     token = identity.token(disk, server.identity) if situation.asks else ""
     founds = (config.bootstrap or backup is not None) and not config.join

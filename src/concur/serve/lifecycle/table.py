@@ -36,6 +36,8 @@ from concur.serve.members.book import Book, Entry, State
 from concur.serve.settings import Basis, difference
 from concur.serve.topology import in_order
 
+FOUND_ANEW = "permit a new, empty cluster: delete"
+
 
 class Storage(Enum):
     """What a node finds in its directory."""
@@ -84,6 +86,8 @@ class Situation:
     """The cluster-scoped parameters that only this node's file vouches for, and that need more."""
     namesake: str = ""
     """The address at which another process is running as this node."""
+    displaced: str = ""
+    """The file which says that the directory lost its storage while the node ran, if it exists."""
     member: Report | None = None
     """The report of a node that is in a cluster."""
     caller: str = ""
@@ -430,6 +434,14 @@ def _not_first(s: Situation) -> str | bool:
     first = s.config.founders[0]
     return not s.config.init and s.config.node != first and (
         f"waiting for {first} to found the cluster"
+    )  # fmt: skip
+
+
+@_rule("it would found a cluster, but its storage vanished while it last ran", Action.STOP)
+def _displaced(s: Situation) -> str | bool:
+    return s.settled and s.storage is Storage.EMPTY and s.displaced and (
+        f"{s.config.path(s.config.directory)}: its storage was deleted or moved while the node "
+        f"ran; put it back, or else {FOUND_ANEW} {s.displaced}"
     )  # fmt: skip
 
 

@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from zlib import crc32
 
+from concur.messages import digest
 from concur.serve.system.environment import env
 
 FORMAT = 1
@@ -72,6 +73,15 @@ class Witness:
     def _check_owner(self) -> None:
         if self.path.parent.lstat().st_uid not in (0, os.geteuid()):
             raise PermissionError("the directory belongs to another user")
+
+
+def displacement_note(directory: Path) -> Path:
+    """Return the file which says that `directory` lost its storage while a node ran on it.
+
+    A supervisor may restart that node in the middle of a move, and it must not found a cluster.
+    """
+    name = digest(os.fsencode(os.path.abspath(directory))).hex()
+    return Path(env.witness_directory(), f"displaced-{name}")
 
 
 def _encode(syncs: int) -> bytes:
