@@ -20,8 +20,10 @@ from concur.serve.capacity import Capacity
 from concur.serve.client import AsyncClient
 from concur.serve.maintenance import OwnNode
 from concur.serve.room import VALID_S, Report, Room
+from concur.serve.submission import PART_BYTES_MIN
 from concur.serve.system.environment import env
 from concur.serve.system.memory import OVERRIDE, memory_limit
+from tests.cli.helpers import concur
 from tests.embedded import clusters
 from tests.serve.backup.test_restore import restore
 from tests.serve.etcd.wire import Failed, served
@@ -48,8 +50,8 @@ def full(monkeypatch):
     return names
 
 
-def connect(cluster):
-    return AsyncClient.connect(list(cluster.servers["r1"].nodes.values()))
+def connect(cluster, **how):
+    return AsyncClient.connect(list(cluster.servers["r1"].nodes.values()), **how)
 
 
 @asynccontextmanager
@@ -84,6 +86,82 @@ def test_the_quota_holds_at_every_node_and_a_deletion_counts_at_once(tmp_path, n
             assert [each.check for each in cluster.servers["r3"].capacity.findings()] == ["quota"]
             await one.config_set("maxmemory", 0)
             assert await two.set("more", "v")
+
+    play(main)
+
+
+def test_a_pipeline_stops_at_the_quota_and_resumes_after_its_own_deletion(tmp_path):
+    async def main():
+        async with gateways(tmp_path) as (_, one, _):
+            await one.config_set("maxmemory", 20_000)
+            pipeline = one.pipeline(transaction=False)
+            for number in range(200):
+                pipeline.set(number, bytes(1000), ex=1000)
+            pipeline.delete(*range(200)).set("k", 1).get("k").delete("k").get("k")
+            results = await pipeline.execute(raise_on_error=False)
+            stored = results[:200].count(True)
+            assert 20 <= stored <= 21 + PART_BYTES_MIN // 1000
+            assert {type(each) for each in results[stored:200]} == {OutOfMemoryError}
+            assert results[200:] == [stored, True, b"1", 1, None]
+
+    play(main)
+
+
+def test_the_quota_holds_across_protocol_switches(tmp_path):
+    async def main():
+        async with gateways(tmp_path, "virtual-log") as (cluster, one, two):
+            await one.config_set("maxmemory", 100)
+            await one.set("k", bytes(100))
+            for name in ("epaxos", "craq"):
+                admin = cluster.servers["r1"].addresses["admin"]
+                await asyncio.to_thread(concur, "admin", "switch", name, admin)
+                with pytest.raises(OutOfMemoryError):
+                    await two.set("other", 1)
+                await one.delete("k")
+                assert await two.set("k", bytes(100))
+
+    play(main)
+
+
+def test_a_client_can_say_what_deletes_from_a_machine_that_does_not(tmp_path, full, monkeypatch):
+    class Declaring(kv.KeyValue):
+        may_grow = kv.KeyValue.may_grow
+
+    monkeypatch.setattr(kv.KeyValue, "may_grow", Machine.may_grow)
+
+    async def main():
+        async with nodes(tmp_path, replicas=1) as cluster, await connect(cluster) as client:
+            await client.propose(kv.Put("k", 1))
+            full.add("r1")
+            await until(client.gate.room.refusal)
+            with pytest.raises(CommandRefused, match="is full"):
+                await client.propose(kv.Delete("k"))
+            async with await connect(cluster, machine=Declaring()) as other:
+                await until(other.gate.room.refusal)
+                await other.propose(kv.Delete("k"))
+            assert await client.read(kv.Get("k")) is None
+
+    play(main)
+
+
+def test_a_sharded_store_with_full_memory_resumes_after_deletes(tmp_path, monkeypatch):
+    monkeypatch.setenv(OVERRIDE, str(8 << 20))
+    monkeypatch.setattr("concur.serve.capacity.BLOCK_BYTES", 0)  # the tests share this process
+
+    async def put(transaction, key, value):
+        transaction.put(str(key), value)
+
+    async def main():
+        async with store(tmp_path, parameters={"history_s": 1.0}) as (cluster, client):
+            for key in range(80):
+                await client.transact(put, key, "v" * 16_000)
+            for server in cluster.servers.values():
+                await server.space._compact()
+            await until(client.gate.room.refusal)
+            for key in range(80):
+                await client.transact(put, key, None)
+            await until(lambda: not client.gate.room.refusal())
+            await client.transact(put, 0, 1)
 
     play(main)
 

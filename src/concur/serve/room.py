@@ -48,10 +48,11 @@ class Room:
         """Whether `Usage` may be sent: the cluster has already used its feature level."""
         self.credit: int | None = None
         """The bytes to admit before the quota is read again. None: there is no quota."""
+        self.quota_left = 0
+        """The room that the last read found. It is negative if the quota was exceeded."""
         self.owed: list[Any] = []
         """Commands that are never refused, because they put back what was just taken."""
         self._scarce: dict[str, tuple[float, dict[str, int]]] = {}
-        self._over_quota = False
 
     @property
     def is_ample(self) -> bool:
@@ -67,11 +68,18 @@ class Room:
         if report.quota is not None:  # it may be stale, so it gives no credit
             self.credit = min(self.credit or 0, report.quota // EXPANSION_MAX)
 
-    def refusal(self, size: int = 0) -> str:
-        """Return why a disk or memory has no room for `size` bytes, or take the room."""
+    def full(self) -> list[tuple[str, str]]:
+        """Return each node and resource that has no room at all."""
+        return [(node, name) for node, name, left in self._rooms() if left[name] <= 0]
+
+    def _rooms(self) -> list[tuple[str, str, dict[str, int]]]:
         now_s, reports = env.monotonic(), self._scarce.items()
         self._scarce = {n: each for n, each in reports if now_s < each[0] and self.is_linked(n)}
-        rooms = [(node, name, left) for node, (_, left) in self._scarce.items() for name in left]
+        return [(node, name, left) for node, (_, left) in self._scarce.items() for name in left]
+
+    def refusal(self, size: int = 0) -> str:
+        """Return why a disk or memory has no room for `size` bytes, or take the room."""
+        rooms = self._rooms()
         for node, name, left in rooms:
             if size >= left[name]:
                 how = "too full for this write" if left[name] > 0 else "full"
@@ -86,9 +94,9 @@ class Room:
         def on_usage(usage: Any) -> None:
             if type(usage) is tuple:
                 used, quota = usage
-                self._over_quota = 0 < quota < used
-                self.credit = (quota - used) // EXPANSION_MAX - size if quota else None
-            done(OVER_QUOTA if self._over_quota else self.refusal(size))
+                self.quota_left = quota - used if quota else 0
+                self.credit = self.quota_left // EXPANSION_MAX - size if quota else None
+            done(OVER_QUOTA if self.quota_left < 0 else self.refusal(size))
 
         if self.credit is not None:
             self.credit -= size

@@ -24,7 +24,7 @@ from concur.features import ANNOUNCED, QUOTAS
 from concur.machines import Machine, Redis, Refused
 from concur.machines.base import Full
 from concur.machines.batch import RESULT_BYTES_MAX, Batch, Malformed
-from concur.machines.redis import Usage
+from concur.machines.redis import Tick, Usage
 from concur.messages import decode, encode
 from concur.node import Node
 from concur.parts.client import FULL, Client
@@ -33,6 +33,9 @@ from concur.serve.batch_pacer import Done
 from concur.serve.gate import Gate
 
 Submit = Callable[[bytes, Done], None]
+
+PART_BYTES_MIN = 16 << 10
+"""A store just below its quota still admits this much at once: most writes replace other data."""
 
 
 def node_machine(protocol: Protocol, batch: Batch[Any]) -> Machine[Any, Any]:
@@ -109,15 +112,35 @@ def submit_fitting(gate: Gate, submit: Submit, batch: bytes, done: Done) -> None
         return machine.may_grow((each,)) and each not in room.owed
 
     def on_verdict(why: str) -> None:
+        part = batch
+        if room.credit is not None and room.credit <= 0:
+            part = _first_part(machine, batch, room.quota_left)
         if why:
-            submit_except(machine, lambda each: why * grows(each), submit, batch, done, Full)
+            submit_except(machine, lambda each: why * grows(each), submit, part, done, Full)
         else:
-            submit(batch, done)
+            submit(part, done)
 
     if room.is_ample or not machine.may_grow(machine.recall(batch)):
         submit(batch, done)
     else:
         room.admit(len(batch), on_verdict)
+
+
+def _first_part(machine: Batch[Any], batch: bytes, quota_left: int) -> bytes:
+    """Return the commands of `batch` that one read of the quota can decide.
+
+    They end where the store may have become full, or where a full one may have room again. The
+    caller submits the rest anew, as after any batch that was cut short.
+    """
+    bodies, size, may_have_freed = msgpack.decode(batch, type=list[Raw]), 0, False
+    for position, command in enumerate(machine.recall(batch)):
+        if machine.may_grow((command,)):
+            if may_have_freed if quota_left < 0 else size > max(quota_left, PART_BYTES_MIN):
+                return msgpack.encode(bodies[:position])
+            size += len(bodies[position])
+        elif type(command) is not Tick and not machine.read_only((command,)):
+            may_have_freed = True  # not by a tick, which would precede the rest again
+    return batch
 
 
 def submit_to_shards(gate: Gate, invoke: Submit, body: bytes, done: Done) -> None:
