@@ -39,7 +39,7 @@ def main() -> None:
     _, encoding = timed(lambda: digest(encode_snapshot(snapshot, machine)))
     with tempfile.TemporaryDirectory(dir=".") as folder:
         name = name_of("r1", "", keys)
-        Path(folder, name).write_bytes(content(name, snapshot, machine))
+        Path(folder, name).write_bytes(b"".join(content(name, snapshot, machine)))
         reader = SnapshotReader(Disk(Path(folder)))
         part = partial(reader.part, "r1", "", keys)
         offsets = range(0, len(data), CHUNK_BYTES)

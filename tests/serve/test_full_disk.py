@@ -8,6 +8,7 @@ import pytest
 
 from concur.errors import ConcurError
 from concur.machines.kv import Delete, Get, Put
+from concur.serve.storage.disk import Disk
 from concur.serve.storage.reserve import Reserve
 from concur.serve.system.environment import env
 from tests.serve.backup.clusters import play, until
@@ -44,6 +45,41 @@ def test_a_reserve_is_spent_only_for_lack_of_space(tmp_path, code, left):
     assert reserve.size == left
 
 
+def no_space(*arguments):
+    raise OSError(errno.ENOSPC, "no space")
+
+
+def test_a_sync_without_space_fails_and_leaves_the_reserve_to_the_next_start(tmp_path, monkeypatch):
+    disk = Disk(tmp_path)
+    disk.reserve.adjust(MIB)
+    monkeypatch.setattr(os, "fdatasync", no_space)
+    with pytest.raises(OSError, match="no space"):
+        disk.sync(-1)
+    assert disk.reserve.size == 0
+
+
+def test_a_write_without_space_repeats_its_earlier_parts(tmp_path, monkeypatch):
+    disk, calls = Disk(tmp_path), iter([lambda *lost: 2, no_space, os.pwrite])
+    disk.reserve.adjust(MIB)
+    monkeypatch.setattr(os, "pwrite", lambda *arguments: next(calls)(*arguments))
+    with (tmp_path / "file").open("wb") as file:
+        disk.write(file.fileno(), b"data", 0)
+    assert disk.read("file") == b"data"
+
+
+@pytest.mark.parametrize("protocol", ["raft", "epaxos", "virtual-log"])
+def test_a_low_disk_keeps_no_large_entries_for_lagging_replicas(tmp_path, monkeypatch, protocol):
+    async def scenario():
+        async with Named(tmp_path, "abc", protocol) as cluster:
+            await cluster.start()
+            for _ in range(15):
+                await cluster.ask(Put("key", VALUE))
+            monkeypatch.setattr(env, "disk_space", lambda directory: (1 << 40, 0))
+            await until(lambda: cluster["a"].store.bytes_on_disk < MIB)
+
+    play(scenario)
+
+
 def test_one_full_follower_refuses_growth_everywhere_until_it_has_room(tmp_path, monkeypatch):
     free = dict.fromkeys("abc", 1 << 40)
     monkeypatch.setattr(env, "disk_space", lambda directory: (1 << 40, free[directory.name]))
@@ -58,6 +94,8 @@ def test_one_full_follower_refuses_growth_everywhere_until_it_has_room(tmp_path,
             await until(lambda: room.refusal() == f"the disk of {follower} is full")
             (found,) = cluster[follower].space.findings()
             assert (found.check, found.severity) == ("disk", "warning")
+            (told,) = cluster[leader].capacity.findings()
+            assert told.cause.startswith(f"the disk of {follower} is full")
             await cluster.ready(follower)
             free[follower] = 1 << 40
             await until(lambda: not room.refusal())

@@ -37,7 +37,7 @@ def test_a_lent_snapshot_that_is_not_saved_is_replaced(
                 await until(lambda: node.saved is not None)
                 base = node.log.base.index
                 with monkeypatch.context() as patch:
-                    patch.setattr(snapshots, "encode_snapshot", no_space)
+                    patch.setattr(snapshots, "snapshot_pieces", no_space)
                     await client.propose(Put("x", 2))
                     server.host.receive("r1", "r1", "", TakeSnapshot())
                     await until(lambda: server.host.counters["snapshots"] == 3)

@@ -104,7 +104,7 @@ def test_a_file_stays_open_as_long_as_it_is_read_and_not_for_ever(tmp_path: Path
         for index in (1, 2)
     }
     for name, snapshot in files.values():
-        (tmp_path / name).write_bytes(content(name, snapshot, kv))
+        (tmp_path / name).write_bytes(b"".join(content(name, snapshot, kv)))
     whole = transfer.encode_snapshot(files[1][1], kv)
     images = SnapshotReader(Disk(tmp_path))
     assert images.part("r1", "", 3, 0, 9) is None

@@ -28,7 +28,7 @@ def test_a_failed_snapshot_is_replaced_although_nothing_is_written(tmp_path, mon
             await until(lambda: server.replica_status().snapshot_index)
             await put(cluster, "x", 1)
             with monkeypatch.context() as patch:
-                patch.setattr(snapshots, "encode_snapshot", no_space)
+                patch.setattr(snapshots, "snapshot_pieces", no_space)
                 server.host.receive("a", "a", "", TakeSnapshot())
                 await until(lambda: server.store.snapshot_failures)
             await until(lambda: server.replica_status().snapshot_index == server.replica.executed)

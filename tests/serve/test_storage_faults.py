@@ -1,6 +1,7 @@
 """The storage conformance suite: the store passes it, and broken stores do not."""
 
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -159,13 +160,14 @@ def a_missing_snapshot_is_not_detected(patch: pytest.MonkeyPatch) -> None:
 
 @breaks("damage_is_never_silent")
 def a_snapshot_is_not_checked(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(snapshots, "digest", lambda data: digest(b""))
+    constant = SimpleNamespace(update=len, digest=lambda: digest(b""))
+    patch.setattr(snapshots, "running_digest", lambda: constant)
 
 
 @breaks("a_power_loss_keeps_a_prefix_of_the_records")
 def a_snapshot_is_named_before_it_is_durable(patch: pytest.MonkeyPatch) -> None:
     def hasty(disk: Any, job: Any, file: int) -> str:
-        disk.write(file, job.encode(), 0)
+        disk.write(file, b"".join(job.encode()), 0)
         disk.rename(f"{job.name}.part", job.name)
         disk.sync_names()
         return ""

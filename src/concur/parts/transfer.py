@@ -120,10 +120,19 @@ class Outgoing(msgspec.Struct, frozen=True, array_like=True):
 
 def encode_snapshot(snapshot: Snapshot, machine: Any) -> bytes:
     """Return the encoding for transfer and storage, identical on all replicas at that position."""
+    return b"".join(snapshot_pieces(snapshot, machine))
+
+
+def snapshot_pieces(snapshot: Snapshot, machine: Any) -> list[bytes]:
+    """Return `encode_snapshot` in pieces, which saves a copy of a large state."""
     held = snapshot.machine.state if type(snapshot.machine) is Lent else snapshot.machine
     with gc_paused():
         state = None if held is None else machine.snapshot(machine.release(held))
-    return encode((snapshot.index, snapshot.mark, state, snapshot.sessions, snapshot.members))
+    before, after = (snapshot.index, snapshot.mark), (snapshot.sessions, snapshot.members)
+    if type(state) is not bytes or not 1 << 16 <= len(state) <= SNAPSHOT_BYTES_MAX:
+        return [encode((*before, state, *after))]
+    array_of_five, binary = b"\x95", b"\xc6" + len(state).to_bytes(4)  # MessagePack's bin 32
+    return [array_of_five, *map(encode, before), binary, state, *map(encode, after)]
 
 
 def decode_snapshot(data: bytes, machine: Any) -> Snapshot:
@@ -171,6 +180,7 @@ class Snapshots(Node[L]):
 
     postpones_snapshots_: ClassVar[bool] = False
     """Whether a large state may be saved less often than the parameters say."""
+    _tail_bytes_max = SNAPSHOT_BYTES_MAX  # see `limit_tail`
     _decoding = None  # the generator that decodes `incoming`; if it is lost, the transfer restarts
 
     saved: Snapshot | None = None
@@ -260,11 +270,18 @@ class Snapshots(Node[L]):
         """
         return not self.saving or self.uncut_bytes < self.params.log_bytes_max
 
+    def limit_tail(self, bytes_max: int) -> None:
+        """Keep at most `bytes_max` for lagging replicas. A driver that lacks space calls this."""
+        self._tail_bytes_max = bytes_max
+        for child in self._children.values():
+            if isinstance(child, Snapshots):
+                child.limit_tail(bytes_max)
+
     def entries_to_keep(self, entries_max: int, newest_first: Iterable[tuple[Command, ...]]) -> int:
         """Return how many of the entries covered by a snapshot to keep for lagging replicas: at
         most `entries_max` entries and `log_bytes_max` bytes.
         """
-        left, count = self.params.log_bytes_max, 0
+        left, count = min(self.params.log_bytes_max, self._tail_bytes_max), 0
         for commands in islice(newest_first, entries_max):
             for command in commands:
                 left -= command.weight
@@ -552,3 +569,10 @@ class Snapshots(Node[L]):
         if snapshot.machine is None and self.machine is not None:
             self.machine.restore(self.machine.snapshot(self.machine.release(None)))
         self.check_snapshot(snapshot)
+
+
+def snapshot_takers(node: Node[Any]) -> dict[str, Snapshots[Any]]:
+    """Return `node` if it takes snapshots, and otherwise its children that do, by path."""
+    if isinstance(node, Snapshots):
+        return {"": node}
+    return {path: child for path, child in node._children.items() if isinstance(child, Snapshots)}

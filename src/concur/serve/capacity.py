@@ -3,7 +3,7 @@
 A replica must store whatever the others commit, so one full replica stops growth everywhere.
 
 Memory is budgeted, not measured: the allocator keeps the pages of deleted data, and the peak comes
-only with the next snapshot, whose process copies the state, encodes it twice and restores it.
+only with the next snapshot, whose process copies the pages that it touches and restores the state.
 """
 
 import asyncio
@@ -27,13 +27,14 @@ STEP_BYTES = 256 << 10
 """The least growth of the journal after which a node measures ahead of its next poll."""
 AMPLE_BYTES = 128 << 20
 """More room than this is not announced."""
-BASE_BYTES, LOG_BYTES, STATE_COPIES = 64 << 20, 256 << 20, 5
+BASE_BYTES, LOG_BYTES, STATE_COPIES = 64 << 20, 256 << 20, 4
 """The memory for an empty node, at most for its log and buffers, and for each byte of state."""
 LOG_SHARE, LOG_BYTES_MIN = 32, 4 << 20
 """`log_bytes_max` is at most this share of the memory. The log can reach three times that."""
 BLOCK_BYTES = 64
 """What a Python object takes beyond its encoding."""
 NEARLY = 0.8
+REFUSED = ", so writes that add data are refused"
 
 
 class Capacity(Service):
@@ -140,8 +141,13 @@ class Capacity(Service):
 
     def findings(self) -> Iterator[Finding]:
         node, (limit, source) = self.server.config.node, self._limit
+        for peer, resource in self.server.upgrades.room.full():
+            if peer != node:
+                cause = f"the {resource} of {peer} is full{REFUSED}"
+                yield Finding(resource, "warning", cause, "make room there, or delete data")
         if self.used > NEARLY * self.quota > 0:
             cause = f"the store of {node} holds {_mb(self.used)}; its quota is {_mb(self.quota)}"
+            cause += REFUSED if self.is_over_quota else ""
             yield Finding("quota", "warning", cause, "delete data, or raise the quota")
         if self._total > NEARLY * self._budget:
             cause = (

@@ -5,7 +5,6 @@ forked child then encodes the state, as it does for a snapshot.
 """
 
 import asyncio
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
 
@@ -75,10 +74,18 @@ async def open_backup(server: "Server") -> BinaryIO:
         followers=server.directory.book.added,
     )  # fmt: skip
     disk, name = server.store.disk, layout.OUTGOING + env.token(4)
-    encode = partial(files.encode, header, server.machine, server.committed.machine_state)
+    state = server.committed.machine_state
+
+    def encode() -> list[bytes]:
+        data = server.machine.snapshot(state)
+        return list(files.framed(header, len(data), (data,)))
+
+    def check(written: str) -> None:
+        files.verify(disk.directory / written).load(server.machine)
+
     saver = Saver(disk)
     try:
-        saver.save(Job(name, encode, lambda: None))  # forks at once, so the state cannot change
+        saver.save(Job(name, encode, check, lambda: None))  # forks before the state can change
         while not saver.completed():
             if saver.error:
                 raise DefiniteError(f"{config.node} cannot write a backup in {disk}: {saver.error}")

@@ -27,7 +27,7 @@ from typing import Any
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput, ConcurError
 from concur.serve.storage import layout
-from concur.serve.storage.reserve import Reserve
+from concur.serve.storage.reserve import FULL, Reserve
 from concur.serve.system.environment import env
 
 SECTOR_BYTES = 512
@@ -221,18 +221,27 @@ class Disk:
         return os.path.samestat(found, self._inodes[file]) and os.pread(file, len(data), at) == data
 
     def write(self, file: int, data: Any, at: int) -> None:
+        # A retry starts over: on NFS, the error may be that of an earlier part, which is lost.
+        self.reserve.cover(self._write, file, data, at)
+
+    def _write(self, file: int, data: Any, at: int) -> None:
         rest = memoryview(data)
         while rest:
-            written = self.reserve.cover(os.pwrite, file, rest[:WRITE_BYTES_MAX], at)
+            written = os.pwrite(file, rest[:WRITE_BYTES_MAX], at)
             rest = rest[written:]
             at += written
 
     def sync(self, file: int) -> None:
         """Make all earlier writes to `file` durable."""
-        if _FULL_SYNC is not None:
-            fcntl.fcntl(file, _FULL_SYNC)
-        else:
-            os.fdatasync(file)
+        try:
+            if _FULL_SYNC is not None:
+                fcntl.fcntl(file, _FULL_SYNC)
+            else:
+                os.fdatasync(file)
+        except OSError as error:
+            if error.errno in FULL:  # some file systems allocate only now; a restart needs room
+                self.reserve.adjust(-self.reserve.size)
+            raise
 
     def close(self, file: int) -> None:
         os.close(file)

@@ -13,11 +13,8 @@ import asyncio
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
-from concur.effects import Ok, Outcome
-from concur.parts.transfer import Snapshots, TakeSnapshot
+from concur.parts.transfer import TakeSnapshot, snapshot_takers
 from concur.serve.findings import Finding
-from concur.serve.maintenance import LAG_ENTRIES_MAX
-from concur.serve.ops.readiness import PROBE
 from concur.serve.service import Service
 from concur.serve.storage.disk import SyncFailed
 from concur.serve.system.environment import env
@@ -28,11 +25,12 @@ if TYPE_CHECKING:
 POLL_S = 0.25
 JOURNAL_COPIES, PREALLOCATIONS = 3, 4
 HEADROOM_SHARE, HEADROOM_BYTES_MAX = 8, 64 << 20
+TAIL_SHARE = 8
+"""The log that compaction keeps for lagging replicas takes at most this share of the room."""
 RESERVE_STEP_BYTES = 32 << 20
 """The most by which one measurement grows the reserve. Some file systems allocate slowly."""
 AMPLE_BYTES = 1 << 40
 """The room of a volume that does not tell its size."""
-PAD_REST_S_MAX = 30.0
 REST_FACTOR = 5
 """Unless the journal grows fast, a node rests this many times as long as a compaction took."""
 
@@ -54,8 +52,6 @@ class Fullness(Service):
         server.store.on_sync.append(self._on_sync)
         server.spawn(self._watch())
         server.spawn(self._reclaim())
-        if server.shards is None and any(role.name == "client" for _, role in server.roles):
-            server.spawn(self._pad_log())
 
     def status(self) -> dict[str, Any]:
         return {
@@ -118,6 +114,8 @@ class Fullness(Service):
             disk.reserve.adjust(min(lacking, obtainable, RESERVE_STEP_BYTES))
         step = max(unit // 4, min(self._spare, usage.journal) // 8)
         self._measured = range(store.bytes_on_disk, store.bytes_on_disk + step)
+        for replica in snapshot_takers(server.replica).values():
+            replica.limit_tail(max(self._spare // TAIL_SHARE, unit // 4))
         room = (self._spare + self._headroom // 2) // JOURNAL_COPIES
         if self._spare <= 0:
             room = 0
@@ -135,7 +133,7 @@ class Fullness(Service):
             is_urgent = store.bytes_on_disk - size > max(self._spare // JOURNAL_COPIES, unit)
             is_worthwhile = store.bytes_on_disk + store.snapshot_bytes > unit // 2
             if is_urgent or (self._is_low and is_worthwhile and env.monotonic() >= due_s):
-                executed = sum(replica.executed for replica in self._replicas().values())
+                executed = sum(each.executed for each in snapshot_takers(server.replica).values())
                 if is_urgent or executed != covered:
                     began_s = env.monotonic()
                     await self._compact()
@@ -146,17 +144,10 @@ class Fullness(Service):
     def _is_low(self) -> bool:
         return self._spare < self._headroom or self.server.capacity.lacks_memory
 
-    def _replicas(self) -> dict[str, Snapshots[Any]]:
-        """Return the nodes that take snapshots, by path. In a shard, a child does."""
-        top = self.server.replica
-        paths = getattr(top, "children_", ()) if self.server.shards else ()
-        nodes = {"": top} | {path: top.child(path) for path in paths}
-        return {path: node for path, node in nodes.items() if isinstance(node, Snapshots)}
-
     async def _compact(self) -> None:
         """Replace the log with a snapshot, and the journal with a checkpoint."""
         host, store = self.server.host, self.server.store
-        for path, replica in self._replicas().items():
+        for path, replica in snapshot_takers(self.server.replica).items():
             host.receive(replica.id, self.server.config.node, path, TakeSnapshot())
             await asyncio.sleep(POLL_S)
             while replica.saving and not store.snapshot_error:
@@ -164,17 +155,3 @@ class Fullness(Service):
         steps = store.rewrite_journal()
         while not host.failed.done() and next(steps, False):
             await asyncio.sleep(0)
-
-    async def _pad_log(self) -> None:
-        """While the disk is low, push large entries out of the tail that compaction keeps."""
-        server, outcomes, rest_s = self.server, asyncio.Queue[Outcome](), POLL_S
-        while True:
-            await asyncio.sleep(rest_s)
-            if not self._is_low or server.store.bytes_on_disk <= server.store.disk.reserve_bytes:
-                rest_s = POLL_S
-                continue
-            for _ in range(min(getattr(server.protocol, "lag_max", 0), LAG_ENTRIES_MAX)):
-                server.host.invoke(server.client, PROBE, outcomes.put_nowait)
-                if not isinstance(await outcomes.get(), Ok):
-                    break
-            rest_s = min(2 * (rest_s + 1), PAD_REST_S_MAX)

@@ -40,6 +40,7 @@ class Reserve:
             if by < 0:
                 os.truncate(self.path, max(size + by, 0))
             elif by and hasattr(os, "posix_fallocate"):
+                self.path.touch(0o600)
                 with self.path.open("ab") as file:
                     for at in range(0, by, PIECE_BYTES):  # a call that fails may allocate nothing
                         os.posix_fallocate(file.fileno(), size + at, min(by - at, PIECE_BYTES))

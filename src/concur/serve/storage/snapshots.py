@@ -11,8 +11,8 @@ event loop keeps running. The child must never act as the node, so it:
 * writes to a temporary file that the parent created. If the parent dies, the next process to open
   the directory removes that file, so the orphan's rename fails and no file appears unexpectedly.
 
-The child checks that the snapshot can be restored before writing it, because the log is compacted
-once the file is durable.
+The child checks that the snapshot can be restored before renaming it, because the log is compacted
+once the file is durable. It reads the file for that, so that it holds one copy at a time.
 
 If the child dies or the disk is full, the failure is logged and the save is retried after RETRY_S.
 The previous snapshot is kept until a newer one is durable. Without `os.fork`, a thread does the
@@ -42,7 +42,7 @@ from concur.errors import ConcurError
 from concur.machines.base import Machine
 from concur.messages import digest
 from concur.parts.snapshot_decoder import decode_steps, running_digest
-from concur.parts.transfer import decode_snapshot, encode_snapshot
+from concur.parts.transfer import snapshot_pieces
 from concur.serve.storage.disk import Damaged, Disk, Mismatch
 from concur.serve.storage.identity import ADVICE
 from concur.serve.system.environment import env
@@ -89,22 +89,26 @@ def parse_name(name: str) -> tuple[str, str, int] | None:
     return place, path, int(match[2])
 
 
-def content(name: str, snapshot: Snapshot, machine: Machine[Any, Any]) -> bytes:
-    """Return the contents of the file `name`: a header and the encoded snapshot.
+def content(name: str, snapshot: Snapshot, machine: Machine[Any, Any]) -> list[bytes]:
+    """Return the contents of the file `name` in pieces: a header and the encoded snapshot."""
+    pieces, found = snapshot_pieces(snapshot, machine), running_digest()
+    for piece in pieces:
+        found.update(piece)
+    size = sum(map(len, pieces))
+    return [_HEAD.pack(_MAGIC, digest(name.encode()), found.digest(), size), *pieces]
 
-    Raises Unloadable if a node could not start from it.
-    """
-    data = encode_snapshot(snapshot, machine)
+
+def check_loadable(disk: Disk, machine: Machine[Any, Any], name: str) -> None:
+    """Raise Unloadable if a node could not start from the snapshot in the file `name`."""
     try:
-        decode_snapshot(data, machine)
-    except MemoryError:
+        finish(decode_steps(disk.pieces(name, _HEAD.size), disk.size(name) - _HEAD.size, machine))
+    except (MemoryError, OSError):
         raise
     except Exception as error:  # a user's machine may raise anything
         raise Unloadable(
             f"the machine cannot restore its own snapshot ({error}), so the log is kept; correct "
             "its restore() or the return annotation of its initial(), and restart the node"
         ) from None
-    return _HEAD.pack(_MAGIC, digest(name.encode()), digest(data), len(data)) + data
 
 
 def read_header(file: int) -> tuple[int, int, bytes]:
@@ -147,12 +151,15 @@ def read_snapshot(disk: Disk, name: str, machine: Machine[Any, Any]) -> Snapshot
 class Job(msgspec.Struct, eq=False):
     """A snapshot to save under `name`. The store calls `done` once it is durable.
 
+    `encode` returns the file in pieces. `check` gets its temporary name, and raises to reject it.
+
     A job with a `lost` callback releases its state once a child process has a copy. If that attempt
     fails, the job ends with a call of `lost`.
     """
 
     name: str
-    encode: Callable[[], bytes] | None
+    encode: Callable[[], list[bytes]] | None
+    check: Callable[[str], object]
     done: Callable[[], None]
     lost: Callable[[], None] | None = None
 
@@ -319,16 +326,23 @@ def _write_snapshot(disk: Disk, job: Job, file: int) -> str:
     """Write, sync and rename the snapshot file. Return an error message, or "" on success."""
     assert job.encode is not None
     try:
-        data = memoryview(job.encode())
-        disk.check_room(len(data))
-        for at in range(0, len(data) or 1, SYNC_BYTES):
-            disk.write(file, data[at : at + SYNC_BYTES], at)
-            disk.sync(file)
+        _write_pieces(disk, file, job.encode())
+        job.check(f"{job.name}.part")
         disk.rename(f"{job.name}.part", job.name)
         disk.sync_names()
     except Exception as error:
         return f"{type(error).__name__}: {error}"
     return ""
+
+
+def _write_pieces(disk: Disk, file: int, pieces: list[bytes]) -> None:
+    size, start = sum(map(len, pieces)), 0
+    disk.check_room(size)
+    for piece in pieces if size > SYNC_BYTES else [b"".join(pieces)]:
+        for at in range(0, len(piece), SYNC_BYTES):
+            disk.write(file, memoryview(piece)[at : at + SYNC_BYTES], start + at)
+            disk.sync(file)
+        start += len(piece)
 
 
 def _run_child(disk: Disk, job: Job, file: int, write_fd: int) -> NoReturn:

@@ -449,7 +449,8 @@ class Store:
 
         name = snapshots.name_of(place, path, index)
         encode = partial(snapshots.content, name, save.snapshot, self.machine)
-        self._saver.save(snapshots.Job(name, encode, saved, lost))
+        check = partial(snapshots.check_loadable, self.disk, self.machine)
+        self._saver.save(snapshots.Job(name, encode, check, saved, lost))
 
     @property
     def snapshot_error(self) -> str:
