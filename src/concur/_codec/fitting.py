@@ -10,7 +10,7 @@ from uuid import UUID
 import msgspec
 
 from concur._codec.leaves import LEAVES, Unfit, is_textual
-from concur._codec.packing import Packer, Unpacker
+from concur._codec.packing import Packer, Unpacker, note_of
 from concur._codec.plans import Plan, plan_of
 from concur._codec.records import CLASS, Default, Mapped, Model, RecordClass, Renamed
 from concur._codec.restoring import restore
@@ -110,6 +110,7 @@ class Fitter:
             arms = sorted(plan.parts, key=lambda arm: arm.kind is not type(value))
         errors, outer = [], self._in_union
         for strictly in dict.fromkeys((True, exact)):
+            readings = []
             for arm in arms:
                 self._in_union = True
                 try:
@@ -117,11 +118,19 @@ class Fitter:
                 except Unfit as error:
                     errors.append(error)
                     continue
-                self._in_union = outer
+                finally:
+                    self._in_union = outer
+                if arm.record and type(value) is dict:
+                    readings.append(tree)
+                    continue
+                if readings:
+                    break
                 if any(_may_confuse(arm, other) for other in arms if other is not arm):
                     for fields in [tree] if arm.record else records_in(tree):
                         fields.is_tagged = fields.instance is not None
                 return tree
+            if readings:
+                return _closest(readings)
         raise max(errors, key=lambda error: len(error.path))
 
     def _record(self, value: Any, plan: Plan, record: RecordClass, exact: bool) -> Fields:
@@ -142,6 +151,7 @@ class Fitter:
             raise Unfit(f"a {type(value).__name__}, expected a {record.cls.__name__}")
         elif self.source:
             tree.packed = self.source.dicts.get(id(value))
+            tree.unset = note_of(tree.packed or []) if type(record) is Model else None
         tree.record, tree.plan, (label, tag) = record, plan, record.tag
         if label in value:
             value = dict(value)
@@ -195,7 +205,7 @@ class Fitter:
         kind = type(tree)
         if kind not in _BRANCHES:
             return tree
-        parts = {}
+        parts: dict[Any, Any] = {}
         try:
             for key, part in tree.items() if isinstance(tree, dict) else enumerate(tree):
                 parts[key] = self.build(part) if type(part) in _BRANCHES else part
@@ -217,6 +227,8 @@ class Fitter:
         free = record.fields if is_new else [field.name for field, _ in absent]
         written = tree.instance if record.origin in type(tree.instance).__mro__ else None
         instance = restore(record, values, free, self.validates, written)
+        defaulted = [name for name in free if getattr(instance, name, None) is values.get(name)]
+        record.mark_unset(instance, ",".join([tree.unset or "", *defaulted]))
         if is_new and type(record) is not Mapped:
             tree.missing, absent = (), [*zip(record.fields.values(), tree.plan.parts, strict=True)]
         final = record.values(instance) if absent else values
@@ -246,6 +258,16 @@ def _converts(written: RecordClass, declared: RecordClass) -> bool:
         and not issubclass(written.cls, declared.cls)
         and written.fields.keys() <= declared.fields.keys()
     )
+
+
+def _closest(readings: list[Fields]) -> Fields:
+    """Choose the class for a dict in a union. It may have been stored before the union existed."""
+    distances = [len(each.missing) + len(each.unknown) for each in readings]
+    best = [each for each, far in zip(readings, distances, strict=True) if far == min(distances)]
+    if len(best) > 1 and any(type(each.record) is not Mapped for each in best):
+        names = " and ".join(each.record.cls.__name__ for each in best)
+        raise Renamed(f"fits {names} equally; store its class's name under {CLASS!r}")
+    return best[0]
 
 
 def _may_confuse(arm: Plan, other: Plan) -> bool:

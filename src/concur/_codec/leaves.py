@@ -20,7 +20,7 @@ LEAVES = SCALARS.union(PARSERS)
 
 STORABLE = (
     "None, bool, int, float, str, bytes, Decimal, UUID, date, datetime, tuple, list, dict, set, "
-    "an enum or a dataclass, or a class of msgspec, attrs or pydantic"
+    "frozenset, an enum or a dataclass, or a class of msgspec, attrs or pydantic"
 )
 
 

@@ -5,6 +5,9 @@ an array that starts with a tag, so that tuples, sets and any dict keys survive 
 
 Version 2 adds the tags from `_DATETIME` on. A value without them is still written as version 1, so
 that it keeps its bytes, and programs of earlier releases can read it.
+
+A record may repeat its first key. Every release decodes the last value, so earlier ones can hold
+notes that untyped readers miss: a type's stamp as bytes, then a model's unset fields as a str.
 """
 
 from collections.abc import Callable, Mapping
@@ -57,14 +60,26 @@ class _Kept(NamedTuple):
     version: bytes
 
 
+def with_note(packed: list[Any], note: bytes | str | None) -> list[Any]:
+    """Insert `note`, if there is one, into a packed record, and return the record."""
+    if note is not None and len(packed) > 1:
+        packed[1:1] = packed[1], note
+    return packed
+
+
+def note_of(packed: list[Any]) -> Any:
+    """Return the first note of a packed dict, or None."""
+    return (
+        packed[2] if len(packed) > 3 and type(packed[1]) is str and packed[1] == packed[3] else None
+    )
+
+
 def stamped(version: bytes, packed: list[Any], stamp: bytes) -> tuple[bytes, bytes]:
     """Return the encoding of a record with its type's `stamp`, and the prefix that ends with that.
 
-    The stamp is a first value of the record's first key, which every release overwrites when it
-    decodes. So any other writer drops it, and a replica can test for it by comparing bytes.
+    Any other writer drops the stamp, and a replica can test for it by comparing bytes.
     """
-    packed[1:1] = packed[1], stamp
-    data = version + _encode(packed)
+    data = version + _encode(with_note(packed, stamp))
     return data, data[: data.index(stamp) + len(stamp)]
 
 
@@ -93,7 +108,8 @@ class Packer:
             return [_BIG_INT, value.to_bytes(value.bit_length() // 8 + 1, signed=True)]
         if kind is Fields:
             tag = [value.record.tag] * (value.is_tagged or value.record.tag[0] != CLASS)
-            kind, value = dict, {**dict(tag), **value, **self._unknown.get(value, value.unknown)}
+            items = {**dict(tag), **value, **self._unknown.get(value, value.unknown)}
+            return with_note(self.pack(items), value.unset)
         if kind is dict:
             parts = chain.from_iterable(value.items())
             return [DICT, *[x if type(x) in _SCALARS else self.pack(x) for x in parts]]
@@ -150,9 +166,8 @@ class Unpacker:
             raise ValueError(f"{data[:20]!r} was not written by a recipe of this version")
         self.dicts: dict[int, list[Any]] = {}
         self.packed = packed = _decode(data[1:])
-        match packed:
-            case [tag, str(first), bytes(), second, *_] if tag == DICT and first == second:
-                del packed[1:3]  # the stamp
+        if type(packed) is list and packed[0] == DICT and type(note_of(packed)) is bytes:
+            del packed[1:3]  # the stamp
 
     def kept(self, packed: list[Any]) -> dict[Any, _Kept]:
         """Return the items of a packed dict, in a form that is written back unchanged."""

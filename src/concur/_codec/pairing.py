@@ -82,7 +82,7 @@ def counterparts(new: Any, old: Any) -> Iterator[tuple[Fields, Fields]]:
     """Yield the records of the tree `new` that continue one in `old`, each with that one."""
     places: Any = []
     if isinstance(new, dict) and type(new) is type(old):
-        if type(new) is Fields:
+        if type(new) is Fields and type(old) is Fields:
             if new.record.cls is not old.record.cls:
                 return
             yield new, old

@@ -6,7 +6,7 @@ No conversion and no rule about versions applies then. Any other value raises Lo
 from typing import Any, Literal
 
 from concur._codec.leaves import LEAVES, SCALARS
-from concur._codec.packing import DICT, TAGS, Packer, Unpacker
+from concur._codec.packing import DICT, TAGS, Packer, Unpacker, note_of, with_note
 from concur._codec.plans import Plan, plan_of
 from concur._codec.records import CLASS, record_class
 from concur._codec.restoring import restore
@@ -41,7 +41,7 @@ def pack_exact(value: Any, plan: Plan, packer: Packer, levels: int = LEVELS_MAX)
             raise LookupError
         if record.hooks or record.derived(value):
             restore(record, _copy(record.values(value)), strict=True, written=value)
-        return packed
+        return with_note(packed, record.unset(value))
     if kind is not dict and kind not in TAGS:
         return packer.pack(flatten(value, False))
     part = plan.parts[-1]
@@ -79,7 +79,9 @@ def unpack_exact(packed: Any, plan: Plan, source: Unpacker) -> Any:
             item = items[stored]
             is_scalar = type(item) is part.kind and part.kind is not list and not part.limits
             values[name] = item if is_scalar else unpack_exact(item, part, source)
-        return restore(plan.record, values)
+        instance = restore(plan.record, values)
+        plan.record.mark_unset(instance, note_of(packed))
+        return instance
     if kind is dict:
         keys = _unpack_all(packed[1::2], plan.parts[0], source)
         return dict(zip(keys, _unpack_all(packed[2::2], plan.parts[1], source), strict=True))

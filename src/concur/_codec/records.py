@@ -4,6 +4,7 @@ The classes of attrs and pydantic are recognised by their attributes, so neither
 """
 
 import dataclasses
+import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from copy import deepcopy
@@ -11,7 +12,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import cached_property, lru_cache
 from types import MemberDescriptorType
-from typing import Any, NamedTuple, NotRequired, get_origin, get_type_hints
+from typing import Any, NamedTuple, NotRequired, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
@@ -89,7 +90,7 @@ Match = tuple[dict[str, str], list[Field], list[Any]]
 
 
 class Renamed(Unfit):
-    """A stored record lacks a field and has an unknown one, and nothing declares why."""
+    """A stored record has two readings, as after an undeclared rename. No write may guess one."""
 
 
 class RecordClass:
@@ -132,7 +133,8 @@ class RecordClass:
         fields = {}
         for name, stored, default in self._declared():
             hint = self.hints.get(name, Any)
-            marks = getattr(hint, "__metadata__", ())
+            arms = get_args(hint) if get_origin(hint) is Union else (hint,)
+            marks = [mark for arm in arms for mark in getattr(arm, "__metadata__", ())]
             was = next((mark for mark in marks if isinstance(mark, Formerly)), Formerly())
             is_added = Added() in marks or Added in marks
             fields[name] = Field(name, was.name or stored, hint, default, was.convert, is_added)
@@ -159,6 +161,18 @@ class RecordClass:
             return []
         return [lambda instance: hook(instance, *[getattr(self.cls, k) for k in self.init_vars])]
 
+    @cached_property
+    def filling_hooks(self) -> list[Callable[[Any], Any]]:
+        """The functions that run in place of `hooks` if a stored record lacks a field."""
+        return self.hooks
+
+    def unset(self, instance: Any) -> str | None:
+        """Return the fields that were never set, joined by commas, if the class tracks them."""
+        return None
+
+    def mark_unset(self, instance: Any, names: str | None) -> None:
+        """Restore what `unset` returned."""
+
     def values(self, instance: Any) -> dict[str, Any]:
         """Return the fields of `instance` by name."""
         try:
@@ -169,7 +183,7 @@ class RecordClass:
 
     def derived(self, instance: Any) -> dict[str, Any]:
         """Return the attributes of `instance` that are not fields."""
-        if not self._slots and len(getattr(instance, "__dict__", ())) in (0, self._dict_size):
+        if not self._slots and getattr(instance, "__dict__", {}).keys() <= self.fields.keys():
             return {}
         state = {}
         for slot in self._slots:
@@ -177,11 +191,6 @@ class RecordClass:
                 state[slot] = object.__getattribute__(instance, slot)
         state |= getattr(instance, "__dict__", {})
         return {k: v for k, v in state.items() if k not in self.fields and k != "__orig_class__"}
-
-    @cached_property
-    def _dict_size(self) -> int:
-        """The number of fields in an instance's `__dict__`."""
-        return sum(not hasattr(getattr(self.cls, name, None), "__set__") for name in self.fields)
 
     @cached_property
     def _slots(self) -> list[str]:
@@ -299,14 +308,36 @@ class Model(RecordClass):
         return {name: info.rebuild_annotation() for name, info in self.cls.model_fields.items()}
 
     def _declared(self) -> Iterator[tuple[str, str, Default | None]]:
-        return ((name, name, _model_default(self.cls.model_fields[name])) for name in self.hints)
+        return ((name, name, self._default(name)) for name in self.hints)
+
+    def _default(self, name: str) -> Default | None:
+        default = _model_default(info := self.cls.model_fields[name])
+        if (validates := info.validate_default) is None:
+            validates = self.cls.model_config.get("validate_default")
+        if not (default and validates):
+            return default
+
+        def make(values: dict[str, Any]) -> Any:
+            adapter = sys.modules["pydantic"].TypeAdapter(self.hints[name])
+            return adapter.validate_python(default.make(values))
+
+        return Default(make, default.is_constant)
 
     @cached_property
     def hooks(self) -> list[Callable[[Any], Any]]:
+        return self.filling_hooks if self.cls.__pydantic_post_init__ else []
+
+    @cached_property
+    def filling_hooks(self) -> list[Callable[[Any], Any]]:
         validators = self.cls.__pydantic_decorators__.model_validators.values()
         after = [each.func for each in validators if each.info.mode == "after"]
-        hooks = [self.cls.model_post_init, *after] if self.cls.__pydantic_post_init__ else []
-        return [_without_context(hook) for hook in hooks]
+        return [_without_context(hook) for hook in (self.cls.model_post_init, *after)]
+
+    def unset(self, instance: Any) -> str | None:
+        return ",".join(sorted(self.fields.keys() - instance.__pydantic_fields_set__))
+
+    def mark_unset(self, instance: Any, names: str | None) -> None:
+        instance.__pydantic_fields_set__.difference_update((names or "").split(","))
 
     def values(self, instance: Any) -> dict[str, Any]:
         return super().values(instance) | (instance.__pydantic_extra__ or {})

@@ -31,16 +31,16 @@ def restore(
     and also if the result lacks state of `written`, the instance that `values` were copied from.
     """
     instance, is_doubtful = record.new(values), False
-    if record.hooks:
+    if hooks := record.filling_hooks if free else record.hooks:
         fixed = {k: v for k, v in values.items() if k not in free}
         saved = _Saved(instance, fixed)
-        for hook in record.hooks:
+        for hook in hooks:
             try:
                 hook(instance)
             except Exception as error:
                 if strict and type(record) is not Model:
                     raise Unfit(f"{record.cls.__name__} rejects its fields: {error}") from None
-                _warn_once(record.cls, type(error))
+                _warn_once(record.cls, type(error).__name__)
         assigned = {k: now for k, x in fixed.items() if (now := getattr(instance, k, x)) is not x}
         has_changed = saved.undo()
         for name, now in assigned.items() if type(record) is RecordClass else ():
@@ -52,7 +52,7 @@ def restore(
                 _derive_again(record, instance, saved)
             except Exception as error:
                 is_doubtful = True
-                _warn_once(record.cls, type(error))
+                _warn_once(record.cls, type(error).__name__)
             saved.undo()
     if strict and written is not None:
         check_derived(record, written, instance, is_doubtful)
@@ -62,7 +62,7 @@ def restore(
 def _converts_to(value: Any, stored: Any) -> bool:
     """Return whether `value` is `stored`, apart from the types of its containers and records."""
     if type(stored) is dict:
-        items = record.values(value) if (record := record_class(type(value))) else value
+        items = record.values(value) if (record := record_class(value.__class__)) else value
         has_keys = type(items) is dict and items.keys() == stored.keys()
         return has_keys and all(_converts_to(items[key], stored[key]) for key in stored)
     if type(value) not in COLLECTIONS or type(stored) not in COLLECTIONS:
@@ -73,12 +73,12 @@ def _converts_to(value: Any, stored: Any) -> bool:
 
 
 @lru_cache(256)
-def _warn_once(cls: type, error: type) -> None:
+def _warn_once(cls: type, error: str) -> None:
     get_logger("concur.values").warning(
         "a post-init hook of %s raised %s for stored fields; the fields are restored, but "
         "attributes that the hook derives may be missing or wrong",
         cls.__name__,
-        error.__name__,
+        error,
     )
 
 
@@ -93,7 +93,7 @@ def check_derived(record: RecordClass, written: Any, restored: Any, every: bool 
             continue
         if every or record.init_vars:
             is_lost = not hasattr(restored, name) or (
-                type(value).__eq__ is not object.__eq__ and getattr(restored, name) != value
+                value.__class__.__eq__ is not object.__eq__ and getattr(restored, name) != value
             )
         elif type(record) is Model:
             is_lost = name not in derived or derived[name] != value
@@ -116,7 +116,7 @@ class _Saved:
     def __init__(self, instance: Any, fields: dict[str, Any]) -> None:
         self._parts: list[tuple[Any, Any]] = [(instance, fields)]
         for value in (todo := list(fields.values())):
-            if (kind := type(value)) in LEAVES:
+            if (kind := value.__class__) in LEAVES:
                 continue
             if kind is tuple or kind is frozenset:
                 todo += value
@@ -129,7 +129,7 @@ class _Saved:
         """Put the contents back in place, and return whether any had changed."""
         changed = False
         for part, contents in self._parts:
-            if record := record_class(type(part)):
+            if record := record_class(part.__class__):
                 for name, value in contents.items():
                     if (now := getattr(part, name, self)) is not value:
                         record.set_field(part, name, value)
@@ -155,7 +155,7 @@ def _derive_again(record: RecordClass, instance: Any, saved: _Saved) -> None:
         saved.undo()
         return getattr(instance, name)
 
-    stand_in = object.__new__(_stand_in_class(record))
+    stand_in: Any = object.__new__(_stand_in_class(record))
     state = vars(stand_in)
     state.update(__read__=read, __pydantic_fields_set__=set(), __pydantic_extra__=None)
     state["__write__"] = lambda name, value: None

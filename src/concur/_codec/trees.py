@@ -27,6 +27,7 @@ class Fields(dict[Any, Any]):
 
     `instance` is what the program is writing. `packed` is the record as it was read from `place`,
     without its `missing` fields and with its `unknown` ones. `is_tagged` stores its class's name.
+    `unset` is the result of `RecordClass.unset`.
     """
 
     record: RecordClass
@@ -36,6 +37,7 @@ class Fields(dict[Any, Any]):
     packed: list[Any] | None = None
     missing: Sequence[tuple[Field, Plan]] = ()
     unknown: Mapping[Any, Any] = MappingProxyType({})
+    unset: str | None = None
     is_tagged = False
     __hash__ = object.__hash__  # type: ignore[assignment]
 
@@ -78,7 +80,7 @@ def remember(instance: Any, origin: Fields) -> None:
 
 def flatten(value: Any, is_typed: bool, levels: int = DEPTH_MAX) -> Any:
     """Return the tree of `value`, or raise Unfit. Unless `is_typed`, dataclasses become dicts."""
-    kind = type(value)
+    kind: Any = type(value)
     if kind in _SIMPLE:
         return value
     record = tree = None
@@ -91,7 +93,7 @@ def flatten(value: Any, is_typed: bool, levels: int = DEPTH_MAX) -> Any:
             raise Unfit(f"a {kind.__name__} would read back as a dict; name its class in type=")
         if is_typed:
             tree = Fields()
-            tree.record, tree.instance = record, value
+            tree.record, tree.instance, tree.unset = record, value, record.unset(value)
             if origin := _origins.get(id(value)):
                 tree.packed, tree.unknown = origin[1].packed, origin[1].unknown
                 tree.place = origin[1].place

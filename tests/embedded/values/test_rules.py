@@ -323,6 +323,44 @@ def test_a_change_to_one_of_two_equal_records_survives_a_stale_write():
     assert Written(read, Kennel).over(changed := kennel(2, 1, 3, 1), "k") == changed
 
 
+class Patch(pydantic.BaseModel):
+    name: str | None = None
+    age: Annotated[int, Formerly("years")] | None = None
+
+
+def test_a_model_remembers_which_fields_were_set():
+    written = Written(Patch(age=None), Patch, stamps=True)
+    stored = b"\x01\x97\x04\xa4name\xa4name\xa4name\xc0\xa5years\xc0"
+    assert (encode(Patch(age=None), Patch), decode(stored)) == (
+        stored,
+        {"name": None, "years": None},
+    )
+    merged = written.over(encode({"name": "a", "years": 1, "other": 1}), "k")
+    for data in stored, written.data, merged, encode({"years": None}):
+        assert decode(data, Patch).model_dump(exclude_unset=True) == {"age": None}
+
+
+def test_pydantic_fills_an_added_field_as_its_constructor_would():
+    class Sale(pydantic.BaseModel):
+        name: str
+        fee: Decimal = pydantic.Field("1.50", validate_default=True)
+        slug: str | None = None
+
+        @pydantic.model_validator(mode="after")
+        def fill(self):
+            self.slug = self.slug or self.name.lower()
+            return self
+
+    assert decode(encode({"name": "Tea"}), Sale) == Sale(name="Tea")
+
+
+def test_a_record_keeps_its_class_when_its_type_widens_to_a_union():
+    stored = encode(Cat("a"), Cat)
+    assert decode(stored, Patch | Cat) == Cat("a")
+    with pytest.raises(Undecodable, match=r"fits \w+ and \w+ equally"):
+        decode(stored, Dog | Cat)
+
+
 def test_a_stricter_class_still_reads_what_is_stored():
     assert decode(encode({"x": 0}), Positive).x == 0
 
@@ -377,7 +415,7 @@ def test_unknown_fields_stay_with_their_list_item_or_the_write_is_refused(edit, 
 
 
 def test_another_class_of_a_union_inherits_nothing():
-    stored = encode({"name": "a", "lives": 9})
+    stored = encode({"__class__": "Cat", "name": "a", "lives": 9})
     assert decode(Written(Cat("b"), Cat | Dog).over(stored, "k"))["lives"] == 9
     assert "lives" not in decode(Written(Dog("b"), Cat | Dog).over(stored, "k"))
 
