@@ -200,6 +200,9 @@ def test_the_sharded_store_follows_the_rules_and_restores_its_values(tmp_path):
         t.put("read", replace(t.get("read", type=Old), visits=3))
         t.put("own", Old(4))
         assert t.get("own", type=New) == New(4, user.card)
+        t.put("list", [user])
+        t.put("list", t.get("list", type=list[Old]))
+        assert t.get("list", type=list[New]) == [user]
         t.delete("fresh")
         t.put("fresh", Old(5))
         with pytest.raises(Undecodable, match="key 'f'"):

@@ -13,7 +13,6 @@ from contextvars import ContextVar
 from typing import Any, TypeVar
 
 from concur._codec import codec
-from concur._codec.records import record_class
 from concur.effects import Definite, Ok, Outcome
 from concur.errors import BadInput, DefiniteError, IndefiniteError, SnapshotTooOld
 from concur.machines.kv import KEY_LENGTH_MAX
@@ -341,9 +340,7 @@ class AsyncTransaction:
             return
         before = self.writes.get(key) or (self.reads[key].value if key in self.reads else None)
         try:
-            written = codec.Written(
-                value, type or (record_class(value.__class__) and value.__class__)
-            )
+            written = codec.Written(value, type or values.type_of(value))
             data = written.over(values.unwrap(before), key) if before else written.data
             self._write(key, encode(value) if values.is_plain(value) else values.wrap(data))
         except BadInput as error:

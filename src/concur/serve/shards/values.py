@@ -3,9 +3,11 @@
 Any other value is stored as bytes: `MARK`, and then its encoding, which has its own version.
 """
 
+from types import GenericAlias
 from typing import Any
 
 from concur._codec import codec
+from concur._codec.records import record_class
 from concur.errors import BadInput
 from concur.machines.base import scalar_error
 from concur.machines.transactions import VALUE_LENGTH_MAX
@@ -23,6 +25,17 @@ def is_marked(scalar: Any) -> bool:
 def is_plain(value: Any) -> bool:
     """Return whether `value` is stored as itself."""
     return not scalar_error(value, VALUE_LENGTH_MAX) and not is_marked(value)
+
+
+def type_of(value: Any) -> Any:
+    """Return the type of a record, or of a list or dict of records of one class, or else None."""
+    kind = value.__class__
+    if kind is not list and kind is not dict:
+        return kind if record_class(kind) else None
+    classes = {item.__class__ for item in (value.values() if kind is dict else value)}
+    if len(classes) != 1 or not record_class(cls := classes.pop()):
+        return None
+    return GenericAlias(kind, (Any, cls) if kind is dict else (cls,))
 
 
 def wrap(encoding: bytes) -> bytes:
