@@ -129,7 +129,7 @@ def test_a_program_and_a_replica_of_release_0_3_share_typed_values(tmp_path):
     command, pipe = [sys.executable, "-c", RELEASED, address], subprocess.PIPE
     with (
         subprocess.Popen(command, cwd=tmp_path, env=environment, stdin=pipe, stdout=pipe) as old,
-        concur.connect(address, timeout_s=DEADLINE_S) as node,
+        concur.connect(address, timeout_s=DEADLINE_S, start_timeout_s=DEADLINE_S) as node,
     ):
         users = node.dict("users", type=User)
         assert until(lambda: users.get("old")) == User(1, Decimal(1))
