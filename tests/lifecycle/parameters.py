@@ -54,5 +54,5 @@ def _undo_edits(site, host, said):
 @fault
 def settings_unshared():
     """Each node runs with the parameters in its own file."""
-    with patch.object(Settings, "of", lambda protocol: Settings()):
+    with patch.object(Settings, "of", lambda *arguments: Settings()):
         yield

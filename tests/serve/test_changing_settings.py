@@ -38,7 +38,7 @@ CHANGES = {
     "two-phase-commit": {"shards": 1, "versions_max": 100},
     "u2pc": {"shards": 1, "members_min": 3, "masters": 1},
     "virtual-log": {"loglet": "epaxos"},
-    "weighted-abd": {"failures": 1},
+    "weighted-abd": {"failures": 0},
 }  # fmt: skip
 HARDWARE = {"sequencer", "directory"}
 """Their other values need a programmable switch."""

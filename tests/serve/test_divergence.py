@@ -421,7 +421,7 @@ def test_an_idle_cluster_opens_no_sessions_and_a_costly_digest_slows_it_down(tmp
             assert metric(server, "digest_agreed_timestamp_seconds") > 0
             await cluster.crash("c")
             overdue = ["the state of c has not been compared lately"]
-            await until(lambda: server.divergence.warnings() == overdue)
+            await until(lambda: [*map(str, server.divergence.findings())] == overdue)
             server.divergence.receive(
                 "c", encode(replace(server.divergence._latest("c"), barrier=b"x", cost_s=2.0))
             )

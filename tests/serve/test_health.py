@@ -148,3 +148,15 @@ def test_a_disputed_replica_serves_no_snapshot_and_no_backup(tmp_path, monkeypat
             assert cluster["c"].host.counters["snapshot_installed"]
 
     play(main)
+
+
+def test_a_follower_that_executes_but_cannot_write_is_not_ready_in_its_metrics(tmp_path):
+    async def main():
+        async with Named(tmp_path, "abc", listen=Listen(admin="127.0.0.1:0")) as cluster:
+            await cluster.start()
+            node = next(s for n, s in cluster.servers.items() if s.replica_status().leader != n)
+            node.health.readiness.send_probe = asyncio.Future  # which is never answered
+            await cluster.ask(Put("k", 1))
+            assert b"concur_ready 0.0" in (await ask(node.addresses["admin"], "GET /metrics"))[1]
+
+    play(main)

@@ -216,10 +216,11 @@ def test_a_wiped_sole_founder_returns_to_the_members_that_dial_it(tmp_path, monk
     async def scenario():
         async with Named(tmp_path, ("a",)) as cluster:
             await grown(cluster)
-            warnings = {name: cluster[name].lineage.warnings for name in "ab"}
-            await until(
-                lambda: warnings["a"]() == warnings["b"]() == cluster["a"].status()["warnings"]
-            )
+
+            def warnings(name):
+                return [*map(str, cluster[name].lineage.findings())]
+
+            await until(lambda: warnings("a") == warnings("b") == cluster["a"].status()["warnings"])
             assert Remedy.LIST_MORE in cluster["a"].status()["warnings"][0]
             await cluster.wipe("a")
             await until(lambda: "b cannot reach a at" in str(cluster["b"].status()["warnings"]))
@@ -358,7 +359,9 @@ def test_status_omits_a_default_that_earlier_clients_do_not_know(tmp_path):
     play(scenario)
 
 
-def test_status_has_an_alarm_while_another_group_is_not_ready(tmp_path):
+def test_status_has_an_alarm_while_another_group_is_not_ready(tmp_path, monkeypatch):
+    monkeypatch.setattr("concur.serve.ops.readiness.FRESH_S", 0)
+
     async def alarms(server):
         return json.loads((await Admin(server).status(None)).body)["alarms"]
 

@@ -91,7 +91,9 @@ def _who(samples: Samples) -> str:
     return next(dict(labels)["node"] for name, labels in samples if name == "concur_node_info")
 
 
-def test_a_scrape_sees_what_happened_since_the_last_one(tmp_path: Path) -> None:
+def test_a_scrape_sees_what_happened_since_the_last_one(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("concur.serve.ops.readiness.FRESH_S", 600)
+
     async def main() -> None:
         servers = InMemoryServers(Unreplicated(), tmp_path)
         _, address = await servers.open()
@@ -99,7 +101,7 @@ def test_a_scrape_sees_what_happened_since_the_last_one(tmp_path: Path) -> None:
         for number in range(3):
             await servers.put("x", number)
             seen.append(value(await scraped(address), "executed_commands"))
-        assert seen == [2, 3, 4]  # a session was opened first
+        assert seen == [3, 4, 5]  # a session was opened, and the first scrape sent a probe
         await servers.close()
 
     asyncio.run(main())

@@ -26,11 +26,11 @@ FILES = ("node.pem", "node.key", "ca.pem")
 NAMES = ("a", "b", "client", "*.db.test", "192.0.2.1", "2001:db8::1")
 
 
-def issue(link, ca=None, days=(-1, 365)):
+def issue(link, ca=None, days=(-1, 365), names=NAMES):
     """Write the files into a new folder, and point `link` at it, as Kubernetes does."""
     ca, folder = ca or trustme.CA(), link.with_name(env.token(4))
     start, end = (NOW + timedelta(days=each) for each in days)
-    made = ca.issue_cert(*NAMES, not_before=start, not_after=end)
+    made = ca.issue_cert(*names, not_before=start, not_after=end)
     folder.mkdir()
     pems = (made.cert_chain_pems[0], made.private_key_pem, ca.cert_pem)
     for name, pem in zip(FILES, pems, strict=True):
@@ -169,5 +169,16 @@ def test_the_admin_endpoint_answers_under_the_names_of_its_certificate(tmp_path)
                 request = f"GET /status HTTP/1.1\r\nHost: {host}\r\n\r\n".encode()
                 _, reply = await exchange(address, client_context(*files), request)
                 assert parsed(reply)[0] == (200 if host in accepted else 421), host
+
+    playing_on("asyncio")(main)
+
+
+def test_a_renewal_without_the_name_of_the_node_shows_while_its_links_are_open(tmp_path):
+    async def main():
+        async with Named(tmp_path, "ab", security=Security(*issue(tmp_path / "tls"))) as cluster:
+            await cluster.start()
+            issue(tmp_path / "tls", names=("a",))
+            assert not cluster["a"].alarms()
+            assert "the certificate of b does not name b" in cluster["b"].alarms()[0]
 
     playing_on("asyncio")(main)

@@ -5,6 +5,7 @@ import socket
 
 import pytest
 
+from concur.errors import BadInput
 from concur.serve.config import Listen, Security
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.net import resolve
@@ -22,12 +23,12 @@ class Resolver(dict):
     """The address of each name. A look-up of a name without one fails, or hangs if it has None."""
 
     def __init__(self):
-        self.hanging = []
+        self.hanging, self.failure = [], (socket.EAI_AGAIN, "Temporary failure")
 
     def __call__(self, host):
         found = asyncio.get_running_loop().create_future()
         if host not in self:
-            found.set_exception(socket.gaierror(socket.EAI_AGAIN, "Temporary failure"))
+            found.set_exception(socket.gaierror(*self.failure))
         elif self[host] is None:
             self.hanging.append(found)
         else:
@@ -89,5 +90,25 @@ def test_a_node_waits_for_its_name_and_its_peer_follows_a_new_address(tmp_path, 
             resolver["b.test"] = "127.0.0.2"
             await cluster.start("b")
             assert cluster["b"].addresses["peers"].startswith("127.0.0.2:")
+
+    play(main)
+
+
+def test_an_unknown_name_ends_only_a_first_start(tmp_path, resolver, monkeypatch):
+    monkeypatch.setattr(resolve, "OUTDATED_S", 0.1)
+    resolver.failure = socket.EAI_NONAME, "Name not known"
+
+    async def main():
+        async with Named(tmp_path, "a", security=Security(insecure=True)) as cluster:
+            named = {"a": cluster.nodes["a"].replace("127.0.0.1", "a.test")}
+            with pytest.raises(BadInput, match=r"a\.test does not resolve \(Name not known\)"):
+                await cluster.launch("a", nodes=named)
+            await cluster.launch("a", nodes=cluster.nodes)
+            await cluster.crash("a")
+            start = cluster.launch("a", nodes=named)
+            await until(lambda: "does not resolve" in cluster["a"].waiting)
+            await asyncio.sleep(0.3)
+            resolver["a.test"] = "127.0.0.1"
+            await start
 
     play(main)

@@ -24,6 +24,7 @@ from concur.machines.redis import Get
 from concur.protocols import protocol as protocol_named
 from concur.serve.client import Client
 from concur.serve.local import free_ports, node_names
+from concur.serve.shards.service import UNSERVED_S
 from tests.processes import ROOT
 
 redis = pytest.importorskip("redis")
@@ -252,13 +253,13 @@ def test_parameters_that_differ_or_are_edited_in_an_upgrade_cause_no_outage(comm
         wait(f"{node} says {text}", lambda: text in str(cluster.status(node)[key]))
 
     try:
-        cluster.edit("r3", "phase1_quorum = 2")  # which is safe beside the default
+        cluster.edit("r3", "phase1_quorum = 3\nphase2_quorum = 2")  # safe beside the default
         for node in cluster.names:
             cluster.start(node, old, "--init")
         cluster.ready()
         with Load(cluster) as load:
             restart(cluster, load, "r1", CURRENT, signal.SIGTERM)
-            says("r1", "alarms", "r3 has phase1_quorum=2, but r1 has phase1_quorum=None")
+            says("r1", "alarms", "r3 has phase1_quorum=3, phase2_quorum=2, but r1 has")
             cluster.edit("r2", "phase2_quorum = 1")
             for node in ("r2", "r3"):
                 restart(cluster, load, node, CURRENT, signal.SIGKILL)
@@ -335,6 +336,28 @@ def test_an_alarm_lasts_while_an_earlier_release_assumes_longer_leases(tmp_path)
         cluster.stop("r1", signal.SIGTERM)
         cluster.start("r1", CURRENT)
         wait("the alarm ends", lambda: not alarms("r3"))
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)
+
+
+def test_the_shards_of_two_releases_report_nothing_about_each_other(tmp_path):
+    old, cluster = earlier("3c89c6f", tmp_path), Processes(tmp_path, "two-phase-commit")
+    for file in tmp_path.glob("*.toml"):
+        file.write_text(file.read_text().replace('"redis"', '"transactions"').split("redis =")[0])
+    try:
+        for node in cluster.names:
+            cluster.start(node, old, "--init")
+        cluster.ready()
+        for node in ("r1", "s1"):
+            cluster.stop(node, signal.SIGTERM)
+            cluster.start(node, CURRENT)
+            cluster.ready()
+            time.sleep(UNSERVED_S + 1)  # after which a silent shard would be reported
+            wait("r1 has no findings", lambda: not cluster.status("r1")["findings"])
+            assert not cluster.status("s2")["alarms"]
+            with Client(tmp_path / "r1.toml") as client:
+                client.transact(lambda each: [each.put(f"k{n}", n) for n in range(9)])
     finally:
         for node in list(cluster.running):
             cluster.stop(node, signal.SIGKILL)

@@ -61,8 +61,8 @@ async def fixed(cluster):
 async def stop_as_earlier_release(cluster):
     await cluster.start()
     await cluster.ask(Put("x", 1))
-    await cluster.crash(*ALL)
-    for disk in (Disk(cluster.folder / name) for name in ALL):
+    await cluster.crash(*cluster.nodes)
+    for disk in (Disk(cluster.folder / name) for name in cluster.nodes):
         EARLIER_FILE.write(disk, EARLIER_FILE.read(disk), 1)
 
 
@@ -211,11 +211,11 @@ def test_an_upgraded_node_does_not_vote_with_unconfirmed_quorums(tmp_path, monke
 def test_the_files_of_a_majority_confirm_each_other_after_an_upgrade(tmp_path):
     async def main():
         async with paxos(tmp_path) as cluster:
-            cluster.settings |= edited(cluster, phase2_quorum=2)
+            cluster.settings |= edited(cluster, phase1_quorum=2, phase2_quorum=3)
             await stop_as_earlier_release(cluster)
-            await cluster.start("r2", "r3")
+            await asyncio.gather(*map(cluster.launch, ("r2", "r3")))
             await fixed(cluster)
-            assert cluster["r2"].status()["settings"]["phase2_quorum"] == 2
+            assert cluster["r2"].status()["settings"] == {"phase1_quorum": 2, "phase2_quorum": 3}
 
     play(main)
 
@@ -283,3 +283,62 @@ def test_the_stored_format_is_read_also_by_earlier_releases(tmp_path):
         path.write_text(damaged)
         with pytest.raises(Damaged):
             cluster_id.read(disk)
+
+
+@pytest.mark.parametrize(
+    "spellings",
+    [
+        ({}, {"phase1_quorum": 2}, {"phase1_quorum": 2, "phase2_quorum": 2}),
+        ({"phase1_quorum": 1}, {"phase2_quorum": 3}, {"phase1_quorum": 1, "phase2_quorum": 3}),
+    ],
+)
+def test_spellings_of_the_same_quorums_do_not_differ(tmp_path, caplog, spellings):
+    async def main():
+        async with paxos(tmp_path) as cluster:
+            for order in (spellings, spellings[::-1]):
+                files = zip(ALL, order, strict=True)
+                await asyncio.gather(*(cluster.launch(n, **edited(cluster, **v)) for n, v in files))
+                await cluster.ready(*ALL)
+                for values in spellings:
+                    await cluster.ask(Put("x", 1), protocol=MultiPaxos(**values))
+                assert not any(cluster[name].alarms() for name in ALL)
+                await cluster.crash(*ALL)
+
+    play(main)
+    assert "overrides" not in caplog.text
+
+
+def test_files_that_all_differ_safely_do_not_hold_up_an_upgrade(tmp_path):
+    async def main():
+        async with paxos(tmp_path) as cluster:
+            await stop_as_earlier_release(cluster)
+            for name, one, two in zip(ALL, (2, 2, 3), (2, 3, 2), strict=True):
+                cluster.launch(name, **edited(cluster, phase1_quorum=one, phase2_quorum=two))
+            await asyncio.wait_for(asyncio.gather(*cluster.starts.values()), 20)
+            await fixed(cluster)
+            assert await cluster.ask(Get("x")) == 1
+
+    play(main)
+
+
+@pytest.mark.parametrize(
+    ("names", "kind", "values"),
+    [
+        (("r1",), "virtual-log", {"loglet": "multi-paxos"}),
+        (("r1", "r2"), "dynamo", {"n": 2, "r": 1, "w": 1}),
+    ],
+)
+def test_a_node_that_served_alone_does_so_after_an_upgrade(
+    tmp_path, monkeypatch, names, kind, values
+):
+    monkeypatch.setattr(agreement, "PATIENCE_S", 0.0)
+
+    async def main():
+        async with Named(tmp_path, names, kind) as cluster:
+            cluster.settings |= edited(cluster, **values)
+            await stop_as_earlier_release(cluster)
+            await asyncio.wait_for(cluster.start("r1"), 20)
+            await cluster.ask(Put("y", 2))
+            assert await cluster.ask(Get("y")) == 2
+
+    play(main)

@@ -148,6 +148,10 @@ class Embedded(Machine[EmbeddedState, Any]):
         objects = ObjectsState(state.objects.instances)  # the new replicas announce themselves
         return EmbeddedState(self._store.after_restore(state.store, now_ms), objects)
 
+    def _after_marked_restore(self, state: EmbeddedState, now_ms: int) -> EmbeddedState:
+        objects = self.after_restore(state, now_ms).objects
+        return EmbeddedState(self._store._after_marked_restore(state.store, now_ms), objects)
+
     def needs_program(self, state: EmbeddedState) -> str:
         if not (names := ", ".join(state.objects.instances)):
             return ""

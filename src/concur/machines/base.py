@@ -414,6 +414,10 @@ class Machine(Generic[S, C]):
         """
         return state
 
+    def _after_marked_restore(self, state: S, now_ms: int) -> S:
+        """Replace `after_restore` for a marked seed (`concur.serve.backup.seed`)."""
+        return self.after_restore(state, now_ms)
+
     def needs_program(self, state: S) -> str:
         """Return why only a machine that a program has set up can continue from `state`, or "".
 

@@ -79,10 +79,9 @@ class Description(msgspec.Struct, frozen=True):
         """
         if known is not None:
             given = as_protocol(known)
-            values = Settings.of(given).values
-            if why := difference("protocol=", values, "the cluster", self.settings):
+            if why := self._difference("protocol=", given, "the cluster", self.settings):
                 log.warning("%s, which overrides it", why)
-            for name, value in changes(values, self.settings).items():
+            for name, value in changes(Settings.of(given).values, self.settings).items():
                 given = given.clone().set_params(
                     **{name: tuple(value) if type(value) is list else value}
                 )
@@ -97,12 +96,17 @@ class Description(msgspec.Struct, frozen=True):
         )  # fmt: skip
         return configured(config, self.settings).make_protocol()
 
+    def _difference(self, a: str, protocol: Protocol, b: str, values: dict[str, Any]) -> str:
+        if not changes(Settings.of(protocol).values, values):  # whatever size a file suggests
+            return ""
+        return difference(a, Settings.of(protocol, len(self.founders)).values, b, values)
+
     def objection(self, protocol: Protocol, hello: Hello) -> str:
         """Return why a client with `protocol` must not use the sender of `hello`, or ""."""
         if hello.level < QUOTAS or not hello.credentials:
             return ""
         theirs = decode(hello.credentials, dict[str, dict[str, Any]]).get(self.group, {})
-        why = difference("the client", Settings.of(protocol).values, hello.hosted[0], theirs)
+        why = self._difference("the client", protocol, hello.hosted[0], theirs)
         return why and f"{why}; connect again, to take the cluster's values"
 
     def make_machine(self) -> Machine[Any, Any]:
@@ -180,10 +184,9 @@ class Report(msgspec.Struct, frozen=True):
             return None
         if not self.records and not config.group and self.protocol == config.protocol:
             with suppress(BadInput):
-                settings = Settings.of(replace(config, parameters=self.parameters)._protocol())
-                return Record(
-                    "legacy", self.book.id, settings=replace(settings, basis=Basis.RUNNING)
-                )
+                theirs = replace(config, parameters=self.parameters)._protocol()
+                found = Settings.of(theirs, len(self.book.founders))
+                return Record("legacy", self.book.id, settings=replace(found, basis=Basis.RUNNING))
         return self.records.get(config.group)
 
 

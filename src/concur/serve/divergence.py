@@ -254,8 +254,7 @@ class Divergence(Service):
         most = max(holders.values(), key=len, default=[])
         spared = server.protocol.crash_tolerance(len(members))
         if 2 * len(most) > len(members) and len(members) - len(most) <= spared:
-            names = ", ".join(most)
-            server.lineage.condemn(f"its state differs from that of the majority ({names})")
+            server.peers.consult(other_state=most)
 
     # --- reports ----------------------------------------------------------------------------------
 
@@ -270,17 +269,15 @@ class Divergence(Service):
 
     def findings(self) -> Iterator[Finding]:
         yield from (Finding("digest", "alarm", line) for line in self.alarms())
-        yield from (Finding("digest", "warning", line) for line in self.warnings())
+        since_s = env.monotonic() - OVERDUE * self.interval_s
+        if late := ", ".join(name for name, at_s in self._compared_s.items() if at_s < since_s):
+            yield Finding("digest", "warning", f"the state of {late} has not been compared lately")
         if why := self.why_disputed():
             cause = f"{self._node} serves no snapshot or backup: {why}"
             yield Finding("digest", "warning", cause, 'see "Ending an alarm" in the manual')
 
-    def warnings(self) -> list[str]:
-        since_s = env.monotonic() - OVERDUE * self.interval_s
-        overdue = ", ".join(name for name, at_s in self._compared_s.items() if at_s < since_s)
-        return [f"the state of {overdue} has not been compared lately"] if overdue else []
-
     def alarms(self) -> list[str]:
+        """Describe the replicas whose states differ, also for the metrics and etcd's alarms."""
         current = {*self.server.members, self._node}
         pairs = [" and ".join(pair) for pair in sorted(self._differing) if current.issuperset(pair)]
         return [f"the replicas' states differ: {'; '.join(pairs)}"] if pairs else []

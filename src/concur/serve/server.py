@@ -44,8 +44,8 @@ from concur.serve.maintenance import OwnNode
 from concur.serve.members import book
 from concur.serve.members.changes import Changes
 from concur.serve.members.gossip import Directory
-from concur.serve.net.addresses import CannotListen
-from concur.serve.net.resolve import await_own_names
+from concur.serve.net.addresses import CannotListen, split_address
+from concur.serve.net.resolve import await_own_name
 from concur.serve.net.tls import client_context, endpoint_context, server_context
 from concur.serve.net.transport import Limits, Transport
 from concur.serve.ops.health import Health
@@ -67,6 +67,7 @@ from concur.serve.shutdown import drain
 from concur.serve.storage import snapshots
 from concur.serve.storage.disk import Disk, Mismatch
 from concur.serve.storage.fullness import Fullness
+from concur.serve.storage.identity import was_handed
 from concur.serve.storage.layout import NODES
 from concur.serve.storage.store import SET_ASIDE, Identity, Store
 from concur.serve.submission import node_machine
@@ -304,7 +305,9 @@ class Server:
 
     async def await_names(self, *addresses: str) -> None:
         """Wait until the `addresses` on which this node is to listen can be resolved."""
-        await await_own_names(partial(setattr, self, "waiting"), *addresses)
+        has_run = bool(was_handed(Disk(self._storage[0])))
+        for host in dict.fromkeys(split_address(at)[0] for at in addresses if at):
+            await await_own_name(host, partial(setattr, self, "waiting"), has_run)
 
     def make_transport(self, hosted: tuple[str, ...], **callbacks: Any) -> Transport:
         """Return a transport for the ids `hosted`, with this node's security settings."""

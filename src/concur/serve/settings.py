@@ -4,6 +4,7 @@
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 from enum import IntEnum
 from typing import Any
 
@@ -11,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.base import Protocol
+from concur.errors import BadInput
 from concur.serve.config import NodeConfig
 
 Values = Mapping[str, Any]
@@ -40,9 +42,15 @@ class Settings(msgspec.Struct, frozen=True):
     basis: Basis = Basis.FILE
 
     @classmethod
-    def of(cls, protocol: Protocol) -> "Settings":
-        """Return the settings of `protocol`, with those of an inner protocol as `raft__x`."""
+    def of(cls, protocol: Protocol, replicas: int = 0) -> "Settings":
+        """Return the settings of `protocol`, with those of an inner protocol as `raft__x`.
+
+        Given the number of `replicas`, all spellings of the same values have the same result.
+        """
         given = protocol.get_params()
+        if replicas and not protocol.tags.membership:  # at another size, the spellings may differ
+            with suppress(BadInput):  # values that do not fit the size stay as they are written
+                given |= _canonical(protocol, replicas)
         scoped: dict[str | None, dict[str, Any]] = {"cluster": {}, "node": {}, None: {}}
         for name, value in given.items():
             outer, _, inner = name.rpartition("__")
@@ -56,6 +64,17 @@ class Settings(msgspec.Struct, frozen=True):
         complete = self.values.keys() <= other.values.keys()
         basis = other.basis if complete else min(other.basis, Basis.RUNNING)
         return Settings(values, self.undeclared, basis)
+
+
+def _canonical(protocol: Protocol, replicas: int) -> dict[str, Any]:
+    """Return the derived parameters, with the default wherever that has the same effect."""
+    values = effect = protocol.derived_params(replicas)
+    for name in effect:
+        shorter = values | {name: protocol.parameters[name].default}
+        with suppress(BadInput):
+            if protocol.clone().set_params(**shorter).derived_params(replicas) == effect:
+                values = shorter
+    return values
 
 
 def _plain(value: Any) -> Any:

@@ -14,6 +14,7 @@ from concur.serve.backup.recovery import Recovery
 from concur.serve.backup.stopped import Storage
 from concur.serve.system import kernel_clock
 from concur.serve.system.environment import env
+from tests.cli.helpers import concur_json, refused
 from tests.serve.sites import until
 from tests.serve.test_shards import KEYS, contents, fill, play, store
 
@@ -125,3 +126,24 @@ def test_clocks_that_leap_ahead_together_leave_no_timestamp(tmp_path, monkeypatc
 def test_the_zero_of_an_sntp_client_is_no_bound(status, error_us, estimate_us, bound_ns):
     found = kernel_clock.Timex(maxerror=error_us, esterror=estimate_us, status=status)
     assert kernel_clock.bound_of(0, found) == bound_ns
+
+
+def test_the_command_exports_only_a_store_that_has_stopped(tmp_path):
+    def recover(*names, flag):
+        paths = (str(tmp_path / name) for name in names)
+        return "recover", *paths, "--output", str(tmp_path / "backup"), flag
+
+    async def main():
+        async with store(tmp_path) as (cluster, client):
+            await client.transact(fill)
+            for name in cluster.nodes:
+                shutil.copytree(tmp_path / name, tmp_path / f"copy-{name}")
+            await client.transact(fill, 20)
+            for flag in ("--yes", "--export"):
+                why = await asyncio.to_thread(refused, *recover("copy-r1", "copy-s1", flag=flag))
+                assert "the store still runs" in why
+
+    play(main)
+    assert "a majority of each shard" in refused(*recover("r1", flag="--yes"))
+    assert len(concur_json(*recover("r1", "s1", flag="--yes"))["kept"]) == 2
+    assert items(seed.find(tmp_path / "s1")) == dict.fromkeys(KEYS, 20)

@@ -5,6 +5,7 @@ import shutil
 from pathlib import Path
 
 from concur import aio
+from concur.machines.coordination import Put
 from concur.machines.lock import Acquire, Holder, Lock, LockState, Release
 from concur.serve.backup import file as files
 from concur.serve.backup import seed
@@ -77,3 +78,28 @@ def test_a_stored_seed_jumps_also_through_a_snapshot():
     state, released = lock.apply(lock.restore(lock.snapshot(state)), Release("ann", 7))
     assert (released, lock.apply(state, Acquire("bob"))[1]) == (True, 10**15 + 1)
     assert lock.restore(lock.snapshot(state)) == LockState(None, 10**15)
+
+
+def test_revisions_do_not_repeat_when_restores_follow_each_other_closely(tmp_path):
+    async def run(folder, backup, by_earlier_release=False):
+        async with Named(tmp_path / folder, ("x",), machine="coordination") as cluster:
+            if backup:
+                restore(cluster, backup)
+                restore(cluster, backup)
+            if by_earlier_release:
+                shutil.copy(backup.path, tmp_path / folder / "x" / seed.FILE)
+            await cluster.start()
+            revision = await cluster.ask(Put(b"k", b"v"))
+            return revision, await write_backup(cluster["x"], tmp_path / f"{folder}.backup")
+
+    async def scenario():
+        _, original = await run("a", None)
+        first, recent = await run("b", original)
+        assert not seed.find(tmp_path / "b" / "x").is_marked  # so it can be rolled back
+        second, _ = await run("c", recent)
+        third, _ = await run("d", recent)
+        fourth, _ = await run("e", original)
+        assert first < second < third < fourth
+        assert (await run("f", recent, by_earlier_release=True))[0] == first + 10**9 + 1
+
+    play(scenario)

@@ -75,7 +75,7 @@ def recover(
         bool,
         typer.Option(
             "--export",
-            help="Only save the backup. No storage changes, so the cluster may be running.",
+            help="Only save the backup. No storage changes, so an unsharded cluster may run.",
         ),
     ] = False,
     yes: Annotated[
@@ -127,7 +127,8 @@ def recover(
                 ) from None
         if objects and plan.source.owner.machine != Embedded.name:
             raise BadInput(f"--object: the machine is {plan.source.owner.machine}, which has none")
-        notes = [] if export else _ask_members(plan)
+        # Copies of running shards are from different instants, and may hold half a transaction.
+        notes = [] if export and not plan.shards else _ask_members(plan)
         for line in (*_describe(plan), *notes):
             warn(line)
         if export:
@@ -186,7 +187,10 @@ def _describe(plan: "Recovery") -> Iterator[str]:
             f"{storage.facts['last_written']}" + ("; using it" if is_used else "")
         )
     if plan.shards:
-        yield "a majority of each shard was read, so every acknowledged transaction is kept"
+        yield (
+            "a majority of each shard was read, so every acknowledged transaction is kept, "
+            "provided that any copies were made after all nodes had stopped"
+        )
         return
     retired = [each for each in plan.survivors if "retired" in each.facts]
     for storage in retired:
@@ -227,10 +231,15 @@ def _ask_members(plan: "Recovery") -> list[str]:
             tls = client_context(*files)
     found = roll_call({n: nodes[n] for n in members if n in nodes}, plan.source.cluster_id, tls)
     running = [each.note for each in found if each.runs]
-    if running and (plan.shards or 2 * len(running) > len(members)):
+    if running and plan.shards:
         raise BadInput(
-            f"{'the store' if plan.shards else 'a majority'} still runs, and a recovery would "
-            f"split the cluster: {', '.join(running)}. Nothing was changed. Start this node again "
+            f"the store still runs: {', '.join(running)}. Nothing was changed. Stop all nodes "
+            "before you copy or read their storage, or use concur admin backup"
+        )
+    if 2 * len(running) > len(members):
+        raise BadInput(
+            "a majority still runs, and a recovery would split the cluster: "
+            f"{', '.join(running)}. Nothing was changed. Start this node again "
             "and see concur status; or stop them first; or only save a backup, with --export"
         )
     return [

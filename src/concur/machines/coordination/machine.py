@@ -151,6 +151,11 @@ class Coordination(Machine[State, c.Command]):
         table = replace(state.leases, last_id=max(state.leases.last_id, revision))
         return replace(state, revision=revision, history=past, leases=table)
 
+    def _after_marked_restore(self, state: State, now_ms: int) -> State:
+        """Add no gap if the clock is ahead, since a later restore could not pass that revision."""
+        is_ahead = 1000 * now_ms > state.revision
+        return self.after_restore(replace(state, revision=0) if is_ahead else state, now_ms)
+
 
 def _operations(command: c.Operation) -> list[c.Operation]:
     if not isinstance(command, c.Txn):

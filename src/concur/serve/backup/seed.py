@@ -13,15 +13,16 @@ Three rules prevent that:
 The ID begins with the time of founding, which gives `Machine.after_restore` the same input on all
 nodes.
 
-Up to release 0.3, the tokens of the `lock` machine did not jump, and a cluster that was restored
-then must replay its log in the same way. So the seed of a new `lock` cluster is *marked* by another
-first line, which those releases refuse.
+Up to release 0.3, the tokens of the `lock` machine did not jump, and revisions could repeat after
+two restores in quick succession. A cluster that was restored then must replay its log in the same
+way. So in these two cases a new seed is *marked* by another first line, which 0.3 refuses.
 """
 
 import asyncio
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from datetime import datetime
 from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -53,6 +54,8 @@ log = get_logger("concur.serve")
 FILE = layout.SEED
 CHUNK_BYTES = 512 << 10  # nodes of release 0.2 accept answers of at most 1 MiB
 RETRY_S = 0.25
+RECENT_S = 3600
+"""After this time, the clock is well over `RESTORE_GAP` ahead of a restored store's revision."""
 
 
 class Seed(NamedTuple):
@@ -66,9 +69,9 @@ class Seed(NamedTuple):
         founded_ms = cluster_id.founded_ms(self.cluster_id)
         state = self.backup.load(machine)
         inner = machine.inner if isinstance(machine, Batch) else machine
-        if type(inner) is Lock and not self.backup.is_marked:
-            return state
-        return machine.after_restore(state, founded_ms)
+        if self.backup.is_marked:
+            return inner._after_marked_restore(state, founded_ms)
+        return state if type(inner) is Lock else machine.after_restore(state, founded_ms)
 
     def chunk(self, digest: str, offset: int) -> bytes:
         """Return part of the file for a peer; nothing at its end, or if this node lacks it."""
@@ -108,16 +111,21 @@ def check_fits(backup: Backup, protocol: Protocol, machine: str, groups: bool = 
         )
 
 
+def _needs_mark(header: files.Header) -> bool:
+    """Return whether release 0.3 could derive another first state from this backup."""
+    if header.machine == "coordination" and cluster_id.seed_of(header.cluster_id):
+        created_s = datetime.fromisoformat(header.created).timestamp()
+        return created_s - cluster_id.founded_ms(header.cluster_id) / 1000 < RECENT_S
+    return header.machine in (Lock.name, "concur.machines:Lock", "concur.machines.lock:Lock")
+
+
 def contents(backup: Backup) -> Iterator[bytes]:
     """Yield the bytes of the seed that `backup` becomes, which are the same on every node."""
     with backup.path.open("rb") as file:
-        if backup.header.machine in (
-            Lock.name,
-            "concur.machines:Lock",
-            "concur.machines.lock:Lock",
-        ):
-            data = files.SEED_LINE + file.read().partition(b"\n")[2][: -files.CHECKSUM_BYTES]
-            yield data + sha256(data).digest()
+        if _needs_mark(backup.header):
+            file.readline()
+            data = files.SEED_LINE + file.readline() + file.read(backup.header.state_bytes)
+            yield from (data, sha256(data).digest())
         else:
             yield from files.pieces_of(file)
 

@@ -98,7 +98,8 @@ async def settle(first: "Server", member: Report | None, founds: bool) -> None:
         while unsure := [g for g in groups if g.own.values and g.own.basis < Basis.FIXED]:
             reports = await ask_all(others, config.tls_files()) or known
             why = max(group.choose(reports, voters, env.monotonic() < until_s) for group in unsure)
-            listens, situation.unconfirmed = bool(situation.unconfirmed), "" if mute else why
+            listens = bool(situation.unconfirmed)  # since an earlier round
+            situation.unconfirmed = "" if mute else why
             action, why = decide(situation)
             if action is not Action.WAIT:
                 break
@@ -123,7 +124,7 @@ class Agreement(Service):
 
     def __init__(self, server: "Server") -> None:
         super().__init__(server)
-        self.file = Settings.of(server.protocol)
+        self.file = Settings.of(server.protocol, len(server.topology.members))
         self.earlier: dict[str, Record] = {}
         """What each peer of an earlier release has answered."""
         self._asked: dict[str, bytes] = {}  # the process of each such peer
@@ -144,10 +145,9 @@ class Agreement(Service):
     def read(self, members: list[Report], founds: bool) -> None:
         """Take the settings of the storage, or else those with which the cluster is founded."""
         server, disk = self.server, Disk(self.server._storage[0])
-        handed, record = (
-            identity.was_handed(disk),
-            read_current(disk, server.config.node),
-        )
+        # A joining node has only now learnt the cluster's size.
+        self.own = self.file = Settings.of(server.protocol, len(server.topology.members))
+        handed, record = identity.was_handed(disk), read_current(disk, server.config.node)
         self._has_votes = bool(handed) and (
             record is None or record.origin != "wiped" or bool(record.id)
         )
@@ -180,17 +180,32 @@ class Agreement(Service):
             return {name for name, other in offers.items() if other.values == offer.values}
 
         best = max(offers.values(), key=lambda o: (o.basis, len(holders(o)), repr(o.values)))
-        if best.basis or (self._has_votes and is_majority(holders(best), voters)):
+        is_agreed = is_majority(holders(best), voters) or (
+            offers.keys() >= set(voters) and all(self._are_safe(best, o) for o in offers.values())
+        )
+        if best.basis or (self._has_votes and is_agreed):
             self.own = replace(best, basis=Basis.CONFIRMED)
             return ""
         # An earlier release does not report the parameters of its other groups.
         if self.server.config.group and not all(report.records for report in reports):
             return ""
+        protocol = self.server.protocol
+        if protocol.tags.consistency == "eventual" and not is_patient:
+            return ""  # it casts no votes, and is meant to serve alone
         # A wiped node votes only with its peers, and default quorums need a majority. With other
         # values, it might elect itself alone, and vote against what the cluster has chosen.
-        defaults = Settings.of(type(self.server.protocol)().for_cluster()).values
+        defaults = Settings.of(type(protocol)().for_cluster()).values
         doubtful = self.file.values if is_patient else changes(defaults, self.file.values)
         return ", ".join(doubtful) if self._has_votes else ""
+
+    def _are_safe(self, *pair: Settings) -> bool:
+        """Return whether nodes with these two settings are safe beside each other."""
+        config, size = self.server.config, len(self.server.topology.members)
+        try:
+            one, other = (configured(config, s.values).make_protocol().validate(size) for s in pair)
+        except BadInput:
+            return False
+        return not one.unsafe_beside(other, size)
 
     def apply(self) -> None:
         """Override the configuration with the cluster's values. Raises BadInput."""
@@ -266,13 +281,10 @@ class Agreement(Service):
         server, record, own = self.server, self.earlier.get(peer), self.own
         if record is None or own.basis is Basis.CONFIRMED:
             return ""
-        if why := difference(peer, record.settings.values, server.config.node, own.values):
-            size = len(server.peers.voters[0])
-            with suppress(BadInput):
-                theirs = configured(server.config, record.settings.values).make_protocol()
-                if not server.protocol.unsafe_beside(theirs.validate(size), size):
-                    return ""
-            server.peers.reject(peer, why)
+        why = difference(peer, record.settings.values, server.config.node, own.values)
+        if not why or self._are_safe(own, record.settings):
+            return ""
+        server.peers.reject(peer, why)
         return why
 
     # --- reporting --------------------------------------------------------------------------------

@@ -246,10 +246,6 @@ class Lineage(Service):
             advice = f"make {self._witness.path.parent} writable, or set CONCUR_WITNESS_DIR"
             yield Finding("journal", "warning", cause, advice)
 
-    def warnings(self) -> list[str]:
-        """Return the text of the findings that are warnings."""
-        return [str(found) for found in self.findings() if found.severity == "warning"]
-
     def condemn(self, why: str) -> None:
         """Stop this replica, whose state is wrong. Its next start sets the storage aside."""
         self.retire("diverged", Diverged(why))

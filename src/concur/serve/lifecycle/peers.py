@@ -286,6 +286,8 @@ class Peers(Service):
         error = why if isinstance(why, ConcurError) else WrongCluster(f"{server.store.disk}: {why}")
         if action is Action.RETIRE:
             server.lineage.retire("outdated", Outdated(str(error)))
+        elif action is Action.CONDEMN:
+            server.lineage.condemn(str(why))
         elif action is not Action.RUN:
             server.halt(error)
 

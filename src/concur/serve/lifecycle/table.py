@@ -65,6 +65,7 @@ class Action(Enum):
     INITIALISE = "creates its storage"
     RETIRE = "stops, and never starts from that storage again"
     EXIT = "exits with status 1, and takes them at its next start"
+    CONDEMN = "exits with status 1, and sets its files aside at its next start"
     RUN = "keeps running"
 
 
@@ -153,6 +154,8 @@ class Evidence:
     other_founders: Collection[str] = ()
     """The difference, for each peer whose book has other first voters."""
     removed: bool = False
+    other_state: Collection[str] = ()
+    """A majority that shares another state, and that can do without the other members."""
 
     @property
     def strangers(self) -> list[tuple[str, Met]]:
@@ -222,9 +225,9 @@ def disagreement(ours: Report, theirs: Report) -> str:
                 f"{ours.node} and {theirs.node} disagree on {what}: {ours.node} has {one!r}, but "
                 f"{theirs.node} has {other[:500]!r}; {remedy}"
             )
-    for group in (
-        sorted(ours.records.keys() & theirs.records) if ours.founds and theirs.founds else ()
-    ):
+    if not (ours.founds and theirs.founds):
+        return ""
+    for group in sorted(ours.records.keys() & theirs.records):
         own, peers = (report.records[group].settings.values for report in (ours, theirs))
         if why := difference(ours.node, own, theirs.node, peers):
             return f"{group and f'groups.{group}: '}{why}; {Remedy.SAME_PARAMETERS}"
@@ -555,6 +558,12 @@ def _founded_otherwise(e: Evidence) -> str | bool:
     return any(is_majority(peers, group) for peers in alike for group in e.voters) and (
         f"{min(others.values())}, and votes under other values are void; {Remedy.REJOIN}"
     )
+
+
+@_rule("a majority has another state, and can do without it", Action.CONDEMN, Evidence)
+def _diverged(e: Evidence) -> str:
+    names = ", ".join(e.other_state)
+    return names and f"its state differs from that of the majority ({names})"
 
 
 @_rule("it is running, and no row above applies", Action.RUN, Evidence)

@@ -17,7 +17,7 @@ from weakref import WeakKeyDictionary
 
 from concur._internal.loggers import get_logger
 from concur._internal.threads import in_thread
-from concur.serve.net.addresses import is_numeric, split_address
+from concur.serve.net.addresses import CannotListen, is_numeric
 
 log = get_logger("concur.serve")
 
@@ -29,7 +29,7 @@ HUNG_S = 8.0
 """After this time another look-up starts beside one that hangs. It doubles with each of those."""
 RETRY_S = 0.5
 OUTDATED_S = 60.0
-"""How long a node's own name may lead to another machine, as after a move, before it gives up."""
+"""How long the resolver's answer for a node's own name may be outdated, as after a move."""
 
 
 class _Name:
@@ -38,6 +38,7 @@ class _Name:
     def __init__(self) -> None:
         self.addresses: list[str] = []
         self.problem = "the resolver has not answered"
+        self.is_unknown = False  # the resolver has answered that there is no such name
         self.pending: set[asyncio.Future[Any]] = set()
         self.again_s = self.answered_s = 0.0
 
@@ -46,6 +47,7 @@ class _Name:
         self.again_s = 0.0
         if error := answer.exception():
             self.problem = getattr(error, "strerror", None) or str(error)
+            self.is_unknown = getattr(error, "errno", None) != socket.EAI_AGAIN
         elif asked_s >= self.answered_s:
             self.addresses = list(dict.fromkeys(_host_of(each[4]) for each in answer.result()))
             self.problem, self.answered_s = "", asked_s
@@ -112,27 +114,33 @@ async def dial(
     raise min(failures, key=lambda error: isinstance(error, ConnectionRefusedError))
 
 
-async def await_own_names(report: Callable[[str], None], *addresses: str | None) -> None:
-    """Wait until the hosts in a node's listening `addresses` resolve. `report` is told why."""
+async def await_own_name(host: str, report: Callable[[str], None], has_run: bool) -> None:
+    """Wait until a node can listen at `host`. `report` is told why it waits.
+
+    Raises CannotListen if the name keeps leading to another machine, or if it stays unknown at a
+    node's first start, where it is probably mistyped.
+    """
+    if is_numeric(host):
+        return
     loop, reported = asyncio.get_running_loop(), ""
-    hosts = dict.fromkeys(split_address(address)[0] for address in addresses if address)
-    for host in (host for host in hosts if not is_numeric(host)):
-        report(f"it is resolving its own name, {host}")
-        until_s = loop.time() + OUTDATED_S
-        while True:
-            with suppress(socket.gaierror):
-                if (
-                    any([await _is_local(at) for at in await resolve(host)])
-                    or loop.time() > until_s
-                ):
-                    break
-            if why := why_unresolved(host):
-                until_s = loop.time() + OUTDATED_S
-            why = f"it cannot listen yet: {why or f'{host} resolves to another machine'}"
-            if why != reported:
-                report(reported := why)
-                log.warning("%s", why)
-            await asyncio.sleep(RETRY_S)
+    report(f"it is resolving its own name, {host}")
+    until_s = loop.time() + OUTDATED_S
+    while True:
+        with suppress(socket.gaierror):
+            if any([await _is_local(address) for address in await resolve(host)]):
+                return
+        why = why_unresolved(host)
+        if why and (has_run or not _name(host).is_unknown):
+            until_s = loop.time() + OUTDATED_S
+        why = why or f"{host} resolves to another machine"
+        why += "; check that name in the configuration, and the resolver"
+        if loop.time() > until_s:
+            raise CannotListen(f"cannot listen: {why}")
+        if why != reported:
+            reported = why
+            report(f"it cannot listen yet: {why}")
+            log.warning("it cannot listen yet: %s", why)
+        await asyncio.sleep(RETRY_S)
 
 
 async def _is_local(address: str) -> bool:

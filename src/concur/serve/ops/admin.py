@@ -48,7 +48,6 @@ from concur.serve.net.addresses import canonical_host, is_loopback, is_numeric, 
 from concur.serve.net.tls import check_exposure, listener_context
 from concur.serve.ops import metrics
 from concur.serve.ops.http import HttpServer, Limits, Request, Response
-from concur.serve.ops.readiness import Readiness
 from concur.serve.ops.status import health_status
 from concur.serve.storage import layout
 from concur.serve.switching import checked_order
@@ -86,7 +85,6 @@ class Admin:
         guarded, needs = tls is not None and bool(self._token), "TLS and a token_file"
         check_exposure(address, guarded, server="admin", needs=needs, insecure=security.insecure)
         self.readiness, self._tls = server.health.readiness, tls
-        self._probers = (self.readiness, *map(Readiness, server.others))
         self.http = HttpServer(self.handle, limits=limits, tls=tls)
         self._routes: dict[str, tuple[str, bool, Handler]] = {
             # path: (method, whether it needs the token, handler)
@@ -180,12 +178,12 @@ class Admin:
         return Response.json(200, {"healthy": True})
 
     async def ready(self, request: Request) -> Response:
-        if why := why_unready(await self.server.health.check(self.readiness)):
+        if why := why_unready(await self.server.health.check()):
             return Response.json(503, {"ready": False, "why": why})
         return Response.json(200, {"ready": True})
 
     async def metrics(self, request: Request) -> Response:
-        registry = metrics.registry_of(self.server, await self._findings(sparing=True))
+        registry = metrics.registry_of(self.server, await self._findings())
         return Response(200, generate_latest(registry), CONTENT_TYPE_LATEST)
 
     async def status(self, request: Request) -> Response:
@@ -209,9 +207,9 @@ class Admin:
         }
         return Response.json(200, server.status() | extra | health_status(found))
 
-    async def _findings(self, sparing: bool = False) -> list[Finding]:
+    async def _findings(self) -> list[Finding]:
         """Return the findings of this group, and of the others, which may have no endpoint."""
-        found, *of_others = await asyncio.gather(*(self._check(p, sparing) for p in self._probers))
+        found, *of_others = await asyncio.gather(*map(self._check, self.server.groups.values()))
         for group, theirs in zip(self.server.others, of_others, strict=True):
             for each in theirs:
                 if each.severity == "unready":
@@ -221,9 +219,9 @@ class Admin:
                     found.append(each._replace(cause=f"group {group.config.group}: {each.cause}"))
         return found
 
-    async def _check(self, prober: Readiness, sparing: bool) -> list[Finding]:
-        if prober is self.readiness or self.server.started:
-            return await prober.server.health.check(prober, sparing)
+    async def _check(self, group: "Server") -> list[Finding]:
+        if group is self.server or self.server.started:
+            return await group.health.check()
         return [Finding("replica", "unready", "it is starting")]
 
     # --- POST -------------------------------------------------------------------------------------

@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import math
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -13,6 +12,7 @@ from concur.effects import Outcome
 from concur.serve.batch_pacer import Done
 from concur.serve.findings import Finding, Severity, lines_of, why_unready
 from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.net.addresses import canonical_host
 from concur.serve.net.dialler import Failure
 from concur.serve.net.tls import Renewing
 from concur.serve.ops.expiry import certificate_findings
@@ -53,7 +53,6 @@ class Health(Service):
         self.lasting: dict[tuple[str, int], Finding] = {}
         """The findings that are in the log and have not cleared, as they were first worded."""
         self._ages: dict[tuple[str, int], int] = {}
-        self._executed: float = 0  # at the last check; infinite if that failed
         self._failures: Mapping[str, Failure] = {}
 
     def start(self) -> None:
@@ -68,20 +67,13 @@ class Health(Service):
         return [
             *filter(None, [self.readiness.obstacle()]),
             *(found for service in server.services for found in service.findings()),
-            *(certificate_findings(server.config.node, self.tls) if self.tls else ()),
+            *self._certificate_findings(),
             *self._unreachable_peers(),
         ]
 
-    async def check(self, prober: Readiness, sparing: bool = False) -> list[Finding]:
-        """Like `current`, but also test with `prober` that a write commits. That may take seconds.
-
-        If `sparing`, it is enough that the last check passed and commands have executed since.
-        """
-        if sparing and (executed := self.server.committed.executed) > self._executed:
-            self._executed = executed
-            return self.current()
-        why, found = await prober.why_no_write(), self.current()
-        self._executed = math.inf if why else self.server.committed.executed
+    async def check(self) -> list[Finding]:
+        """Like `current`, but also test that a write commits. That may take seconds."""
+        why, found = await self.readiness.why_no_write(), self.current()
         if _NUMBER.sub("", why) not in ("", _NUMBER.sub("", why_unready(found))):
             found.insert(0, Finding("writes", "unready", why))
         return found
@@ -95,6 +87,15 @@ class Health(Service):
         kind, why = self._failures.get(peer, ("refused", ""))
         check, remedy = _OF_FAILURE[kind]
         return Finding(check, "warning", why, remedy)
+
+    def _certificate_findings(self) -> Iterator[Finding]:
+        if self.tls is None:
+            return
+        node = self.server.config.node
+        yield from certificate_findings(node, self.tls)
+        if len(self.server.nodes) > 1 and canonical_host(node) not in self.tls.certificate.hosts:
+            cause = f"the certificate of {node} does not name {node}, so peers refuse new links"
+            yield Finding("certificate", "alarm", cause, Remedy.CHECK_CERTIFICATES)
 
     def _unreachable_peers(self) -> Iterator[Finding]:
         server, node = self.server, self.server.config.node
