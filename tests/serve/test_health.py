@@ -20,7 +20,7 @@ from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.net.addresses import split_address
 from concur.serve.ops import health
 from concur.serve.shards import service as shards
-from tests.cli.helpers import concur_json, refused
+from tests.cli.helpers import concur, concur_json, refused
 from tests.serve.endpoints import ask, parsed, send
 from tests.serve.named import Named
 from tests.serve.sites import playing_on, until
@@ -160,3 +160,24 @@ def test_a_follower_that_executes_but_cannot_write_is_not_ready_in_its_metrics(t
             assert b"concur_ready 0.0" in (await ask(node.addresses["admin"], "GET /metrics"))[1]
 
     play(main)
+
+
+def test_the_loss_of_a_flexible_quorum_is_named(tmp_path):
+    async def main():
+        cluster = Named(tmp_path, "abc", "multi-paxos")
+        cluster.settings["parameters"] |= {"phase2_quorum": 1}
+        async with cluster:
+            await cluster.start()
+            await cluster.crash("a", "b")
+            await cluster.wipe("c")
+            await asyncio.gather(*map(cluster.launch, "abc"))
+            for server in cluster.servers.values():
+                await until(server.alarms)
+                assert "needs 3 nodes (phase1_quorum), and c lost" in server.alarms()[0]
+                assert Remedy.RECOVER in server.alarms()[0]
+
+    play(main)
+    a, b, output = (str(tmp_path / name) for name in ("a", "b", "backup"))
+    said = concur("recover", a, b, "--output", output, "--yes").output
+    assert "MAY BE MISSING" in said
+    assert "would lose nothing" not in said

@@ -137,7 +137,9 @@ def test_the_command_exports_only_a_store_that_has_stopped(tmp_path):
         async with store(tmp_path) as (cluster, client):
             await client.transact(fill)
             for name in cluster.nodes:
+                await cluster.crash(name)  # one at a time, so the copies may not fit together
                 shutil.copytree(tmp_path / name, tmp_path / f"copy-{name}")
+                await cluster.start(name)
             await client.transact(fill, 20)
             for flag in ("--yes", "--export"):
                 why = await asyncio.to_thread(refused, *recover("copy-r1", "copy-s1", flag=flag))

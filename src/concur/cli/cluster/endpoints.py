@@ -117,6 +117,11 @@ class Endpoint(msgspec.Struct, frozen=True):
             ) from None
         except (OSError, http.client.HTTPException) as error:
             reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
+            if problem := getattr(error, "verify_message", ""):
+                reason = (
+                    f"it answers, but certificate verify failed: {problem}; check --authority, or "
+                    "renew the node's certificate, which needs no restart"
+                )
             raise Unreachable(f"{self.address}: {reason}") from None
         finally:
             connection.close()

@@ -75,7 +75,8 @@ def recover(
         bool,
         typer.Option(
             "--export",
-            help="Only save the backup. No storage changes, so an unsharded cluster may run.",
+            help="Only save the backup. No storage changes, so the other nodes of an unsharded "
+            "cluster may run.",
         ),
     ] = False,
     yes: Annotated[
@@ -207,6 +208,7 @@ def _describe(plan: "Recovery") -> Iterator[str]:
     absent = sorted(set(members) - {storage.owner.node for storage in plan.survivors})
     if (
         2 * len(absent) < len(members)
+        and len(absent) <= plan.source.protocol.crash_tolerance(len(members))
         and not retired
         and not any(each.lost for each in plan.survivors)
     ):

@@ -69,6 +69,7 @@ class Health(Service):
             *(found for service in server.services for found in service.findings()),
             *self._certificate_findings(),
             *self._unreachable_peers(),
+            *self._lost_election_quorum(),
         ]
 
     async def check(self) -> list[Finding]:
@@ -105,6 +106,20 @@ class Health(Service):
                 found = self.diagnose(peer)
                 cause = f"{node} cannot reach {peer} at {address}: {found.cause}"
                 yield found._replace(cause=cause.removesuffix(": "))
+
+    def _lost_election_quorum(self) -> Iterator[Finding]:
+        """With flexible quorums, a minority that loses its storage can end all elections."""
+        server, members = self.server, self.server.topology.members
+        lost = {peer for peer, theirs in server.peers.announced.items() if theirs.recovering}
+        if server.replica_status().recovering:
+            lost.add(server.config.node)
+        if not lost or server.protocol.tags.membership:
+            return
+        needed = server.protocol.derived_params(len(members)).get("phase1_quorum", 0)
+        if len(members) // 2 < len(set(members) - lost) < needed:
+            names = ", ".join(sorted(lost))
+            cause = f"an election needs {needed} nodes (phase1_quorum), and {names} lost its state"
+            yield Finding("majority", "alarm", cause, f"if this lasts, {Remedy.RECOVER}")
 
     def timed(self, submit: Submit) -> Submit:
         """Return a `submit` that records in `request_times` how long each batch takes."""
