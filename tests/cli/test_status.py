@@ -224,6 +224,8 @@ def test_a_certificate_is_checked(tmp_path: Path) -> None:
             done = concur("status", address, *wrong)
             assert done.exit_code == 1
             assert "certificate verify failed" in done.stderr
+            assert "is unverified: " in done.stderr
+            assert "down" not in done.output
         assert concur("status", running.addresses[0]).exit_code == 1
     finally:
         running.stop()

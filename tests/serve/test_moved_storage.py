@@ -130,6 +130,29 @@ def test_a_restart_in_the_middle_of_a_move_founds_no_cluster(tmp_path, is_put_ba
     play(scenario)
 
 
+@pytest.mark.parametrize("is_temporary", [True, False])
+def test_only_a_deleted_temporary_directory_can_be_reused(tmp_path, monkeypatch, is_temporary):
+    (tmp_path / "other").mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path if is_temporary else tmp_path / "other"))
+
+    async def scenario():
+        async with Named(tmp_path, "a") as cluster:
+            await cluster.start()
+            await cluster.ask(Put("x", 1))
+            shutil.rmtree(tmp_path / "a")
+            with pytest.raises(Displaced):
+                await cluster["a"].host.failed
+            await cluster.crash("a")
+            if is_temporary:
+                await cluster.start()
+                assert await cluster.ask(Get("x")) is None
+            else:
+                with pytest.raises(BadInput, match="moved while the node ran"):
+                    await cluster.launch("a")
+
+    play(scenario)
+
+
 def test_a_live_copy_is_refused_at_any_path_and_after_later_runs(tmp_path):
     async def scenario():
         async with Named(tmp_path, "a") as cluster:

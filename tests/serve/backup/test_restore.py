@@ -91,6 +91,18 @@ def test_nodes_found_no_cluster_unless_all_hold_the_same_backup(tmp_path, other)
     play(scenario)
 
 
+def test_a_node_that_a_restore_forgot_is_told_to_restore(tmp_path):
+    async def scenario():
+        async with Named(tmp_path, ("a", "b")) as cluster:
+            restore(cluster, backup_of(tmp_path / "one", x=1), "a")
+            cluster.launch("a")
+            cluster.launch("b", bootstrap=False)
+            await until(lambda: "the backup that a has restored" in cluster["b"].waiting)
+            assert "--bootstrap" not in cluster["b"].waiting
+
+    play(scenario)
+
+
 def test_a_restored_node_does_not_enter_a_running_cluster_or_forget_its_votes(tmp_path):
     async def scenario():
         async with Named(tmp_path, ("a", "b", "c")) as cluster:

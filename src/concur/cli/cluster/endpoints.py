@@ -63,6 +63,10 @@ class Unreachable(ConcurError):
     """
 
 
+class Unverified(Unreachable):
+    """The endpoint answers, but its certificate has expired or is not trusted."""
+
+
 class Endpoint(msgspec.Struct, frozen=True):
     """The admin endpoint of one node. `node` is "" if the node's name is not known yet."""
 
@@ -116,12 +120,12 @@ class Endpoint(msgspec.Struct, frozen=True):
                 f"{self.address}: closed the connection without a reply, expected an admin endpoint"
             ) from None
         except (OSError, http.client.HTTPException) as error:
-            reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
             if problem := getattr(error, "verify_message", ""):
-                reason = (
-                    f"it answers, but certificate verify failed: {problem}; check --authority, or "
-                    "renew the node's certificate, which needs no restart"
-                )
+                raise Unverified(
+                    f"{self.address}: it answers, but certificate verify failed: {problem}; check "
+                    "--authority, or renew the node's certificate, which needs no restart"
+                ) from None
+            reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
             raise Unreachable(f"{self.address}: {reason}") from None
         finally:
             connection.close()

@@ -106,7 +106,7 @@ def _lines(nodes: list[dict[str, Any]], key: str) -> list[str]:
 
 
 def fetch_status(endpoint: endpoints.Endpoint) -> dict[str, Any]:
-    """Return a node's status, plus `state` (ready, not ready, waiting or down) and `why`.
+    """Return a node's status, `state` (ready, not ready, waiting, unverified or down) and `why`.
 
     Raises BadInput.
     """
@@ -118,6 +118,8 @@ def fetch_status(endpoint: endpoints.Endpoint) -> dict[str, Any]:
     }
     try:
         code, body = endpoint.request("GET", "/status")
+    except endpoints.Unverified as error:
+        return row | {"state": "unverified", "why": str(error)}
     except endpoints.Unreachable as error:
         return row | {"why": str(error)}
     if code == 401:
@@ -220,7 +222,7 @@ def _print_table(nodes: list[dict[str, Any]]) -> None:
 
 def _cells(node: dict[str, Any]) -> tuple[str, ...]:
     name = node["node"] or node["address"]
-    if node["state"] in ("down", "waiting"):
+    if node["state"] in ("down", "unverified", "waiting"):
         return name, node["state"]
     leader = "self" if node.get("is_leader") else node.get("leader") or "none"
     p50 = node.get("sync_ms_p50")

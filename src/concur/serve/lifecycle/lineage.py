@@ -204,7 +204,7 @@ class Lineage(Service):
         with suppress(OSError):  # `findings` reports an unusable witness directory
             if not is_displaced:
                 note.unlink()
-            elif not self._witness.error:
+            elif not (self._witness.error or self.server.store.is_discarded()):
                 note.touch(0o600)
 
     def link_up(self, peer: str) -> None:

@@ -129,6 +129,8 @@ class Newcomer:
         members = sorted((r for r in reports if not r.token), key=lambda report: report.node)
         situation.member = min(members, key=self._is_replaced, default=None)
         situation.tokens = {r.node: r.token for r in (own, *reports) if r.founds}
+        restoring = (r.node for r in reports if r.founds and r.seed)
+        situation.restoring = min(restoring, default="")
         situation.missing = missing + [
             f"{r.node} (empty, and not bootstrapping)" for r in reports if not r.founds
         ]

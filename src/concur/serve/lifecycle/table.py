@@ -98,6 +98,8 @@ class Situation:
     disagreement: str = ""
     missing: list[str] = field(default_factory=list)
     """Each node that is not ready to found the cluster, and why."""
+    restoring: str = ""
+    """A peer that waits to found the cluster from a backup."""
     tokens: dict[str, str] = field(default_factory=dict)
     settled: bool = False
     """Whether the round before had the same `tokens`, and any `caller` has had time to connect."""
@@ -427,6 +429,8 @@ def _incomplete(s: Situation) -> str | None:
         advice = f"if that node is gone, {Remedy.JOIN}. To found a cluster, {Remedy.LIST_ALL}"
     elif s.storage is Storage.RESTORED:
         advice = Remedy.RESTORE_MISSING
+    elif s.restoring:
+        return f"waiting for the backup that {s.restoring} has restored; {Remedy.RESTORE_ALL}"
     else:
         advice = Remedy.START_MISSING if s.own.founds else Remedy.BOOTSTRAP
     return f"waiting for {', '.join(sorted(s.missing)) or 'another node'}; {advice}"

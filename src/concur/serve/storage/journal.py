@@ -35,6 +35,7 @@ restart would find them. So a group counts only if, after its sync, the segment 
 """
 
 import contextlib
+import os
 import re
 import struct
 from collections.abc import Iterator
@@ -358,6 +359,10 @@ class Journal:
                 f"restart would not find new writes; {PUT_BACK}"
             )
             raise Displaced(self.failed)
+
+    def is_deleted(self) -> bool:
+        """Return whether the open segment has no name left. Raises OSError once it is closed."""
+        return os.fstat(self._file).st_nlink == 0
 
     def close(self) -> None:
         for file in (self._file, self._next_file):

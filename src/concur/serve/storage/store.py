@@ -31,6 +31,7 @@ that it reported durable. The node's peers do (`concur.serve.lifecycle.lineage`)
 """
 
 import errno
+import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -413,6 +414,17 @@ class Store:
     def check_in_place(self) -> None:
         """Raise Displaced if the journal was deleted, moved or replaced. Each sync does so too."""
         self._journal.check_in_place()
+
+    def is_discarded(self) -> bool:
+        """Return whether this was temporary storage, and has been deleted rather than renamed.
+
+        Elsewhere, a deletion may be the second half of a move to another volume.
+        """
+        try:
+            temporary = Path(tempfile.gettempdir()).resolve()
+            return temporary in self.disk.directory.resolve().parents and self._journal.is_deleted()
+        except OSError:
+            return False
 
     def missing_files(self) -> list[str]:
         """Return the other files that a restart would need, and would not find. Raises OSError."""
