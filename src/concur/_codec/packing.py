@@ -58,6 +58,7 @@ class _Kept(NamedTuple):
 
     packed: Any
     version: bytes
+    is_unset: bool
 
 
 def with_note(packed: list[Any], note: bytes | str | None) -> list[Any]:
@@ -108,8 +109,10 @@ class Packer:
             return [_BIG_INT, value.to_bytes(value.bit_length() // 8 + 1, signed=True)]
         if kind is Fields:
             tag = [value.record.tag] * (value.is_tagged or value.record.tag[0] != CLASS)
-            items = {**dict(tag), **value, **self._unknown.get(value, value.unknown)}
-            return with_note(self.pack(items), value.unset)
+            unknown, unset = self._unknown.get(value, value.unknown), value.unset
+            if names := [k for k, x in unknown.items() if type(x) is _Kept and x.is_unset]:
+                unset = ",".join(filter(None, [unset, *names]))
+            return with_note(self.pack({**dict(tag), **value, **unknown}), unset)
         if kind is dict:
             parts = chain.from_iterable(value.items())
             return [DICT, *[x if type(x) in _SCALARS else self.pack(x) for x in parts]]
@@ -172,7 +175,8 @@ class Unpacker:
     def kept(self, packed: list[Any]) -> dict[Any, _Kept]:
         """Return the items of a packed dict, in a form that is written back unchanged."""
         pairs = zip(packed[1::2], packed[2::2], strict=True)
-        return {self.unpack(key): _Kept(part, self.version) for key, part in pairs}
+        unset = note.split(",") if (note := note_of(packed)) else []
+        return {self.unpack(key): _Kept(part, self.version, key in unset) for key, part in pairs}
 
     def unpack(self, packed: Any) -> Any:
         if type(packed) is not list:

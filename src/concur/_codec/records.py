@@ -167,7 +167,10 @@ class RecordClass:
         return self.hooks
 
     def unset(self, instance: Any) -> str | None:
-        """Return the fields that were never set, joined by commas, if the class tracks them."""
+        """Return the fields that were never set, joined by commas, if the class tracks them.
+
+        Raises Unfit if a name was set that is not a field.
+        """
         return None
 
     def mark_unset(self, instance: Any, names: str | None) -> None:
@@ -334,7 +337,12 @@ class Model(RecordClass):
         return [_without_context(hook) for hook in (self.cls.model_post_init, *after)]
 
     def unset(self, instance: Any) -> str | None:
-        return ",".join(sorted(self.fields.keys() - instance.__pydantic_fields_set__))
+        given = instance.__pydantic_fields_set__
+        unset = self.fields.keys() - given
+        if len(unset) + len(given) > len(self.fields):  # `model_copy(update=)` checks no names
+            for name in sorted((given - self.fields.keys()) & vars(instance).keys()):
+                raise Unfit(f"not a field of {self.cls.__name__}").inside(f".{name}")
+        return ",".join(sorted(unset))
 
     def mark_unset(self, instance: Any, names: str | None) -> None:
         instance.__pydantic_fields_set__.difference_update((names or "").split(","))

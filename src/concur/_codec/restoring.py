@@ -30,7 +30,7 @@ def restore(
     If a hook raises, the instance keeps what was derived until then. `strict` raises Unfit instead,
     and also if the result lacks state of `written`, the instance that `values` were copied from.
     """
-    instance, is_doubtful = record.new(values), False
+    instance, is_doubtful, has_changed = record.new(values), False, False
     if hooks := record.filling_hooks if free else record.hooks:
         fixed = {k: v for k, v in values.items() if k not in free}
         saved = _Saved(instance, fixed)
@@ -56,6 +56,8 @@ def restore(
             saved.undo()
     if strict and written is not None:
         check_derived(record, written, instance, is_doubtful)
+        if has_changed:
+            check_discarded(record, written, instance)
     return instance
 
 
@@ -108,6 +110,50 @@ def check_derived(record: RecordClass, written: Any, restored: Any, every: bool 
         if is_lost:
             problem = Unfit("not a field, and reading would not restore it; make it a field")
             raise problem.inside(f".{name}")
+
+
+def check_discarded(record: RecordClass, written: Any, restored: Any) -> None:
+    """Raise Unfit if an attribute of `restored` rests on a field's value that was undone.
+
+    A hook can keep that value in a local variable, which the stand-in cannot correct. Unlike a
+    cache, or an attribute that is stale in `written`, the result then changes with each run of the
+    hook, and does not follow from the stored fields.
+    """
+    read = record.derived(restored)
+    names = [k for k, x in record.derived(written).items() if k in read and _differs(x, read[k])]
+    if not names:
+        return
+    saved, runs, fields = _Saved(restored, record.values(restored)), [], set()
+    try:
+        for _ in range(2):
+            for hook in record.hooks:
+                hook(restored)
+            runs.append(record.derived(restored))
+            fields.add(repr(record.values(restored)))
+        if len(fields) == 1:
+            return
+        _derive_again(record, restored, saved)
+    except Exception:
+        return  # the hook does not take its own results, so they show nothing
+    finally:
+        saved.undo()
+    (first, second), again = runs, record.derived(restored)
+    for name in names:
+        is_corrected = _differs(read[name], first[name]) and not _differs(read[name], again[name])
+        if _differs(first[name], second[name]) and not is_corrected:
+            problem = Unfit(
+                "would read back differently; derive it from `self`, or make it a field"
+            )
+            raise problem.inside(f".{name}")
+
+
+def _differs(value: Any, other: Any) -> bool:
+    """Return whether two attributes differ. Locks, methods and the like equal no copy."""
+    has_equality = value is None or value.__class__.__eq__ is not object.__eq__
+    try:
+        return has_equality and not callable(value) and bool(value != other)
+    except ValueError:  # arrays compare item by item
+        return repr(value) != repr(other)
 
 
 class _Saved:

@@ -106,8 +106,10 @@ def test_both_releases_share_a_cluster(start):
     assert sell(programs["c"]) == next(counts)
 
 
-def test_a_value_that_the_earlier_release_lacks_shuts_it_out(start, capfd):
-    nodes, model = addresses("a"), MODEL.replace("append(sale)", "append(Sale(1 << 70))")
+@pytest.mark.parametrize("value", ["1 << 70", "Rule(1)", "datetime.timedelta(1)"])
+def test_a_value_that_the_earlier_release_lacks_shuts_it_out(start, capfd, value):
+    model = MODEL.replace("append(sale)", f"append({value})").replace("list[Sale]", "list")
+    nodes = addresses("a")
     assert start("a", nodes, "one", model=model).communicate("\n", 60)[0] == "1\n"
     assert start("a", nodes, "one", is_old=True).communicate("\n", 60)[0] == ""
     assert "has used feature level 4" in capfd.readouterr().err

@@ -335,6 +335,8 @@ def test_an_upgrade_waits_for_members_but_not_for_removed_nodes(define):
         wait(cluster.objects.upgrade("shop", 3, ["a"]))
     wait(cluster.objects.upgrade("shop", 2, ["a"]))
     assert cluster["shop"].add("ink", 3) == 6
+    with pytest.raises(CodeMismatch, match="cannot go back from version 2 to 1"):
+        wait(cluster.objects.upgrade("shop", 1, ["a"]))
 
 
 @pytest.mark.parametrize(

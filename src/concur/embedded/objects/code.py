@@ -42,7 +42,7 @@ class Code:
     """
 
     def __init__(self, cls: type, version: int, fingerprint: str | None, extended: bool) -> None:
-        self.cls, self.version = cls, version
+        self.cls, self.version, self.has_typed_dicts = cls, version, False
         description = Description(cls)
         description.add("class", cls)
         named: list[type] = []
@@ -111,6 +111,7 @@ class Code:
         name, extended = kind.__name__, self.schema.extended
         if not is_named(kind, extended):
             if extended:
+                self.has_typed_dicts |= hasattr(kind, "__required_keys__")
                 return
             raise Unfit(f"{name} needs an extended schema")
         if name in self.schema.classes:

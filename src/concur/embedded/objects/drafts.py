@@ -264,8 +264,9 @@ def checked_key(key: Any) -> Any:
             members = part.fields[0][1] if part.kind == FROZENSET else [part]
             if not all(type(each) in SCALARS for each in members):
                 raise Unfit(
-                    "a key holds NaN, a named time zone, an int of over 64 bits, or a frozenset "
-                    "of other than strings and numbers; expected UTC, a string or a tuple"
+                    "a key holds NaN, a named time zone, an int of over 64 bits, a text such as a "
+                    "path, or a frozenset of other than strings and numbers; expected UTC, a "
+                    "string or a tuple"
                 )
     return key
 

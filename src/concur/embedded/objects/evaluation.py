@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable
+from dataclasses import is_dataclass
 from functools import lru_cache
 from typing import Any, TypeVar
 
@@ -32,9 +33,6 @@ T = TypeVar("T")
 
 BYTES_ENOUGH = 1 << 20
 """An evaluation ends with the call that brings its results and patches to this size."""
-
-_BOXES = re.compile(b"\xa6record.(%s)" % "|".join(stored.BOXED).encode(), re.DOTALL)
-"""Finds the start of a boxed value in MessagePack."""
 
 
 class ClassChanged(Unfit):
@@ -103,6 +101,11 @@ def evaluate(
             new, result = guarded(watch, where, _run, executor, instance, job, call, origins)
             if new is not instance:
                 step = _step(instance, new, origins, new.release != instance.release)
+                # Release 0.3 cannot load an extended class, so it never evaluates its state.
+                is_shared = job.is_mixed and not code.schema.extended
+                if is_shared and (found := _extended_records(code).search(step)):
+                    kind = stored.decode(found[1])
+                    raise Unfit(f"{where}: cannot store a {kind} until all nodes upgrade Concur")
                 if job.full and steps_add_data(_joined([step])):
                     raise Full(job.full)
             outcome = OK, result
@@ -121,8 +124,16 @@ def evaluate(
         instance, size = new, size + len(outcome[1])
         outcomes.append(outcome)
     data, wider = _joined(steps), layout.lines(instance.fields[layout.FIELD], "wider")
-    is_extended = not job.is_mixed and bool(wider or _BOXES.search(data))
+    is_extended = not job.is_mixed and bool(wider or _extended_records(code).search(data))
     return Evaluation(outcomes, data, spoiled, is_extended)
+
+
+@lru_cache(256)
+def _extended_records(code: Code) -> re.Pattern[bytes]:
+    """Return a pattern that finds, in MessagePack, the start of any record but a dataclass."""
+    kinds = [name for name in code.schema.fields if not is_dataclass(code.schema.classes[name])]
+    names = [re.escape(stored.encode(name)) for name in (*stored.BOXED, *kinds)]
+    return re.compile(b"\xa6record(%s)" % b"|".join(names))
 
 
 def _joined(steps: list[bytes]) -> bytes:

@@ -23,7 +23,7 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from concur._codec.leaves import Unfit
-from concur.embedded.objects import defaults, layout, stored, versions
+from concur.embedded.objects import defaults, layout, stored, typed_dicts, versions
 from concur.embedded.objects.code import Code, Method, versions_of
 from concur.embedded.objects.copies import Sources
 from concur.embedded.objects.requests import VALUE_BYTES_MAX, ObjectHead, ObjectRequest
@@ -266,6 +266,11 @@ class Executor:
         name, current = old.release.name, old.release.version
         if version == current:
             return old
+        if version < current and schema:  # a replayed command keeps the result that it had
+            raise CodeMismatch(
+                f"object {name!r} cannot go back from version {current} to {version}; deploy the "
+                f"earlier code as version {current + 1}, and upgrade to that"
+            )
         if version != current + 1:
             raise CodeMismatch(f"object {name!r} is at version {current}, expected {current + 1}")
         offers = {
@@ -418,9 +423,16 @@ def run_method(
                 versions.inherit(schema, value, old.fields.get(name), sources)
             versions.inherit(schema, returned, None, sources)
             result, changes = _outcome(code, schema, old, where, target, returned)
+        if code.has_typed_dicts and changes:
+            nodes, schema.kept_keys = {id(note.node) for note in given}, {}
+            for name in changes:
+                value, shape = vars(target)[name], code.fields[name]
+                typed_dicts.inherit(schema, value, old.fields.get(name), shape, nodes)
+            if any(schema.kept_keys.values()):
+                result, changes = _outcome(code, schema, old, where, target, returned)
         if len(schema.completions) == completed:
             break
-        schema.notes = {}
+        schema.notes, schema.kept_keys = {}, {}
     else:
         raise TypeError(f"{where} would erase fields that this program lacks; upgrade the program")
     if added and defaults.settle(schema, added, returned, method.read_only):

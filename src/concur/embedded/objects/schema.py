@@ -13,10 +13,10 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple, Self
 from zoneinfo import ZoneInfo
 
-from concur._codec.leaves import LEAVES, PARSERS, STORABLE, Unfit, with_standard_zone
+from concur._codec.leaves import LEAVES, PARSERS, STORABLE, Unfit, is_textual, with_standard_zone
 from concur._codec.records import Model, RecordClass, record_class
-from concur._codec.restoring import check_derived
-from concur.embedded.objects import derived
+from concur._codec.restoring import check_derived, check_discarded
+from concur.embedded.objects import derived, texts
 from concur.embedded.objects.changes import ABSENT, Origins
 from concur.embedded.objects.class_state import contents
 from concur.embedded.objects.drafts import (
@@ -36,6 +36,7 @@ from concur.embedded.objects.stored import (
     DECIMAL_NAN,
     FLOAT_NAN,
     FROZENSET,
+    TEXT,
     UNSET,
     ZONED,
     Member,
@@ -108,6 +109,7 @@ class Schema:
     cluster that `is_mixed`, nothing is stored that an earlier release could not evaluate.
     `notes` is by the `id` of instances, and `wider` names the classes that have unknown fields.
     `completions` has, by the `id` of an argument's node, stored fields that its caller lacks.
+    `kept_keys` has, by the `id` of a new dict, stored items that its TypedDict does not declare.
     """
 
     classes: dict[str, Any] = dataclasses.field(default_factory=dict)
@@ -121,6 +123,7 @@ class Schema:
     notes: dict[int, Note] = dataclasses.field(default_factory=dict)
     wider: frozenset[str] = frozenset()
     completions: dict[int, dict[str, Any]] = dataclasses.field(default_factory=dict)
+    kept_keys: dict[int, dict[Any, Any]] = dataclasses.field(default_factory=dict)
     _in_model: bool = False
 
     @classmethod
@@ -192,6 +195,8 @@ class Schema:
             items = shape.items(list if kind is StoredList else frozenset)
             members = node if kind is StoredList else node.fields[0][1]
             return items is not None and all(self.fits(each, items[0]) for each in members)
+        if node.kind == TEXT:
+            return any(base in shape.options for base in texts.class_of(node.fields[0][1]).__mro__)
         if node.kind in BOXED:
             return BOXED[node.kind] in shape.options
         if node.kind not in self.classes:  # it may be a subclass that this program lacks
@@ -217,8 +222,14 @@ class Schema:
             if self.lenient and isinstance(value, Unknown):
                 fields = self.freeze_fields(vars(value), dict.fromkeys(vars(value), ANY), depth)
                 return Record(kind.__name__, tuple(fields.items()))
-            if kind is not frozenset or not self.extended or self.is_mixed:
+            if not (self.extended and (kind is frozenset or is_textual(kind))):
                 raise Unfit(f"a {kind.__name__} cannot be stored, expected {STORABLE}")
+            if self.is_mixed:
+                raise Unfit(f"a {kind.__name__} cannot be stored until all nodes upgrade Concur")
+            if kind is not frozenset:
+                if not self.fits(node := texts.box(value), shape):
+                    raise Unfit(f"{value!r:.40}, expected {shape.text}")
+                return node
         items = shape.of_tuple(len(value)) if kind is tuple else shape.items(kind)
         if items is None:
             raise Unfit(f"a {kind.__name__} of length {len(value)}, expected {shape.text}")
@@ -243,6 +254,8 @@ class Schema:
             keys = sorted_keys(keys) if type(value) is set or self._in_model else keys
             return StoredDict.of(True, [(key, None) for key in keys])
         values = [self.freeze_item(key, x, items[1].at(key), depth) for key, x in value.items()]
+        if self.kept_keys and (kept := self.kept_keys.get(id(value))):
+            keys, values = [*keys, *kept], [*values, *kept.values()]
         return StoredDict.of(False, zip(keys, values, strict=True))
 
     def freeze_item(self, key: Any, value: Any, shape: Shape, depth: int) -> Any:
@@ -314,9 +327,11 @@ class Schema:
             if each.name not in value.model_fields_set and each.stored in fields:
                 fields[each.stored] = Record(UNSET, (("value", fields[each.stored]),))
         if self.lenient:
+            record.unset(value)  # refuses a misspelled field
             if self.extended and record.derived(value):
                 copy = derived.restored(record, deepcopy(record.values(value)))
                 check_derived(record, value, copy)
+                check_discarded(record, value, copy)
             return Record(name, _as_sent(record, fields, note))
         if unknown:
             self.widen(name)
@@ -382,6 +397,8 @@ class Schema:
             return self._member(node) if is_known or not self.lenient else node.name
         if node.kind == UNSET:
             return self.thaw(node.fields[0][1], plain)
+        if node.kind == TEXT and self.lenient and not self.classes:
+            return texts.unbox_if_known(*[each for _, each in node.fields])
         if node.kind in BOXED and self.extended:
             return _UNBOX[node.kind](*[self.thaw(each, plain) for _, each in node.fields])
         if self.lenient and node.kind not in self.fields:
@@ -507,7 +524,7 @@ def _zoned(at: datetime, zone: str, fold: int) -> datetime:
     return at.replace(tzinfo=ZoneInfo(zone), fold=fold)
 
 
-_UNBOX: dict[str, Any] = {**BOXED, BIG_INT: lambda x: int(x, 16), ZONED: _zoned}
+_UNBOX: dict[str, Any] = {**BOXED, BIG_INT: lambda x: int(x, 16), ZONED: _zoned, TEXT: texts.unbox}
 _COLLECTIONS = (list, dict, set, deque, bytearray)
 
 

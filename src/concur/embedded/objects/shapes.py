@@ -108,6 +108,9 @@ def shape_of(annotation: Any, named: list[type], aliases: tuple[Any, ...] = ()) 
     if origin in SCALARS or origin in PARSERS:
         kinds = (float, int) if origin is float else (origin,)
         return Shape(origin.__name__.removesuffix("Type"), dict.fromkeys(kinds, ()))
+    if is_textual(origin):
+        named.append(origin)
+        return Shape(origin.__name__, {origin: ()})
     if origin not in _CONTAINERS:
         name = getattr(origin, "__name__", origin)
         raise Unfit(f"{name} cannot be stored, expected {STORABLE}")

@@ -18,9 +18,9 @@ from concur.errors import BadInput
 from concur.values import Map
 
 FROZENSET, BIG_INT, ZONED = "<frozenset>", "<int>", "<datetime>"
-FLOAT_NAN, DECIMAL_NAN = "<float>", "<Decimal>"
+FLOAT_NAN, DECIMAL_NAN, TEXT = "<float>", "<Decimal>", "<text>"
 BOXED = {FROZENSET: frozenset, BIG_INT: int, ZONED: datetime}
-BOXED |= {FLOAT_NAN: float, DECIMAL_NAN: Decimal}
+BOXED |= {FLOAT_NAN: float, DECIMAL_NAN: Decimal, TEXT: object}
 """Built-in values that are stored as records, so that replicas of any release can hold them."""
 UNSET = "<unset>"
 """A record of this kind wraps a field that is not in its pydantic model's `model_fields_set`."""

@@ -45,7 +45,7 @@ def inherit(schema: Schema, value: Any, old: Any, sources: Sources) -> None:
         before = dict(old.fields) if old else {}
         pairs: Any = [(getattr(value, k), before.get(f.stored)) for k, f in record.fields.items()]
     else:
-        pairs = _keys(schema, value, old) + _replacements(schema, value, old)
+        pairs = _keys(schema, value, old) + replacements(schema, value, old)
     for item, replaced in pairs:
         inherit(schema, item, replaced, sources)
 
@@ -78,7 +78,7 @@ def _identity(node: Record) -> Any:
 
 
 def _keys(schema: Schema, value: Any, old: Any) -> list[tuple[Any, Any]]:
-    """Like `_replacements`, for the keys of a dict and the members of a set."""
+    """Like `replacements`, for the keys of a dict and the members of a set."""
     if isinstance(value, DraftDict | DraftSet) and value._base is old is not None:
         return _paired(schema, value._live_keys(), value._removed, False)
     if not isinstance(value, dict | set | frozenset):
@@ -88,7 +88,7 @@ def _keys(schema: Schema, value: Any, old: Any) -> list[tuple[Any, Any]]:
     return _paired(schema, [*value], old.entries if type(old) is StoredDict else (), False)
 
 
-def _replacements(schema: Schema, value: Any, old: Any) -> list[tuple[Any, Any]]:
+def replacements(schema: Schema, value: Any, old: Any) -> list[tuple[Any, Any]]:
     """Return the items of a container that a call has had, each with the one that it replaces."""
     if isinstance(value, Draft) and value._base is not None:
         old = value._base
@@ -99,18 +99,25 @@ def _replacements(schema: Schema, value: Any, old: Any) -> list[tuple[Any, Any]]
         entries: Any = old.entries if type(old) is StoredDict else {}
         return [(x, entries[k].value if k in entries else None) for k, x in items.items()]
     if type(value) is DraftList and value._base is not None:
-        start, end = value._node.start, value._node.start + len(value)
         if value._node is old:  # only assigned by index
             moved = {id(schema.notes.get(id(x), Note(x)).node) for x in value._live.values()}
             places = [(x, old.items[at]) for at, x in value._live.items()]
             return [(x, None if id(was) in moved else was) for x, was in places]
-        left = {*value._live, *range(old.start, start), *range(end, old.start + len(old.items))}
-        return _paired(schema, [*value._live.values()], map(old.items.get, sorted(left)), False)
+        return _paired(schema, [*value._live.values()], displaced(value, old), False)
     if type(value) is type(old) is tuple and len({*map(type, value)}) > 1:
         return list(zip_longest(value, old))
     if isinstance(value, list | tuple):
-        return _paired(schema, list(value), old if type(old) in (tuple, StoredList) else (), True)
+        return _paired(schema, list(value), displaced(value, old), True)
     return []
+
+
+def displaced(value: Any, old: Any) -> list[Any]:
+    """Return the stored items that the list or tuple `value` may have moved or dropped."""
+    if type(value) is not DraftList or value._base is None:
+        return list(old) if type(old) in (tuple, StoredList) else []
+    old, start, end = value._base, value._node.start, value._node.start + len(value)
+    left = {*value._live, *range(old.start, start), *range(end, old.start + len(old.items))}
+    return [old.items[at] for at in sorted(left) if at in old.items]
 
 
 def _paired(

@@ -327,8 +327,8 @@ class AsyncTransaction:
     def put(self, key: str, value: Any, *, type: Any = None) -> None:
         """Set `key` to `value` when the transaction commits. None deletes it.
 
-        The value must fit `type`, which for a record is by default its class. Stored fields that
-        the type does not know are kept, so such a write also reads its key.
+        The value must fit `type`, which is inferred for a record, and for containers of one record
+        class. Stored fields that the type does not know are kept, so such a write reads its key.
         """
         self._require_running()
         _checked_keys((key,))

@@ -3,11 +3,17 @@
 Any other value is stored as bytes: `MARK`, and then its encoding, which has its own version.
 """
 
-from types import GenericAlias
+from collections.abc import Iterable
+from dataclasses import fields, is_dataclass
+from itertools import chain
+from types import NoneType
 from typing import Any
 
 from concur._codec import codec
+from concur._codec.leaves import LEAVES
 from concur._codec.records import record_class
+from concur._codec.trees import COLLECTIONS
+from concur._internal.inputs import DEPTH_MAX
 from concur.errors import BadInput
 from concur.machines.base import scalar_error
 from concur.machines.transactions import VALUE_LENGTH_MAX
@@ -28,14 +34,35 @@ def is_plain(value: Any) -> bool:
 
 
 def type_of(value: Any) -> Any:
-    """Return the type of a record, or of a list or dict of records of one class, or else None."""
-    kind = value.__class__
-    if kind is not list and kind is not dict:
-        return kind if record_class(kind) else None
-    classes = {item.__class__ for item in (value.values() if kind is dict else value)}
-    if len(classes) != 1 or not record_class(cls := classes.pop()):
+    """Return the type of a value that has records, or else None.
+
+    Raises BadInput if the value does not show its type: an untyped write would erase fields.
+    """
+    return _common_type([value], DEPTH_MAX)
+
+
+def _common_type(values: Iterable[Any], levels: int) -> Any:
+    distinct = {id(each): each for each in values}.values()
+    classes = {each.__class__ for each in distinct}
+    if classes <= LEAVES or not levels:  # the codec refuses deeper values
         return None
-    return GenericAlias(kind, (Any, cls) if kind is dict else (cls,))
+    inner = _common_type(chain.from_iterable(map(_undeclared_parts, distinct)), levels - 1)
+    if inner is None and not any(map(record_class, classes)):
+        return None
+    kind, *others = classes - {NoneType}
+    if others or (inner and record_class(kind)):
+        raise BadInput("cannot infer the type of the records in it; pass type=")
+    if inner:
+        kind = kind[{dict: (Any, inner), tuple: (inner, ...)}.get(kind, inner)]
+    return kind | None if NoneType in classes else kind
+
+
+def _undeclared_parts(value: Any) -> Iterable[Any]:
+    """Return the items of a container, or the fields of a generic dataclass."""
+    if getattr(kind := type(value), "__parameters__", ()) and is_dataclass(kind):
+        return [getattr(value, each.name, None) for each in fields(value)]
+    parts: Iterable[Any] = value.values() if kind is dict else value if kind in COLLECTIONS else ()
+    return parts
 
 
 def wrap(encoding: bytes) -> bytes:
