@@ -107,6 +107,21 @@ def test_a_pipeline_stops_at_the_quota_and_resumes_after_its_own_deletion(tmp_pa
     play(main)
 
 
+def test_a_full_store_answers_a_write_that_follows_a_check_of_its_expiry(tmp_path):
+    async def main():
+        async with gateways(tmp_path, "epaxos") as (cluster, one, _):
+            await one.config_set("maxmemory", 100)
+            await one.set("k", bytes(100))
+            async with await connect(cluster) as client:
+                await until(lambda: client.gate.room.credit is not None)
+                increment = r.IncrBy(b"n", 1)
+                for command in (increment, r.InDatabase(1, encode(increment))):
+                    with pytest.raises(CommandRefused, match="maxmemory"):
+                        await client.propose(command)
+
+    play(main)
+
+
 def test_the_quota_holds_across_protocol_switches(tmp_path):
     async def main():
         async with gateways(tmp_path, "virtual-log") as (cluster, one, two):

@@ -24,7 +24,8 @@ from concur.features import ANNOUNCED, QUOTAS
 from concur.machines import Machine, Redis, Refused
 from concur.machines.base import Full
 from concur.machines.batch import RESULT_BYTES_MAX, Batch, Malformed
-from concur.machines.redis import Tick, Usage
+from concur.machines.redis import DeleteOverdue, InDatabase, LiftLimits, Tick, Usage
+from concur.machines.redis.transactions import member
 from concur.messages import decode, encode
 from concur.node import Node
 from concur.parts.client import FULL, Client
@@ -138,9 +139,16 @@ def _first_part(machine: Batch[Any], batch: bytes, quota_left: int) -> bytes:
             if may_have_freed if quota_left < 0 else size > max(quota_left, PART_BYTES_MIN):
                 return msgpack.encode(bodies[:position])
             size += len(bodies[position])
-        elif type(command) is not Tick and not machine.read_only((command,)):
-            may_have_freed = True  # not by a tick, which would precede the rest again
+        elif not (machine.read_only((command,)) or _is_preamble(machine, command)):
+            may_have_freed = True
     return batch
+
+
+def _is_preamble(machine: Batch[Any], command: Any) -> bool:
+    """Return whether a submitter prepends `command`, so that a cut after it makes no progress."""
+    if type(command) is InDatabase:
+        _, command = member(machine.inner, command.body)
+    return type(command) in (Tick, DeleteOverdue, LiftLimits)
 
 
 def submit_to_shards(gate: Gate, invoke: Submit, body: bytes, done: Done) -> None:
