@@ -29,6 +29,7 @@ from concur.errors import BadInput, ConcurError
 from concur.serve.storage import layout
 from concur.serve.storage.reserve import FULL, Reserve
 from concur.serve.system.environment import env
+from concur.serve.system.inodes import leads_to
 
 SECTOR_BYTES = 512
 """The unit that even old disks write atomically."""
@@ -215,10 +216,10 @@ class Disk:
         if file not in self._inodes:  # an in-memory disk
             return True
         try:
-            found = os.stat(f"{self.directory}/{name}")
+            is_same = leads_to(f"{self.directory}/{name}", self._inodes[file])
         except (FileNotFoundError, NotADirectoryError):
             return False
-        return os.path.samestat(found, self._inodes[file]) and os.pread(file, len(data), at) == data
+        return is_same and os.pread(file, len(data), at) == data
 
     def write(self, file: int, data: Any, at: int) -> None:
         # A retry starts over: on NFS, the error may be that of an earlier part, which is lost.
