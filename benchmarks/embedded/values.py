@@ -1,7 +1,8 @@
 """Untyped writes, typed writes and object commands, beside another checkout.
 
 Three nodes are embedded in one program, and the leader's writes orders to 1,000 keys. The checkouts
-take turns, each with a new cluster in each round, and the ratios are medians over the rounds.
+take turns, and the ratios are medians over the rounds. Each kind of write gets a new cluster, so
+that it does not pay for the snapshots and the history of another.
 """
 
 import asyncio
@@ -27,6 +28,7 @@ from concur.serve.local import free_ports
 
 ROOT = Path(__file__).parents[2]
 KEYS = [f"key-{i}" for i in range(1000)]
+ARMS = ("untyped str", "untyped dict", "command", "typed")  # 0.3 cannot ship Order after "typed"
 
 
 @dataclass
@@ -67,7 +69,7 @@ async def rate(
     return count / (time.perf_counter() - began)
 
 
-async def measure(seconds: float) -> dict[str, float]:
+async def measure(arm: str, seconds: float) -> dict[str, float]:
     nodes = {name: f"127.0.0.1:{port}" for name, port in zip("abc", free_ports(3), strict=True)}
     orders = [Order("ann", number, [Line("tea", 2), Line("milk", 1)]) for number in range(7)]
     async with AsyncExitStack() as stack:
@@ -82,10 +84,10 @@ async def measure(seconds: float) -> dict[str, float]:
             "typed": (node.dict("typed", type=Order).put, orders),
             "command": (node["orders"].put, orders),
         }
-        for arm, (put, values) in arms.items():
-            await rate(put, values, 64, seconds / 3)
-            for writers in 1, 64:
-                rates[f"{arm}, {writers} at a time"] = await rate(put, values, writers, seconds)
+        put, values = arms[arm]
+        await rate(put, values, 64, seconds / 3)
+        for writers in 1, 64:
+            rates[f"{arm}, {writers} at a time"] = await rate(put, values, writers, seconds)
         return rates
 
 
@@ -102,7 +104,8 @@ def main() -> None:
     parser.number("--seconds", 1.0, "seconds for each measurement", 0.05)
     args = parser.parse_args()
     if args.beside is None:
-        print(json.dumps(asyncio.run(measure(args.seconds))))
+        found = [asyncio.run(measure(arm, args.seconds)) for arm in ARMS]
+        print(json.dumps({name: each[name] for each in found for name in each}))
         return
     if not (args.beside / "src/concur").is_dir():
         parser.error(f"--beside: {args.beside} has no src/concur")
