@@ -219,7 +219,8 @@ def test_a_certificate_is_checked(tmp_path: Path) -> None:
         address = f"https://{running.addresses[0]}"
         trusted = ("--authority", str(tmp_path / "ca.pem"))
         assert concur("status", address, *trusted).exit_code == 0
-        assert concur("status", "--dir", str(tmp_path), *trusted).exit_code == 0
+        done = concur("status", "--dir", str(tmp_path), *trusted)
+        assert done.exit_code == 0, done.output
         for wrong in ((), ("--authority", str(tmp_path / "other.pem"))):
             done = concur("status", address, *wrong)
             assert done.exit_code == 1

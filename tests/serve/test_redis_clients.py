@@ -170,7 +170,7 @@ def test_redis_cli_shows_statistics() -> None:
             process.kill()
             await process.communicate()
         keys, memory, _, blocked, requests, *_ = lines[2].split()
-        assert (keys, memory[-1:] in b"MG", blocked, int(requests) >= 3) == (b"3", True, b"0", True)
+        assert (keys, memory[-1:] in b"BK", blocked, int(requests) >= 3) == (b"3", True, b"0", True)
 
     serving(use)
 
