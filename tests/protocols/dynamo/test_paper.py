@@ -160,6 +160,15 @@ def test_a_hint_is_durable_and_stays_until_its_owner_has_all_of_it() -> None:
     assert (siblings(table, owner), len(table.nodes[substitute].hints)) == ([3], 0)
 
 
+def test_a_write_tries_a_suspected_substitute_again() -> None:
+    table = Table(Dynamo(n=2, r=1, w=2))
+    _, owner, substitute = hosts(table)
+    write = table.ask(Put("x", 1))
+    table.run(4, cut=apart(owner, substitute))
+    table.run(7, cut=apart(owner))
+    assert table.result(write) is None
+
+
 def test_a_substitute_without_room_acknowledges_nothing() -> None:
     table, owner, substitute = with_hint(hints_max=1)
     held = table.nodes[substitute].hints[owner, X]

@@ -79,7 +79,8 @@ class Client(Node["Dynamo"]):
         targets = tuple(zip(owners, owners, strict=True))
         if not (self.params.sloppy and self.suspects):
             return targets
-        substitutes = (host for host in operation.hosts[n:] if host not in self.suspects)
+        # Suspects come last. If they were left out, a write could never learn that one is back.
+        substitutes = sorted(operation.hosts[n:], key=self.suspects.__contains__)
         unreachable = (owner for owner in owners if owner in self.suspects)
         return *targets, *zip(substitutes, unreachable, strict=False)
 
