@@ -213,7 +213,7 @@ def test_a_certificate_is_checked(tmp_path: Path) -> None:
     issued = ca.issue_cert("r1")
     issued.private_key_pem.write_to_path(tmp_path / "key")
     issued.cert_chain_pems[0].write_to_path(tmp_path / "certificate")
-    running = Running(tmp_path, Raft(**QUICK), certificate=str(tmp_path / "certificate"),
+    running = Running(tmp_path, Raft(), certificate=str(tmp_path / "certificate"),
                       key=str(tmp_path / "key"))  # fmt: skip
     try:
         address = f"https://{running.addresses[0]}"
