@@ -23,6 +23,7 @@ import attrs
 import msgspec
 import pydantic
 import pytest
+import typing_extensions
 
 import concur
 from concur.embedded.objects.client import Objects
@@ -155,6 +156,19 @@ def test_a_refused_change_leaves_no_trace(start, change, message):
         it.do(action(change))
     assert it.get() == cls.value == {Seat(1)}
     assert (repr(Seat.numbers), Seat.note.__defaults__) == ("count(0)", ([],))
+
+
+def test_a_command_can_delete_an_undeclared_key_inside_a_model(start):
+    class Options(typing_extensions.TypedDict):
+        size: int
+
+    model = pydantic.create_model("Holder", options=(Options, ...))
+    it = start(box(model))
+    it.save(model.model_construct(options={"size": 1, "a": 2, "b": 3}))
+    assert it.do(action(lambda s: s.value.options.pop("a"))) == 2
+    assert it.get().options == {"size": 1, "b": 3}
+    it.save(model(options={"size": 2}))
+    assert it.get().options == {"size": 2, "b": 3}
 
 
 def test_the_caches_that_python_keeps_in_classes_may_change(start):

@@ -110,6 +110,7 @@ class Schema:
     `notes` is by the `id` of instances, and `wider` names the classes that have unknown fields.
     `completions` has, by the `id` of an argument's node, stored fields that its caller lacks.
     `kept_keys` has, by the `id` of a new dict, stored items that its TypedDict does not declare.
+    `thawed` has, by `id`, each plain dict that a call has read, with its stored form.
     """
 
     classes: dict[str, Any] = dataclasses.field(default_factory=dict)
@@ -124,13 +125,14 @@ class Schema:
     wider: frozenset[str] = frozenset()
     completions: dict[int, dict[str, Any]] = dataclasses.field(default_factory=dict)
     kept_keys: dict[int, dict[Any, Any]] = dataclasses.field(default_factory=dict)
+    thawed: dict[int, tuple[Any, StoredDict]] = dataclasses.field(default_factory=dict)
     _in_model: bool = False
 
     @classmethod
     def like(cls, schema: "Schema", **changes: Any) -> Self:
         """Return a copy of `schema` for one call."""
         copy = object.__new__(cls)
-        copy.__dict__ = {**vars(schema), "notes": {}, "completions": {}, **changes}
+        copy.__dict__ = {**vars(schema), "notes": {}, "completions": {}, "thawed": {}, **changes}
         return copy
 
     def widen(self, name: str) -> None:
@@ -389,6 +391,8 @@ class Schema:
             pairs = {self.thaw(e.key, plain): self.thaw(e.value, plain) for e in node.walk()}
             if self.extended and len(pairs) < len(node.entries):
                 raise Unfit("two keys that are equal in this version of their class")
+            if plain and self.origins is not None:
+                self.thawed[id(pairs)] = pairs, node
             if not node.is_set or self.lenient or plain:
                 return set(pairs) if node.is_set else pairs
             return ordered_set([*pairs], self) if self.extended else self.open(node, ANY, 0)

@@ -23,7 +23,8 @@ def inherit(schema: Schema, value: Any, old: Any, shape: Shape, given: set[int])
         return
     old = old.fields[0][1] if is_unset(old) else old
     if type(value) is dict and (declared := _values(shape).by_key) is not None:
-        before = _items(old)
+        _, source = schema.thawed.get(id(value), (None, None))
+        before = {} if source is old else _items(old)  # the stored dict lacks what was deleted
         if (key := next((k for k in KEYS if k in value and k in before), None)) is not None:
             before = before if schema.freeze(value[key]) == before[key] else {}
         kept = {k: x for k, x in before.items() if k not in declared and k not in value}
