@@ -171,6 +171,24 @@ def test_a_command_can_delete_an_undeclared_key_inside_a_model(start):
     assert it.get().options == {"size": 2, "b": 3}
 
 
+def test_a_dict_that_moves_inside_a_model_keeps_its_own_undeclared_keys(start):
+    class Options(typing_extensions.TypedDict):
+        size: int
+
+    def edit(state):
+        named, listed = state.value.named, state.value.listed
+        named["x"], named["y"] = named["y"], named["x"]
+        listed[0]["size"] = 2
+        del listed[1]
+
+    a, b = {"size": 1, "admin": True}, {"size": 2, "b": 1}
+    model = pydantic.create_model("Holder", named=dict[str, Options], listed=list[Options])
+    it = start(box(model))
+    it.save(model.model_construct(named={"x": a, "y": b}, listed=[a, b]))
+    it.do(action(edit))
+    assert (it.get().named, it.get().listed) == ({"x": b, "y": a}, [a | {"size": 2}])
+
+
 def test_the_caches_that_python_keeps_in_classes_may_change(start):
     it = start(box(Access | (fresh := make_dataclass("Fresh", []))))
     assert it.do(action(lambda s: bool(copy.copy(fresh()) and ~Access.READ | Access.READ)))

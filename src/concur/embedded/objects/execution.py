@@ -410,6 +410,7 @@ def run_method(
     # arguments replace, and the second gets the omitted fields from those.
     for _ in range(2):
         args, kwargs = _arguments(schema, method, where, sent)
+        schema.thawed = {}  # the dicts among the arguments are new
         given, completed = list(schema.notes.values()), len(schema.completions)
         target = _open(code, old.fields, schema)
         returned = invoke(getattr(code.cls, called), target, *args, **kwargs)

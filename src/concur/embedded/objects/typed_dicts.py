@@ -22,9 +22,10 @@ def inherit(schema: Schema, value: Any, old: Any, shape: Shape, given: set[int])
     if type(value) in LEAVES:
         return
     old = old.fields[0][1] if is_unset(old) else old
-    if type(value) is dict and (declared := _values(shape).by_key) is not None:
-        _, source = schema.thawed.get(id(value), (None, None))
-        before = {} if source is old else _items(old)  # the stored dict lacks what was deleted
+    if id(value) in schema.thawed:  # like a draft, it has its own keys wherever it goes
+        old = schema.thawed[id(value)][1]
+    elif type(value) is dict and (declared := _values(shape).by_key) is not None:
+        before = _items(old)
         if (key := next((k for k in KEYS if k in value and k in before), None)) is not None:
             before = before if schema.freeze(value[key]) == before[key] else {}
         kept = {k: x for k, x in before.items() if k not in declared and k not in value}
@@ -70,9 +71,10 @@ def _paired(schema: Schema, pairs: list[Any], stored: list[Any], declared: Any) 
         return Traits(encode(node), encode(tuple(own.items())), identity(own))
 
     moved = {id(item._base) for item, _ in pairs if isinstance(item, Draft)}
+    moved |= {id(schema.thawed[id(item)][1]) for item, _ in pairs if id(item) in schema.thawed}
     pairs = [(item, None if id(was) in moved else was) for item, was in pairs]
     olds = [each for each in stored if _items(each) and id(each) not in moved]
-    news = [item for item, was in pairs if type(item) is dict and was is None]
+    news = [x for x, was in pairs if type(x) is dict and was is None and id(x) not in schema.thawed]
     try:
         found = pair([traits(schema.freeze(each)) for each in news], [*map(traits, olds)])
     except Unfit:
