@@ -69,8 +69,8 @@ executes commands once they are committed, instead of applying state changes tha
 
 **Limits.** A chain never has fewer than a majority of the replicas, so it tolerates a minority of
 failures, where the paper tolerates all but one. A shorter chain could lose committed writes with
-fewer disks than that. If a failure leaves less than a majority in the chain, a spare or a replica
-that is still catching up enters at once, and writes wait for it. The set of replicas is fixed.
+fewer disks than that. A replica that is still catching up when another one fails enters the new
+chain at once, and writes wait for it; so they do for a spare. The set of replicas is fixed.
 
 | limit | on | when it is reached |
 | --- | --- | --- |

@@ -7,8 +7,7 @@ no recovery, and a wrong suspicion costs only time.
 
 Every reconfiguration stops writes, so a sick replica must not cause one after another. The timeout
 grows until a chain works, which lets a slow member enter it. A suspected replica is left out of the
-next chain even if it answers, and waits longer before each attempt to join again. Another master
-brings it back only if the chain would otherwise lack a majority.
+next chain even if it answers, and waits longer before each attempt to join again.
 
 The preferred order of a chain is that of `config.members`. A replica returns as the tail, and the
 head's master restores the order once that chain has worked for a while. It waits twice as long each
@@ -48,7 +47,6 @@ class Master(Incarnations["ChainReplication"]):
 
     latest: Epoch = FIRST_EPOCH  # the highest epoch known
     reborn: Map[str, int] = Map()
-    removed: Set[str] = Set()  # the other replicas outside the last known chain
     outside: bool = False  # its replica is not in the chain
     attempts: int = 0  # epochs since a chain last worked
     probation: int = 1  # the next wait between two attempts to join, in election timeouts
@@ -68,9 +66,8 @@ class Master(Incarnations["ChainReplication"]):
     @on(Start)
     def start(self, event: Start) -> None:
         self.set_timer("election", self.jitter(*self.params.election_timeout_s))
-        # The host may be about to crash again. A master stores nothing, so its restarts are "new"
-        # too (docs/contract.md, rule 19).
-        self.begin_probation()
+        if event.kind != "new":  # it may be about to crash again
+            self.begin_probation()
 
     @property
     def replica(self) -> str:
@@ -108,17 +105,10 @@ class Master(Incarnations["ChainReplication"]):
             return
         self.merge_crash_vector(m.reborn)
         self.outside = m.outside
-        if m.members:
-            self.removed = Set(r for r in self.config.members if r not in (*m.members, source))
         if m.promised > self.latest:  # another master is at work
-            # The others may reach a member that this replica cannot. If each of their chains got a
-            # new period, a sick replica that comes and goes would hide that cut link forever.
-            overdue = self.attempts > 1 and not {*m.members} <= {*self.heard, *m.heard}
             self.note_epoch(m.promised)
             self.end_sealing()
-            self.working = Set()
-            if not overdue:
-                self.begin_period()
+            self.begin_period()
         self.heard = Set((*self.heard, *m.heard))
         self.working = Set((*self.working, *m.working))
         if m.members and all(member in self.working for member in m.members):
@@ -253,9 +243,8 @@ class Master(Incarnations["ChainReplication"]):
             return
         # To leave out a suspect is to ignore its reply, which is as safe as losing it.
         trusted = {replica: reply for replica, reply in sealed.items() if replica in self.awaited}
-        # Only its own master knows whether a removed replica reaches every member.
-        staying = {r: reply for r, reply in trusted.items() if r not in self.removed}
-        sealed = next(filter(self.is_majority, (staying, trusted)), sealed)
+        if self.is_majority(trusted):
+            sealed = trusted
         ranked = sorted(sealed, key=lambda r: (sealed[r].last, -sealed[r].rank), reverse=True)
         voters = [replica for replica in ranked if not sealed[replica].recovering]
         wiped = [replica for replica in ranked if sealed[replica].recovering]
