@@ -11,8 +11,13 @@ tracked write goes to a new key in the next region. Its visibility latency runs 
 replica that holds it to the last. "Serial" counts the 125 ms from the end of an exchange, as the
 authors did, and "fixed-rate" from its start. All times are simulated. The standard error is that
 of the seeds' means, since the writes of one run share what its bandits have learned.
+
+Each learning strategy runs with the paper's reward, and with the "priced" reward, which also
+charges for bytes that cross regions. That traffic is measured between replicas while writes are
+tracked. It includes SWIM's messages, which no bandit directs.
 """
 
+from itertools import product
 from math import sqrt
 from statistics import mean, stdev
 from typing import Any, NamedTuple
@@ -31,6 +36,8 @@ from concur.status import VISIBLE
 
 PUBLISHED_S = {"uniform": 2.358, "epsilon-greedy": 1.905, "annealing": 1.885}
 """The authors' mean visibility latency, with serial timing and an epsilon of 0.2."""
+TIMINGS = ("serial", "fixed-rate")
+REWARDS = ("paper", "priced")
 REGIONS = 15
 JOIN_S = 1
 DRAIN_S_MAX = 60
@@ -39,6 +46,7 @@ DRAIN_S_MAX = 60
 class Result(NamedTuple):
     latencies_s: list[float]
     exchanges_per_s: float
+    cross_region_bytes_per_s: float
 
 
 def measure(
@@ -58,10 +66,17 @@ def measure(
         check_every=0,
     )
     seen: dict[bytes, dict[str, int]] = {qualify(f"tracked/{n}"): {} for n in range(tracked)}
+    members = set(world.config.members)
+    crossing_bytes: list[int] = []
 
     def note(slot: Any, effect: Any, at_ns: int) -> None:
         if type(effect) is Observe and effect.name == VISIBLE and effect.values[0][0] in seen:
             seen[effect.values[0][0]].setdefault(slot.id, at_ns)
+
+    def count(slot: Any, to: str, effect: Any, size: int, at_ns: int) -> None:
+        ends = slot.id, to.partition("/")[0]
+        if members.issuperset(ends) and world.region_of(ends[0]) != world.region_of(ends[1]):
+            crossing_bytes.append(size)
 
     def write(number: int, key: str, then_s: float) -> None:
         world.invoke(f"c{number % REGIONS + 1}", number, machine.encode(Put(key, number)))
@@ -77,6 +92,7 @@ def measure(
     for number in range(train_s * REGIONS):
         write(number, f"writer/{number % REGIONS}", 1 / REGIONS)
     began_ns, before = world.now, exchanges()
+    world.on_transmit = count
     for number in range(tracked):
         write(train_s * REGIONS + number, f"tracked/{number}", gap_s)
     deadline_ns = world.now + DRAIN_S_MAX * SECOND
@@ -87,12 +103,13 @@ def measure(
     return Result(
         [(max(times.values()) - min(times.values())) / SECOND for times in seen.values()],
         (exchanges() - before) * SECOND / (world.now - began_ns),
+        sum(crossing_bytes) * SECOND / (world.now - began_ns),
     )
 
 
 def main() -> None:
     parser = Parser(__doc__)
-    parser.names("only", (*STRATEGIES[1:], "serial", "fixed-rate"))
+    parser.names("only", (*STRATEGIES[1:], *TIMINGS, *REWARDS))
     parser.number("--replicas", 45, "replicas", 2)
     parser.number("--train-s", 15, "virtual seconds of training")
     parser.number("--tracked", 30, "tracked writes", 2)
@@ -102,18 +119,20 @@ def main() -> None:
     parser.number("--seeds", 3, "runs of each strategy", 2)
     given = parser.parse_args()
     table = Table(
-        "timing:<10 | strategy:<14 | mean s:6.3f | ± s.e.:6.3f | exchanges/s:11.0f | "
-        "to uniform:+10.0% | published:+9.0% | published s:11.3f"
+        "timing:<10 | strategy:<14 | reward:<6 | mean s:6.3f | ± s.e.:6.3f | exchanges/s:11.0f | "
+        "cross-region kB/s:17.1f | to uniform:+10.0% | published:+9.0% | published s:11.3f"
     )
     table.heading()
-    timings = [name for name in ("serial", "fixed-rate") if name in given.only]
-    learners = [name for name in STRATEGIES if name in given.only] or STRATEGIES[1:]
-    for timing in timings or ("serial", "fixed-rate"):
+    timings, learners, rewards = (
+        [name for name in names if name in given.only] or names
+        for names in (TIMINGS, STRATEGIES[1:], REWARDS)
+    )
+    regions = tuple(network("aws-15").place_replicas(given.replicas))
+    common = {"memory": given.memory, "routing": "numbered", "regions": regions}
+    for timing in timings:
         means = {}
-        for strategy in ("uniform", *learners):
-            protocol = Honu(
-                strategy=strategy, timing=timing, memory=given.memory, routing="numbered"
-            )
+        for strategy, reward in (("uniform", "paper"), *product(learners, rewards)):
+            protocol = Honu(strategy=strategy, reward=reward, timing=timing, **common)
             train_s = 0 if strategy == "uniform" else given.train_s  # it learns nothing
             runs = [
                 measure(protocol, given.replicas, train_s, given.tracked, given.gap_s, seed)
@@ -121,13 +140,15 @@ def main() -> None:
             ]
             latencies_s = [mean(run.latencies_s) for run in runs]
             means[strategy] = mean(latencies_s)
-            paper = PUBLISHED_S.get(strategy) if timing == "serial" else None
+            paper = PUBLISHED_S.get(strategy) if (timing, reward) == ("serial", "paper") else None
             table.row(
                 timing,
                 strategy,
+                reward,
                 means[strategy],
                 stdev(latencies_s) / sqrt(given.seeds),
                 mean(run.exchanges_per_s for run in runs),
+                mean(run.cross_region_bytes_per_s for run in runs) / 1e3,
                 means[strategy] / means["uniform"] - 1,
                 *(("-", "-") if paper is None else (paper / PUBLISHED_S["uniform"] - 1, paper)),
             )
