@@ -6,6 +6,7 @@ machines, or from a busy and an idle one, can be compared.
 """
 
 import argparse
+import json
 import os
 import re
 import resource
@@ -16,7 +17,7 @@ import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from statistics import median_high
+from statistics import median, median_high
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -83,6 +84,31 @@ def _main_module() -> str:
 def rerun(*args: object) -> None:
     """Run the current benchmark with `args` in a new process, which has its own peak memory."""
     subprocess.run([sys.executable, "-m", _main_module(), *map(str, args)], check=True)
+
+
+def compare_checkouts(other: Path, rounds: int, *args: object) -> None:
+    """Run the current benchmark on this checkout and on `other` in turn, and print the ratios.
+
+    With `args`, the benchmark must print its figures as one JSON object.
+    """
+    root = Path(__file__).parents[1]
+
+    def run(checkout: Path) -> Any:
+        command = [sys.executable, "-m", _main_module(), *map(str, args)]
+        environment = os.environ | {"PYTHONPATH": str(checkout.resolve() / "src")}
+        return json.loads(subprocess.check_output(command, cwd=root, env=environment))
+
+    if not (other / "src/concur").is_dir():
+        raise SystemExit(f"error: {other} has no src/concur")
+    print(host_calibration(root))
+    found = [{each: run(each) for each in (root, other)[:: (-1) ** n]} for n in range(rounds)]
+    table = Table("median:<30 | this:10,.1f | other:10,.1f | ratio:6.2f | range:>12")
+    table.heading()
+    for name in found[0][root]:
+        ours, theirs = ([each[side][name] for each in found] for side in (root, other))
+        ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
+        spread = f"{min(ratios):.2f}-{max(ratios):.2f}"
+        table.row(name, median(ours), median(theirs), median(ratios), spread)
 
 
 def timed(work: Callable[[], T], clock: Clock = time.process_time) -> tuple[T, float]:

@@ -8,9 +8,6 @@ that it does not pay for the snapshots and the history of another.
 import asyncio
 import itertools
 import json
-import os
-import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Awaitable, Callable
@@ -18,15 +15,13 @@ from contextlib import AsyncExitStack
 from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
-from statistics import median
 from typing import Any
 
 import concur
 import concur.aio
-from benchmarks.common import Parser, Table, host_calibration
+from benchmarks.common import Parser, compare_checkouts
 from concur.serve.local import free_ports
 
-ROOT = Path(__file__).parents[2]
 KEYS = [f"key-{i}" for i in range(1000)]
 ARMS = ("untyped str", "untyped dict", "command", "typed")  # 0.3 cannot ship Order after "typed"
 
@@ -91,12 +86,6 @@ async def measure(arm: str, seconds: float) -> dict[str, float]:
         return rates
 
 
-def run(checkout: Path, seconds: float) -> Any:
-    command = [sys.executable, "-m", "benchmarks.embedded.values", "--seconds", str(seconds)]
-    environment = os.environ | {"PYTHONPATH": str(checkout.resolve() / "src")}
-    return json.loads(subprocess.check_output(command, cwd=ROOT, env=environment))
-
-
 def main() -> None:
     parser = Parser(__doc__)
     parser.add_argument("--beside", type=Path, help="a checkout (default: print one round as JSON)")
@@ -107,19 +96,7 @@ def main() -> None:
         found = [asyncio.run(measure(arm, args.seconds)) for arm in ARMS]
         print(json.dumps({name: each[name] for each in found for name in each}))
         return
-    if not (args.beside / "src/concur").is_dir():
-        parser.error(f"--beside: {args.beside} has no src/concur")
-    print(host_calibration(Path(tempfile.gettempdir())))
-    rounds = [
-        {each: run(each, args.seconds) for each in (ROOT, args.beside)[:: (-1) ** number]}
-        for number in range(args.rounds)
-    ]
-    table = Table("writes:<28 | this /s:10,.0f | other /s:10,.0f | ratio:6.2f | lowest:7.2f")
-    table.heading()
-    for arm in rounds[0][ROOT]:
-        ours, theirs = ([each[side][arm] for each in rounds] for side in (ROOT, args.beside))
-        ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
-        table.row(arm, median(ours), median(theirs), median(ratios), min(ratios))
+    compare_checkouts(args.beside, args.rounds, "--seconds", args.seconds)
 
 
 if __name__ == "__main__":

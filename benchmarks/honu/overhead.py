@@ -1,36 +1,40 @@
 """What Honu's versioning and replication cost: get, put and iteration against the bare engine.
 
-The bare arm calls the engine's library directly, with the same connection settings and durability,
+The bare arm calls the engine's library directly, with a cache and with equal durability,
 one plain table, one statement for each operation, and keys that are already bytes. The versioned
 arm is `honu.open` with its defaults, so it keeps every version. Each arm loads the same keys, with
 100-byte values. A get reads a random key, a put overwrites one in a transaction of its own, and an
 iteration reads 1,000 keys by prefix.
 
-The replicating arm also listens, and has one peer in another process, whose directory is in memory
-so that only this site's cost counts. It needs syncs, so `--no-sync` leaves it out.
+The cleaning arm keeps one version, so its log is cleaned, and the shared arm has `shared=True`. The
+replicating arm listens, and has one peer in another process, whose directory is in memory so that
+only this site's cost counts. It needs syncs, so `--no-sync` leaves it out.
 
 In each round the arms take turns in slices of the same operations, so that they meet the same disk
-and the same noise. A slice of puts is 3,000 in a row, which includes checkpoints, folds of SQLite's
-journal and exchanges; the peer catches up before the next arm's turn. `mean ratio` and `p99 ratio`
-are medians over the rounds of an arm's figure divided by the bare arm's, and `range` has the least
-and greatest ratio of the means. Times include reading the clock.
+and the same noise. A slice of puts is 20,000 in a row, after enough writes to fill the change feed,
+so it includes checkpoints, folding, cleaning and exchanges. Background work ends before the next
+arm's turn. `mean ratio` and `p99 ratio` are medians over the rounds of an arm's figure divided by
+the bare arm's, and `range` has the least and greatest ratio of the means. Times include reading the
+clock.
 
-Targets on sqlite, by the mean: get at most 1.3 times the bare engine, and put 1.3 alone and 1.6
-while replicating. The p99 of a put is at most twice the bare engine's.
+Targets on sqlite: the mean put takes at most 1.3 times the bare engine's alone, and 1.5 times while
+replicating. Its p99 is at most three times the bare engine's.
 """
 
 import random
+import sqlite3
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from itertools import takewhile
 from pathlib import Path
 from statistics import fmean, median, quantiles
 from typing import Any
 
-from benchmarks.common import Parser, Table, host_calibration
+from benchmarks.common import Parser, Table, host_calibration, timed
 from benchmarks.honu.remote import ANY_PORT, TIMEOUT_S, Remote
 from concur import honu
 from concur.honu.engines import BUILT_IN
@@ -38,8 +42,10 @@ from concur.parts.engine import prefix_end
 
 VALUE_BYTES = 100
 GROUP_KEYS = 1000
-SLICES = {"get": 20, "iter": 10, "put": 2}
-PER_SLICE = {"get": 1000, "iter": 5, "put": 3000}
+SLICES = {"get": 20, "iter": 10, "put": 1}
+PER_SLICE = {"get": 1000, "iter": 5, "put": 20_000}
+LOADED_WRITES = 100_000
+IDLE_S = 0.1
 MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
 
 Data = dict[str, bytes]
@@ -58,13 +64,15 @@ class Arm:
 
 @contextmanager
 def bare_sqlite(folder: Path, durable: bool, data: Data) -> Iterator[Arm]:
-    from concur.honu.engines.sqlite import connect
-
     upsert = "INSERT INTO kv VALUES (?, ?) ON CONFLICT (key) DO UPDATE SET value = excluded.value"
     select = "SELECT value FROM kv WHERE key = ?"
     scan = "SELECT key, value FROM kv WHERE key >= ? AND key < ? ORDER BY key"
-    with closing(connect(folder / "bare.sqlite", durable)) as connection:
+    uri = f"{folder.absolute().as_uri()}/bare.sqlite?vfs=unix-excl"
+    with closing(sqlite3.connect(uri, uri=True, isolation_level=None)) as connection:
         execute = connection.cursor().execute
+        for pragma in "fullfsync = ON", "journal_mode = WAL", "cache_size = -16384":
+            execute(f"PRAGMA {pragma}")
+        execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
         execute("CREATE TABLE kv (key BLOB PRIMARY KEY, value BLOB) WITHOUT ROWID")
         execute("BEGIN")
         connection.executemany(upsert, ((key.encode(), value) for key, value in data.items()))
@@ -117,19 +125,38 @@ def bare_rocksdb(folder: Path, durable: bool, data: Data) -> Iterator[Arm]:
         yield Arm(database.get, database.put, iterate)
 
 
+@contextmanager
+def bare_leveldb(folder: Path, durable: bool, data: Data) -> Iterator[Arm]:
+    from concur.honu.engines.leveldb import connect
+
+    with closing(connect(folder)) as database:
+        for key, value in data.items():
+            database.put(key.encode(), value)
+        put = partial(database.put, sync=durable)
+        yield Arm(database.get, put, lambda prefix: database.iterator(prefix=prefix))
+
+
 def bare(folder: Path, engine: str, durable: bool, data: Data) -> AbstractContextManager[Arm]:
-    arms = {"sqlite": bare_sqlite, "lmdb": bare_lmdb, "rocksdb": bare_rocksdb}
+    arms = {
+        "sqlite": bare_sqlite,
+        "lmdb": bare_lmdb,
+        "rocksdb": bare_rocksdb,
+        "leveldb": bare_leveldb,
+    }
     return arms[engine](folder, durable, data)
 
 
 def loaded(db: honu.Database, data: Data) -> Arm:
-    db.batch(data)
+    for _ in range(0, LOADED_WRITES, len(data)):
+        db.batch(data)
     return Arm(db.get, db.put, db.iter, str)
 
 
 @contextmanager
-def versioned(folder: Path, engine: str, durable: bool, data: Data) -> Iterator[Arm]:
-    with honu.open(folder, engine=engine, durable=durable) as db:
+def versioned(
+    folder: Path, engine: str, durable: bool, data: Data, **options: Any
+) -> Iterator[Arm]:
+    with honu.open(folder, engine=engine, durable=durable, **options) as db:
         yield loaded(db, data)
 
 
@@ -147,6 +174,8 @@ def replicating(folder: Path, engine: str, durable: bool, data: Data) -> Iterato
 ARMS: dict[str, Callable[[Path, str, bool, Data], AbstractContextManager[Arm]]] = {
     "bare": bare,
     "versioned": versioned,
+    "cleaning": partial(versioned, retention="one"),
+    "shared": partial(versioned, shared=True),
     "replicating": replicating,
 }
 """The first is the baseline."""
@@ -168,6 +197,12 @@ def time_slice(arm: Arm, operation: str, calls: Sequence[tuple[Any, ...]]) -> li
     return took
 
 
+def wait_until_idle() -> None:
+    """Wait for background threads, which would slow the next arm."""
+    while timed(lambda: time.sleep(IDLE_S))[1] > IDLE_S / 5:
+        pass
+
+
 def run_round(
     arms: dict[str, Arm], operation: str, keys: Sequence[str], rng: random.Random
 ) -> dict[str, list[int]]:
@@ -183,6 +218,7 @@ def run_round(
             took[name] += time_slice(arms[name], operation, calls)
             if operation == "put":
                 arms[name].settle()
+                wait_until_idle()
     return took
 
 
@@ -201,6 +237,7 @@ def measure(engine: str, durable: bool, groups: int, rounds: int, table: Table) 
                 continue
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=".")))
             arms[name] = stack.enter_context(open_arm(folder, engine, durable, data))
+        wait_until_idle()
         for operation in SLICES:
             results = [run_round(arms, operation, keys, rng) for _ in range(rounds)]
             for name in arms:
