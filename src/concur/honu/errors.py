@@ -10,6 +10,18 @@ class StorageError(ConcurError):
     """
 
 
+class LogDamaged(StorageError):
+    """The log's hash chain is broken at `offset`."""
+
+    def __init__(self, message: str, offset: int = 0) -> None:
+        super().__init__(message)
+        self.offset = offset
+
+
+class Cleaned(StorageError):
+    """The segment that held an offset of the log has been deleted."""
+
+
 class Locked(BadInput):
     """The directory is already open, in this process or another."""
 
