@@ -238,7 +238,7 @@ class Store:
                 elif records is None:
                     records = Records(table)
                 else:
-                    records.table = table
+                    records = Records(table)
                 result = work(records if with_records else table)
                 if self._seals and table.has_new_state:
                     table.seal_state((records or Records(table)).head)

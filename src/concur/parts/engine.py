@@ -23,6 +23,10 @@ PAGE_ROWS = 16
 """Rows that `walk` reads at once. It bounds the memory of a scan over large values."""
 
 
+class RowsLost(ConcurError):
+    """A `Table` cannot answer a read, because damage has destroyed rows in its range."""
+
+
 class Table(typing.Protocol):
     """A transaction on an ordered store. Keys have 1 to 511 bytes. Reads see earlier writes."""
 

@@ -1,5 +1,6 @@
 """The lowest part of the record layer: a store's own rows, and its change feed."""
 
+from abc import ABC, abstractmethod
 from bisect import bisect_left
 from functools import cached_property
 from typing import Any
@@ -8,18 +9,26 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.errors import ConcurError
-from concur.messages import decode, encode
-from concur.parts.engine import Table
+from concur.messages import decode, digest, encode
+from concur.parts.engine import Table, walk
+from concur.protocols.honu.history import archive, is_marked, past_address
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.stability import State
 from concur.protocols.honu.versions import (
     Vector,
     Version,
+    current,
     join,
+    unpack,
 )
 
 STEP_ROWS_MAX = 256
 """The default number of rows in one step of background work."""
+LOST = b"!"
+"""A row `! START` says that damage has destroyed rows between that key and the row's value."""
+
+Update = tuple[bytes, bytes | None]
+"""A changed key, and its packed versions at that change or a later one, if it has any."""
 
 
 class FeedTruncated(ConcurError):
@@ -32,6 +41,8 @@ class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
     position: int
     key: bytes
     version: Version
+    chain: int = 0
+    """A hash of the feed up to this entry. It is 0 in the entries of format 2."""
 
 
 class Cursors(msgspec.Struct, frozen=True, array_like=True):
@@ -55,6 +66,77 @@ class Cursors(msgspec.Struct, frozen=True, array_like=True):
 _change = msgspec.msgpack.Decoder(Change).decode
 
 
+class ChangeLog(ABC):
+    """Where a feed keeps its entries. Reads stop before the first one that it lacks."""
+
+    @abstractmethod
+    def last_position(self) -> int:
+        """Return the position of the last entry."""
+
+    @abstractmethod
+    def announce(self, position: int, key: bytes, version: Version | None) -> None:
+        """Add an entry for the row just stored. Its only version need not be given."""
+
+    @abstractmethod
+    def retire(self, key: bytes, address: bytes, now_ns: int) -> None:
+        """Copy the only current version of `key` to the history's row `address`."""
+
+    @abstractmethod
+    def changes(self, after: int, limit: int) -> list[Change]:
+        """Return up to `limit` entries that follow the position `after`."""
+
+    @abstractmethod
+    def updates(self, after: int, bytes_max: int) -> list[Update]:
+        """Return the rows of the entries that follow `after`, until they exceed `bytes_max`."""
+
+    def chain(self, position: int) -> int | None:
+        """Return the hash of the feed up to `position`, if the entry is there."""
+        return next((each.chain for each in self.changes(position - 1, 1)), None)
+
+
+class Ring(ChangeLog):
+    """The last `size` entries as rows of `table`. A store with a log has its cleaned ones here."""
+
+    def __init__(self, table: Table, size: int) -> None:
+        self._table, self._size = table, size
+
+    def slot(self, position: int) -> bytes:
+        """Return the key of the row for the entry at `position`."""
+        return b"f" + (position % self._size).to_bytes(4)
+
+    def last_position(self) -> int:
+        if (row := self._table.get(self.slot(1))) is None:
+            return 0
+        low = _change(row).position
+        later = range(low, low + self._size)
+        return low + bisect_left(later, True, key=lambda at: not self.changes(at, 1))
+
+    def announce(self, position: int, key: bytes, version: Version | None) -> None:
+        version = version or current(self._table, key)[0].version
+        chain = int.from_bytes(digest(encode((self.chain(position - 1), key, version)))[:8]) >> 1
+        self._table.put(self.slot(position), encode(Change(position, key, version, chain)))
+
+    def retire(self, key: bytes, address: bytes, now_ns: int) -> None:
+        archive(self._table, key, current(self._table, key)[0], now_ns)
+
+    def changes(self, after: int, limit: int) -> list[Change]:
+        found = []
+        for position in range(after + 1, after + limit + 1):
+            row = self._table.get(self.slot(position))
+            if row is None or (change := _change(row)).position != position:
+                break
+            found.append(change)
+        return found
+
+    def updates(self, after: int, bytes_max: int) -> list[Update]:
+        found: list[Update] = []
+        while bytes_max >= 0 and (changes := self.changes(after + len(found), 1)):
+            key = changes[0].key
+            found.append((key, row := self._table.get(b"d" + key)))
+            bytes_max -= len(key) + len(row or b"")
+        return found
+
+
 class Feed:
     """The settings, state, cursors and change feed of the store in `table`."""
 
@@ -63,7 +145,7 @@ class Feed:
 
     def reload(self) -> None:
         """Drop the caches."""
-        for name in ("settings", "state", "cursors", "head"):
+        for name in ("settings", "state", "cursors", "head", "_log"):
             self.__dict__.pop(name, None)
 
     @cached_property
@@ -101,37 +183,82 @@ class Feed:
     # --- the change feed --------------------------------------------------------------------------
 
     @cached_property
+    def _log(self) -> ChangeLog:
+        table = self.table
+        return table if isinstance(table, ChangeLog) else Ring(table, self.settings.feed_max)
+
+    @cached_property
     def head(self) -> int:
-        """The position of the feed's last entry. It is searched for, to save each put a write."""
-        low = self._position_in_slot(self.cursors.summarised + 1)
-        if low <= self.cursors.summarised:
-            return self.cursors.summarised
-        later = range(low + 1, low + self.settings.feed_max)
-        return low + bisect_left(later, True, key=lambda at: self._position_in_slot(at) != at)
-
-    def _slot(self, position: int) -> bytes:
-        return b"f" + (position % self.settings.feed_max).to_bytes(4)
-
-    def _position_in_slot(self, position: int) -> int:
-        row = self.table.get(self._slot(position))
-        return 0 if row is None else _change(row).position
+        """The position of the feed's last entry."""
+        return self._log.last_position()
 
     def _announce(self, key: bytes, version: Version) -> None:
-        self.head = position = self.head + 1
-        self.table.put(self._slot(position), encode(Change(position, key, version)))
+        self.head += 1
+        self._log.announce(self.head, key, version)
+
+    def replace_row(self, key: bytes, row: bytes, now_ns: int, old: Version | None) -> None:
+        """Store and announce a packed `row` of one version, and retire the key's only one, `old`."""
+        table, settings = self.table, self.settings
+        if old is not None and (
+            not settings.retention
+            or settings.retention_of(key).keep != "one"
+            or is_marked(table, key, old.id)
+        ):
+            self._log.retire(key, past_address(key, old), now_ns)
+        table.put(b"d" + key, row)
+        if not row[0] and unpack(row)[0].version.tombstone:
+            table.put(b"t" + key, b"1")
+        self.head += 1
+        self._log.announce(self.head, key, None)
 
     def changes(self, after: int, limit: int) -> list[Change]:
         """Return up to `limit` entries of the feed that follow the position `after`.
 
-        Raises FeedTruncated if the first has been overwritten.
+        Raises FeedTruncated if the feed no longer has the first.
         """
-        if after < max(0, self.head - self.settings.feed_max):
-            raise FeedTruncated(
-                f"the change feed keeps {self.settings.feed_max} entries, and position {after} is "
-                f"{self.head - after} behind: read the keys again and go on from {self.head}"
-            )
-        positions = range(after + 1, min(self.head, after + limit) + 1)
-        return [_change(self.table.get(self._slot(at)) or b"") for at in positions]
+        found: list[Change] = []
+        if after >= max(0, self.head - self.settings.feed_max):
+            found = Ring(self.table, self.settings.feed_max).changes(after, limit)
+            found += self._log.changes(after + len(found), limit - len(found))
+        if not found and limit and after < self.head:
+            raise self._truncated(after)
+        return found
+
+    def updates(self, after: int, bytes_max: int) -> list[Update]:
+        """Return a key and its row for each position beyond `after`, until they exceed `bytes_max`.
+
+        Raises FeedTruncated if the feed no longer has the first.
+        """
+        if after >= self.head:
+            return []
+        ring = Ring(self.table, self.settings.feed_max)
+        if found := self._log.updates(after, bytes_max) or ring.updates(after, bytes_max):
+            return found
+        raise self._truncated(after)
+
+    def chain(self, position: int) -> int | None:
+        """Return a hash of the feed up to a committed `position`, or None if that is not known."""
+        if not 0 < position <= self.head:
+            return None if position else 0
+        return self._log.chain(position) or Ring(self.table, self.settings.feed_max).chain(position)
+
+    def _truncated(self, after: int) -> FeedTruncated:
+        return FeedTruncated(
+            f"the change feed keeps {self.settings.feed_max} entries, and position {after} is "
+            f"{self.head - after} behind: read the keys again and go on from {self.head}"
+        )
+
+    def lost(self) -> list[tuple[bytes, bytes]]:
+        """Return the ranges of keys, without their ends, in which damage has destroyed some."""
+        return [(start[2:], stop[1:]) for start, stop in walk(self.table, LOST + b"d")]
+
+    def found(self, start: bytes, upto: bytes) -> None:
+        """Record that the lost range which begins at `start` is whole again below `upto`."""
+        address, rest = LOST + b"d" + start, b"d" + upto
+        if stop := self.table.get(address):
+            self.table.delete(address)
+            if rest < stop:
+                self.table.put(LOST + rest, max(stop, self.table.get(LOST + rest) or b""))
 
     def known(self, own: int | None = None) -> Vector:
         """Return the writes that this store has seen; of its own, those up to `own` if given."""

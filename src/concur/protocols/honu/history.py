@@ -9,7 +9,14 @@ from concur.messages import COUNT_MAX, encode
 from concur.node import seconds
 from concur.parts.engine import Table, walk
 from concur.protocols.honu.settings import Settings
-from concur.protocols.honu.versions import VALUE_BYTES_MAX, Revision, VersionId, current, show
+from concur.protocols.honu.versions import (
+    VALUE_BYTES_MAX,
+    Revision,
+    Version,
+    VersionId,
+    current,
+    show,
+)
 
 DISCARDED_S = 30 * 86_400
 """A version that was discarded without a successor stays this long, whatever the retention."""
@@ -29,6 +36,11 @@ def archive(table: Table, key: bytes, revision: Revision, now_ns: int, lost: boo
     """Store `revision` as a past version that was superseded at `now_ns`."""
     past = Revision(revision.version, revision.value, now_ns, lost)
     table.put(b"h" + _address(key, past.version.id), encode(past))
+
+
+def past_address(key: bytes, version: Version) -> bytes:
+    """Return the key of the row that holds `version` of `key` once it is replaced."""
+    return b"h%b\0%b%b" % (key, (COUNT_MAX - version.counter).to_bytes(8), version.writer.encode())
 
 
 def keep_discarded(table: Table, key: bytes, revision: Revision, now_ns: int) -> None:

@@ -204,7 +204,7 @@ class Records(Members):
     Parameters
     ----------
     table : Table
-        A transaction on a store that `configure` has prepared. It may be replaced by a later one.
+        A transaction on a store that `configure` has prepared.
     """
 
     def check(self, key: bytes, value: bytes | None) -> None:
@@ -314,9 +314,7 @@ class Records(Members):
             join(old.context, ((writer, old.seq),)),
             old.epoch,
         )
-        self._retire(key, held, now_ns)
-        self._store(key, (Revision(version, value or b""),))
-        self._announce(key, version)
+        self.replace_row(key, pack((Revision(version, value or b""),)), now_ns, old)
         return version
 
     def write_batch(self, writes: Sequence[tuple[bytes, bytes | None]], now_ns: int) -> Ticket:
