@@ -9,7 +9,7 @@
 
 from collections.abc import Sequence
 from functools import reduce
-from typing import Any
+from typing import Any, get_args
 
 import msgspec
 
@@ -32,26 +32,58 @@ __all__ = [
     "merge",
 ]
 
-_decoder = msgspec.msgpack.Decoder(Counter | HandoffCounter | LWWRegister | ORSet | Text)
+_BuiltIn = Counter | HandoffCounter | LWWRegister | ORSet | Text
+_decoder = msgspec.msgpack.Decoder(_BuiltIn)
 
 
-def decode(data: bytes) -> Any:
-    """Return the CRDT whose `encode` gave `data`. Raises BadInput for any other bytes."""
+class _Header(msgspec.Struct, array_like=True):
+    name: str | int
+
+
+_header = msgspec.msgpack.Decoder(_Header).decode
+
+
+def decode(data: bytes, kind: type[Crdt] | None = None) -> Any:
+    """Return the CRDT whose `encode` gave `data`. Raises BadInput for any other bytes.
+
+    `kind` is the class to expect. Without it, only the built-in classes are read: the data names
+    its class, but no class is ever looked up by that name.
+    """
     if not isinstance(data, bytes) or data[:1] != bytes((FORMAT,)):
         raise BadInput(f"value {data!r:.40}: expected an encoded CRDT of format {FORMAT}")
     try:
-        return _decoder.decode(data[1:])
+        if kind is None:
+            return _decoder.decode(data[1:])
+        name, expected = _header(data[1:]).name, kind.__struct_config__.tag
+        if name == expected:
+            return msgspec.msgpack.decode(data[1:], type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise BadInput(f"value {data!r:.40}: not an encoded CRDT ({error})") from None
+    raise BadInput(f"holds {name!s:.60}, not {expected}")
 
 
-def merge(values: Sequence[bytes]) -> bytes:
-    """Return the merge of the encoded CRDTs `values`, encoded.
+def encode_checked(state: Crdt) -> bytes:
+    """Return `state.encode()`, or raise BadInput if it could not be read back and merged."""
+    kind = type(state)
+    if kind.merge is Crdt.merge:
+        raise BadInput(f"{kind.__name__}: expected a CRDT that defines `merge`")
+    try:
+        data = state.encode()
+        if kind in get_args(_BuiltIn) or decode(data, kind) == state:
+            return data
+        reason = "it reads back as another value"
+    except (BadInput, TypeError, NameError, ValueError, OverflowError) as error:
+        reason = str(error)
+    raise BadInput(f"{kind.__name__} cannot be stored: {reason}; check the types of its fields")
+
+
+def merge(values: Sequence[bytes], kind: type[Crdt] | None = None) -> bytes:
+    """Return the merge of the encoded CRDTs `values`, encoded. `kind` is as for `decode`.
 
     Raises BadInput if there are none, their types differ, or they are handoff counters, whose
     states belong to one node each.
     """
-    states: list[Crdt] = [decode(value) for value in values]
+    states: list[Crdt] = [decode(value, kind) for value in values]
     if not states or (len(states) > 1 and isinstance(states[0], HandoffCounter)):
         raise BadInput("expected values to merge, and a separate key for each handoff counter")
     return reduce(lambda one, other: one.merge(other), states).encode()

@@ -20,6 +20,8 @@ class Crdt(msgspec.Struct, frozen=True, array_like=True, tag=True):
     Each update names the replica that makes it, and returns a new state. A replica must apply an
     update to a state that includes all its own earlier ones. After losing those, it must take a new
     name.
+
+    A subclass is stored under its own name. One that adds fields must extend `merge` to them.
     """
 
     @property

@@ -2,6 +2,8 @@
 
 from typing import Self
 
+from msgspec.structs import replace
+
 from concur.crdts.base import Counts, Crdt, check_replica, count_of, maximum
 from concur.errors import BadInput
 
@@ -34,10 +36,11 @@ class Counter(Crdt, frozen=True):
         if total > TOTAL_MAX:
             raise BadInput(f"amount: {amount}, expected the total of {replica} to stay below 2**63")
         own = ((replica, total),)
-        return self.merge(type(self)(own, ()) if amount > 0 else type(self)((), own))
+        if amount > 0:
+            return replace(self, added=maximum(self.added, own))
+        return replace(self, subtracted=maximum(self.subtracted, own))
 
     def merge(self, other: Self) -> Self:
         self.require_same_type(other)
-        return type(self)(
-            maximum(self.added, other.added), maximum(self.subtracted, other.subtracted)
-        )
+        added = maximum(self.added, other.added)
+        return replace(self, added=added, subtracted=maximum(self.subtracted, other.subtracted))

@@ -15,6 +15,8 @@ or reordered.
 
 from typing import Self
 
+from msgspec.structs import replace
+
 from concur.crdts.base import Counts, Crdt, check_replica, count_of, maximum
 from concur.errors import whole
 
@@ -79,10 +81,7 @@ class HandoffCounter(Crdt, frozen=True):
         """Return the state after this node has counted `amount` more."""
         whole("amount", amount, 0, 2**62 - self.known)
         counts = maximum(self.counts, [(self.node, self._own + amount)])
-        return type(self)(
-            self.node, self.tier, self.known + amount, self.below, counts, self.clocks, self.slots,
-            self.tokens,
-        )  # fmt: skip
+        return replace(self, known=self.known + amount, counts=counts)
 
     def merge(self, other: Self) -> Self:
         """Return this node's state after it has received `other`, another node's state."""
@@ -112,9 +111,9 @@ class HandoffCounter(Crdt, frozen=True):
             for route, token in other.tokens:
                 if route[0] == other.node and route[1] != self.node:
                     tokens[route] = max(token, tokens.get(route, token))
-        return type(self)(
-            self.node, self.tier, known, below, counts, (tokens_made, slots_made),
-            tuple(sorted(slots.items())), tuple(sorted(tokens.items())),
+        return replace(
+            self, known=known, below=below, counts=counts, clocks=(tokens_made, slots_made),
+            slots=tuple(sorted(slots.items())), tokens=tuple(sorted(tokens.items())),
         )  # fmt: skip
 
     def _fill_slots(self, slots: Slots, other: Self) -> int:

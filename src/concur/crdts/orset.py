@@ -2,6 +2,8 @@
 
 from typing import Self
 
+from msgspec.structs import replace
+
 from concur.crdts.base import Counts, Crdt, check_replica, count_of, maximum
 from concur.errors import BadInput
 
@@ -34,17 +36,17 @@ class ORSet(Crdt, frozen=True):
         check_replica(replica)
         number = count_of(self.seen, replica) + 1
         entries = sorted((*self.remove(element).entries, (element, replica, number)))
-        return type(self)(tuple(entries), maximum(self.seen, [(replica, number)]))
+        return replace(self, entries=tuple(entries), seen=maximum(self.seen, [(replica, number)]))
 
     def remove(self, element: str) -> Self:
         """Return the set without `element`, which need not be present."""
         if not isinstance(element, str):
             raise BadInput(f"element of type {type(element).__name__}: expected str")
-        return type(self)(tuple(entry for entry in self.entries if entry[0] != element), self.seen)
+        return replace(self, entries=tuple(entry for entry in self.entries if entry[0] != element))
 
     def merge(self, other: Self) -> Self:
         self.require_same_type(other)
         kept = set(self.entries) & set(other.entries)
         for one, seen in ((self, dict(other.seen)), (other, dict(self.seen))):
             kept.update(entry for entry in one.entries if entry[2] > seen.get(entry[1], 0))
-        return type(self)(tuple(sorted(kept)), maximum(self.seen, other.seen))
+        return replace(self, entries=tuple(sorted(kept)), seen=maximum(self.seen, other.seen))

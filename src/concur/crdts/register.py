@@ -2,6 +2,8 @@
 
 from typing import Self
 
+from msgspec.structs import replace
+
 from concur.crdts.base import Crdt, check_replica
 from concur.errors import BadInput, whole
 
@@ -36,7 +38,7 @@ class LWWRegister(Crdt, frozen=True):
         whole("time", time, 0, 2**63 - 1)
         if not isinstance(value, bytes):
             raise BadInput(f"value of type {type(value).__name__}: expected bytes")
-        return type(self)(max(time, self.time + 1), replica, value)
+        return replace(self, time=max(time, self.time + 1), replica=replica, data=value)
 
     def merge(self, other: Self) -> Self:
         self.require_same_type(other)

@@ -3,6 +3,8 @@
 from collections import defaultdict
 from typing import Self
 
+from msgspec.structs import replace
+
 from concur.crdts.base import Crdt, check_replica
 from concur.errors import BadInput, whole
 
@@ -47,7 +49,7 @@ class Text(Crdt, frozen=True):
         for time, character in enumerate(text, latest + 1):
             added.append(((time, replica), after, character))
             after = time, replica
-        return type(self)((*self.characters, *added))
+        return replace(self, characters=(*self.characters, *added))
 
     def delete(self, index: int, count: int = 1) -> Self:
         """Return the state without the `count` characters from position `index` on."""
@@ -55,15 +57,16 @@ class Text(Crdt, frozen=True):
         whole("index", index, 0, len(visible))
         whole("count", count, 0, len(visible) - index)
         gone = {id for id, _, _ in visible[index : index + count]}
-        return type(self)(
-            tuple((i, after, "" if i in gone else c) for i, after, c in self.characters)
+        return replace(
+            self,
+            characters=tuple((i, after, "" if i in gone else c) for i, after, c in self.characters),
         )
 
     def merge(self, other: Self) -> Self:
         self.require_same_type(other)
         # In descending order a tombstone comes last, and so replaces its character.
         by_id = {one[0]: one for one in sorted((*self.characters, *other.characters), reverse=True)}
-        return type(self)(tuple(reversed(by_id.values())))
+        return replace(self, characters=tuple(reversed(by_id.values())))
 
     def _visible(self) -> list[Character]:
         """Return the characters in order. Each precedes those inserted after it, newest first."""

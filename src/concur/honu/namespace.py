@@ -11,6 +11,7 @@ from concur.honu.errors import TicketTimeout
 from concur.honu.policies import Policies, qualified
 from concur.honu.store import Store
 from concur.honu.watch import TIMEOUT_S_MAX, Watch
+from concur.protocols.honu.losses import LostWrite, losses
 from concur.protocols.honu.records import (
     KEY_BYTES_MAX,
     Records,
@@ -115,7 +116,15 @@ class Namespace:
             self._await(ticket, name, timeout_s, is_prefix=True)
         return chain.from_iterable(self._pages(name))
 
-    def put(self, key: str, value: bytes, *, seen: Sequence[Version] | None = None) -> Ticket:
+    def put(
+        self,
+        key: str,
+        value: bytes,
+        *,
+        seen: Sequence[Version] | None = None,
+        ticket: Ticket | None = None,
+        timeout_s: float = TICKET_TIMEOUT_S,
+    ) -> Ticket:
         """Write a new version of `key`, and return a ticket for it once it is stored.
 
         Parameters
@@ -127,16 +136,44 @@ class Namespace:
         seen : sequence of Version, optional
             For a key that keeps siblings, the versions that this write replaces: all those that one
             call of `siblings` returned. By default it replaces all that this replica holds.
+        ticket : Ticket, optional
+            Writes that this one must follow. The call waits until this replica has those to `key`,
+            and then replaces them. Join the result with it to go on: `ticket |= db.put(...)`.
+        timeout_s : float
+            How long to wait for them.
+
+        Raises
+        ------
+        TicketTimeout
+            If the ticket's writes do not arrive in time. Nothing is written.
         """
         if value is None:
             raise BadInput("value: None, expected bytes; use `delete` to remove a key")
+        if ticket is not None:
+            self._await(ticket, [qualify(key, self._name)], timeout_s)
         return self._write(key, value, seen)
 
-    def delete(self, key: str, *, seen: Sequence[Version] | None = None) -> Ticket:
+    def delete(
+        self,
+        key: str,
+        *,
+        seen: Sequence[Version] | None = None,
+        ticket: Ticket | None = None,
+        timeout_s: float = TICKET_TIMEOUT_S,
+    ) -> Ticket:
         """Write a tombstone for `key`, and return a ticket. The parameters are those of `put`."""
+        if ticket is not None:
+            self._await(ticket, [qualify(key, self._name)], timeout_s)
         return self._write(key, None, seen)
 
-    def batch(self, writes: Mapping[Any, bytes | None], *, atomic: bool = False) -> Ticket:
+    def batch(
+        self,
+        writes: Mapping[Any, bytes | None],
+        *,
+        atomic: bool = False,
+        ticket: Ticket | None = None,
+        timeout_s: float = TICKET_TIMEOUT_S,
+    ) -> Ticket:
         """Apply all of `writes` or none, and return one ticket for them.
 
         Unless the batch is `atomic`, other replicas receive its keys one by one, and each key
@@ -150,17 +187,27 @@ class Namespace:
         atomic : bool
             Whether other replicas also apply the batch in one transaction, and all its keys win or
             lose together against another atomic batch. It takes at most 65,536 keys and 4 MiB of
-            values, under one `"latest"` conflict policy, and every member must support it.
+            values, under one `"clock"` or `"latest"` conflict policy.
+        ticket, timeout_s
+            As for `put`.
         """
-        if not isinstance(writes, Mapping):
-            raise BadInput(f"writes of type {type(writes).__name__}: expected a mapping")
-        pairs = [(qualified(key, self._name), value) for key, value in writes.items()]
+        names = self._names(writes)
+        pairs = list(zip(names, writes.values(), strict=True))
         if not isinstance(atomic, bool):
             raise BadInput(f"atomic: {atomic!r:.40}, expected True or False")
+        if ticket is not None:
+            self._await(ticket, names, timeout_s)
         write = Records.write_atomic if atomic else Records.write_batch
         return self._store.write(lambda records: write(records, pairs, time_ns()))
 
-    def update(self, key: str, function: Callable[[bytes | None], bytes | None]) -> Ticket:
+    def update(
+        self,
+        key: str,
+        function: Callable[[bytes | None], bytes | None],
+        *,
+        ticket: Ticket | None = None,
+        timeout_s: float = TICKET_TIMEOUT_S,
+    ) -> Ticket:
         """Replace the value of `key` with a function of it, atomically on this replica.
 
         Parameters
@@ -171,8 +218,18 @@ class Namespace:
             Takes what `get` would return, and returns the new value, or None to delete the key. It
             runs once, while other writers wait, and may call only `get` and `iter` on the database.
             If it raises an exception, nothing is written.
+        ticket, timeout_s
+            As for `put`.
         """
-        return self._update(qualify(key, self._name), function, self._merge)
+        name = qualify(key, self._name)
+        _require_function(function)
+        if ticket is not None:
+            self._await(ticket, [name], timeout_s)
+
+        def work(records: Records) -> Version:
+            return records.write(name, function(get(records.table, name, self._merge)), time_ns())
+
+        return Ticket.of(name, self._store.write(work))
 
     def get_crdt(
         self,
@@ -197,11 +254,22 @@ class Namespace:
         if ticket is not None:
             self._await(ticket, name, timeout_s)
         with store.read_lock:
-            data = get(store.engine, name, _merge_crdts)
+            data = get(store.engine, name, _merger(empty))
         return _decode(key, data, empty)
 
-    def update_crdt(self, key: str, empty: C, function: Callable[[C, str], C]) -> Ticket:
-        """Update the CRDT under `key` atomically. No concurrent update on any replica is lost.
+    def update_crdt(
+        self,
+        key: str,
+        empty: C,
+        function: Callable[[C, str], C],
+        *,
+        ticket: Ticket | None = None,
+        timeout_s: float = TICKET_TIMEOUT_S,
+    ) -> Ticket:
+        """Update the CRDT under `key` atomically. Concurrent updates on other replicas merge.
+
+        After a delete, an update creates a new CRDT. Concurrent updates of the deleted one do not
+        merge into it, and `lost_writes` lists them.
 
         Parameters
         ----------
@@ -212,6 +280,8 @@ class Namespace:
         function : callable
             Takes the state and the id of this replica's writer, and returns the new state, as
             `Counter.add` does. The rules of `update` apply to it.
+        ticket, timeout_s
+            As for `put`.
         """
         name, settings = qualify(key, self._name), self._store.settings
         if settings.conflicts_of(name).resolve != "siblings":
@@ -219,14 +289,18 @@ class Namespace:
                 f"key {key!r}: a conflict would discard updates of a CRDT here; open the database "
                 "with the conflict policy 'siblings' for its prefix"
             )
+        _require_function(function)
+        if ticket is not None:
+            self._await(ticket, [name], timeout_s)
 
-        def apply(data: bytes | None) -> bytes:
-            state = function(_decode(key, data, empty), self._store.settings.writer)
+        def work(records: Records) -> Version:
+            data = get(records.table, name, _merger(empty))
+            state = function(_decode(key, data, empty), records.settings.writer)
             if type(state) is not type(empty):
                 raise BadInput(f"function: returned {state!r:.40}, expected {type(empty).__name__}")
-            return state.encode()
+            return records.write_crdt(name, crdts.encode_checked(state), time_ns())
 
-        return self._update(name, apply, _merge_crdts)
+        return Ticket.of(name, self._store.write(work))
 
     def history(self, key: str, limit: int | None = None) -> list[Revision]:
         """Return the retained revisions of `key`: the current ones, then the rest, newest first.
@@ -248,6 +322,20 @@ class Namespace:
         name, store = qualify(key, self._name), self._store
         with store.read_lock:
             return list(current(store.engine, name))
+
+    def lost_writes(self, prefix: str = "") -> list[LostWrite]:
+        """Return the writes that lost a conflict at this replica, the latest conflict first.
+
+        The replica that made a write always lists its loss, and so do others that received it. Each
+        keeps its last 65,536 losses, and `status().conflicts` counts them all.
+
+        Parameters
+        ----------
+        prefix : str
+            The start of the keys; by default all keys of the namespace.
+        """
+        name = qualify(prefix, self._name)
+        return self._store.view(lambda table: losses(table, name))
 
     def get_at(self, key: str, version: VersionId) -> bytes | None:
         """Return the value that `key` had at `version`, or None if that was a delete.
@@ -298,19 +386,10 @@ class Namespace:
         version = self._store.write(lambda records: records.write(name, value, time_ns(), seen))
         return Ticket.of(name, version)
 
-    def _update(
-        self,
-        name: bytes,
-        function: Callable[[bytes | None], bytes | None],
-        merge: Callable[[bytes, list[bytes]], bytes],
-    ) -> Ticket:
-        if not callable(function):
-            raise BadInput(f"function: {function!r:.40}, expected a function of the old value")
-
-        def work(records: Records) -> Version:
-            return records.write(name, function(get(records.table, name, merge)), time_ns())
-
-        return Ticket.of(name, self._store.write(work))
+    def _names(self, writes: Mapping[Any, bytes | None]) -> list[bytes]:
+        if not isinstance(writes, Mapping):
+            raise BadInput(f"writes of type {type(writes).__name__}: expected a mapping")
+        return [qualified(key, self._name) for key in writes]
 
     def _pages(self, prefix: bytes) -> Iterator[list[tuple[str, bytes]]]:
         store, after, limit = self._store, None, 16
@@ -324,19 +403,24 @@ class Namespace:
             limit = min(4 * limit, PAGE_KEYS_MAX, PAGE_BYTES // (value_bytes + 1) + 1)
 
     def _await(
-        self, ticket: Ticket, name: bytes, timeout_s: float, is_prefix: bool = False
+        self, ticket: Ticket, name: bytes | list[bytes], timeout_s: float, is_prefix: bool = False
     ) -> None:
         if not self._store.wait(self._ticket_test(ticket, name, timeout_s, is_prefix), timeout_s):
             raise ticket_timeout(timeout_s)
 
     def _ticket_test(
-        self, ticket: Ticket, name: bytes, timeout_s: float, is_prefix: bool
+        self, ticket: Ticket, name: bytes | list[bytes], timeout_s: float, is_prefix: bool
     ) -> Callable[[], bool]:
+        """Return the condition for reading the key or prefix `name`, or writing a list of keys."""
         if not isinstance(ticket, Ticket):
             raise BadInput(f"ticket: {ticket!r:.40}, expected a Ticket; see Ticket.decode")
         between("timeout_s", timeout_s, 0, TIMEOUT_S_MAX)
 
         def test(records: Records) -> bool:
+            if isinstance(name, list):
+                for each in name:
+                    records.check(each, None)  # no wait brings a key from outside the scope
+                return all(records.satisfies(ticket, each) for each in name)
             if is_prefix:
                 return records.can_show(ticket, name) and records.satisfies(ticket)
             return records.satisfies(ticket, name)
@@ -352,20 +436,26 @@ class Namespace:
 def ticket_timeout(timeout_s: float) -> TicketTimeout:
     return TicketTimeout(
         f"the ticket's writes did not reach this replica within {timeout_s:g} s; try again, or "
-        "read at the replica that made them"
+        "use the replica that made them"
     )
 
 
-def _merge_crdts(key: bytes, values: list[bytes]) -> bytes:
-    return crdts.merge(values)
+def _require_function(function: object) -> None:
+    if not callable(function):
+        raise BadInput(f"function: {function!r:.40}, expected a function of the old value")
+
+
+def _merger(empty: crdts.Crdt) -> Callable[[bytes, list[bytes]], bytes]:
+    if not isinstance(empty, crdts.Crdt):
+        raise BadInput(f"empty: {empty!r:.40}, expected a CRDT such as Counter()")
+    return lambda key, values: crdts.merge(values, type(empty))
 
 
 def _decode(key: str, data: bytes | None, empty: C) -> C:
-    if not isinstance(empty, crdts.Crdt):
-        raise BadInput(f"empty: {empty!r:.40}, expected a CRDT such as Counter()")
-    state: C = empty if data is None else crdts.decode(data)
-    if type(state) is not type(empty):
-        raise BadInput(f"key {key!r}: holds {type(state).__name__}, not {type(empty).__name__}")
+    try:
+        state: C = empty if data is None else crdts.decode(data, type(empty))
+    except BadInput as error:
+        raise BadInput(f"key {key!r}: {error}") from None
     return state
 
 

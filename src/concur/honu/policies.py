@@ -16,6 +16,7 @@ from concur.protocols.honu.records import (
     qualify,
     unqualify,
 )
+from concur.protocols.honu.settings import RESOLUTIONS
 from concur.protocols.honu.versions import NAME_LENGTH_MAX
 
 T = TypeVar("T")
@@ -135,7 +136,7 @@ class Policies:
 def _shown(setting: str | Mapping[bytes, object]) -> object:
     if isinstance(setting, str):
         return repr(setting)
-    names: dict[object, str] = {Conflicts(each): each for each in ("latest", "siblings")}
+    names: dict[object, str] = {Conflicts(each): each for each in RESOLUTIONS}
     return {_prefix(prefix): names.get(policy, policy) for prefix, policy in setting.items()}
 
 

@@ -8,6 +8,8 @@ from concur.errors import ConcurError
 from concur.messages import COUNT_MAX, encode
 from concur.node import seconds
 from concur.parts.engine import Table, walk
+from concur.protocols.honu import chains
+from concur.protocols.honu.deltas import suits
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.versions import (
     VALUE_BYTES_MAX,
@@ -21,7 +23,14 @@ from concur.protocols.honu.versions import (
 DISCARDED_S = 30 * 86_400
 """A version that was discarded without a successor stays this long, whatever the retention."""
 
-_revision = msgspec.msgpack.Decoder(Revision).decode
+
+class Past(Revision, frozen=True, gc=False):
+    """A row of the history. With a `link`, its value is in a chain of deltas."""
+
+    link: chains.Link | None = None
+
+
+_revision = msgspec.msgpack.Decoder(Past).decode
 
 
 class VersionUnavailable(ConcurError, LookupError):
@@ -35,7 +44,21 @@ def _address(key: bytes, version: VersionId) -> bytes:
 def archive(table: Table, key: bytes, revision: Revision, now_ns: int, lost: bool = False) -> None:
     """Store `revision` as a past version that was superseded at `now_ns`."""
     past = Revision(revision.version, revision.value, now_ns, lost)
-    table.put(b"h" + _address(key, past.version.id), encode(past))
+    address = b"h" + _address(key, past.version.id)
+    if suits(past):
+        if (row := table.get(address)) and (link := _revision(row).link):
+            chains.release(table, key, link)
+        past = Past(past.version, b"", now_ns, lost, chains.append(table, key, past.value))
+    table.put(address, encode(past))
+
+
+def _load(table: Table, key: bytes, rows: list[bytes]) -> list[Revision]:
+    past = [_revision(row) for row in rows]
+    values = chains.read(table, key, [each.link for each in past if each.link])
+    return [
+        Revision(p.version, values[p.link] if p.link else p.value, p.superseded_ns, p.lost)
+        for p in past
+    ]
 
 
 def past_address(key: bytes, version: Version) -> bytes:
@@ -52,13 +75,20 @@ def keep_discarded(table: Table, key: bytes, revision: Revision, now_ns: int) ->
 def archived(table: Table, key: bytes, version: VersionId) -> Revision | None:
     """Return the past version `version` of `key`, or None if the history lacks it."""
     row = table.get(b"h" + _address(key, version)) if 0 < version[0] <= COUNT_MAX else None
-    return None if row is None else _revision(row)
+    return None if row is None else _load(table, key, [row])[0]
+
+
+def value_of(table: Table, key: bytes, version: VersionId) -> bytes | None:
+    """Return the value of a current or past `version` of `key`, or None if it is not held."""
+    held = [each for each in current(table, key) if each.version.id == version]
+    found = held[0] if held else archived(table, key, version)
+    return found.value if found else None
 
 
 def history(table: Table, key: bytes, limit: int | None = None) -> list[Revision]:
     """Return up to `limit` versions of `key`: the current ones, then the rest by counter."""
-    past = (_revision(row) for _, row in walk(table, b"h%b\0" % key))
-    return [*current(table, key), *islice(past, limit)][:limit]
+    past = [row for _, row in islice(walk(table, b"h%b\0" % key), limit)]
+    return [*current(table, key), *_load(table, key, past)][:limit]
 
 
 def get_at(table: Table, key: bytes, version: VersionId) -> bytes | None:
@@ -76,8 +106,8 @@ def _find(table: Table, key: bytes, version: VersionId) -> Revision:
         if revision is not None and revision.version.id == version:
             return revision
     if 0 < version[0] <= COUNT_MAX:
-        past = [_revision(row) for _, row in walk(table, b"h%b." % _address(key, version))]
-        held = (*current(table, key), *past)
+        past = [row for _, row in walk(table, b"h%b." % _address(key, version))]
+        held = (*current(table, key), *_load(table, key, past))
         fitting = [each for each in held if (each.version.counter, each.version.replica) == version]
         if len(fitting) == 1:
             return fitting[0]
@@ -114,4 +144,6 @@ def prune(table: Table, settings: Settings, start: bytes, now_ns: int, limit: in
                     continue
                 table.delete(b"k" + address[1:])
             table.delete(address)
+            if past.link:
+                chains.release(table, key, past.link)
     return b""

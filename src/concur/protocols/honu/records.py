@@ -32,8 +32,11 @@ from concur.protocols.honu.history import (
     VersionUnavailable,
     get_at,
     history,
+    keep_discarded,
     mark,
 )
+from concur.protocols.honu.hybrid import next_counter
+from concur.protocols.honu.incarnations import stale, successor
 from concur.protocols.honu.members import Members
 from concur.protocols.honu.removals import Removal
 from concur.protocols.honu.settings import (
@@ -51,6 +54,7 @@ from concur.protocols.honu.versions import (
     KEY_BYTES_MAX,
     SIBLINGS_BYTES_MAX,
     VALUE_BYTES_MAX,
+    Incarnation,
     Revision,
     Vector,
     Version,
@@ -109,7 +113,9 @@ def items(
 
 def resolve(key: bytes, row: bytes, merge: Merge | None) -> bytes | None:
     """Return the value of a row that holds a tombstone or siblings."""
-    values = [each.value for each in unpack(row) if not each.version.tombstone]
+    live = [each for each in unpack(row) if not each.version.tombstone]
+    skipped = stale([each.version for each in live]) if len(live) > 1 else ()
+    values = [each.value for each in live if each.version not in skipped]
     if len(values) < 2:
         return values[0] if values else None
     if merge is None:
@@ -232,26 +238,37 @@ class Records(Members):
         self.check(key, value)
         return self._write(key, value, now_ns, seen)
 
+    def write_crdt(self, key: bytes, value: bytes, now_ns: int) -> Version:
+        """Like `write`, for an encoded CRDT. The key's versions have incarnations from now on."""
+        self.check(key, value)
+        return self._write(key, value, now_ns, is_crdt=True)
+
     def _write(
         self,
         key: bytes,
         value: bytes | None,
         now_ns: int,
         seen: Sequence[Version] | None = None,
-        counter_min: int = 0,
+        counter: int = 0,
         batch: int = 0,
+        is_crdt: bool = False,
     ) -> Version:
         self.require_member()
         settings = self.settings
         held = current(self.table, key)
-        if seen is None and len(held) == 1 and not batch:
+        if (
+            seen is None
+            and len(held) == 1
+            and not (batch or is_crdt or held[0].version.incarnation)
+        ):
             old = held[0].version
             own = old.replica == settings.replica and old.epoch == settings.epoch
             if own and not old.batch and len(old.context) < CONTEXT_ENTRIES:
                 return self._overwrite(key, value, now_ns, held[0])
+        policy, floor = settings.conflicts_of(key), self.state.floor
         if seen is None:
             seen = [each.version for each in held]
-        elif settings.conflicts_of(key).resolve != "siblings":
+        elif policy.resolve != "siblings":
             raise BadInput(f"key {show(key)} keeps no siblings, so a write cannot name versions")
         else:
             _check_seen(key, held, seen)
@@ -266,11 +283,21 @@ class Records(Members):
         parent = max([version.id for version in seen], default=None)
         # A peer may still hold the tombstone that was collected here, and must not prefer it. A
         # peer's version may also be below it, and counting on from there would reuse an id.
-        counter = max(held[0].version.counter if held else 0, (parent or (0,))[0])
-        if not held or held[0].version.writer != settings.writer:
-            counter = max(counter, self.state.floor)
+        if policy.resolve == "clock":
+            counter = counter or next_counter(policy, seen, floor, now_ns)
+            if not held and counter <= floor:
+                context = self.known()
+        elif not counter:
+            counter = max(held[0].version.counter if held else 0, (parent or (0,))[0]) + 1
+            if not held or held[0].version.writer != settings.writer:
+                counter = max(counter, floor + 1)
+        incarnation = None
+        if is_crdt or (seen and any(version.incarnation for version in seen)):
+            was_deleted = all(each.version.tombstone for each in held) and (held or floor)
+            dot, deleted = (settings.writer, self.head + 1), self.known() if was_deleted else ()
+            incarnation = Incarnation() if value is None else successor(seen, dot, deleted)
         version = Version(
-            max(counter + 1, counter_min),
+            counter,
             settings.replica,
             settings.region,
             parent,
@@ -280,6 +307,7 @@ class Records(Members):
             context,
             settings.epoch,
             batch,
+            incarnation,
         )
         kept = [Revision(version, value or b"")]
         replaced: list[Revision] = []
@@ -290,8 +318,12 @@ class Records(Members):
                 f"key {show(key)} would have {len(kept)} siblings of over "
                 f"{SIBLINGS_BYTES_MAX >> 20} MiB together: write a value that replaces them"
             )
+        skipped = stale(seen) if incarnation else ()
         for each in replaced:
-            self._retire(key, each, now_ns)
+            if each.version in skipped:
+                keep_discarded(self.table, key, each, now_ns)
+            else:
+                self._retire(key, each, now_ns)
             if each.version.batch:
                 release(self.table, key, [each])
         self._store(key, kept)
@@ -302,9 +334,11 @@ class Records(Members):
     def _overwrite(self, key: bytes, value: bytes | None, now_ns: int, held: Revision) -> Version:
         """Do what `_write` does in the most common case: this writer replaces its own version."""
         old, settings = held.version, self.settings
-        writer = old.writer
+        writer, counter = old.writer, old.counter + 1
+        if settings.conflicts and (policy := settings.conflicts_of(key)).resolve == "clock":
+            counter = next_counter(policy, (old,), 0, now_ns)
         version = Version(
-            old.counter + 1,
+            counter,
             old.replica,
             settings.region,
             (old.counter, writer),
@@ -340,13 +374,15 @@ class Records(Members):
                 f"{BATCH_KEYS_MAX} keys and {BATCH_BYTES_MAX} bytes"
             )
         policies = {self.settings.conflicts_of(key) for key in batch}
-        if len(policies) > 1 or any(policy.resolve != "latest" for policy in policies):
-            raise BadInput("atomic batch: expected all keys under one 'latest' conflict policy")
+        if len(policies) > 1 or any(policy.resolve == "siblings" for policy in policies):
+            raise BadInput("atomic batch: expected all keys under one 'latest' or 'clock' policy")
         if not self.state.is_upgraded:
             old = ", ".join(sorted(dict(self.state.members).keys() - set(self.state.upgraded)))
             raise BadInput(f"atomic batch: not known to be supported by {old}; upgrade or remove")
-        counters = [each.version.counter for key in batch for each in current(self.table, key)]
-        counter, first = max([self.state.floor, *counters]) + 1, self.head + 1
+        held = [each.version for key in batch for each in current(self.table, key)]
+        counter, first = max([self.state.floor, *(v.counter for v in held)]) + 1, self.head + 1
+        if policies and (policy := policies.pop()).resolve == "clock":
+            counter = next_counter(policy, held, self.state.floor, now_ns)
         made = [
             (key, Revision(self._write(key, value, now_ns, None, counter, first), value or b""))
             for key, value in batch.items()

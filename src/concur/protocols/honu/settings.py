@@ -18,6 +18,8 @@ from concur.protocols.honu.versions import (
 
 T = TypeVar("T")
 
+RESOLUTIONS = ("clock", "latest", "siblings")
+SKEW_S_MAX = 5.0
 BURST_AGE_RATIO = 100
 """Two bursts of writes merge once they are this many times as old as the pause between them."""
 
@@ -74,12 +76,16 @@ class Conflicts(msgspec.Struct, frozen=True, array_like=True):
 
     Parameters
     ----------
-    resolve : {"latest", "siblings"}, default "latest"
-        "latest" keeps the version with the highest counter. "siblings" keeps all concurrent
-        versions, for a merge function to resolve on reading.
+    resolve : {"clock", "latest", "siblings"}, default "latest"
+        "clock" keeps the version that was written last, by hybrid logical clocks. "latest" keeps
+        the one with the highest count of writes, and reads no clock. "siblings" keeps all
+        concurrent versions, for a merge function to resolve on reading.
     precedence : tuple of str, optional
         Regions or replica ids that win when counters are equal, the strongest first. Other ties go
-        by a hash of key, counter and replica, so that no replica always wins.
+        by a hash of key, counter and replica, so that no replica always wins. Only for "latest".
+    skew_s_max : float, default 5
+        Seconds by which a version may be ahead of a site's wall clock and still be taken as the
+        time. One that is further ahead is stored, but affects only its own key. Only for "clock".
 
     Examples
     --------
@@ -89,15 +95,23 @@ class Conflicts(msgspec.Struct, frozen=True, array_like=True):
 
     resolve: str = "latest"
     precedence: tuple[str, ...] = ()
+    skew_s_max: float = SKEW_S_MAX
 
     def __post_init__(self) -> None:
-        if self.resolve not in ("latest", "siblings"):
-            raise BadInput(f"resolve: {self.resolve!r}, expected latest or siblings")
+        if self.resolve not in RESOLUTIONS:
+            raise BadInput(f"resolve: {self.resolve!r}, expected clock, latest or siblings")
         names: Any = self.precedence
         if not isinstance(names, tuple) or not all(isinstance(name, str) for name in names):
             raise BadInput(f"precedence: {names!r}, expected a tuple of regions or replica ids")
-        if names and self.resolve == "siblings":
-            raise BadInput("precedence has no effect on siblings, expected resolve='latest'")
+        if names and self.resolve != "latest":
+            raise BadInput(f"precedence has no effect on {self.resolve}, expected resolve='latest'")
+        between("skew_s_max", self.skew_s_max, 0, 86_400)
+        if self.skew_s_max != SKEW_S_MAX and self.resolve != "clock":
+            raise BadInput(f"skew_s_max has no effect on {self.resolve}, expected resolve='clock'")
+
+    def agrees(self, other: "Conflicts") -> bool:
+        """Return whether both policies choose the same winners. Their bounds on skew may differ."""
+        return (self.resolve, self.precedence) == (other.resolve, other.precedence)
 
     def rank(self, key: bytes, version: Version) -> tuple[int, int, bytes]:
         """Return the place of `version` among the versions of `key`. The greatest wins."""
@@ -105,6 +119,8 @@ class Conflicts(msgspec.Struct, frozen=True, array_like=True):
         listed = [names.index(name) for name in (version.replica, version.region) if name in names]
         # All keys of an atomic batch break a tie alike.
         tie = digest(encode((b"" if version.batch else key, version.counter, version.writer)))
+        if self.resolve == "clock":
+            return version.counter, version.time_ns, tie
         return version.counter, -min(listed, default=len(names)), tie
 
 
@@ -192,7 +208,7 @@ def disputed(first: Settings, second: Settings) -> list[bytes]:
     scope = shared_scope(first.scope, second.scope)
     edges = {*scope, *(prefix for prefix, _ in first.conflicts + second.conflicts)}
     inside = [prefix for prefix in sorted(edges) if prefix.startswith(scope)]
-    return [p for p in inside if first.conflicts_of(p) != second.conflicts_of(p)]
+    return [p for p in inside if not first.conflicts_of(p).agrees(second.conflicts_of(p))]
 
 
 def describe_dispute(prefix: bytes, first: Settings, second: Settings) -> str:

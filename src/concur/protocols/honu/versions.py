@@ -9,6 +9,8 @@ The first byte of a row's key tells what the row is. This is format 2:
     l KEY 0 ~COUNTER WRITER       a landmark
     k KEY 0 ~COUNTER WRITER       a past version that was discarded without a successor
     ~ KEY                         the checksum of a large row, on engines that have none
+    v KEY 0 ~CHAIN [INDEX]        a chain of deltas that holds past values of a CRDT
+    x SLOT                        a write that lost a conflict, in a ring
     t KEY                         a tombstone that awaits collection
     b BATCH                       an atomic batch, named by its writer and first position
     c BATCH KEY                   a key whose current version belongs to that batch
@@ -54,13 +56,21 @@ Vector = tuple[Dot, ...]
 """A version vector, sorted by writer. It covers each writer's writes up to the position."""
 
 
+class Incarnation(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The writes that created a CRDT, and a vector that covers its key's deleted CRDTs."""
+
+    born: tuple[Dot, ...] = ()
+    ended: Vector = ()
+
+
 class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The metadata of one write. It is the same at every replica.
 
     Attributes
     ----------
     counter : int
-        Greater than the counter of every version of the key that the writer has held.
+        Greater than the counter of every version of the key that the writer has held. Under the
+        "clock" policy it is a hybrid logical clock, in microseconds.
     replica, region : str
         Where the write was made.
     parent : (int, str) or None
@@ -68,7 +78,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     tombstone : bool
         Whether the write is a delete.
     time_ns : int
-        The writer's wall clock. Only retention reads it; it never orders versions.
+        The writer's wall clock. It orders versions only under the "clock" policy.
     seq : int
         The write's position in the change feed of its replica.
     context : Vector
@@ -77,6 +87,8 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
         Tells the writers of `replica` apart. It is empty for the first.
     batch : int
         The `seq` of the first write of its atomic batch, or 0 if it belongs to none.
+    incarnation : Incarnation or None
+        Tells a CRDT from those that were deleted under the same key. None for other values.
     """
 
     counter: Count
@@ -89,6 +101,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     context: Vector
     epoch: Epoch = ""
     batch: Count = 0
+    incarnation: Incarnation | None = None
 
     @property
     def writer(self) -> str:

@@ -1,0 +1,119 @@
+"""Byte-level deltas, which keep the log and the traffic of a CRDT in proportion to its edits.
+
+A delta lists ranges to copy from a base and bytes to insert, with the checksum of the result. The
+encodings of CRDTs are canonical, so a small update changes few bytes, whatever the type.
+
+Examples
+--------
+>>> base = bytes(range(256))
+>>> delta = diff(base, base[:99] + b"new" + base[99:])
+>>> len(delta), patch(base, delta)[99:102]
+(23, b'new')
+"""
+
+from collections.abc import Callable
+
+import msgspec
+from xxhash import xxh3_64_intdigest as checksum
+
+from concur.errors import ConcurError
+from concur.messages import Count, encode
+from concur.protocols.honu.versions import VALUE_BYTES_MAX, Revision, Version, VersionId, unpack
+
+EDITED = 1
+"""The first byte of a row of edits. No row of `versions.pack` begins with it."""
+VALUE_BYTES_MIN = 256
+"""A smaller value stays whole."""
+ANCHOR_BYTES = 64
+SEARCHES_MAX = 512
+"""Searches of the base in one `diff`, so that its time is linear in the size of the values."""
+
+
+class BadDelta(ConcurError):
+    """A delta is malformed, or was made from another base."""
+
+
+class Edit(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A version whose value is a delta against the version `base` of the same key."""
+
+    version: Version
+    base: VersionId
+    delta: bytes
+
+
+_delta = msgspec.msgpack.Decoder(tuple[int, list[bytes | tuple[Count, Count]]]).decode
+_edits = msgspec.msgpack.Decoder(tuple[Edit, ...]).decode
+
+
+def suits(revision: Revision) -> bool:
+    """Return whether `revision` is a CRDT that is large enough to gain from deltas."""
+    return revision.version.incarnation is not None and len(revision.value) >= VALUE_BYTES_MIN
+
+
+def diff(base: bytes, value: bytes) -> bytes:
+    """Return a delta from which `patch` rebuilds `value`."""
+    parts: list[bytes | tuple[int, int]] = []
+    done = at = copied = 0
+    for _ in range(SEARCHES_MAX):
+        if at >= len(value):
+            break
+        anchor = value[at : at + ANCHOR_BYTES]
+        # Trying what follows the last copy first keeps repetitive values aligned.
+        if (start := base.find(anchor, copied)) < 0 and (start := base.find(anchor)) < 0:
+            at += 8 + (at - done) // 2
+            continue
+        while at > done and start and value[at - 1] == base[start - 1]:
+            at, start = at - 1, start - 1
+        length = _match_length(base, start, memoryview(value)[at:])
+        parts += value[done:at], (start, length)
+        done = at = at + length
+        copied = start + length
+    return encode((checksum(value), [part for part in (*parts, value[done:]) if part]))
+
+
+def _match_length(base: bytes, start: int, rest: memoryview) -> int:
+    """Return how many of the first bytes of `rest` are in `base` at `start`."""
+    low, high = 0, len(rest)
+    while low < high:
+        middle = (low + high + 1) // 2
+        if base.startswith(rest[low:middle], start + low):
+            low = middle
+        else:
+            high = middle - 1
+    return low
+
+
+def patch(base: bytes, delta: bytes) -> bytes:
+    """Return the value from which `diff` made `delta`, or raise BadDelta."""
+    try:
+        expected, parts = _delta(delta)
+    except msgspec.DecodeError as error:
+        raise BadDelta(f"malformed delta: {error}") from None
+    view = memoryview(base)
+    pieces = [p if isinstance(p, bytes) else view[p[0] : p[0] + p[1]] for p in parts]
+    if sum(map(len, pieces)) > VALUE_BYTES_MAX or checksum(value := b"".join(pieces)) != expected:
+        raise BadDelta("the delta was made from another value")
+    return value
+
+
+def shrink(old: bytes | None, row: bytes) -> bytes:
+    """Return a key's `row` as edits of its previous row `old`, or as it is if that is shorter."""
+    bases = [each for each in unpack(old) if each.value]
+    made = []
+    for each in unpack(row) if bases else ():
+        base = max(bases, key=lambda b: (b.version.writer == each.version.writer, len(b.value)))
+        made.append(Edit(each.version, base.version.id, diff(base.value, each.value)))
+    return min(row, bytes((EDITED,)) + encode(made), key=len) if made else row
+
+
+def edits(row: bytes) -> tuple[Edit, ...]:
+    """Return the edits in a row that begins with `EDITED`."""
+    return _edits(row[1:])
+
+
+def expand(row: bytes, find: Callable[[VersionId], bytes | None]) -> list[Revision]:
+    """Return the revisions in a row of edits. `find` gives the value of a version, if it is held.
+
+    Raises BadDelta if a base is missing.
+    """
+    return [Revision(e.version, patch(find(e.base) or b"", e.delta)) for e in edits(row)]

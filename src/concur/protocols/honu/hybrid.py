@@ -1,0 +1,44 @@
+"""The counters of the "clock" conflict policy: one hybrid logical clock for each key.
+
+A counter is the clock's time in microseconds plus its logical count. It exceeds the counter of the
+version that it replaces, whatever the wall clock says. The clock is stored nowhere else, so a
+restart cannot lose it, and a wrong wall clock affects only the keys that its site writes.
+"""
+
+from collections.abc import Iterable
+
+from concur.clocks import HybridClock, TooFarAhead
+from concur.node import seconds
+from concur.protocols.honu.settings import Conflicts
+from concur.protocols.honu.versions import Version
+
+TIME_US_MAX = 2**53
+"""The year 2255. Later counters only count, so that no wall clock can exhaust them."""
+ELAPSED_US_MAX = 30 * 86_400 * 10**6
+"""The most that one write adds to a counter that is too far ahead."""
+
+
+def follow(policy: Conflicts, counter: int, now_ns: int) -> int | None:
+    """Return the clock's next reading after `counter`, or None if that is too far ahead."""
+    if counter < now_ns // 1000 <= TIME_US_MAX:  # the usual case, without building clocks
+        return now_ns // 1000
+    seen = HybridClock(min(counter, TIME_US_MAX) * 1000)
+    now_ns = min(now_ns // 1000, TIME_US_MAX) * 1000
+    clock = HybridClock().merge(seen, now_ns, ahead_ns_max=seconds(policy.skew_s_max))
+    if isinstance(clock, TooFarAhead):
+        return None
+    return max(clock.latest_ns // 1000, counter + 1)
+
+
+def next_counter(policy: Conflicts, held: Iterable[Version], floor: int, now_ns: int) -> int:
+    """Return the counter of a write, or of an atomic batch, that replaces the versions `held`.
+
+    A `floor` that is too far ahead is ignored, or one deleted key would move all others ahead.
+    """
+    counters = [follow(policy, floor, now_ns) or follow(policy, 0, now_ns) or 1]
+    for old in held:
+        # Either clock may be the wrong one, but both can measure an interval. Adding it keeps later
+        # writes in the order of time, where adding 1 would let the busiest site win.
+        elapsed = min((now_ns - old.time_ns) // 1000, ELAPSED_US_MAX, TIME_US_MAX - old.counter)
+        counters.append(follow(policy, old.counter, now_ns) or old.counter + max(1, elapsed))
+    return max(counters)
