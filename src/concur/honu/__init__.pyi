@@ -16,6 +16,7 @@ from concur.honu.namespace import Namespace as Namespace
 from concur.honu.peers import Peer as Peer
 from concur.honu.watch import Change as Change, Watch as Watch
 from concur.parts.engine import Table as Table
+from concur.protocols.honu.losses import LostWrite as LostWrite
 from concur.protocols.honu.records import (
     Conflicts as Conflicts, FeedTruncated as FeedTruncated, Retention as Retention,
     Revision as Revision, Ticket as Ticket, Unmerged as Unmerged, Version as Version,

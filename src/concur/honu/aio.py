@@ -16,6 +16,7 @@ from concur.honu.errors import Closed
 from concur.honu.namespace import TICKET_TIMEOUT_S, C, Namespace, VersionId, ticket_timeout
 from concur.honu.store import Store
 from concur.honu.watch import TIMEOUT_S_MAX, Change, Watch
+from concur.protocols.honu.losses import LostWrite
 from concur.protocols.honu.records import Revision, Ticket, Version, qualify
 
 
@@ -99,20 +100,54 @@ class AsyncNamespace:
             for pair in page:
                 yield pair
 
-    async def put(self, key: str, value: bytes, *, seen: Sequence[Version] | None = None) -> Ticket:
+    async def put(
+        self,
+        key: str,
+        value: bytes,
+        *,
+        seen: Sequence[Version] | None = None,
+        ticket: Ticket | None = None,
+        timeout_s: float = TICKET_TIMEOUT_S,
+    ) -> Ticket:
         """See `Namespace.put`."""
+        await self._await(ticket, [qualify(key, self._keys._name)], timeout_s)
         return await asyncio.to_thread(self._keys.put, key, value, seen=seen)
 
-    async def delete(self, key: str, *, seen: Sequence[Version] | None = None) -> Ticket:
+    async def delete(
+        self,
+        key: str,
+        *,
+        seen: Sequence[Version] | None = None,
+        ticket: Ticket | None = None,
+        timeout_s: float = TICKET_TIMEOUT_S,
+    ) -> Ticket:
         """See `Namespace.delete`."""
+        await self._await(ticket, [qualify(key, self._keys._name)], timeout_s)
         return await asyncio.to_thread(self._keys.delete, key, seen=seen)
 
-    async def batch(self, writes: Mapping[Any, bytes | None], *, atomic: bool = False) -> Ticket:
+    async def batch(
+        self,
+        writes: Mapping[Any, bytes | None],
+        *,
+        atomic: bool = False,
+        ticket: Ticket | None = None,
+        timeout_s: float = TICKET_TIMEOUT_S,
+    ) -> Ticket:
         """See `Namespace.batch`."""
+        if ticket is not None:
+            await self._await(ticket, self._keys._names(writes), timeout_s)
         return await asyncio.to_thread(self._keys.batch, writes, atomic=atomic)
 
-    async def update(self, key: str, function: Callable[[bytes | None], bytes | None]) -> Ticket:
+    async def update(
+        self,
+        key: str,
+        function: Callable[[bytes | None], bytes | None],
+        *,
+        ticket: Ticket | None = None,
+        timeout_s: float = TICKET_TIMEOUT_S,
+    ) -> Ticket:
         """See `Namespace.update`."""
+        await self._await(ticket, [qualify(key, self._keys._name)], timeout_s)
         return await asyncio.to_thread(self._keys.update, key, function)
 
     async def get_crdt(
@@ -127,8 +162,17 @@ class AsyncNamespace:
         await self._await(ticket, qualify(key, self._keys._name), timeout_s)
         return await asyncio.to_thread(self._keys.get_crdt, key, empty)
 
-    async def update_crdt(self, key: str, empty: C, function: Callable[[C, str], C]) -> Ticket:
+    async def update_crdt(
+        self,
+        key: str,
+        empty: C,
+        function: Callable[[C, str], C],
+        *,
+        ticket: Ticket | None = None,
+        timeout_s: float = TICKET_TIMEOUT_S,
+    ) -> Ticket:
         """See `Namespace.update_crdt`."""
+        await self._await(ticket, [qualify(key, self._keys._name)], timeout_s)
         return await asyncio.to_thread(self._keys.update_crdt, key, empty, function)
 
     async def history(self, key: str, limit: int | None = None) -> list[Revision]:
@@ -138,6 +182,10 @@ class AsyncNamespace:
     async def siblings(self, key: str) -> list[Revision]:
         """See `Namespace.siblings`."""
         return await asyncio.to_thread(self._keys.siblings, key)
+
+    async def lost_writes(self, prefix: str = "") -> list[LostWrite]:
+        """See `Namespace.lost_writes`."""
+        return await asyncio.to_thread(self._keys.lost_writes, prefix)
 
     async def get_at(self, key: str, version: VersionId) -> bytes | None:
         """See `Namespace.get_at`."""
@@ -152,7 +200,11 @@ class AsyncNamespace:
         return AsyncWatch(await asyncio.to_thread(self._keys.watch, prefix, after=after))
 
     async def _await(
-        self, ticket: Ticket | None, name: bytes, timeout_s: float, is_prefix: bool = False
+        self,
+        ticket: Ticket | None,
+        name: bytes | list[bytes],
+        timeout_s: float,
+        is_prefix: bool = False,
     ) -> None:
         if ticket is not None:
             satisfied = self._keys._ticket_test(ticket, name, timeout_s, is_prefix)
