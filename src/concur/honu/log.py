@@ -215,6 +215,13 @@ class Log:
         self._last = last = self._segment(self.head[0])
         return last
 
+    @reporting(OSError)
+    def roll(self) -> None:
+        """Begin a new segment, so that all records so far can be dropped. It needs the lock."""
+        if self._prepare().start < self.head[0]:
+            self.sync()
+            self._begin_segment()
+
     def _begin_segment(self) -> None:
         self._last, self._filled = None, 0
         _install(".", _name(self.head[0]), _header(self.id, self.head), self._folder)

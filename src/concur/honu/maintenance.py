@@ -17,7 +17,11 @@ of the lock's time."""
 
 def sweep_slice(store: Store, bounds: Callable[[], list[Vector]] = list) -> bool:
     """Do a bounded part of a sweep, within `bounds()`. Return whether the sweep is unfinished."""
-    return store.write(lambda records: records.maintain(time_ns(), bounds=bounds()))
+    if store.write(lambda records: records.maintain(time_ns(), bounds=bounds())):
+        return True
+    if any(policy.keep != "all" for _, policy in store.settings.retention):
+        store.purge()
+    return False
 
 
 class Maintenance:

@@ -1,4 +1,4 @@
-"""An open engine with its locks and its lifetime: what the API and the background services share.
+"""An open table with its locks and its lifetime: what the API and the background services share.
 
 Transactions run one at a time under the writer lock. Reads of current values take only the reader
 lock, so they do not wait for a commit. A thread that needs both takes the writer lock first.
@@ -11,40 +11,31 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn, TypeVar, cast
 
 from concur._internal.loggers import get_logger
-from concur.errors import BadInput, ConcurError
-from concur.honu import identity
-from concur.honu.audit import audit
-from concur.honu.directory import UNCHECKED, Directory, Guard
-from concur.honu.engines import BUILT_IN, Engine, engine_class
-from concur.honu.engines.base import failure
-from concur.honu.engines.locks import DESCRIPTORS
-from concur.honu.errors import Closed, Locked, StorageError
-from concur.honu.identity import claim_place, new_replica, resume_writer, suspend_writer
-from concur.honu.seals import SEALED_ENGINES, Sealing
-from concur.parts.engine import Table
-from concur.protocols.honu.records import Records, Settings, Ticket, configure, holds_store
+from concur.errors import ConcurError
+from concur.honu import folding
+from concur.honu.errors import Closed, LogDamaged, StorageError
+from concur.honu.log import Log
+from concur.honu.pages import Pages
+from concur.honu.tail import Tail, View
+from concur.messages import decode
+from concur.parts.engine import Row, Table
+from concur.protocols.honu.records import Records, Settings, Ticket
 
 T = TypeVar("T")
 
-log = get_logger("concur.honu")
+logger = get_logger("concur.honu")
 
 TURNSTILE_S = 0.1
 """The longest that a write gives way to a step, which may itself be waiting for the same thread."""
 
 _open_stores: set["Store"] = set()
-_inherited: set[str] = set()
-"""The directories that were open at a fork. The engines' libraries keep state for each open file,
-which is stale here: SQLite would reuse the index of a log that the parent has since deleted."""
-_abandoned: set[tuple[int, int]] = set()
-"""The devices and inodes of engine directories that were overwritten while they were open. Their
-engines keep their locks and their stale state until the process ends."""
 
 
 class _Unusable:
-    """Takes the engine's place after `close` or a fork, so that no hot path needs a check."""
+    """Takes the table's place after `close` or a fork, so that no hot path needs a check."""
 
     def __init__(self, reason: str) -> None:
         self.reason = reason
@@ -54,24 +45,35 @@ class _Unusable:
 
 
 class Store:
-    """A locked directory and the engine in it. All methods are thread-safe.
+    """The table that `log` and `pages` hold together. All methods are thread-safe.
 
-    `choose` maps the stored settings, or blank ones for a new store, to the settings to use; its
-    second argument says whether the store is new.
+    Opening replays the unfolded records, and writes nothing. If one is damaged it raises
+    LogDamaged, or with `salvage` stops before it and sets `table.is_broken`. That is an earlier
+    state, as after a restore, so the caller must begin a new writer.
     """
 
-    def __init__(
-        self,
-        path: Path,
-        engine: str | type[Engine] | None,
-        durable: bool,
-        choose: Callable[[Settings, bool], Settings],
-    ) -> None:
-        self.path = path
-        self.durable = durable
+    engine: Any
+    engine_name: str
+    place: Any
+
+    def __init__(self, path: Path, log: Log, pages: Pages, salvage: bool = False) -> None:
+        self.path, self.log, self.durable = path, log, log.durable
         self.closed = False
-        self.read_lock = threading.RLock()
-        """Hold it to call `engine.get` or `engine.scan`."""
+        self.shared = False
+        """Whether other processes may append to the log."""
+        self.table = tail = Tail(log, pages)
+        self.read_lock = tail.lock
+        """Hold it to read from the engine."""
+        self.folder: folding.Folder | None = None
+        self.make_room: Callable[[], object] = lambda: self.folder and self.folder.make_room()
+        """Called before a write, without locks, while the tail is due to be folded."""
+        self.before_write: Callable[[], object] | None = None
+        """Called before the first `write`, and again only if it raises."""
+        self.check: Callable[[], object] = bool
+        """Called before each append and view. It raises if the files were replaced."""
+        self.on_fork: Callable[[], object] = bool
+        self.resources = ExitStack()
+        """Unwound last by `close`."""
         self.listeners: set[Callable[[], object]] = set()
         """Called after each write and on closing, from any thread. They must not block."""
         self.services = ExitStack()
@@ -82,186 +84,159 @@ class Store:
         """Held by a step. Locks are not fair, so a loop of writes could otherwise starve steps."""
         self._write_lock = threading.RLock()
         self._close_lock = threading.RLock()
-        self._in_transaction = False
-        self._has_writer = False
-        self._guard: Guard | None = None
+        self._in_transaction = self._is_preparing = False
         self._records: Records | None = None
-        self._real_path = os.path.realpath(path)
-        if self._real_path in _inherited:
-            raise Locked(
-                f"{path}: was open when this process was forked; open it only after the fork, or "
-                "start the process with 'spawn'"
-            )
-        kind = None if engine is None else engine_class(engine)
-        with ExitStack() as opened:
-            try:
-                self._directory = Directory(path)
-                opened.callback(self._directory.close)
-                is_new = self._directory.engine is None
-                if not is_new and _inode(self._directory.engine_path) in _abandoned:
-                    raise Locked(
-                        f"{path}: was overwritten while this process had it open; end the process, "
-                        "and copy the backup to a new directory"
-                    )
-                self.place = identity.host.place(path)
-                self._open_engine(kind, choose, opened)
-                self._engine_inode = _inode(self._directory.engine_path)
-                self._guard = Guard(self._directory, self.engine_name)
-                self._files = self._guard.files
-                (self._directory.engine_path / UNCHECKED).unlink(missing_ok=True)
-                with suppress(StorageError):  # a store on a full disk can still be read
-                    self._resume(is_new)
-            except OSError as error:
-                raise failure(path, error) from error
-            self._resources = opened.pop_all()
-        _open_stores.add(self)
-
-    def _open_engine(
-        self,
-        kind: type[Engine] | None,
-        choose: Callable[[Settings, bool], Settings],
-        opened: ExitStack,
-    ) -> None:
-        directory, recorded = self._directory, self._directory.engine
-        if kind is None and recorded not in (None, *BUILT_IN):
-            raise BadInput(f"{self.path}: uses the engine {recorded!r}; pass its class as `engine`")
-        kind = kind or engine_class(recorded or "sqlite")
-        if recorded is None:
-            settings = choose(Settings(replica=new_replica()), True)
-            directory.start_creation(kind.name)
-        elif recorded != kind.name:
-            raise BadInput(f"{self.path}: uses the engine {recorded!r}, not {kind.name!r}")
-        elif directory.may_be_copy(recorded):
-            audit(kind, directory.engine_path)
-        self.engine_name = kind.name
-        self._seals = kind.name in SEALED_ENGINES
-        self.engine: Any = kind(directory.engine_path, self.durable)
-        opened.callback(self._close_engine, self.engine)
-        if recorded is None:
-            self.settings = self.step(lambda table: configure(table, settings))
-            directory.finish_creation()
-        elif not self.step(holds_store):
-            raise directory.damaged("the engine's data is missing")
-        else:
-            settings = choose(self.read(lambda records: records.settings), False)
-            self.settings = self.step(lambda table: self._reconfigure(table, settings))
-
-    def _reconfigure(self, table: Table, settings: Settings) -> Settings:
-        name = Records(table).settings.region
-        configure(table, settings)
-        records = Records(table)
-        if settings.region != name:  # a site that has only moved keeps its name
-            claim_place(records, self.place, has_moved=False)
-        return records.settings
-
-    def _close_engine(self, engine: Engine) -> None:
-        """Close `engine`, unless that would write to files which have replaced its own."""
-        guard = self._guard
-        is_anchored = self.engine_name in BUILT_IN and DESCRIPTORS.is_dir()
+        self._records_at = self._followed = tail.applied
         try:
-            if guard is None or not guard.is_lost():
-                engine.close()
-            elif guard.has_new_files(is_anchored):
-                _never_finalize(engine)
-                if guard.has_new_files(True):
-                    _abandoned.add(self._engine_inode)
-                    os.dup(guard.folder)  # keeps the inode from being used again
-            else:
-                with suppress(StorageError):
-                    engine.close()
-        finally:
-            if guard is not None:
-                guard.close()
+            tail.replay()
+        except LogDamaged:
+            if not salvage:
+                raise
+            tail.applied, tail.is_broken, tail.size_bytes = log.head, True, 2 * folding.FOLD_BYTES
+        self._load_settings()
+        _open_stores.add(self)
+        self.resources.callback(_open_stores.discard, self)
 
-    def _resume(self, is_new: bool = False) -> None:
-        """Settle which writer the store is. Call it before anything adds to the feed."""
-        with self._write_lock:
-            if not self._has_writer:
-                self._transact(
-                    lambda records: resume_writer(records, self.place, self._files, is_new), True
-                )
-                self.settings = self.read(lambda records: records.settings)
-                self._has_writer = True
+    def _load_settings(self) -> None:
+        if row := self.table.get(b"msettings"):
+            self.settings: Settings = decode(row, Settings)
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the committed row `key`, or None. Raises Damaged."""
+        with self.read_lock:
+            if self.shared:
+                self.follow()
+            tail = self.table
+            row = tail.find(key) if key in tail.writes else tail.pages.get(key)
+            return row or tail.confirm(key, row)
+
+    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
+        """Return the first `limit` committed rows with `start <= key < stop`. Raises Damaged."""
+        with self.read_lock:
+            if self.shared:
+                self.follow()
+            return self.table.scan(start, stop, limit)
+
+    def follow(self) -> None:
+        """Apply what other processes have committed, and forget what another one has folded."""
+        with self.read_lock:
+            tail = self.table
+            if (head := tail.log.follow()) == self._followed:
+                return
+            if not self.folder and not tail.views and not self._in_transaction:
+                tail.skip_folded(folding.FOLD_BYTES // 16)
+            tail.replay()
+            self._load_settings()
+            self._followed = head
+        self.notify()
 
     def change_identity(self, work: Callable[[Records], object]) -> None:
         """Like `write`, for work that may change the store's writer or its id."""
-        with self._write_lock:
-            self._resume()
-            self._transact(work, True)
-            self.settings = self.read(lambda records: records.settings)
+        self.write(work)
 
     def read(self, work: Callable[[Records], T]) -> T:
         """Return `work(records)`, which sees one consistent state and changes nothing."""
-        return self._transact(work, True, writes=False)
+        return self._transact(work)
 
     def write(self, work: Callable[[Records], T]) -> T:
         """Run `work(records)` in one transaction, commit it, and call the listeners."""
-        if not self._has_writer:
-            self._resume()
+        if self.table.size_bytes >= folding.FOLD_BYTES:
+            self.make_room()
+        if self.before_write:
+            self._prepare()
         if self._turnstile.locked() and self._turnstile.acquire(timeout=TURNSTILE_S):
             self._turnstile.release()
-        result = self._transact(work, True)
+        result = self._transact(work)
         if self.listeners:
             self.notify()
         return result
 
+    def _prepare(self) -> None:
+        with self._write_lock:
+            if self.before_write and not self._is_preparing:
+                try:
+                    self._is_preparing = True
+                    self.before_write()
+                    self.before_write = None
+                finally:
+                    self._is_preparing = False
+
     def step(self, work: Callable[[Table], T]) -> T:
         """Like `write`, for work on the bare table, such as a step of the replica node."""
+
+        def run(records: Records) -> T:
+            result, writes = work(records.table), cast(View, records.table).writes
+            if writes:
+                records.reload()
+            if b"msettings" in writes and self.table.head:
+                self._report_fork(records.settings)
+            return result
+
+        if self.table.size_bytes >= folding.FOLD_BYTES:
+            self.make_room()
         with self._turnstile:
-            result = self._transact(work, False)
+            result = self._transact(run)
         self.notify()
         return result
 
+    def _report_fork(self, new: Settings) -> None:
+        if new.replica == self.settings.replica and new.writer != self.settings.writer:
+            logger.warning(
+                "%s: was rolled back or cloned with its memory; the writes since its last "
+                "exchange now belong to writer %s, and may restore keys deleted since",
+                self.path,
+                new.writer,
+            )
+
     def view(self, work: Callable[[Table], T]) -> T:
-        """Like `step`, for work that only reads. It holds no lock if the engine has snapshots.
+        """Like `step`, for work that only reads. It sees one state, while writers go on."""
+        with self.read_lock:
+            self.follow()
+            self.check()
+            tail = self.table
+            tail.views.append(view := View(tail))
+        try:
+            return work(view)
+        finally:
+            with self.read_lock:
+                tail.views.remove(view)
 
-        Raises SnapshotLost if the engine ends the snapshot meanwhile.
-        """
-        if not self.engine.has_snapshots:
-            return self.step(work)
-        if self._guard and self._guard.is_lost():
-            raise self._guard.error()
-        with self.engine.read_snapshot() as snapshot:
-            return work(snapshot)
-
-    def _transact(self, work: Callable[[Any], T], with_records: bool, writes: bool = True) -> T:
+    def _transact(self, work: Callable[[Records], T]) -> T:
         with self._write_lock:
-            self._require_no_transaction()
-            engine, records = self.engine, self._records
-            rollback = engine.rollback
-            self._records = None  # the caches are valid again only after a commit
+            if self._in_transaction:
+                self._require_no_transaction()
+            tail, records = self.table, self._records
+            log, self._records = tail.log, None  # the caches are valid again only after a commit
             try:
+                if self.shared:
+                    log.lock()
+                if records is None or log.head != self._records_at:
+                    self.follow()
+                    records = Records(View(tail))
                 self._in_transaction = True
-                table: Any = Sealing(engine.begin()) if self._seals else engine.begin()
-                if not with_records:
-                    records = None
-                elif records is None:
-                    records = Records(table)
-                else:
-                    records = Records(table)
-                result = work(records if with_records else table)
-                if self._seals and table.has_new_state:
-                    table.seal_state((records or Records(table)).head)
-                stepped = Records(table).settings if self._has_writer and not records else None
-                if writes and self._guard and self._guard.is_lost(True):
-                    raise self._guard.error()
-                engine.commit()
+                result = work(records)
+                view: View = records.table  # type: ignore[assignment]
+                if writes := view.writes:
+                    self.check()
+                    view.commit()
+                    if b"msettings" in writes:
+                        self._load_settings()
+                self._records, self._records_at = records, log.head
+                return result
             except BaseException:
-                rollback()
+                with suppress(StorageError):  # an interrupt may have followed the append
+                    self.follow()
                 raise
             finally:
                 self._in_transaction = False
-            self._records = records
-            if stepped and stepped.writer != self.settings.writer:
-                if stepped.replica == self.settings.replica:
-                    log.warning(
-                        "%s: was rolled back or cloned with its memory; the writes since its last "
-                        "exchange now belong to writer %s, and may restore keys deleted since",
-                        self.path,
-                        stepped.writer,
-                    )
-                self.settings = stepped
-            return result
+                if self.shared:
+                    log.unlock()
+
+    def purge(self) -> None:
+        """Fold the whole log and delete it, so that it keeps no value that retention has pruned."""
+        if self.folder and self.table.head > self.table.pages.root.checkpoints[0][0]:
+            self.write(lambda records: (self.check(), self.log.roll()))
+            self.folder.fold(purge=True)
 
     def _require_no_transaction(self) -> None:
         if self._in_transaction:
@@ -303,27 +278,25 @@ class Store:
             try:
                 self.services.close()
             finally:
-                with self._write_lock, self.read_lock:
-                    with suppress(Exception):  # a failed engine must still close
-                        if self._has_writer and self._guard and not self._guard.is_lost():
-                            self.read(lambda records: suspend_writer(records, self.place))
-                    self._disable(f"{self.path}: the database is closed")
-                self.notify()
-                self._resources.close()
+                with self.resources:
+                    with self._write_lock, self.read_lock:
+                        tail = self.table
+                        self._disable(f"{self.path}: the database is closed")
+                    self.notify()
+                    if self.folder:
+                        self.folder.close()
+                    tail.close(self.engine)
 
     def _disable(self, reason: str) -> None:
         self.closed = True
-        self.engine = _Unusable(reason)
+        self.table = self.engine = cast(Any, _Unusable(reason))
         self._records = None
         _open_stores.discard(self)
 
     def _disown(self) -> None:
         """In a forked child, give up the parent's store without touching its files."""
-        # Even at exit the engine must not be finalized: it would flush into the parent's files, or
-        # wait for threads that the child does not have.
-        _never_finalize(self.engine)
-        _inherited.add(self._real_path)
-        os.close(self._directory.descriptor)
+        self.on_fork()
+        self.log.abandon()
         self.read_lock, self._write_lock, self._close_lock = (threading.RLock() for _ in range(3))
         self._turnstile = threading.Lock()
         self._in_transaction = False
@@ -332,17 +305,6 @@ class Store:
             f"{self.path}: was opened before a fork, and belongs to the parent process; open a "
             "database only in the process that uses it"
         )
-
-
-def _inode(path: Path) -> tuple[int, int]:
-    found = path.stat()
-    return found.st_dev, found.st_ino
-
-
-def _never_finalize(engine: Engine) -> None:
-    import ctypes
-
-    ctypes.pythonapi.Py_IncRef(ctypes.py_object(engine))
 
 
 def _disown_all() -> None:

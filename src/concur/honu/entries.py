@@ -1,0 +1,154 @@
+"""The format of a log record, and reading the change feed from records.
+
+A record is one transaction: the feed's position before it, its number of changes, and in msgpack
+
+    writes     each row's new value, or None for a delete. A row of the history may have a time
+               instead: it holds the version that its key had before this record, retired then
+    changes    each changed key, with its version unless that is the only one in its new row
+"""
+
+import struct
+from bisect import bisect_left, insort
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import msgspec
+
+from concur.honu.errors import Cleaned, LogDamaged
+from concur.honu.log import FRAME_BYTES, Cursor, Log
+from concur.honu.pages import Checkpoint, Root, Rows
+from concur.protocols.honu.feed import Change, Update
+from concur.protocols.honu.history import past_address
+from concur.protocols.honu.versions import Revision, Version, unpack
+
+HEADER = struct.Struct("<QI")
+READ_BYTES = 32 << 10
+HINTS_MAX = 1024
+
+Changed = list[tuple[bytes, Version | None]]
+
+encode = msgspec.msgpack.Encoder().encode
+_body = msgspec.msgpack.Decoder(tuple[dict[bytes, bytes | int | None], Changed]).decode
+
+
+class Entry(NamedTuple):
+    """A decoded record, whose changes follow the position `before`."""
+
+    before: int
+    writes: dict[bytes, Any]
+    changed: Changed
+    end: Cursor
+
+
+def decode(payload: bytes, end: Cursor) -> Entry:
+    """Return the record that ends at the cursor `end`."""
+    writes, changed = _body(payload[HEADER.size :])
+    return Entry(HEADER.unpack_from(payload)[0], writes, changed, end)
+
+
+def chain_at(end: Cursor) -> int:
+    """Return the feed's hash for the changes of the record that ends at `end`. It has 63 bits."""
+    return end[1] >> 1
+
+
+def current_address(address: bytes) -> bytes:
+    """Return the key of the row with the current versions, for a row of the history."""
+    return b"d" + address[1 : address.index(0, address.index(0) + 1)]
+
+
+def past_row(address: bytes, row: bytes | None, now_ns: int) -> bytes | None:
+    """Return the history's row `address`, if the packed `row` has that version."""
+    for held in unpack(row):
+        if address.endswith(past_address(b"", held.version)[1:]):
+            return encode(Revision(held.version, held.value, now_ns))
+    return None
+
+
+class Entries:
+    """Finds changes in `log` by their position, from any thread."""
+
+    def __init__(self, log: Log) -> None:
+        self._log = log
+        self._hints: list[Checkpoint] = []
+        self._last = Entry(0, {}, [], (0, 0))
+        """A large record is read in many steps, and decoded for the first."""
+
+    def changes(self, root: Root, after: int, upto: int) -> Iterator[Change]:
+        """Yield the changes between two positions, until one was cleaned or is damaged."""
+        for before, writes, changed, end in self.between(root, after, upto):
+            for key, version in changed[after - before : upto - before]:
+                after += 1
+                shown = version or unpack(writes[b"d" + key])[0].version
+                yield Change(after, key, shown, chain_at(end))
+
+    def updates(self, root: Root, after: int, upto: int, bytes_max: int) -> list[Update]:
+        """Like `changes`, but return the keys with their rows, until they exceed `bytes_max`."""
+        found = []
+        for before, writes, changed, _ in self.between(root, after, upto):
+            for at in range(after - before if after > before else 0, len(changed)):
+                key = changed[at][0]
+                found.append((key, row := writes[b"d" + key]))
+                bytes_max -= len(key) + len(row or b"")
+                if bytes_max < 0:
+                    return found
+        return found
+
+    def between(self, root: Root, after: int, upto: int) -> Iterator[Entry]:
+        """Yield the records with the changes between two positions, as far as they are unbroken."""
+        if not root.checkpoints[0][0] <= after < upto:
+            return
+        entry, start = self._last, None
+        if entry.before <= after <= (last := entry.before + len(entry.changed)) and entry.changed:
+            if after < last:
+                yield entry
+            after, start = last, entry.end
+        if after >= upto:
+            return
+        known = (root.checkpoints, self._hints.copy(), [(root.head, root.cursor)])
+        nearest = [each[at - 1][1] for each in known if (at := bisect_left(each, (after + 1,)))]
+        for payload, end in self._records(max(start or (0, 0), *nearest)):
+            before, count = HEADER.unpack_from(payload)
+            if before > after:
+                return
+            if before + count > after:
+                self._last = entry = decode(payload, end)
+                yield entry
+                if (after := before + count) >= upto:
+                    return
+
+    def _records(self, cursor: Cursor) -> Iterator[tuple[bytes, Cursor]]:
+        """Yield the payload and the end of each intact record after `cursor`."""
+        with suppress(Cleaned):
+            while cursor[0] < self._log.head[0]:
+                try:
+                    records = self._log.read(cursor, READ_BYTES)
+                except LogDamaged:
+                    cursor = self._log.skip(cursor[0])
+                    continue
+                if len(self._hints) > HINTS_MAX:
+                    self._hints = self._hints[1::2]
+                insort(self._hints, (HEADER.unpack_from(records[0][1])[0], cursor))
+                for _, payload, cursor in records:
+                    yield payload, cursor
+
+    def rows(self, start: bytes, stop: bytes, root: Root) -> Rows:
+        """Return the sorted rows of a range at `root`, of those that the log has."""
+        rows: dict[bytes, Any] = {}
+        low = current_address(start + b"\0\0") if start.startswith(b"h") else start
+        high = b"d" + (stop[1:] or b"\xff") if start.startswith(b"h") else stop
+        offset = root.checkpoints[0][1][0]
+        for payload, end in self._records(root.checkpoints[0][1]):
+            if end[0] > root.cursor[0]:
+                break
+            writes = decode(payload, end).writes
+            if end[0] - len(payload) - FRAME_BYTES != offset:  # a damaged record may replace any
+                rows = {}
+            offset = end[0]
+            rows |= {
+                key: past_row(key, rows.get(current_address(key)), row) if type(row) is int else row
+                for key, row in writes.items()
+                if start <= key < stop or low <= key < high
+            }
+        found = sorted(rows.items()) if offset == root.cursor[0] else []
+        return {k: row for k, row in found if start <= k < stop and row is not None}

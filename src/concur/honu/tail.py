@@ -1,0 +1,257 @@
+"""A store's table: the log's unfolded records in memory, in front of the engine's pages."""
+
+import threading
+from bisect import bisect_left, insort
+from collections.abc import Callable
+from itertools import islice
+from typing import Any
+
+from concur.honu import entries
+from concur.honu.entries import HEADER, Entries, chain_at, current_address, past_row
+from concur.honu.errors import Cleaned, StorageError
+from concur.honu.log import Cursor, Log
+from concur.honu.pages import END, Pages
+from concur.parts.engine import PAGE_ROWS, Row, RowsLost
+from concur.protocols.honu.feed import LOST, Change, ChangeLog, Update
+from concur.protocols.honu.versions import Version, show, unpack
+
+ROW_BYTES = 150
+"""The memory that a row of the tail takes, beyond its key and value."""
+
+
+class Damaged(StorageError, RowsLost):
+    """A read needs rows that damage has destroyed, and that no peer has replaced yet."""
+
+
+class Layer:
+    """Writes in front of other rows. Keys are only ever added to `writes`.
+
+    A value is bytes, None for a deleted row, or a time as in a log record (`entries.py`).
+    `find` and `range` omit lost rows; `get` and `scan` raise Damaged instead.
+    """
+
+    def __init__(
+        self,
+        pages: Pages,
+        find: Callable[[bytes], bytes | None],
+        range: Callable[[bytes, bytes, int], list[Row]],
+    ) -> None:
+        self.pages, self._find_below, self._range_below = pages, find, range
+        self.lock = threading.RLock()
+        self.writes: dict[bytes, Any] = {}
+        self._index: tuple[object, int, dict[int, tuple[list[bytes], list[bytes]]]] = (None, 0, {})
+
+    def get(self, key: bytes) -> bytes | None:
+        with self.lock:
+            row = self.find(key)
+            return row or self.confirm(key, row)
+
+    def confirm(self, key: bytes, row: bytes | None) -> bytes | None:
+        """Return the empty result of `find`, unless `key` may be a lost current value."""
+        if (self.pages.mended or LOST[0] in self.pages.root.trees) and key.startswith(b"d"):
+            self._require_whole(key, key + b"\0")
+        return row
+
+    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
+        with self.lock:
+            rows = self.range(start, stop := END if stop is None else stop, limit)
+            if self.pages.mended or LOST[0] in self.pages.root.trees:
+                self._require_whole(start, rows[-1][0] if rows and len(rows) == limit else stop)
+            return rows
+
+    def _require_whole(self, start: bytes, stop: bytes) -> None:
+        gaps = [gap for each in self.pages.mended.values() for gap in each.gaps]
+        gaps += [(low[1:], high) for low, high in self.range(LOST, LOST + stop, 1 << 30)]
+        for low, high in gaps:
+            if low < stop and start < high:
+                near = current_address(max(low, start) + b"\0\0")[1:]
+                raise Damaged(
+                    f"{self.pages.path}: is damaged at or after key {show(near)}; a site that "
+                    "replicates gets current values back from a peer, so try again, or else "
+                    "restore a backup"
+                )
+
+    def find(self, key: bytes) -> bytes | None:
+        if key not in self.writes:
+            return self._find_below(key)
+        row = self.writes[key]
+        return derive(key, row, self._find_below) if type(row) is int else row
+
+    def range(self, start: bytes, stop: bytes, limit: int) -> list[Row]:
+        found: list[Row] = []
+        page = limit
+        while True:
+            rows = self._range_below(start, stop, page)
+            end = rows[-1][0] + b"\0" if rows and len(rows) == page else stop
+            if keys := self._keys(start, end, page + 1):
+                end = keys.pop() if len(keys) > page else end
+                merged = dict(rows[: bisect_left(rows, (end,))]) | {k: self.find(k) for k in keys}
+                rows = [(key, row) for key in sorted(merged) if (row := merged[key]) is not None]
+            found += rows
+            if len(found) >= limit or end >= stop:
+                return found[:limit]
+            start, page = end, max(limit, PAGE_ROWS)  # deletes have shortened the page
+
+    def _keys(self, start: bytes, stop: bytes, limit: int) -> list[bytes]:
+        """Return the first keys of `writes` in a range. Only scanned kinds are ever sorted."""
+        writes, found = self.writes, []
+        (indexed, count, kinds), self._index = self._index, (None, 0, {})  # in case of a signal
+        if indexed is not writes:
+            count, kinds = 0, {}
+        for key in islice(reversed(writes), len(writes) - count):
+            (kinds.get(key[0]) or kinds.setdefault(key[0], ([], [])))[1].append(key)
+        for kind, (keys, added) in sorted(kinds.items()):
+            if start[:1] <= bytes([kind]) < stop:
+                if 16 * len(added) < len(keys):
+                    for key in added:
+                        insort(keys, key)
+                else:
+                    keys[:] = sorted(keys + added)
+                added.clear()
+                first = bisect_left(keys, start)
+                found += keys[first : min(first + limit, bisect_left(keys, stop))]
+        self._index = writes, len(writes), kinds
+        return found[:limit]
+
+
+def derive(address: bytes, now_ns: int, find: Callable[[bytes], bytes | None]) -> bytes | None:
+    """Return a row of the history from the rows below, in which it is current or already past."""
+    return past_row(address, find(current_address(address)), now_ns) or find(address)
+
+
+class Tail(Layer):
+    """The committed state at the cursor `applied`. Any thread may read it.
+
+    The pages may be folded further than where `writes` begin: a record can be applied twice.
+    """
+
+    def __init__(self, log: Log, pages: Pages) -> None:
+        super().__init__(pages, pages.get, pages.scan)
+        self.log, self.entries = log, Entries(log)
+        pages.logged = self.entries.rows
+        self.views: list[View] = []
+        self.recent: dict[bytes, Any] | None = None
+        """During a fold, the writes that it does not include."""
+        self.is_broken = False
+        """Whether records before `applied` were given up, so that the next fold must purge them."""
+        self.restart()
+
+    def restart(self) -> None:
+        """Go back to the state of the pages. `replay` must follow, under the same lock."""
+        root = self.pages.root
+        self.applied, self.head, self.chain = root.cursor, root.head, root.chain
+        self.writes, self.size_bytes, self._begins = {}, 0, root.cursor
+        self._asked = root.cursor[0]
+
+    def skip_folded(self, interval_bytes: int) -> None:
+        """Restart if another process has folded. Ask once for each `interval_bytes` of the log."""
+        if self.log.head[0] - self._asked >= interval_bytes:
+            self._asked = self.log.head[0]
+            self.pages.refresh()
+        if self.pages.root.cursor > self._begins:
+            self.log.follow()
+            self.restart()
+
+    def close(self, unusable: Any) -> None:
+        """Free the memory, and make the views that are still open read from `unusable`."""
+        with self.lock:
+            self.writes, self._index = {}, (None, 0, {})
+            self.pages.close(unusable)
+
+    def replay(self) -> None:
+        """Apply the records up to the log's head."""
+        with self.lock:
+            while self.applied[0] < self.log.head[0]:
+                try:
+                    records = self.log.read(self.applied)
+                except Cleaned:
+                    self.pages.refresh()
+                    if self.pages.root.cursor <= self.applied:
+                        raise
+                    self.restart()
+                    continue
+                for _, payload, end in records:
+                    before, writes, changed, _ = entries.decode(payload, end)
+                    self.apply(writes, before + len(changed), len(payload), end)
+
+    def apply(self, writes: dict[bytes, Any], head: int, size: int, end: Cursor) -> None:
+        """Apply the record that ends at `end`. After an interrupt, it can be applied again."""
+        with self.lock:
+            if end[0] <= self.applied[0]:
+                return
+            held = self.writes
+            for key, row in writes.items():
+                if type(row) is int and (old := held.get(current_address(key))):
+                    writes[key] = past_row(key, old, row) or held.get(key, row)
+            for view in self.views:
+                view.writes |= {key: self.find(key) for key in writes if key not in view.writes}
+            if self.recent is not None:
+                self.recent |= writes
+            held |= writes
+            self.size_bytes += size + ROW_BYTES * len(writes)
+            if head != self.head:
+                self.chain, self.head = chain_at(end), head
+            self.applied = end
+
+
+class View(Layer, ChangeLog):
+    """A `Table` with its feed, in front of `tail`.
+
+    As a transaction, it has the uncommitted writes. As a snapshot, it is in `tail.views`, and has
+    the rows that later commits have replaced.
+    """
+
+    def __init__(self, tail: Tail) -> None:
+        super().__init__(tail.pages, tail.find, tail.range)
+        self.tail, self.lock = tail, tail.lock
+        self._head, self._chain = tail.head, tail.chain
+        self._changed: list[tuple[bytes, Version | None, bytes | None]] = []
+
+    def put(self, key: bytes, value: bytes) -> None:
+        self.writes[key] = value
+
+    def delete(self, key: bytes) -> None:
+        if key.startswith(b"d") or self.get(key) is not None:
+            self.writes[key] = None
+
+    def commit(self) -> None:
+        """Append the transaction to the log, apply it, and begin the next."""
+        tail, writes, changed = self.tail, self.writes, []
+        for key, version, row in self._changed:
+            if row and writes[b"d" + key] is row and (row[0] or not version):
+                changed.append((key, None))
+            else:
+                changed.append((key, version or unpack(row)[0].version))
+        payload = HEADER.pack(self._head, len(changed)) + entries.encode((writes, changed))
+        tail.apply(writes, self._head + len(changed), len(payload), tail.log.append(payload))
+        self.writes, self._changed, self._head, self._chain = {}, [], tail.head, tail.chain
+
+    def last_position(self) -> int:
+        return self._head + len(self._changed)
+
+    def announce(self, position: int, key: bytes, version: Version | None) -> None:
+        if (address := b"d" + key) not in self.writes:
+            self.writes[address] = self.get(address)
+        self._changed.append((key, version, self.writes[address]))
+
+    def retire(self, key: bytes, address: bytes, now_ns: int) -> None:
+        row = self.writes.get(b"d" + key)
+        self.writes[address] = past_row(address, row, now_ns) if row else now_ns
+
+    def changes(self, after: int, limit: int) -> list[Change]:
+        upto = min(after + limit, self._head)
+        found = [*self.tail.entries.changes(self.pages.root, after, upto)]
+        if (at := after + len(found) - self._head) >= 0:
+            for key, version, row in self._changed[at : after + limit - self._head]:
+                found.append(Change(after + len(found) + 1, key, version or unpack(row)[0].version))
+        return found
+
+    def updates(self, after: int, bytes_max: int) -> list[Update]:
+        if after >= self._head:
+            return [(key, row) for key, _, row in self._changed[after - self._head :]]
+        return self.tail.entries.updates(self.pages.root, after, self._head, bytes_max)
+
+    def chain(self, position: int) -> int | None:
+        if position >= self._head:
+            return self._chain if position == self._head else None
+        return super().chain(position)
