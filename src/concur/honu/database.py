@@ -13,6 +13,7 @@ from concur.honu.engines import Engine
 from concur.honu.identity import new_replica
 from concur.honu.maintenance import Maintenance, sweep_slice
 from concur.honu.namespace import Namespace
+from concur.honu.opening import open_store
 from concur.honu.peers import (
     CatchUp,
     Peer,
@@ -440,7 +441,7 @@ def open(
         from concur.honu.replication.options import Options
 
         options = Options(listen, **replication)
-    store = Store(expand_home(path).absolute(), engine, durable, policies.settings_for)
+    store = open_store(expand_home(path).absolute(), engine, durable, policies.settings_for)
     try:
         if replicates:
             chosen = store.read(lambda records: choose_cluster(records.table, cluster, reconfigure))

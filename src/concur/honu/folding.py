@@ -110,7 +110,11 @@ class Folder:
                 raise
             with tail.lock:
                 pages.root, pages.mended, tail.is_broken = root, {}, False
-                tail.writes, tail.recent, tail.size_bytes = tail.recent, None, tail.size_bytes - size
+                tail.writes, tail.recent, tail.size_bytes = (
+                    tail.recent,
+                    None,
+                    tail.size_bytes - size,
+                )
             if not self.pins:
                 tail.log.drop_before(kept[0][1][0])
 

@@ -90,10 +90,8 @@ class Namespace:
             name = qualify(key, self._name)
         if ticket is not None:
             self._await(ticket, name, timeout_s)
-        store = self._store
-        with store.read_lock:
-            row: bytes | None = store.engine.get(b"d" + name)  # `records.get`, without its call
-            return row and (row[row[0] :] if row[0] else resolve(name, row, self._merge))
+        row = self._store.get(b"d" + name)  # `records.get`, without its call
+        return row and (row[row[0] :] if row[0] else resolve(name, row, self._merge))
 
     def iter(
         self, prefix: str = "", *, ticket: Ticket | None = None, timeout_s: float = TICKET_TIMEOUT_S
@@ -254,7 +252,7 @@ class Namespace:
         if ticket is not None:
             self._await(ticket, name, timeout_s)
         with store.read_lock:
-            data = get(store.engine, name, _merger(empty))
+            data = get(store, name, _merger(empty))
         return _decode(key, data, empty)
 
     def update_crdt(
@@ -321,7 +319,7 @@ class Namespace:
         """Return the current revisions of `key`, unmerged and with tombstones."""
         name, store = qualify(key, self._name), self._store
         with store.read_lock:
-            return list(current(store.engine, name))
+            return list(current(store, name))
 
     def lost_writes(self, prefix: str = "") -> list[LostWrite]:
         """Return the writes that lost a conflict at this replica, the latest conflict first.
@@ -395,7 +393,7 @@ class Namespace:
         store, after, limit = self._store, None, 16
         while True:
             with store.read_lock:
-                page, after = items(store.engine, prefix, after, limit, self._merge)
+                page, after = items(store, prefix, after, limit, self._merge)
             yield page
             if after is None:
                 return

@@ -314,7 +314,7 @@ class PageWriter(Pages):
             pages[first] = hash
             for address in _addresses(level, first) if hash != stored else ():
                 self._table.put(address, data)
-            if level or first[0] not in b"fh":
+            if level or first[0] not in b"fhv":
                 self._cache(level, hash, part, len(data))
         return pages
 

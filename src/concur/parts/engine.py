@@ -27,20 +27,24 @@ class RowsLost(ConcurError):
     """A `Table` cannot answer a read, because damage has destroyed rows in its range."""
 
 
-class Table(typing.Protocol):
-    """A transaction on an ordered store. Keys have 1 to 511 bytes. Reads see earlier writes."""
+class Reader(typing.Protocol):
+    """The reading half of a `Table`."""
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of `key`, or None if it is absent."""
+
+    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
+        """Return the first `limit` rows with `start <= key < stop`, in ascending order of keys."""
+
+
+class Table(Reader, typing.Protocol):
+    """A transaction on an ordered store. Keys have 1 to 511 bytes. Reads see earlier writes."""
 
     def put(self, key: bytes, value: bytes) -> None:
         """Set `key` to `value`."""
 
     def delete(self, key: bytes) -> None:
         """Remove `key`, which may be absent."""
-
-    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
-        """Return the first `limit` rows with `start <= key < stop`, in ascending order of keys."""
 
 
 def prefix_end(prefix: bytes) -> bytes | None:
@@ -49,7 +53,7 @@ def prefix_end(prefix: bytes) -> bytes | None:
     return stem[:-1] + bytes([stem[-1] + 1]) if stem else None
 
 
-def walk(table: Table, prefix: bytes, start: bytes = b"", page: int = PAGE_ROWS) -> Iterator[Row]:
+def walk(table: Reader, prefix: bytes, start: bytes = b"", page: int = PAGE_ROWS) -> Iterator[Row]:
     """Yield the rows under `prefix` from the key `start` on, reading `page` rows at a time."""
     start, stop = max(prefix, start), prefix_end(prefix)
     while True:

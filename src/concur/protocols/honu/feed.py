@@ -204,7 +204,10 @@ class Feed:
             or settings.retention_of(key).keep != "one"
             or is_marked(table, key, old.id)
         ):
-            self._log.retire(key, past_address(key, old), now_ns)
+            if old.incarnation is None:
+                self._log.retire(key, past_address(key, old), now_ns)
+            else:  # it is stored as a delta
+                archive(table, key, current(table, key)[0], now_ns)
         table.put(b"d" + key, row)
         if not row[0] and unpack(row)[0].version.tombstone:
             table.put(b"t" + key, b"1")

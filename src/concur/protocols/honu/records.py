@@ -25,7 +25,7 @@ from msgspec.structs import replace
 
 from concur.errors import BadInput, ConcurError
 from concur.messages import encode
-from concur.parts.engine import Table, prefix_end, walk
+from concur.parts.engine import Reader, Table, prefix_end, walk
 from concur.protocols.honu.batches import BATCH_BYTES_MAX, BATCH_KEYS_MAX, Batch, keep, release
 from concur.protocols.honu.feed import Change, FeedTruncated
 from concur.protocols.honu.history import (
@@ -79,7 +79,7 @@ class Unmerged(ConcurError):
     """A key has siblings, and the reader gave no merge function."""
 
 
-def get(table: Table, key: bytes, merge: Merge | None = None) -> bytes | None:
+def get(table: Reader, key: bytes, merge: Merge | None = None) -> bytes | None:
     """Return the value of `key`, or None if it is absent or deleted.
 
     `merge` resolves two or more live siblings; without it they raise Unmerged. A live sibling wins
@@ -92,7 +92,7 @@ def get(table: Table, key: bytes, merge: Merge | None = None) -> bytes | None:
 
 
 def items(
-    table: Table, prefix: bytes, after: bytes | None, limit: int, merge: Merge | None = None
+    table: Reader, prefix: bytes, after: bytes | None, limit: int, merge: Merge | None = None
 ) -> tuple[list[tuple[str, bytes]], bytes | None]:
     """Return a page of the keys under `prefix` that follow `after`, with their values.
 

@@ -30,7 +30,7 @@ import msgspec
 
 from concur.errors import BadInput
 from concur.messages import COUNT_MAX, Count, encode
-from concur.parts.engine import Table
+from concur.parts.engine import Reader
 
 FORMAT = 2
 """Format 1 had one writer for each replica. `records.configure` migrates it."""
@@ -228,7 +228,7 @@ def unpack(row: bytes | None) -> tuple[Revision, ...]:
     return (Revision(_version(row[1:offset]), row[offset:]),) if offset else _revisions(row[1:])
 
 
-def current(table: Table, key: bytes) -> tuple[Revision, ...]:
+def current(table: Reader, key: bytes) -> tuple[Revision, ...]:
     """Return the current version of `key`, or its siblings. Tombstones are included."""
     return unpack(table.get(b"d" + key))
 
