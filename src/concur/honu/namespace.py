@@ -324,7 +324,7 @@ class Namespace:
     def lost_writes(self, prefix: str = "") -> list[LostWrite]:
         """Return the writes that lost a conflict at this replica, the latest conflict first.
 
-        The replica that made a write always lists its loss, and so do others that received it. Each
+        A loss is listed by the replica that made the write, and by others that received it. Each
         keeps its last 65,536 losses, and `status().conflicts` counts them all.
 
         Parameters

@@ -1,0 +1,88 @@
+"""Writes with tickets, lost writes, and CRDTs in an open database."""
+
+import asyncio
+
+import pytest
+
+from concur import BadInput, honu
+from concur.crdts import Counter, Crdt, ORSet, Text
+from tests.honu.helpers import DEADLINE_S
+from tests.honu.sites import converge
+
+WRITES = {
+    "put": lambda db, **more: db.put("k", b"second", **more),
+    "delete": lambda db, **more: db.delete("k", **more),
+    "batch": lambda db, **more: db.batch({"j": b"", ("", "k"): b"second"}, **more),
+    "atomic": lambda db, **more: db.batch({"k": b"second"}, atomic=True, **more),
+    "update": lambda db, **more: db.update("k", lambda old: old + b"!", **more),
+    "crdt": lambda db, **more: db.update_crdt("k", Counter(), Counter.add, **more),
+}
+
+
+class Cart(ORSet, frozen=True):
+    owner: str = ""
+
+
+class Maximum(Crdt, frozen=True):
+    numbers: tuple[int, ...] = ()
+
+    def merge(self, other):
+        return Maximum(max(self.numbers, other.numbers))
+
+
+@pytest.mark.parametrize("kind", WRITES)
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_write_follows_its_ticket_or_is_not_made(site, open_db, kind, is_async):
+    def write(db, **more):
+        if is_async:
+            return asyncio.run(WRITES[kind](honu.AsyncDatabase(db), **more))
+        return WRITES[kind](db, **more)
+
+    conflicts = "siblings" if kind == "crdt" else "latest"
+    a = site("a", conflicts=conflicts)
+    ticket = a.put("k", Counter().encode())
+    with open_db("b", conflicts=conflicts) as b:
+        with pytest.raises(honu.TicketTimeout):
+            write(b, ticket=ticket, timeout_s=0)
+        with pytest.raises(BadInput, match="expected a Ticket"):
+            write(b, ticket=ticket.encode())
+        assert b.history("k") == b.history("j") == []
+    b = site("b", a)
+    write(b, ticket=ticket, timeout_s=DEADLINE_S)
+    second, first = b.history("k")
+    assert (second.version.parent, first.version.region) == (first.version.id, "a")
+
+
+def test_a_new_site_s_put_wins_by_the_clock_and_the_loser_is_listed(site, open_db):
+    a = site("a", conflicts="clock")
+    for value in (b"1", b"2", b"3"):
+        a.put("users/ann", value)
+    with open_db("b", conflicts="clock") as b:
+        b.put("users/ann", b"new")
+    converge(site("b", a), a)
+    (lost,) = a.lost_writes("users/")
+    assert (a.get(lost.key), a.get_at(lost.key, lost.version)) == (b"new", b"3")
+    assert a.status().conflicts == 1
+    assert a.lost_writes("orders/") == a.namespace("other").lost_writes() == []
+
+
+def test_subclasses_read_back_and_merge(site, open_db):
+    for name in "ab":
+        with open_db(name, conflicts="siblings") as db:
+            db.update_crdt("cart", Cart(owner="ann"), lambda cart, me, n=name: cart.add(me, n))
+            db.update_crdt("most", Maximum(), lambda old, me, n=name: Maximum((ord(n),)))
+    a = site("a")
+    converge(site("b", a), a)
+    cart = a.get_crdt("cart", Cart())
+    assert (type(cart), cart.value, cart.owner) == (Cart, {"a", "b"}, "ann")
+    assert a.get_crdt("most", Maximum()) == Maximum((98,))
+    with pytest.raises(BadInput, match="holds Cart, not Text"):
+        a.get_crdt("cart", Text())
+
+
+@pytest.mark.parametrize("numbers", [[1], ("one",), (object(),)])
+def test_a_state_that_would_not_read_back_is_refused(open_db, numbers):
+    db = open_db(conflicts="siblings")
+    with pytest.raises(BadInput, match="Maximum cannot be stored"):
+        db.update_crdt("most", Maximum(), lambda old, me: Maximum(numbers))
+    assert db.history("most") == []

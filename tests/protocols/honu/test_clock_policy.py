@@ -1,0 +1,137 @@
+"""The "clock" conflict policy with right and wrong wall clocks, and the list of lost writes."""
+
+import random
+
+import pytest
+
+from concur.errors import BadInput
+from concur.node import SECOND
+from concur.protocols.honu import losses
+from concur.protocols.honu.records import Conflicts, Retention, current, qualify
+from concur.protocols.honu.settings import disputed
+from tests.protocols.honu.stores import X, Y, data, pull, settle, store, values
+
+NOW = 1_800_000_000 * SECOND
+YEARS = 10 * 365 * 86_400 * SECOND
+
+
+def sites(names, prefix=b"", **settings):
+    return [store(name, conflicts=((prefix, Conflicts("clock")),), **settings) for name in names]
+
+
+def lost(records):
+    return [each.version for each in losses.losses(records.table, qualify(""))]
+
+
+def test_the_later_write_beats_a_busier_site_and_the_loser_is_listed():
+    a, b = sites("ab", retention=((b"", Retention("one")),))
+    versions = [a.write(X, b"old", NOW + step) for step in range(5)]
+    b.write(X, b"new", NOW + SECOND)
+    settle(b, a)
+    assert values([a, b]) == [b"new"] * 2
+    assert lost(a) == lost(b) == versions[-1:]
+    assert a.state.conflicts == b.state.conflicts == 1
+
+
+@pytest.mark.parametrize("time_ns", [NOW, NOW - SECOND, NOW - YEARS, 0, -YEARS, 2**63 - 1])
+@pytest.mark.parametrize("writer", [0, 1])
+def test_a_write_beats_what_it_replaces_at_any_time(time_ns, writer):
+    both = sites("ab")
+    first = both[0].write(X, b"first", NOW)
+    settle(*both)
+    both[writer].reload()
+    assert both[writer].write(X, b"second", time_ns).counter > first.counter
+    settle(*both)
+    assert values(both) == [b"second"] * 2
+    assert lost(both[0]) == lost(both[1]) == []
+
+
+@pytest.mark.parametrize("error_ns", [YEARS, -YEARS])
+def test_time_orders_a_key_again_after_a_wrong_clock_wrote_it(error_ns):
+    a, b, wrong = everyone = sites("abw")
+    wrong.write(X, b"wrong", NOW + error_ns)
+    settle(*everyone)
+    a.write(X, b"earlier", NOW)
+    b.write(X, b"later", NOW + SECOND)
+    settle(*everyone)
+    assert values(everyone) == [b"later"] * 3
+    for step in range(2, 6):
+        b.write(X, b"busy", NOW + step * SECOND)
+    a.write(X, b"last", NOW + 6 * SECOND)
+    settle(*everyone)
+    assert values(everyone) == [b"last"] * 3
+    assert a.write(Y, b"unaffected", NOW).counter == NOW // 1000
+
+
+@pytest.mark.parametrize("error_ns", [0, SECOND, YEARS])
+def test_a_write_beats_a_tombstone_that_only_its_own_site_has_collected(error_ns):
+    a, b = sites("ab")
+    a.write(X, None, NOW + error_ns)
+    settle(a, b)
+    a.maintain(NOW + error_ns)
+    assert not data(a)
+    a.write(X, b"again", NOW)
+    assert a.write(X, b"and again", NOW).counter < (NOW + 2 * SECOND) // 1000
+    b.apply([(X, current(a.table, X))], (), NOW)
+    assert (values([b]), lost(b)) == ([b"and again"], [])
+    settle(a, b)
+    assert b.write(Y, b"unaffected", NOW).counter < (NOW + 2 * SECOND) // 1000
+
+
+def test_a_collected_tombstone_gives_no_time_to_keys_under_another_policy():
+    (a,) = sites("a", prefix=X)
+    a.write(X, None, NOW)
+    a.maintain(NOW)
+    assert a.write(Y, b"counted", NOW).counter == 2
+
+
+def test_the_later_atomic_batch_wins_all_its_keys():
+    a, b = sites("ab")
+    a.write(X, b"", NOW)
+    a.write_atomic([(X, b"a"), (Y, b"a")], NOW)
+    b.write_atomic([(X, b"b"), (Y, b"b")], NOW + SECOND)
+    settle(a, b)
+    assert values([a, b], X) == values([a, b], Y) == [b"b"] * 2
+    assert len(lost(a)) == 2
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_every_write_is_current_or_replaced_or_listed_whatever_the_clocks(seed):
+    rng, everyone, made = random.Random(seed), sites("abc"), []
+    settle(*everyone)
+    for step in range(150):
+        one, other = rng.sample(everyone, 2)
+        now_ns = NOW + step * SECOND + rng.choice([0, 0, 0, YEARS, -YEARS])
+        if rng.random() < 0.15:
+            made.append((one, one.write(X, rng.choice([None, b"%d" % step]), now_ns)))
+        else:
+            pull(one, other, now_ns)
+            one.maintain(now_ns)
+    settle(*everyone)
+    assert len(set(values(everyone))) == 1
+    for site, version in made:
+        held = [each.version for each in current(site.table, X)]
+        replaced = any(later.supersedes(version.dot) for _, later in made)
+        assert version.tombstone or replaced or version in held + lost(site)
+
+
+def test_the_list_keeps_the_last_losses(monkeypatch):
+    monkeypatch.setattr(losses, "LOSSES_MAX", 2)
+    a, b = sites("ab")
+    for key in "pqr":
+        a.write(qualify(key), b"a", NOW)
+        b.write(qualify(key), b"b", NOW + SECOND)
+    pull(a, b)
+    assert [(w.number, w.key) for w in losses.losses(a.table, qualify(""))] == [(3, "r"), (2, "q")]
+
+
+def test_sites_may_differ_in_their_bounds_on_skew():
+    strict = store("b", conflicts=((b"", Conflicts("clock", skew_s_max=1)),))
+    assert disputed(sites("a")[0].settings, strict.settings) == []
+    assert disputed(store("a").settings, strict.settings) == [b""]
+
+
+@pytest.mark.parametrize("given", [("clock", ("paris",)), ("latest", (), 1), ("clock", (), -1)])
+def test_an_option_that_cannot_apply_is_refused(given):
+    with pytest.raises(BadInput, match=r"precedence|skew_s_max"):
+        Conflicts(*given)

@@ -1,0 +1,163 @@
+"""Incarnations of CRDT keys, and their deltas."""
+
+import random
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from concur import crdts
+from concur.crdts import Counter, HandoffCounter, LWWRegister, ORSet, Text
+from concur.parts.engine import walk
+from concur.protocols.honu import chains, deltas
+from concur.protocols.honu.losses import losses
+from concur.protocols.honu.records import Conflicts, Retention, get, get_at, history, mark
+from tests.protocols.honu.stores import X, data, pull, settle, store
+
+EDITS = {
+    Text(): lambda text, me, word: text.insert(me, len(text.value), word),
+    ORSet(): lambda members, me, word: members.add(me, word),
+    Counter(): lambda counter, me, word: counter.add(me, len(word)),
+    LWWRegister(): lambda register, me, word: register.set(me, word.encode()),
+    HandoffCounter("node"): lambda counter, me, word: counter.add(len(word)),
+}
+SET = ORSet()
+
+
+def sites(names, **settings):
+    return [store(name, conflicts=((b"", Conflicts("siblings")),), **settings) for name in names]
+
+
+def read(records):
+    found = get(records.table, X, lambda key, values: crdts.merge(values))
+    return found and crdts.decode(found)
+
+
+def edit(records, word, empty=SET, write="write_crdt"):
+    state = EDITS[empty](read(records) or empty, records.settings.writer, word)
+    return getattr(records, write)(X, state.encode(), 0)
+
+
+def lost(records):
+    return [each.version for each in losses(records.table, X)]
+
+
+@pytest.mark.parametrize("empty", EDITS, ids=repr)
+@pytest.mark.parametrize("collected", [False, True])
+@pytest.mark.parametrize("first_write", ["write_crdt", "write"])
+def test_a_recreated_crdt_does_not_merge_with_the_deleted_one(empty, collected, first_write):
+    a, b = sites("ab", retention=((b"", Retention("one")),))
+    edit(a, "pay Ann 100", empty, first_write)
+    b.apply([(X, history(a.table, X))], (), 0)  # like a backup, b is not yet a member
+    late = edit(b, "!", empty, first_write)
+    late_value = get(b.table, X)
+    a.write(X, None, 0)
+    if collected:
+        a.maintain(0)
+        assert not data(a)
+    edit(a, "call Bob", empty)
+    expected = read(a)
+    settle(a, b)
+    assert read(a) == read(b) == expected
+    edit(b, " now", empty)
+    settle(a, b)
+    assert read(a) == read(b) == EDITS[empty](expected, "b", " now")
+    assert lost(a) == lost(b) == [late]
+    assert get_at(b.table, X, late.id) == late_value
+
+
+def test_concurrent_creations_merge_whatever_each_site_knows_of_the_delete():
+    a, b, new = everyone = sites("abn")
+    edit(a, "old")
+    a.write(X, None, 0)
+    settle(a, b)
+    a.maintain(0)
+    for each in everyone:
+        edit(each, each.settings.replica)
+    settle(*everyone)
+    assert [read(each).value for each in everyone] == [set("abn")] * 3
+    assert lost(a) == lost(b) == lost(new) == []
+
+
+@pytest.mark.parametrize("recreated", [False, True])
+def test_a_state_from_a_plain_write_keeps_merging(recreated):
+    a, b = sites("ab")
+    if recreated:
+        edit(a, "old")
+        a.write(X, None, 0)
+    edit(a, "1", write="write")
+    settle(a, b)
+    edit(a, "2")
+    edit(b, "3", write="write")
+    settle(a, b)
+    assert read(a).value == read(b).value == set("123")
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_every_update_survives_unless_it_was_deleted_or_is_listed(seed):
+    rng, everyone, added, gone = random.Random(seed), sites("abcd"), set(), set()
+    for step in range(80):
+        (one, other), choice = rng.sample(everyone, 2), rng.random()
+        if choice < 0.3:
+            edit(one, str(step))
+            added.add(str(step))
+        elif choice < 0.38:
+            gone |= (read(one) or SET).value
+            one.write(X, None, 0)
+        else:
+            pull(one, other)
+            one.maintain(0)
+    settle(*everyone)
+    (final,) = {read(each) or SET for each in everyone}
+    for each in everyone:
+        gone.update(
+            *[
+                crdts.decode(get_at(each.table, X, v.id)).value
+                for v in lost(each)
+                if not v.tombstone
+            ]
+        )
+    assert added - gone <= final.value
+
+
+@given(st.lists(st.binary(max_size=200)), st.randoms(use_true_random=True))
+def test_a_delta_rebuilds_its_value(pieces, rng):
+    base, value = (b"".join(rng.choices([b"a" * 99, *pieces], k=rng.randrange(30))) for _ in "bv")
+    assert deltas.patch(base, deltas.diff(base, value)) == value
+
+
+def test_a_delta_is_refused_with_another_base_or_if_it_is_cut():
+    base = bytes(range(256))
+    delta = deltas.diff(base, base + b"!")
+    for arguments in [(base[::-1], delta), (b"", delta), (base, delta[:-1])]:
+        with pytest.raises(deltas.BadDelta):
+            deltas.patch(*arguments)
+
+
+def test_a_delta_grows_with_the_edit():
+    text = Text().insert("a", 0, "word " * 1000)
+    members = ORSet(tuple((f"user{n:04}", "a", n) for n in range(1, 2000)), (("a", 1999),))
+    for old, new in [
+        (text, text.insert("b", 2500, "!")),
+        (text, text.delete(100).delete(4000)),
+        (members, members.add("a", "user1000a")),
+        (members, members.remove("user0500")),
+    ]:
+        assert len(deltas.diff(old.encode(), new.encode())) < 100
+
+
+def test_the_history_is_small_and_readable_and_is_freed_by_pruning():
+    (a,) = sites("a", retention=((b"", Retention("window", window_s=1)),))
+    written = []
+    for number in range(400):
+        written.append((edit(a, f"user{number}"), get(a.table, X)))
+        if number % 7 == 0:
+            chains._last_values.clear()
+    assert sum(len(row) for kind in (b"h", b"v") for _, row in walk(a.table, kind)) < 400 * 200
+    assert [(each.version, each.value) for each in history(a.table, X)] == written[::-1]
+    version, value = written[200]
+    mark(a.table, X, version.id)
+    while a.maintain(10**10):
+        pass
+    assert [each.value for each in history(a.table, X)] == [written[-1][1], value]
+    assert sum(len(row) for _, row in walk(a.table, b"v")) < 3 * len(value)
