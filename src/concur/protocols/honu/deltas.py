@@ -18,10 +18,18 @@ from xxhash import xxh3_64_intdigest as checksum
 
 from concur.errors import ConcurError
 from concur.messages import Count, encode
-from concur.protocols.honu.versions import VALUE_BYTES_MAX, Revision, Version, VersionId, unpack
+from concur.protocols.honu.versions import (
+    VALUE_BYTES_MAX,
+    Revision,
+    Version,
+    VersionId,
+    pack,
+    unpack,
+)
 
 EDITED = 1
 """The first byte of a row of edits. No row of `versions.pack` begins with it."""
+NO_EDITS = b"\x01\x90"
 VALUE_BYTES_MIN = 256
 """A smaller value stays whole."""
 ANCHOR_BYTES = 64
@@ -109,6 +117,14 @@ def shrink(old: bytes | None, row: bytes) -> bytes:
 def edits(row: bytes) -> tuple[Edit, ...]:
     """Return the edits in a row that begins with `EDITED`."""
     return _edits(row[1:])
+
+
+def restore(old: bytes | None, row: bytes) -> bytes | None:
+    """Undo `shrink` for a row of edits. Return None if `old` is not the row that it replaced."""
+    try:
+        return pack(expand(row, {each.version.id: each.value for each in unpack(old)}.get))
+    except BadDelta:
+        return None
 
 
 def expand(row: bytes, find: Callable[[VersionId], bytes | None]) -> list[Revision]:

@@ -1,6 +1,6 @@
 """Past versions: keeping, reading, marking and pruning them. The history is local to a replica."""
 
-from itertools import islice
+from itertools import chain, islice
 
 import msgspec
 
@@ -12,6 +12,7 @@ from concur.protocols.honu import chains
 from concur.protocols.honu.deltas import suits
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.versions import (
+    COUNTER_MAX,
     VALUE_BYTES_MAX,
     Revision,
     Version,
@@ -38,7 +39,11 @@ class VersionUnavailable(ConcurError, LookupError):
 
 
 def _address(key: bytes, version: VersionId) -> bytes:
-    return b"%b\0%b%b" % (key, (COUNT_MAX - version[0]).to_bytes(8), version[1].encode())
+    return b"%b\0%b%b" % (
+        key,
+        (COUNT_MAX - version[0]).to_bytes(8, signed=True),
+        version[1].encode(),
+    )
 
 
 def archive(table: Table, key: bytes, revision: Revision, now_ns: int, lost: bool = False) -> None:
@@ -63,7 +68,8 @@ def _load(table: Table, key: bytes, rows: list[bytes]) -> list[Revision]:
 
 def past_address(key: bytes, version: Version) -> bytes:
     """Return the key of the row that holds `version` of `key` once it is replaced."""
-    return b"h%b\0%b%b" % (key, (COUNT_MAX - version.counter).to_bytes(8), version.writer.encode())
+    inverted = (COUNT_MAX - version.counter).to_bytes(8, signed=True)
+    return b"h%b\0%b%b" % (key, inverted, version.writer.encode())
 
 
 def keep_discarded(table: Table, key: bytes, revision: Revision, now_ns: int) -> None:
@@ -74,7 +80,7 @@ def keep_discarded(table: Table, key: bytes, revision: Revision, now_ns: int) ->
 
 def archived(table: Table, key: bytes, version: VersionId) -> Revision | None:
     """Return the past version `version` of `key`, or None if the history lacks it."""
-    row = table.get(b"h" + _address(key, version)) if 0 < version[0] <= COUNT_MAX else None
+    row = table.get(b"h" + _address(key, version)) if 0 < version[0] <= COUNTER_MAX else None
     return None if row is None else _load(table, key, [row])[0]
 
 
@@ -87,7 +93,8 @@ def value_of(table: Table, key: bytes, version: VersionId) -> bytes | None:
 
 def history(table: Table, key: bytes, limit: int | None = None) -> list[Revision]:
     """Return up to `limit` versions of `key`: the current ones, then the rest by counter."""
-    past = [row for _, row in islice(walk(table, b"h%b\0" % key), limit)]
+    times, counts = (walk(table, b"h%b\0%c" % (key, sign)) for sign in (255, 0))
+    past = [row for _, row in islice(chain(times, counts), limit)]
     return [*current(table, key), *_load(table, key, past)][:limit]
 
 
@@ -105,7 +112,7 @@ def _find(table: Table, key: bytes, version: VersionId) -> Revision:
     for revision in (*current(table, key), archived(table, key, version)):
         if revision is not None and revision.version.id == version:
             return revision
-    if 0 < version[0] <= COUNT_MAX:
+    if 0 < version[0] <= COUNTER_MAX:
         past = [row for _, row in walk(table, b"h%b." % _address(key, version))]
         held = (*current(table, key), *_load(table, key, past))
         fitting = [each for each in held if (each.version.counter, each.version.replica) == version]

@@ -10,21 +10,19 @@ from collections.abc import Iterable
 from concur.clocks import HybridClock, TooFarAhead
 from concur.node import seconds
 from concur.protocols.honu.settings import Conflicts
-from concur.protocols.honu.versions import Version
+from concur.protocols.honu.versions import TIME_US_MAX, TIME_US_MIN, Version
 
-TIME_US_MAX = 2**53
-"""The year 2255. Later counters only count, so that no wall clock can exhaust them."""
 ELAPSED_US_MAX = 30 * 86_400 * 10**6
 """The most that one write adds to a counter that is too far ahead."""
 
 
 def follow(policy: Conflicts, counter: int, now_ns: int) -> int | None:
     """Return the clock's next reading after `counter`, or None if that is too far ahead."""
-    if counter < now_ns // 1000 <= TIME_US_MAX:  # the usual case, without building clocks
-        return now_ns // 1000
+    now_us = min(max(now_ns // 1000, TIME_US_MIN), TIME_US_MAX)
+    if counter < now_us:  # the usual case, without building clocks
+        return now_us
     seen = HybridClock(min(counter, TIME_US_MAX) * 1000)
-    now_ns = min(now_ns // 1000, TIME_US_MAX) * 1000
-    clock = HybridClock().merge(seen, now_ns, ahead_ns_max=seconds(policy.skew_s_max))
+    clock = HybridClock().merge(seen, now_us * 1000, ahead_ns_max=seconds(policy.skew_s_max))
     if isinstance(clock, TooFarAhead):
         return None
     return max(clock.latest_ns // 1000, counter + 1)

@@ -169,9 +169,11 @@ def configure(table: Table, settings: Settings) -> Settings:
             raise BadInput(f"the store was created for the prefixes {held}, which cannot change")
         if settings.feed_max != old.feed_max:
             raise BadInput(f"feed_max: {settings.feed_max}, expected the store's {old.feed_max}")
-        for prefix in disputed(old, settings) if records.state.ids - {old.replica} else ():
-            if _may_be_replicated(records, prefix):
-                why = describe_dispute(prefix, old, settings)
+        for prefix in disputed(old, settings):
+            why = describe_dispute(prefix, old, settings)
+            if old.conflicts_of(prefix).resolve == "clock" and any(walk(table, b"d" + prefix)):
+                raise BadInput(f"{why}, because keys under it are already ordered by time")
+            if records.state.ids - {old.replica} and _may_be_replicated(records, prefix):
                 raise BadInput(f"{why}, because keys under it are already replicated")
         if table.get(b"mformat") == b"1":
             _migrate(records)

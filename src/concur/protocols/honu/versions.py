@@ -44,11 +44,15 @@ SIBLINGS_BYTES_MAX = 32 << 20
 NAME_LENGTH_MAX = 64
 PEER_COUNT_MAX = COUNT_MAX // 2
 """The highest counter or round to accept from a peer, so that there is room to count on."""
+TIME_US_MIN, TIME_US_MAX = 2**49, 2**53
+"""The years 1987 to 2255, to which the "clock" policy limits wall clocks. No count is as high."""
+COUNTER_MAX = 4 * TIME_US_MAX
 
+Counter = Annotated[int, msgspec.Meta(ge=0, le=COUNTER_MAX)]
 Key = Annotated[bytes, msgspec.Meta(max_length=KEY_BYTES_MAX + 1)]
 ReplicaId = Annotated[str, msgspec.Meta(max_length=NAME_LENGTH_MAX)]
 Epoch = Annotated[str, msgspec.Meta(max_length=24)]
-VersionId = tuple[Count, ReplicaId]
+VersionId = tuple[Counter, ReplicaId]
 """A version's counter and writer, which identify it among the versions of its key."""
 Dot = tuple[ReplicaId, Count]
 """A writer and a position in its change feed, which identify a write in the whole store."""
@@ -91,7 +95,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
         Tells a CRDT from those that were deleted under the same key. None for other values.
     """
 
-    counter: Count
+    counter: Counter
     replica: ReplicaId
     region: str
     parent: VersionId | None
@@ -134,6 +138,11 @@ class Revision(msgspec.Struct, frozen=True, array_like=True, gc=False):
     value: bytes
     superseded_ns: int | None = None
     lost: bool = False
+
+
+def has_room(counter: int) -> bool:
+    """Return whether a peer's `counter` is a count or a time from which writes can count on."""
+    return counter <= PEER_COUNT_MAX or TIME_US_MIN <= counter <= COUNTER_MAX // 2
 
 
 def member_of(writer: str) -> str:
