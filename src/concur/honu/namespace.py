@@ -11,6 +11,7 @@ from concur.honu.errors import TicketTimeout
 from concur.honu.policies import Policies, qualified
 from concur.honu.store import Store
 from concur.honu.watch import TIMEOUT_S_MAX, Watch
+from concur.protocols.honu.incarnations import actor
 from concur.protocols.honu.losses import LostWrite, losses
 from concur.protocols.honu.records import (
     KEY_BYTES_MAX,
@@ -276,7 +277,7 @@ class Namespace:
         empty : concur.crdts.Crdt
             The state to start from if the key is absent, such as `Counter()`.
         function : callable
-            Takes the state and the id of this replica's writer, and returns the new state, as
+            Takes the state and the name to update it under, and returns the new state, as
             `Counter.add` does. The rules of `update` apply to it.
         ticket, timeout_s
             As for `put`.
@@ -293,7 +294,8 @@ class Namespace:
 
         def work(records: Records) -> Version:
             data = get(records.table, name, _merger(empty))
-            state = function(_decode(key, data, empty), records.settings.writer)
+            me = actor(records.settings.writer, current(records.table, name))
+            state = function(_decode(key, data, empty), me)
             if type(state) is not type(empty):
                 raise BadInput(f"function: returned {state!r:.40}, expected {type(empty).__name__}")
             return records.write_crdt(name, crdts.encode_checked(state), time_ns())

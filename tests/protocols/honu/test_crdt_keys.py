@@ -10,8 +10,9 @@ from concur import crdts
 from concur.crdts import Counter, HandoffCounter, LWWRegister, ORSet, Text
 from concur.parts.engine import walk
 from concur.protocols.honu import chains, deltas
+from concur.protocols.honu.incarnations import actor
 from concur.protocols.honu.losses import losses
-from concur.protocols.honu.records import Conflicts, Retention, get, get_at, history, mark
+from concur.protocols.honu.records import Conflicts, Retention, current, get, get_at, history, mark
 from tests.protocols.honu.stores import X, data, pull, settle, store
 
 EDITS = {
@@ -34,7 +35,8 @@ def read(records):
 
 
 def edit(records, word, empty=SET, write="write_crdt"):
-    state = EDITS[empty](read(records) or empty, records.settings.writer, word)
+    me = actor(records.settings.writer, current(records.table, X))
+    state = EDITS[empty](read(records) or empty, me, word)
     return getattr(records, write)(X, state.encode(), 0)
 
 
@@ -61,7 +63,7 @@ def test_a_recreated_crdt_does_not_merge_with_the_deleted_one(empty, collected, 
     assert read(a) == read(b) == expected
     edit(b, " now", empty)
     settle(a, b)
-    assert read(a) == read(b) == EDITS[empty](expected, "b", " now")
+    assert read(a).value == read(b).value == EDITS[empty](expected, "b", " now").value
     assert lost(a) == lost(b) == [late]
     assert get_at(b.table, X, late.id) == late_value
 

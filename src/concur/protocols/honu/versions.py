@@ -61,10 +61,14 @@ Vector = tuple[Dot, ...]
 
 
 class Incarnation(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The writes that created a CRDT, and a vector that covers its key's deleted CRDTs."""
+    """The writes that created a CRDT, and a vector that covers its key's deleted CRDTs.
+
+    `revived` is the counter of the latest version that the CRDT survived without merging it.
+    """
 
     born: tuple[Dot, ...] = ()
     ended: Vector = ()
+    revived: Counter = 0
 
 
 class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
