@@ -6,13 +6,12 @@ cursor up to which the log is folded. Every page is compared with its parent's h
 so a changed, missing or stale page is one case, and a key's absence is verified like its value.
 
     engine key    0x80 + 2 * level + copy, then the page's first key
-    page          the number of rows, a checksum of each, then the rows as a msgpack map
+    page          in msgpack: an 8-byte checksum of each row, the keys, and the values
     hash          of the page, then of its checksums alone
 """
 
-import struct
 from bisect import bisect_left, bisect_right
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import accumulate, groupby
@@ -39,15 +38,17 @@ END = b"\x80"
 """Above the key of every row."""
 PAGE_BYTES = 3960
 """With its key, a page fits into one 4 KiB page of SQLite or LMDB. A larger row has its own."""
-CACHE_BYTES = 8 << 20
-"""Of leaves, and again of inner pages. Decoded, they take about twice as much."""
+LEAF_CACHE_BYTES = 20 << 20
+INNER_CACHE_BYTES = 16 << 20
 CHUNK_BYTES = 2 << 20
 """How much of a large update is in memory at once."""
 SINGLE_KINDS = b"dfh"
 """The leaves of values, the feed and the history are stored once, and all other pages twice."""
+UNCACHED_KINDS = b"h"
 
 Rows = dict[bytes, bytes]
 Writes = dict[bytes, bytes | None]
+Page = tuple[bytes, list[bytes], list[bytes]]
 Trees = dict[int, tuple[int, bytes, bytes]]
 """For each kind, the level, first key and hash of its top page."""
 Checkpoint = tuple[int, Cursor]
@@ -73,7 +74,7 @@ class Mended(NamedTuple):
     """What could be restored of a damaged page, and the ranges in which rows are missing."""
 
     first: bytes
-    rows: Rows
+    data: bytes
     gaps: list[Row]
 
 
@@ -81,25 +82,28 @@ class _Outdated(Exception):
     """A fold has replaced the root from which a read began."""
 
 
-class _Cache(dict[bytes, Any]):
-    """Decoded pages by their hash, so that none is ever stale. The oldest leave first."""
+class _Cache(OrderedDict[bytes, Any]):
+    """Pages by their hash, so that none is ever stale. The oldest leave first."""
 
-    def __init__(self) -> None:
-        self._order: deque[tuple[bytes, int]] = deque()
-        self._size = 0
+    def __init__(self, room_bytes: int, weigh: Callable[[Any], int] = len) -> None:
+        self._room, self._weigh = room_bytes, weigh
 
-    def add(self, hash: bytes, page: Any, size: int) -> None:
-        self._order.append((hash, size + 256))
-        self._size += size + 256
-        self[hash] = page
-        while self._size > CACHE_BYTES and self._order:
-            hash, size = self._order.popleft()
-            self._size -= size
-            self.pop(hash, None)
+    def add(self, hash: bytes, page: Any) -> None:
+        size = self._weigh(page)  # another thread may run during a call, so none is within a sum
+        if self.setdefault(hash, page) is page:
+            self._room -= size + 200
+        while self._room < 0 and self:
+            size = self._weigh(self.popitem(False)[1])
+            self._room += size + 200
+
+    def discard(self, hash: bytes) -> None:
+        if page := self.pop(hash, None):
+            size = self._weigh(page)
+            self._room += size + 200
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_rows = msgspec.msgpack.Decoder(Rows).decode
+_decode = msgspec.msgpack.Decoder(Page).decode
 
 
 class Pages:
@@ -116,7 +120,8 @@ class Pages:
         self.logged: Callable[[bytes, bytes, Root], Rows] = lambda start, stop, root: {}
         """Returns the rows of a range that the log still has."""
         self.on_damage: Callable[[bytes], object] = lambda first: None
-        self._leaves, self._inner = _Cache(), _Cache()
+        self._leaves = _Cache(LEAF_CACHE_BYTES)
+        self._inner = _Cache(INNER_CACHE_BYTES, lambda page: PAGE_BYTES + 100 * len(page[1]))
 
     def _read_root(self) -> Root:
         copies = [_fetch(self.engine, key) for key in ROOTS]
@@ -136,7 +141,7 @@ class Pages:
 
     def close(self, unusable: Any) -> None:
         """Drop the caches, and put `unusable` in the root's place."""
-        self.root, self._leaves, self._inner = unusable, _Cache(), _Cache()
+        self.root, self._leaves, self._inner = unusable, _Cache(0), _Cache(0)
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of `key`, or None."""
@@ -144,11 +149,12 @@ class Pages:
             level, first, hash = top
             try:
                 while level:
-                    keys, hashes = self._inner.get(hash) or self._load(level, first, hash)
+                    _, keys, hashes = self._inner.get(hash) or self._page(level, first, hash)
                     at = bisect_right(keys, key) - 1
                     level, first, hash = level - 1, keys[at], hashes[at]
-                rows: Rows = self._leaves.get(hash) or self._load(0, first, hash)
-                return rows.get(key)
+                _, keys, values = _decode(self._leaves.get(hash) or self._load(0, first, hash))
+                at = bisect_right(keys, key)
+                return values[at - 1] if at and keys[at - 1] == key else None
             except _Outdated:
                 pass
         return None
@@ -158,8 +164,10 @@ class Pages:
         found: list[Row] = []
         try:
             for first, hash in self._walk(start, stop):
-                rows = [*self._page(0, first, hash).items()]
-                found += rows if start <= first else rows[bisect_left(rows, (start,)) :]
+                _, keys, values = _decode(self._leaves.get(hash) or self._load(0, first, hash))
+                found += zip(keys, values)  # noqa: B905  (the keyword makes a scan slower)
+                if first < start:
+                    del found[: bisect_left(keys, start)]
                 if len(found) >= limit:
                     break
         except _Outdated:
@@ -185,18 +193,28 @@ class Pages:
         if not level:
             yield first, hash
             return
-        keys, hashes = self._page(level, first, hash)
+        _, keys, hashes = self._page(level, first, hash)
         for at in range(bisect_right(keys, start, 1) - 1, bisect_left(keys, stop)):
-            yield from self._descend(level - 1, keys[at], hashes[at], start, stop)
+            if level == 1:
+                yield keys[at], hashes[at]
+            else:
+                yield from self._descend(level - 1, keys[at], hashes[at], start, stop)
 
-    def _page(self, level: int, first: bytes, hash: bytes) -> Any:
-        """Return the rows of a leaf, or the keys and the hashes of an inner page."""
-        return (self._inner if level else self._leaves).get(hash) or self._load(level, first, hash)
+    def _page(self, level: int, first: bytes, hash: bytes) -> Page:
+        if not level:
+            return _decode(self._leaves.get(hash) or self._load(0, first, hash))
+        page: Page | None = self._inner.get(hash)
+        if page is None:
+            page = _decode(self._load(level, first, hash))
+            self._inner.add(hash, page)
+        return page
 
-    def _load(self, level: int, first: bytes, hash: bytes) -> Any:
+    def _load(self, level: int, first: bytes, hash: bytes) -> bytes:
         data = _fetch(self.engine, b"%c%b" % (0x80 + 2 * level, first))
         if digest(data) == hash[:8]:
-            return self._cache(level, hash, _rows(data[1 + 8 * data[0] :]), len(data))
+            if not level and first[0] not in UNCACHED_KINDS:
+                self._leaves.add(hash, data)
+            return data
         if self.refresh():
             raise _Outdated
         if hash not in self.mended:
@@ -204,41 +222,35 @@ class Pages:
             result = "rows are lost" if mended.gaps else "it was restored"
             log.warning("%s: the page at %r is damaged, and %s", self.path, first, result)
             self.on_damage(first)
-        rows = self.mended[hash].rows
-        return ([*rows], [*rows.values()]) if level else rows
-
-    def _cache(self, level: int, hash: bytes, rows: Rows, size: int) -> Any:
-        page = ([*rows], [*rows.values()]) if level else rows
-        (self._inner if level else self._leaves).add(hash, page, size)
-        return page
+        return self.mended[hash].data
 
     def _mend(self, level: int, first: bytes, hash: bytes, data: bytes) -> Mended:
         """Restore a page from its copy, or else from its intact rows and the log."""
         for address in _addresses(level, first)[1:]:
             if digest(copy := _fetch(self.engine, address)) == hash[:8]:
-                return Mended(first, _rows(copy[1 + 8 * copy[0] :]), [])
+                return Mended(first, copy, [])
             if self.refresh():
                 raise _Outdated
             raise self._damaged(f"both copies of the page at {first!r:.60} differ from its hash")
         stop = bytes([first[0] + 1])
         stop = next((key for key, _ in self._walk(first, stop) if key > first), stop)
-        logged, found = self.logged(first, stop, self.root), {}
-        sums = data[: 1 + 8 * int.from_bytes(data[:1])]
+        logged, sums, found = [*self.logged(first, stop, self.root).items()], b"", []
         with suppress(msgspec.DecodeError):
-            found = _rows(data[len(sums) :])
+            sums, keys, values = _decode(data)
+            found = [*zip(keys, values, strict=False)]
         if digest(sums) != hash[8:]:
-            for rows in (found, logged):
-                if len(rows) < 256 and _pack(rows)[1] == hash:
-                    return Mended(first, rows, [])
-            return Mended(first, logged, [(first, stop)])
-        known = {int_digest(v, int_digest(k)): (k, v) for k, v in (*found.items(), *logged.items())}
-        slots = [known.get(each) for each in struct.unpack_from(f"<{sums[0]}Q", sums, 1)]
+            for data in map(_pack, (found, logged)):
+                if digest(data) == hash[:8]:
+                    return Mended(first, data, [])
+            return Mended(first, data, [(first, stop)])
+        known = {digest(value, int_digest(key)): (key, value) for key, value in found + logged}
+        slots = [known.get(sums[at : at + 8]) for at in range(0, len(sums), 8)]
         gaps, start, is_missing = [], first, False
         for row in (*slots, (stop, b"")):
             if row and is_missing:
                 gaps.append((start, row[0]))
             start, is_missing = (row[0] + b"\0", False) if row else (start, True)
-        return Mended(first, dict(filter(None, slots)), gaps)
+        return Mended(first, _pack([row for row in slots if row]), gaps)
 
     def _damaged(self, evidence: str) -> StorageError:
         return StorageError(
@@ -264,7 +276,7 @@ class PageWriter(Pages):
             tops = self._rewrite(level, first, hash, keys, chunk)
             while len(tops) > 1:
                 level += 1
-                tops = self._store(level, tops)
+                tops = self._store(level, _decode(_pack([*tops.items()])))
             trees |= {key[0]: (level, key, top) for key, top in tops.items()}
             self.root = msgspec.structs.replace(self.root, trees=dict(sorted(trees.items())))
 
@@ -281,41 +293,46 @@ class PageWriter(Pages):
         self, level: int, first: bytes, hash: bytes, keys: list[bytes], writes: Writes
     ) -> Rows:
         """Apply the writes of `keys` below a page. Return the pages that replace it."""
-        rows: Rows
+        old, names, values = self._page(level, first, hash) if hash else (b"", [], [])
         if level:
-            firsts, hashes = self._page(level, first, hash)
-            rows, done = dict(zip(firsts, hashes, strict=True)), 0
+            children: Writes = {}
+            done = 0
             while done < len(keys):
-                at = bisect_right(firsts, keys[done], 1)
-                end = bisect_left(keys, firsts[at], done) if at < len(firsts) else len(keys)
-                child = firsts[at - 1]
-                rows |= self._rewrite(level - 1, child, rows.pop(child), keys[done:end], writes)
+                at = bisect_right(names, keys[done], 1)
+                end = bisect_left(keys, names[at], done) if at < len(names) else len(keys)
+                children[child := names[at - 1]] = None
+                children |= self._rewrite(level - 1, child, values[at - 1], keys[done:end], writes)
                 done = end
-        else:
-            rows, growth = self._page(0, first, hash).copy() if hash else {}, 0
-            for key in keys:
-                growth -= len(rows.pop(key, b""))
-                if (value := writes[key]) is not None:
-                    rows[key] = value
-                    growth += len(value)
-            self.data_bytes += growth * keys[0].startswith(b"d")
-        (self._inner if level else self._leaves).pop(hash, None)
-        pages = self._store(level, rows, b"" if hash in self.mended else hash)
+            keys, writes, names, values = sorted(children), children, names.copy(), values.copy()
+        sums, at, growth = bytearray(old), 0, 0
+        for key in keys:
+            at = bisect_left(names, key, at)
+            if at < len(names) and names[at] == key:
+                growth -= len(names.pop(at)) + len(values.pop(at))
+                del sums[8 * at : 8 * at + 8]
+            if (value := writes[key]) is not None:
+                growth += len(key) + len(value)
+                names.insert(at, key)
+                values.insert(at, value)
+                sums[8 * at : 8 * at] = digest(value, int_digest(key))
+        if not level and keys[0].startswith(b"d"):
+            self.data_bytes += growth
+        (self._inner if level else self._leaves).discard(hash)
+        pages = self._store(level, (bytes(sums), names, values), b"" if hash in self.mended else hash)
         for address in _addresses(level, first) if hash and first not in pages else ():
             self._table.delete(address)
         return pages
 
-    def _store(self, level: int, rows: Rows, stored: bytes = b"") -> Rows:
+    def _store(self, level: int, rows: Page, stored: bytes = b"") -> Rows:
         """Write `rows` as pages, except the one with the hash `stored`. Return their entries."""
-        pages = {}
-        for part in _split(rows):
-            first = next(iter(part))
-            data, hash = _pack(part)
-            pages[first] = hash
+        pages, whole = {}, _encode(rows)
+        for part in (rows,) if len(whole) <= PAGE_BYTES and rows[0] else _split(*rows):
+            first, data = part[1][0], whole if part is rows else _encode(part)
+            pages[first] = hash = digest(data) + digest(part[0])
             for address in _addresses(level, first) if hash != stored else ():
                 self._table.put(address, data)
-            if level or first[0] not in b"fhv":
-                self._cache(level, hash, part, len(data))
+            if not level and first[0] not in UNCACHED_KINDS:
+                self._leaves.add(hash, data)
         return pages
 
 
@@ -359,25 +376,20 @@ def _addresses(level: int, first: bytes) -> tuple[bytes, ...]:
     return b"%c%b" % (0x80 + 2 * level, first), b"%c%b" % (0x81 + 2 * level, first)
 
 
-def _pack(rows: Rows) -> tuple[bytes, bytes]:
-    """Return the page of the sorted `rows`, and its hash."""
-    each = map(int_digest, rows.values(), map(int_digest, rows))
-    sums = struct.pack(f"<B{len(rows)}Q", len(rows), *each)
-    data = sums + _encode(rows)
-    return data, digest(data) + digest(sums)
+def _pack(rows: list[Row]) -> bytes:
+    sums = b"".join([digest(value, int_digest(key)) for key, value in rows])
+    return _encode((sums, [key for key, _ in rows], [value for _, value in rows]))
 
 
-def _split(rows: Rows) -> Iterator[Rows]:
-    """Divide `rows` into sorted parts of about equal size, each of which fits a page."""
-    keys = sorted(rows)
-    values = [*map(rows.__getitem__, keys)]
+def _split(sums: bytes, keys: list[bytes], values: list[bytes]) -> Iterator[Page]:
+    """Divide rows into parts of about equal size, each of which fits a page."""
     sizes = accumulate(map(add, map(len, keys), map(len, values)), initial=0)
     ends, done = [*map(add, sizes, range(0, 16 * len(keys) + 1, 16))], 0  # with their framing
     while done < len(keys):
         left = ends[-1] - ends[done]
         even = bisect_left(ends, ends[done] + left // -(-left // PAGE_BYTES), done)
         end = max(min(even, bisect_right(ends, ends[done] + PAGE_BYTES, done) - 1), done + 1)
-        yield dict(zip(keys[done:end], values[done:end], strict=True))
+        yield sums[8 * done : 8 * end], keys[done:end], values[done:end]
         done = end
 
 

@@ -21,6 +21,7 @@ Examples
 
 from collections.abc import Callable, Sequence
 
+import msgspec
 from msgspec.structs import replace
 
 from concur.errors import BadInput, ConcurError
@@ -73,6 +74,8 @@ Merge = Callable[[bytes, list[bytes]], bytes]
 
 CONTEXT_ENTRIES = 8
 """A write prunes a context that has more entries than this."""
+
+_version = msgspec.msgpack.Decoder(Version).decode
 
 
 class Unmerged(ConcurError):
@@ -238,7 +241,30 @@ class Records(Members):
         versions that an earlier read returned; then later ones stay as siblings. Raises BadInput.
         """
         self.check(key, value)
-        return self._write(key, value, now_ns, seen)
+        settings, state = self.settings, self.state
+        if value is None or seen is not None or settings.replica in state.removed:
+            return self._write(key, value, now_ns, seen)
+        # The rest is what `_write` does for a new key, or one with a single plain version.
+        old, parent, counter = None, None, state.floor + 1
+        context: Vector = ()
+        if row := self.table.get(b"d" + key):
+            old = _version(row[1 : row[0]]) if row[0] else None
+            if not old or old.batch or old.incarnation or len(old.context) >= CONTEXT_ENTRIES:
+                return self._write(key, value, now_ns)
+            writer = old.writer
+            parent, context = (old.counter, writer), ((writer, old.seq),)
+            if old.context and (len(old.context) > 1 or old.context[0][0] != writer):
+                context = join(old.context, context)
+            if old.counter >= counter or writer == settings.writer:
+                counter = old.counter + 1
+        if settings.conflicts and (policy := settings.conflicts_of(key)).resolve == "clock":
+            counter = next_counter(policy, (old,) if old else (), state.floor, now_ns)
+            if counter <= state.floor:
+                return self._write(key, value, now_ns)
+        replica, region, seq = settings.replica, settings.region, self.head + 1
+        made = Version(counter, replica, region, parent, False, now_ns, seq, context, settings.epoch)
+        self.replace_row(key, pack((Revision(made, value),)), now_ns, old)
+        return made
 
     def write_crdt(self, key: bytes, value: bytes, now_ns: int) -> Version:
         """Like `write`, for an encoded CRDT. The key's versions have incarnations from now on."""
@@ -258,15 +284,6 @@ class Records(Members):
         self.require_member()
         settings = self.settings
         held = current(self.table, key)
-        if (
-            seen is None
-            and len(held) == 1
-            and not (batch or is_crdt or held[0].version.incarnation)
-        ):
-            old = held[0].version
-            own = old.replica == settings.replica and old.epoch == settings.epoch
-            if own and not old.batch and len(old.context) < CONTEXT_ENTRIES:
-                return self._overwrite(key, value, now_ns, held[0])
         policy, floor = settings.conflicts_of(key), self.state.floor
         if seen is None:
             seen = [each.version for each in held]
@@ -331,26 +348,6 @@ class Records(Members):
         self._store(key, kept)
         live = [each.version for each in kept if not each.version.tombstone]
         self._announce(key, live[0] if live else version)
-        return version
-
-    def _overwrite(self, key: bytes, value: bytes | None, now_ns: int, held: Revision) -> Version:
-        """Do what `_write` does in the most common case: this writer replaces its own version."""
-        old, settings = held.version, self.settings
-        writer, counter = old.writer, old.counter + 1
-        if settings.conflicts and (policy := settings.conflicts_of(key)).resolve == "clock":
-            counter = next_counter(policy, (old,), 0, now_ns)
-        version = Version(
-            counter,
-            old.replica,
-            settings.region,
-            (old.counter, writer),
-            value is None,
-            now_ns,
-            self.head + 1,
-            join(old.context, ((writer, old.seq),)),
-            old.epoch,
-        )
-        self.replace_row(key, pack((Revision(version, value or b""),)), now_ns, old)
         return version
 
     def write_batch(self, writes: Sequence[tuple[bytes, bytes | None]], now_ns: int) -> Ticket:
