@@ -136,6 +136,7 @@ nav:
       - Starting a node: explanation/lifecycle.md
       - Security: explanation/security.md
       - Storage: explanation/storage.md
+      - Honu's storage: explanation/honu-log.md
       - Divergence: explanation/divergence.md
       - Histories explained: explanation/explained.md
       - Campaigns: explanation/campaigns.md

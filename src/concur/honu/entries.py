@@ -9,7 +9,7 @@ A record is one transaction: the feed's position before it, its number of change
 
 import struct
 from bisect import bisect_left, insort
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -20,7 +20,7 @@ from concur.honu.log import FRAME_BYTES, Cursor, Log
 from concur.honu.pages import Checkpoint, Root, Rows
 from concur.protocols.honu.feed import Change, Update
 from concur.protocols.honu.history import past_address
-from concur.protocols.honu.versions import Revision, Version, unpack
+from concur.protocols.honu.versions import Version, unpack
 
 HEADER = struct.Struct("<QI")
 READ_BYTES = 32 << 10
@@ -57,12 +57,19 @@ def current_address(address: bytes) -> bytes:
     return b"d" + address[1 : address.index(0, address.index(0) + 1)]
 
 
-def past_row(address: bytes, row: bytes | None, now_ns: int) -> bytes | None:
-    """Return the history's row `address`, if the packed `row` has that version."""
-    for held in unpack(row):
-        if address.endswith(past_address(b"", held.version)[1:]):
-            return encode(Revision(held.version, held.value, now_ns))
-    return None
+def past_row(row: bytes, now_ns: int) -> bytes:
+    """Return the history's row for a packed `row` of one version, which is retired at `now_ns`."""
+    if row[0]:  # a `Revision`, without decoding its version
+        return encode((msgspec.Raw(row[1 : row[0]]), row[row[0] :], now_ns, False))
+    return encode(msgspec.structs.replace(unpack(row)[0], superseded_ns=now_ns))
+
+
+def derive(address: bytes, now_ns: int, find: Callable[[bytes], bytes | None]) -> bytes | None:
+    """Return a row of the history from other rows, in which its version is current or past."""
+    row = find(key := current_address(address))
+    if row and past_address(key[1:], unpack(row)[0].version) == address:
+        return past_row(row, now_ns)
+    return find(address)
 
 
 class Entries:
@@ -146,7 +153,7 @@ class Entries:
                 rows = {}
             offset = end[0]
             rows |= {
-                key: past_row(key, rows.get(current_address(key)), row) if type(row) is int else row
+                key: derive(key, row, rows.get) if type(row) is int else row
                 for key, row in writes.items()
                 if start <= key < stop or low <= key < high
             }

@@ -8,10 +8,11 @@ from itertools import pairwise
 from typing import Any
 
 from concur.honu.engines import Engine
-from concur.honu.entries import encode
+from concur.honu.entries import derive, encode
 from concur.honu.pages import Checkpoint, PageWriter, Root
-from concur.honu.tail import Tail, derive
-from concur.protocols.honu.feed import LOST, Feed, Ring
+from concur.honu.tail import Tail
+from concur.parts.engine import LOST
+from concur.protocols.honu.feed import Feed, Ring
 
 FOLD_BYTES = 12 << 20
 """The tail's memory at which a fold begins. At twice as much, writers wait for it."""
@@ -110,11 +111,8 @@ class Folder:
                 raise
             with tail.lock:
                 pages.root, pages.mended, tail.is_broken = root, {}, False
-                tail.writes, tail.recent, tail.size_bytes = (
-                    tail.recent,
-                    None,
-                    tail.size_bytes - size,
-                )
+                tail.writes, tail.recent = tail.recent, None
+                tail.size_bytes -= size
             if not self.pins:
                 tail.log.drop_before(kept[0][1][0])
 

@@ -318,7 +318,9 @@ class PageWriter(Pages):
         if not level and keys[0].startswith(b"d"):
             self.data_bytes += growth
         (self._inner if level else self._leaves).discard(hash)
-        pages = self._store(level, (bytes(sums), names, values), b"" if hash in self.mended else hash)
+        pages = self._store(
+            level, (bytes(sums), names, values), b"" if hash in self.mended else hash
+        )
         for address in _addresses(level, first) if hash and first not in pages else ():
             self._table.delete(address)
         return pages

@@ -16,7 +16,7 @@ from typing import Any, NoReturn, TypeVar, cast
 from concur._internal.loggers import get_logger
 from concur.errors import ConcurError
 from concur.honu import folding
-from concur.honu.errors import Closed, LogDamaged, StorageError
+from concur.honu.errors import Closed, LogDamaged
 from concur.honu.log import Log
 from concur.honu.pages import Pages
 from concur.honu.tail import Tail, View
@@ -123,8 +123,9 @@ class Store:
             tail = self.table
             if (head := tail.log.follow()) == self._followed:
                 return
-            if not self.folder and not tail.views and not self._in_transaction:
-                tail.skip_folded(folding.FOLD_BYTES // 16)
+            if not self.folder and not self._in_transaction:
+                is_due = tail.size_bytes >= folding.FOLD_BYTES or tail.pages.mended
+                tail.skip_folded(0 if is_due else folding.FOLD_BYTES // 16)
             tail.replay()
             self._load_settings()
             self._followed = head
@@ -136,12 +137,14 @@ class Store:
 
     def read(self, work: Callable[[Records], T]) -> T:
         """Return `work(records)`, which sees one consistent state and changes nothing."""
+        if self.shared:
+            return self.view(lambda table: work(Records(table)))
         return self._transact(work)
 
     def write(self, work: Callable[[Records], T]) -> T:
         """Run `work(records)` in one transaction, commit it, and call the listeners."""
         if self.table.size_bytes >= folding.FOLD_BYTES:
-            self.make_room()
+            self._relieve()
         if self.before_write:
             self._prepare()
         if self._turnstile.locked() and self._turnstile.acquire(timeout=TURNSTILE_S):
@@ -150,6 +153,11 @@ class Store:
         if self.listeners:
             self.notify()
         return result
+
+    def _relieve(self) -> None:
+        self.make_room()
+        if not self.folder:
+            self.follow()
 
     def _prepare(self) -> None:
         with self._write_lock:
@@ -173,7 +181,7 @@ class Store:
             return result
 
         if self.table.size_bytes >= folding.FOLD_BYTES:
-            self.make_room()
+            self._relieve()
         with self._turnstile:
             result = self._transact(run)
         self.notify()
@@ -194,6 +202,16 @@ class Store:
             self.follow()
             self.check()
             tail = self.table
+            while not self.folder:  # another process may fold past the tail, or clean the log
+                root = tail.pages.root
+                try:
+                    result = work(View(tail))
+                    if tail.pages.root is root:
+                        return result
+                except ConcurError:
+                    if tail.pages.root is root and not tail.pages.refresh():
+                        raise
+                self.follow()
             tail.views.append(view := View(tail))
         try:
             return work(view)
@@ -224,7 +242,7 @@ class Store:
                 self._records, self._records_at = records, log.head
                 return result
             except BaseException:
-                with suppress(StorageError):  # an interrupt may have followed the append
+                with suppress(Exception):  # an interrupt may have followed the append
                     self.follow()
                 raise
             finally:

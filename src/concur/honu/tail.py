@@ -7,12 +7,12 @@ from itertools import islice
 from typing import Any
 
 from concur.honu import entries
-from concur.honu.entries import HEADER, Entries, chain_at, current_address, past_row
+from concur.honu.entries import HEADER, Entries, chain_at, current_address, derive, past_row
 from concur.honu.errors import Cleaned, StorageError
 from concur.honu.log import Cursor, Log
 from concur.honu.pages import END, Pages
-from concur.parts.engine import PAGE_ROWS, Row, RowsLost
-from concur.protocols.honu.feed import LOST, Change, ChangeLog, Update
+from concur.parts.engine import LOST, PAGE_ROWS, Row, RowsLost
+from concur.protocols.honu.feed import Change, ChangeLog, Update
 from concur.protocols.honu.versions import Version, show, unpack
 
 ROW_BYTES = 150
@@ -114,11 +114,6 @@ class Layer:
         return found[:limit]
 
 
-def derive(address: bytes, now_ns: int, find: Callable[[bytes], bytes | None]) -> bytes | None:
-    """Return a row of the history from the rows below, in which it is current or already past."""
-    return past_row(address, find(current_address(address)), now_ns) or find(address)
-
-
 class Tail(Layer):
     """The committed state at the cursor `applied`. Any thread may read it.
 
@@ -182,7 +177,7 @@ class Tail(Layer):
             held = self.writes
             for key, row in writes.items():
                 if type(row) is int and (old := held.get(current_address(key))):
-                    writes[key] = past_row(key, old, row) or held.get(key, row)
+                    writes[key] = held.get(key) or past_row(old, row)
             for view in self.views:
                 view.writes |= {key: self.find(key) for key in writes if key not in view.writes}
             if self.recent is not None:
@@ -206,6 +201,14 @@ class View(Layer, ChangeLog):
         self.tail, self.lock = tail, tail.lock
         self._head, self._chain = tail.head, tail.chain
         self._changed: list[tuple[bytes, Version | None, bytes | None]] = []
+
+    def get(self, key: bytes) -> bytes | None:
+        with self.lock:  # `Layer.get`, with fewer calls
+            if key in self.writes or key in self.tail.writes:
+                row = self.writes.get(key, self.tail.writes.get(key))
+                return row if type(row) is bytes else super().get(key)
+            row = self.pages.get(key)
+            return row or self.confirm(key, row)
 
     def put(self, key: bytes, value: bytes) -> None:
         self.writes[key] = value
@@ -236,7 +239,7 @@ class View(Layer, ChangeLog):
 
     def retire(self, key: bytes, address: bytes, now_ns: int) -> None:
         row = self.writes.get(b"d" + key)
-        self.writes[address] = past_row(address, row, now_ns) if row else now_ns
+        self.writes[address] = past_row(row, now_ns) if row else now_ns
 
     def changes(self, after: int, limit: int) -> list[Change]:
         upto = min(after + limit, self._head)

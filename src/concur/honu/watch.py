@@ -1,6 +1,6 @@
 """Watches: cursors on the store's change feed.
 
-The feed is in the engine, so a watch buffers one page at most, never slows a writer by falling
+The feed is on disk, so a watch buffers one page at most, never slows a writer by falling
 behind, and can resume after a restart.
 """
 
@@ -109,7 +109,7 @@ class Watch:
                     self._page.extend(matching)
                     break
                 self.position = positions.of(self._scanned)
-                if len(changes) < PAGE_CHANGES:
+                if not changes:
                     return False
             return True
 
@@ -117,9 +117,10 @@ class Watch:
         try:
             return records.changes(self._scanned, PAGE_CHANGES), Positions(records)
         except FeedTruncated:  # its message has numbers, which are not positions
+            behind, kept = records.head - self._scanned, records.settings.feed_max
             raise FeedTruncated(
-                f"the change feed keeps {records.settings.feed_max} entries, and position "
-                f"{self.position} is {records.head - self._scanned} behind: read the keys again "
+                f"the change feed {f'keeps {kept} entries' if behind > kept else 'is damaged'}, "
+                f"and position {self.position} is {behind} behind: read the keys again "
                 f"and go on from {Positions(records).of(records.head)}"
             ) from None
 

@@ -21,6 +21,8 @@ Row = tuple[bytes, bytes]
 
 PAGE_ROWS = 16
 """Rows that `walk` reads at once. It bounds the memory of a scan over large values."""
+LOST = b"!"
+"""A row `! START` says that damage has destroyed rows between that key and the row's value."""
 
 
 class RowsLost(ConcurError):

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import msgspec
 
 from concur.messages import encode
-from concur.parts.engine import Table, prefix_end
+from concur.parts.engine import Table, walk
 from concur.protocols.honu.versions import Key, Revision, Version, current, dots
 
 BATCH_BYTES_MAX = 4 << 20
@@ -51,12 +51,21 @@ def keep(table: Table, batch: Batch) -> None:
     for key in held:
         table.put(b"c" + name + key, b"1")
     if held:
+        table.delete(b"c" + name)
         table.put(b"b" + name, encode(batch))
 
 
 def release(table: Table, key: bytes, replaced: Sequence[Revision]) -> None:
     """Delete the batches that only the `replaced` versions of `key` still needed."""
     for name in [name_of(each.version) for each in replaced if each.version.batch]:
+        if table.get(b"c" + name + key) is None:
+            continue
+        # The keys are counted once: a scan for each would step over all the earlier deletes.
+        row = table.get(b"c" + name)
+        left = (int.from_bytes(row) if row else len([*walk(table, b"c" + name)])) - 1
         table.delete(b"c" + name + key)
-        if not table.scan(b"c" + name, prefix_end(b"c" + name), 1):
+        if left:
+            table.put(b"c" + name, left.to_bytes(4))
+        else:
+            table.delete(b"c" + name)
             table.delete(b"b" + name)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from concur.errors import ConcurError
 from concur.messages import decode, digest, encode
-from concur.parts.engine import Table, walk
+from concur.parts.engine import LOST, Table, walk
 from concur.protocols.honu.history import archive, is_marked, past_address
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.stability import State
@@ -24,8 +24,6 @@ from concur.protocols.honu.versions import (
 
 STEP_ROWS_MAX = 256
 """The default number of rows in one step of background work."""
-LOST = b"!"
-"""A row `! START` says that damage has destroyed rows between that key and the row's value."""
 
 Update = tuple[bytes, bytes | None]
 """A changed key, and its packed versions at that change or a later one, if it has any."""
@@ -197,7 +195,7 @@ class Feed:
         self._log.announce(self.head, key, version)
 
     def replace_row(self, key: bytes, row: bytes, now_ns: int, old: Version | None) -> None:
-        """Store and announce a packed `row` of one version, and retire the key's only one, `old`."""
+        """Store and announce a packed `row` of one version, in place of the only one, `old`."""
         table, settings = self.table, self.settings
         if old is not None and (
             not settings.retention
@@ -219,11 +217,13 @@ class Feed:
 
         Raises FeedTruncated if the feed no longer has the first.
         """
+        if (limit := min(limit, self.head - after)) <= 0:
+            return []
         found: list[Change] = []
         if after >= max(0, self.head - self.settings.feed_max):
-            found = Ring(self.table, self.settings.feed_max).changes(after, limit)
-            found += self._log.changes(after + len(found), limit - len(found))
-        if not found and limit and after < self.head:
+            ring = Ring(self.table, self.settings.feed_max)  # second, since entries move there
+            found = self._log.changes(after, limit) or ring.changes(after, limit)
+        if not found:
             raise self._truncated(after)
         return found
 

@@ -1,5 +1,6 @@
 """Past versions: keeping, reading, marking and pruning them. The history is local to a replica."""
 
+from contextlib import suppress
 from itertools import chain, islice
 
 import msgspec
@@ -7,7 +8,7 @@ import msgspec
 from concur.errors import ConcurError
 from concur.messages import COUNT_MAX, encode
 from concur.node import seconds
-from concur.parts.engine import Table, walk
+from concur.parts.engine import LOST, RowsLost, Table, walk
 from concur.protocols.honu import chains
 from concur.protocols.honu.deltas import suits
 from concur.protocols.honu.settings import Settings
@@ -135,8 +136,15 @@ def is_marked(table: Table, key: bytes, version: VersionId) -> bool:
 
 def prune(table: Table, settings: Settings, start: bytes, now_ns: int, limit: int) -> bytes:
     """Apply retention to `limit` rows from `start` on. Return where to go on, or b"" at the end."""
-    if all(policy.keep == "all" for _, policy in settings.retention):
-        return b""
+    for address, _ in table.scan(LOST + b"f", LOST + b"i", limit):
+        table.delete(address)  # no peer has this history, so what is lost counts as pruned
+    if any(policy.keep != "all" for _, policy in settings.retention):
+        with suppress(RowsLost):
+            return _prune(table, settings, start, now_ns, limit)
+    return b""
+
+
+def _prune(table: Table, settings: Settings, start: bytes, now_ns: int, limit: int) -> bytes:
     size = 0
     for count, (address, row) in enumerate(walk(table, b"h", start)):
         if count == limit or size > VALUE_BYTES_MAX:

@@ -262,7 +262,9 @@ class Records(Members):
             if counter <= state.floor:
                 return self._write(key, value, now_ns)
         replica, region, seq = settings.replica, settings.region, self.head + 1
-        made = Version(counter, replica, region, parent, False, now_ns, seq, context, settings.epoch)
+        made = Version(
+            counter, replica, region, parent, False, now_ns, seq, context, settings.epoch
+        )
         self.replace_row(key, pack((Revision(made, value),)), now_ns, old)
         return made
 

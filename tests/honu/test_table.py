@@ -1,0 +1,366 @@
+"""The log, the tail and the pages act as one table, through folds, cleaning and damage."""
+
+import random
+import threading
+from contextlib import suppress
+
+import pytest
+
+from concur import honu
+from concur.honu import entries, folding, pages
+from concur.honu.errors import LogDamaged
+from concur.honu.log import Log
+from concur.honu.store import Store
+from concur.honu.tail import Damaged
+from concur.parts.engine import MemoryTable
+from concur.protocols.honu.records import (
+    Records,
+    Retention,
+    Settings,
+    configure,
+    get,
+    history,
+    mark,
+)
+from tests.scale import scaled
+
+KEYS = [b"\0key/%02d" % number for number in range(40)]
+
+
+class Memory:
+    """An engine whose rows a test can damage."""
+
+    def __init__(self, directory):
+        self.directory, self.rows = directory, {}
+
+    def get(self, key):
+        return self.rows.get(key)
+
+    def begin(self):
+        self.open = Memory(self.directory)
+        self.open.rows = dict(self.rows)
+        return self.open
+
+    def put(self, key, value):
+        self.rows[key] = value
+
+    def delete(self, key):
+        self.rows.pop(key, None)
+
+    def commit(self):
+        self.rows = self.open.rows
+
+    def rollback(self):
+        pass
+
+
+class Site:
+    def __init__(self, path):
+        self.path, self.engine, self.store = path, Memory(path), None
+        Log.create(path / "log", (0, 1), bytes(16))
+        pages.create(self.engine, (0, 1))
+        self.restart()
+
+    def attach(self, **options):
+        log = Log(self.path / "log", False)
+        log.segment_bytes = 2000
+        try:
+            store = Store(self.path, log, pages.Pages(self.engine, self.path), **options)
+        except BaseException:
+            log.abandon()
+            raise
+        store.resources.callback(log.abandon)
+        return store
+
+    def kill(self):
+        if self.store:
+            self.store.folder = None
+            self.store.close()
+
+    def restart(self, **options):
+        self.kill()
+        self.store = self.attach(**options)
+        self.store.folder = folding.Folder(self.store.table, self.engine)
+
+    def put(self, key, value):
+        return self.store.write(lambda records: records.write(key, value, 1))
+
+    def rows(self):
+        return visible(self.store)
+
+    def change_log(self, old, new):
+        for file in (self.path / "log").glob("*.log"):
+            file.write_bytes(file.read_bytes().replace(old, new))
+
+
+def visible(table):
+    return [row for row in table.scan(b"", None, 10**6) if not row[0].startswith(b"f")]
+
+
+def feed(records):
+    found, after = [], max(0, records.head - records.settings.feed_max)
+    while changes := records.changes(after + len(found), 7):
+        found += [(each.position, each.key, each.version) for each in changes]
+    return found
+
+
+@pytest.fixture
+def blank(tmp_path, monkeypatch):
+    monkeypatch.setattr(pages, "PAGE_BYTES", 300)
+    monkeypatch.setattr(pages, "LEAF_CACHE_BYTES", 3000)
+    monkeypatch.setattr(pages, "CHUNK_BYTES", 1000)
+    site = Site(tmp_path)
+    yield site
+    site.kill()
+
+
+@pytest.fixture
+def site(blank):
+    blank.store.step(lambda table: configure(table, Settings("a")))
+    for value in (b"old", b"new"):
+        for key in KEYS:
+            blank.put(key, value + key)
+    blank.store.folder.fold()
+    return blank
+
+
+def random_work(rng, now_ns):
+    values = [None, b"", rng.randbytes(9), rng.randbytes(30), rng.randbytes(900)]
+    writes = [(rng.choice(KEYS), rng.choice(values)) for _ in range(rng.choice([1, 1, 12]))]
+    key = writes[0][0]
+    others = [
+        lambda r: r.write_atomic(writes, now_ns),
+        lambda r: r.maintain(now_ns),
+        lambda r: [mark(r.table, key, each.version.id) for each in history(r.table, key, 1)],
+    ]
+    return rng.choice(others + 6 * [lambda r: r.write_batch(writes, now_ns)])
+
+
+@pytest.mark.parametrize("seed", range(scaled(1, 20)))
+@pytest.mark.parametrize("shared", [False, True])
+@pytest.mark.parametrize(
+    "retention", [Retention(), Retention("one"), Retention("window", 9), Retention("landmarks")]
+)
+def test_a_store_equals_a_plain_table(blank, monkeypatch, retention, shared, seed):
+    monkeypatch.setattr(folding, "FOLD_BYTES", 20_000)
+    rng, model, chains = random.Random(seed), MemoryTable(), {}
+    settings = Settings("a", retention=((b"", retention),), feed_max=50)
+    configure(model, settings)
+    blank.store.step(lambda table: configure(table, settings))
+    if shared:
+        blank.store.log.unlock()
+        guest = blank.attach()
+        guest.log.unlock()
+        guest.shared = blank.store.shared = True
+        guest.make_room = lambda: (blank.store.follow(), blank.store.make_room())
+        blank.store.services.callback(guest.close)
+    for step in range(200):
+        stores = [blank.store, guest] if shared else [blank.store]
+        work = random_work(rng, step * 10**9)
+        assert rng.choice(stores).write(work) == work(Records(model))
+        store, head = rng.choice(stores), Records(model).head
+        if rng.random() < 0.2:
+            assert store.read(feed) == feed(Records(model))
+            assert visible(store) == visible(model)
+            start, limit = b"d" + rng.choice(KEYS), rng.randrange(9)
+            assert store.scan(start, b"e", limit) == model.scan(start, b"e", limit)
+            for at in range(max(1, head - 49), head + 1):
+                chain = store.read(lambda records, at=at: records.chain(at))
+                assert chain
+                assert chains.setdefault(at, chain) == chain
+        if rng.random() < 0.15:
+            steps = [blank.store.folder.fold, blank.store.purge, blank.restart]
+            rng.choice(steps[: 2 if shared else 3])()
+    assert blank.rows() == visible(model)
+
+
+def test_a_view_keeps_its_state_through_writes_and_folds(site):
+    def work(table):
+        before = visible(table), feed(Records(table))
+        for key in (*KEYS[:9], b"\0added", KEYS[0]):
+            site.put(key, b"later")
+        site.store.purge()
+        assert (visible(table), feed(Records(table))) == before
+
+    site.put(KEYS[0], b"unfolded")
+    site.store.view(work)
+
+
+def test_writes_during_a_fold_keep_their_history(site, monkeypatch):
+    def commit():
+        site.put(KEYS[0], b"during")
+        Memory.commit(site.engine)
+        site.put(KEYS[1], b"during")
+
+    site.put(KEYS[0], b"before")
+    with monkeypatch.context() as patch:
+        patch.setattr(site.engine, "commit", commit)
+        site.store.folder.fold()
+    for step in (site.restart, lambda: site.store.folder.fold(), bool):
+        found = [[each.value[:3] for each in history(site.store, key)] for key in KEYS[:2]]
+        assert found == [[b"dur", b"bef", b"new", b"old"], [b"dur", b"new", b"old"]]
+        step()
+
+
+def damaged_copies(rows):
+    rng = random.Random(1)
+    for key, page in rows.items():
+        yield {other: value for other, value in rows.items() if other != key}
+        for _ in range(scaled(2, 20)):
+            flipped = int.from_bytes(page) ^ 1 << rng.randrange(8 * len(page))
+            yield rows | {key: flipped.to_bytes(len(page))}
+
+
+def test_any_damaged_or_missing_page_is_restored_from_the_log(site):
+    expected, intact = site.rows(), site.engine.rows
+    for site.engine.rows in damaged_copies(intact):
+        site.restart()
+        assert site.rows() == expected
+        site.store.folder.fold()
+        site.restart()
+        assert (site.rows(), site.store.table.pages.mended) == (expected, {})
+
+
+def test_without_the_log_a_read_is_right_or_raises(site):
+    site.store.purge()
+    expected, intact = site.rows(), site.engine.rows
+    for site.engine.rows in damaged_copies(intact):
+        site.restart()
+        for _ in range(2):
+            with suppress(Damaged):
+                assert site.rows() == expected
+            for key in KEYS:
+                with suppress(Damaged):
+                    assert get(site.store, key) == b"new" + key
+            site.store.folder.fold()
+
+
+def test_a_stale_page_is_not_returned(site):
+    stale = site.engine.rows[address := b"\x80d" + KEYS[0]]
+    site.put(KEYS[0], b"newest")
+    site.store.folder.fold()
+    site.engine.rows[address] = stale
+    site.restart()
+    assert get(site.store, KEYS[0]) == b"newest"
+
+
+def destroy(site, value):
+    site.store.purge()
+    site.engine.rows = {k: v.replace(value, value.upper()) for k, v in site.engine.rows.items()}
+    site.restart()
+
+
+def test_a_lost_value_costs_no_other_key_and_is_listed_until_it_is_found(site):
+    key, expected = KEYS[5], site.rows()
+    row = site.store.get(b"d" + key)
+    destroy(site, b"new" + key)
+    for _ in range(2):
+        for call in (lambda: get(site.store, key), lambda: site.put(key, b""), site.rows):
+            with pytest.raises(honu.StorageError, match="is damaged at or after key 'key/0"):
+                call()
+        assert all(get(site.store, each) == b"new" + each for each in KEYS if each != key)
+        site.store.folder.fold()
+        site.restart()
+    [(start, stop)] = site.store.read(Records.lost)
+    assert [each for each in KEYS if start <= each < stop] == [key]
+    site.store.write(lambda r: (r.found(start, stop), r.table.put(b"d" + key, row)))
+    assert site.rows() == expected
+
+
+def test_a_lost_past_version_raises_until_a_sweep_counts_it_as_pruned(site):
+    destroy(site, b"old" + KEYS[5])
+    with pytest.raises(Damaged):
+        history(site.store, KEYS[5])
+    site.store.folder.fold()
+    site.store.write(lambda records: records.maintain(2))
+    assert [len(history(site.store, key)) for key in KEYS[4:7]] == [2, 1, 2]
+
+
+def test_the_feed_stops_at_a_damaged_record_and_goes_on_after_it(site):
+    site.change_log(b"old" + KEYS[5], b"odd" + KEYS[5])
+    site.restart()
+    assert [key for key, _ in site.store.read(lambda r: r.updates(0, 10**6))] == KEYS[:5]
+    with pytest.raises(honu.FeedTruncated):
+        site.store.read(lambda records: records.updates(5, 10**6))
+    assert len(site.store.read(lambda records: records.updates(6, 10**6))) == 74
+
+
+def test_salvage_stops_before_a_damaged_record(site):
+    for key, value in zip(KEYS, [b"first", b"second", b"third"], strict=False):
+        site.put(key, value)
+    site.change_log(b"second", b"secant")
+    with pytest.raises(LogDamaged):
+        site.restart()
+    site.restart(salvage=True)
+    site.put(KEYS[3], b"fourth")
+    site.restart()
+    assert [get(site.store, key)[:3] for key in KEYS[:4]] == [b"fir", b"new", b"new", b"fou"]
+    assert [key for _, key, _ in site.store.read(feed)[80:]] == [KEYS[0], KEYS[3]]
+
+
+def test_an_interrupt_after_the_append_leaves_the_write_applied_once(site, monkeypatch):
+    def append(payload):
+        Log.append(site.store.log, payload)
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(site.store.log, "append", append)
+        with pytest.raises(KeyboardInterrupt):
+            site.put(KEYS[0], b"interrupted")
+    assert get(site.store, KEYS[0]) == b"interrupted"
+    assert (site.put(KEYS[0], b"next").seq, len(history(site.store, KEYS[0]))) == (82, 4)
+
+
+def test_writes_fail_while_the_tail_is_full_and_cannot_be_folded(site, monkeypatch):
+    monkeypatch.setattr(folding, "FOLD_BYTES", 1000)
+    site.put(KEYS[0], bytes(1000))
+    with monkeypatch.context() as patch:
+        patch.setattr(site.engine, "commit", lambda: 1 / 0)
+        with pytest.raises(ZeroDivisionError):
+            site.put(KEYS[0], b"refused")
+    site.put(KEYS[0], b"accepted")
+    assert [each.value for each in history(site.store, KEYS[0], 2)] == [b"accepted", bytes(1000)]
+
+
+def test_the_tail_and_the_log_stay_bounded_under_concurrent_writers(open_db, monkeypatch):
+    def count(key):
+        for _ in range(150):
+            db.update(key, lambda old: (old or bytes(2000)) + b"x")
+            sizes.append(store.table.size_bytes)
+
+    monkeypatch.setattr(folding, "FOLD_BYTES", 20_000)
+    db, sizes = open_db(durable=False), []
+    store = db._store
+    store.log.segment_bytes = 10_000
+    threads = [threading.Thread(target=count, args=(key,)) for key in "aab"]
+    for step in (threading.Thread.start, threading.Thread.join):
+        for thread in threads:
+            step(thread)
+    assert [len(each.value) for each in db.history("a")] == list(range(2300, 2000, -1))
+    assert len(list(iter(db.watch(after=0).poll, None))) == len(sizes) == 450
+    assert max(sizes) < 50_000
+    assert len(store.log.segments()) < 15
+
+
+def test_maintenance_removes_pruned_values_from_the_log(open_db):
+    db = open_db(retention="one")
+    db.put("a", b"secret")
+    db.put("a", b"public")
+    db.maintain()
+    assert not any(b"secret" in file.read_bytes() for file in db._store.log.directory.iterdir())
+    assert [change.version.counter for change in iter(db.watch(after=0).poll, None)] == [1, 2]
+
+
+def test_pages_and_records_of_format_1_are_read(tmp_path):
+    engine = Memory(tmp_path)
+    engine.rows = {
+        b"\x80": bytes.fromhex(
+            "257a890f02af8d4f01979207080991920992070881649300c40364006bc4"
+            "10e42259b7b28d7568fbabeef8ba9e8097000401"
+        ),
+        b"\x80d\0k": bytes.fromhex("93c408371f0e781e43361791c40364006b91c40176"),
+    }
+    stored = pages.Pages(engine, tmp_path)
+    assert (stored.root.cursor, stored.root.head, stored.get(b"d\0k")) == ((7, 8), 9, b"v")
+    record = bytes.fromhex("0900000000000000 01000000 9281c40364006bc40176 9192c402006bc0")
+    assert entries.decode(record, (0, 0))[:3] == (9, {b"d\0k": b"v"}, [(b"\0k", None)])
