@@ -224,7 +224,7 @@ class Members(Granting):
         vector = self.collectable()
         for bound in bounds:
             vector = meet(vector, bound)
-        stable, floor, gone = dict(vector), self.state.floor, []
+        stable, state, gone = dict(vector), self.state, []
         for address, _ in rows[:limit]:
             key = address[1:]
             held = current(self.table, key)
@@ -237,9 +237,9 @@ class Members(Granting):
                     self._retire(key, each, now_ns)
                 release(self.table, key, held)
                 self.table.delete(b"d" + key)
-                floor = max(floor, held[0].version.counter)
+                state = state.with_floor(held[0].version.counter, self.settings.conflicts_of(key))
                 gone.append(key)
             self.table.delete(address)
         self._summarise(gone)
-        self.save(replace(self.state, floor=floor, collected=self.state.collected + len(gone)))
+        self.save(replace(state, collected=state.collected + len(gone)))
         return rows[limit][0] if len(rows) > limit else b""

@@ -8,6 +8,8 @@ from concur.messages import decode, encode
 from concur.parts.engine import prefix_end
 from concur.protocols.honu.batches import Batch, keep, load, name_of, release
 from concur.protocols.honu.history import archive, archived, is_marked, keep_discarded
+from concur.protocols.honu.incarnations import outlived
+from concur.protocols.honu.losses import note_loss
 from concur.protocols.honu.trees import Trees
 from concur.protocols.honu.versions import (
     Dot,
@@ -100,7 +102,7 @@ class Merging(Trees):
             self._note_dropped(key, [write], [], ours)
             if archived(self.table, key, write.version.id) is None:
                 self._retire(key, write, now_ns, lost=True)
-                self.save(replace(self.state, conflicts=self.state.conflicts + 1))
+                self._count_loss(key, write.version, now_ns)
         return [write.version.dot for _, write in lost]
 
     def lacking(self, batches: Iterable[Batch]) -> set[bytes]:
@@ -155,13 +157,17 @@ class Merging(Trees):
                 lost = bool(winners) and not follows and not collected
                 self._retire(key, each, now_ns, lost)
                 if lost:
-                    self.save(replace(self.state, conflicts=self.state.conflicts + 1))
+                    self._count_loss(key, each.version, now_ns)
         self._note_dropped(key, [r for r in (*held, *new) if r not in winners], winners, ours)
         if tuple(winners) == held:
             return new
         release(self.table, key, [each for each in held if each not in winners])
         if held and (not winners or winners[0].version.counter < held[0].version.counter):
-            self.save(replace(self.state, floor=max(self.state.floor, held[0].version.counter)))
+            self.save(
+                self.state.with_floor(held[0].version.counter, self.settings.conflicts_of(key))
+            )
+        for version in outlived(held, winners):
+            self._count_loss(key, version, now_ns)
         if winners:
             self._store(key, winners)
             # A live sibling wins against a delete, so the feed must not report the key as deleted.
@@ -175,6 +181,10 @@ class Merging(Trees):
                 self._announce(key, replace(held[0].version, tombstone=True))
         return new
 
+    def _count_loss(self, key: bytes, version: Version, now_ns: int) -> None:
+        self.save(replace(self.state, conflicts=self.state.conflicts + 1))
+        note_loss(self.table, self.state.conflicts, key, version, now_ns)
+
     def _discard(
         self, key: bytes, revision: Revision, offered: Sequence[Revision], now_ns: int
     ) -> None:
@@ -187,6 +197,7 @@ class Merging(Trees):
         if version.id in [each.version.id for each in offered]:  # the history goes by id
             revision = replace(revision, version=replace(version, epoch=version.epoch[:23] + "~"))
         keep_discarded(self.table, key, revision, now_ns)
+        self._count_loss(key, revision.version, now_ns)
         self.discarded += (key,)
 
     def dropped(self, key: bytes) -> tuple[Version, ...]:
@@ -229,7 +240,8 @@ class Merging(Trees):
         ranked = sorted(revisions, key=lambda each: policy.rank(key, each.version), reverse=True)
         if policy.resolve == "latest":
             return ranked[:1]
-        return [r for r in ranked if not any(o.version.supersedes(r.version.dot) for o in ranked)]
+        kept = [r for r in ranked if not any(o.version.supersedes(r.version.dot) for o in ranked)]
+        return kept if policy.resolve == "siblings" else (kept or ranked)[:1]
 
     def _store(self, key: bytes, revisions: Sequence[Revision]) -> None:
         self.table.put(b"d" + key, pack(revisions))

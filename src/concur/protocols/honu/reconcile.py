@@ -15,10 +15,10 @@ from concur.protocols.honu.pull_messages import Probe, Pull, PullReply
 from concur.protocols.honu.records import Records
 from concur.protocols.honu.summaries import DIGITS, POSITION_DIGITS, Tree, differing
 from concur.protocols.honu.versions import (
-    PEER_COUNT_MAX,
     VALUE_BYTES_MAX,
     covers,
     current,
+    has_room,
     is_qualified,
     show,
 )
@@ -209,7 +209,7 @@ def are_valid(
             return False
     offers += tuple([(key, (each,)) for batch in batches for key, each in batch.writes])
     return all(key.startswith(prefixes) and is_qualified(key) for key, _ in offers) and all(
-        len(each.value) <= VALUE_BYTES_MAX and each.version.counter <= PEER_COUNT_MAX
+        len(each.value) <= VALUE_BYTES_MAX and has_room(each.version.counter)
         for _, revisions in offers
         for each in revisions
     )

@@ -305,9 +305,9 @@ class Records(Members):
         # A peer may still hold the tombstone that was collected here, and must not prefer it. A
         # peer's version may also be below it, and counting on from there would reuse an id.
         if policy.resolve == "clock":
-            counter = counter or next_counter(policy, seen, floor, now_ns)
-            if not held and counter <= floor:
-                context = self.known()
+            counter = counter or next_counter(policy, seen, self.state.clock_floor, now_ns)
+            if counter <= self.state.clock_floor:  # only its context can beat that tombstone
+                context = join(context, seen[0].context if held else self.known())
         elif not counter:
             counter = max(held[0].version.counter if held else 0, (parent or (0,))[0]) + 1
             if not held or held[0].version.writer != settings.writer:
@@ -383,7 +383,7 @@ class Records(Members):
         held = [each.version for key in batch for each in current(self.table, key)]
         counter, first = max([self.state.floor, *(v.counter for v in held)]) + 1, self.head + 1
         if policies and (policy := policies.pop()).resolve == "clock":
-            counter = next_counter(policy, held, self.state.floor, now_ns)
+            counter = next_counter(policy, held, self.state.clock_floor, now_ns)
         made = [
             (key, Revision(self._write(key, value, now_ns, None, counter, first), value or b""))
             for key, value in batch.items()

@@ -15,7 +15,8 @@ from msgspec.structs import replace
 
 from concur.messages import Count
 from concur.protocols.honu.removals import Removal, removed_by
-from concur.protocols.honu.versions import ReplicaId, Vector, join, meet
+from concur.protocols.honu.settings import Conflicts
+from concur.protocols.honu.versions import Counter, ReplicaId, Vector, join, meet
 
 
 class State(msgspec.Struct, frozen=True, array_like=True):
@@ -45,6 +46,8 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     upgraded : tuple of str
         The members that are known to use the current format. Removed ones stay, since a removal
         may turn out to be void.
+    clock_floor : int
+        The `floor` of the keys under a "clock" policy, whose counters are times.
     """
 
     members: tuple[tuple[ReplicaId, str], ...] = ()
@@ -60,6 +63,7 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     removals: tuple[Removal, ...] = ()
     cluster: ReplicaId = ""
     upgraded: tuple[ReplicaId, ...] = ()
+    clock_floor: Counter = 0
 
     @property
     def ids(self) -> set[str]:
@@ -93,9 +97,16 @@ class State(msgspec.Struct, frozen=True, array_like=True):
             upgraded=tuple(sorted(addresses.keys() & {*self.upgraded, *upgraded, *authors})),
         )
 
+    def with_floor(self, counter: int, policy: Conflicts) -> "State":
+        """Return the state after a version with `counter` has gone. `floor` becomes positive."""
+        if policy.resolve == "clock":
+            return replace(self, floor=self.floor or 1, clock_floor=max(self.clock_floor, counter))
+        return replace(self, floor=max(self.floor, counter))
+
     def with_round(self, other: "State") -> "State":
         """Return the state with the round of a peer, whose members it has already."""
         state = replace(self, floor=max(self.floor, other.floor))
+        state = replace(state, clock_floor=max(self.clock_floor, other.clock_floor))
         if other.stable != self.stable:
             state = replace(state, stable=join(self.stable, other.stable))
         if other.round > self.round or (other.round == self.round and not self.signed):
