@@ -258,8 +258,8 @@ class Database(Namespace):
     def backup(self, path: str | os.PathLike[str]) -> None:
         """Copy one consistent state of the database to `path`, and sync it. `open` opens the copy.
 
-        It has every write that was acknowledged before the call. Other writes go on meanwhile,
-        unless the engine has no snapshots. A backup that did not finish never opens.
+        It has every write that was acknowledged before the call. Other writes go on meanwhile.
+        A backup prunes nothing until it is written to or replicates. An unfinished one never opens.
 
         Parameters
         ----------
@@ -325,6 +325,7 @@ def open(
     interval_s: float | None = None,
     strategy: str | None = None,
     reward: str | None = None,
+    read_only: bool = False,
 ) -> Database:
     """Open the database in the directory `path`, or create one.
 
@@ -344,7 +345,7 @@ def open(
     name : str, optional
         The name of this site, which each version written here records as its `region`. Sites in
         one region may share it.
-    engine : {"sqlite", "lmdb", "rocksdb"} or Engine subclass, optional
+    engine : {"sqlite", "lmdb", "rocksdb", "leveldb"} or Engine subclass, optional
         The storage engine. By default the directory's own, or sqlite for a new one.
     durable : bool
         Whether each write is synced before it returns. If false, writes survive a crash of the
@@ -386,6 +387,8 @@ def open(
     reward : {"paper", "priced"}, optional
         What the bandit values; by default the first. "priced" also charges for the bytes exchanged
         with sites of another name.
+    read_only : bool
+        Change no file, and refuse writes with BadInput. Use it to inspect a backup.
 
     Raises
     ------
@@ -416,7 +419,7 @@ def open(
     """
     if not isinstance(path, str | os.PathLike) or not str(path) or "\0" in str(path):
         raise BadInput(f"path: {path!r}, expected a directory")
-    for option, flag in (("durable", durable), ("reconfigure", reconfigure)):
+    for option, flag in dict(durable=durable, reconfigure=reconfigure, read_only=read_only).items():
         if not isinstance(flag, bool):
             raise BadInput(f"{option}: {flag!r}, expected True or False")
     if maintenance_interval_s is not None:
@@ -429,6 +432,10 @@ def open(
     }  # fmt: skip
     replication = {option: value for option, value in replication.items() if value is not None}
     replicates = listen is not None or bool(peers)
+    if read_only:
+        if replicates:
+            raise BadInput("read_only: True, but `listen` and `peers` would change the database")
+        maintenance_interval_s = None
     if not replicates and replication:
         raise BadInput(
             f"{min(replication)}: has no effect without `listen` or an address in `peers`"
@@ -441,7 +448,9 @@ def open(
         from concur.honu.replication.options import Options
 
         options = Options(listen, **replication)
-    store = open_store(expand_home(path).absolute(), engine, durable, policies.settings_for)
+    store = open_store(
+        expand_home(path).absolute(), engine, durable, policies.settings_for, read_only
+    )
     try:
         if replicates:
             chosen = store.read(lambda records: choose_cluster(records.table, cluster, reconfigure))

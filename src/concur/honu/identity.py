@@ -2,25 +2,32 @@
 
 Nothing in a directory can prove that the directory is the latest of its kind, because a backup or a
 copy has the same contents. The proof is therefore a *token* in the machine's volatile memory. A
-clean close leaves one, which names the writer, how far it has written and published, and the
+clean close leaves one, which names the end of the log by its hash, this boot, and the
 directory. `open` continues that writer only if it can consume that token, which succeeds once.
 After a restore, a copy, a crash or a reboot there is none, and the store goes on as a new writer.
 Losing a token is always safe, and costs one more entry in the version vectors.
 
-The row `p` records where the store was, so that a copy can become a member of its own. The row
-`gfiles` identifies the files that it was last opened in.
+The row `p` records where the store was, so that a copy can become a member of its own.
 """
 
+import fcntl
 import os
 import socket
+import sys
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from tempfile import gettempdir
+from typing import TYPE_CHECKING, NamedTuple
 
+from concur.honu.errors import StorageError
+from concur.honu.log import BOOT
 from concur.honu.positions import Positions
 from concur.messages import decode, digest, encode
 from concur.protocols.honu.records import Records
+
+if TYPE_CHECKING:
+    from concur.honu.store import Store
 
 TOKENS_MAX = 4096
 """Tokens of one user. Those of deleted directories are never consumed, so the oldest go."""
@@ -36,7 +43,7 @@ class Place(NamedTuple):
 class Host:
     """What identity takes from the machine. A simulation replaces `host`.
 
-    Tokens are empty POSIX shared-memory objects. This does not use the server's `env`, because a
+    Tokens are empty files outside the directory. This does not use the server's `env`, because a
     database that does not replicate must not import asyncio.
     """
 
@@ -56,33 +63,26 @@ class Host:
         return Place(path.stat().st_ino, os.fsencode(f"{socket.gethostname()}:{path.resolve()}"))
 
     def leave(self, name: str) -> None:
-        """Create the token `name`, if the system has shared memory."""
-        with suppress(ImportError, OSError):
-            import _posixshmem  # type: ignore[import-not-found]
-
-            os.close(_posixshmem.shm_open(f"/honu-{name}", os.O_CREAT | os.O_RDWR, 0o600))
+        """Create the token `name`, if possible."""
+        with suppress(OSError):
+            _token_file(name).touch(0o600, exist_ok=False)
             self._left += 1
             if self._left % 256 == 1:
-                self._trim()
+                found = _token_file(name).parent.glob("honu-" + "[0-9a-f]" * 24)
+                own = [path for path in found if path.lstat().st_uid == os.geteuid()]
+                for path in sorted(own, key=os.path.getmtime)[:-TOKENS_MAX]:
+                    path.unlink()
 
     def consume(self, name: str) -> bool:
         """Remove the token `name` atomically, and return whether it existed."""
-        with suppress(ImportError, OSError):
-            import _posixshmem
-
-            _posixshmem.shm_unlink(f"/honu-{name}")
+        with suppress(OSError):
+            _token_file(name).unlink()
             return True
         return False
 
-    def _trim(self) -> None:
-        found = list(Path("/dev/shm").glob("honu-" + "[0-9a-f]" * 24))  # only Linux lists them
-        if len(found) > TOKENS_MAX:
-            stats = [(path.lstat(), path) for path in found]
-            own = sorted(
-                (stat.st_mtime, path) for stat, path in stats if stat.st_uid == os.getuid()
-            )
-            for _, path in own[: -TOKENS_MAX // 2]:
-                path.unlink(missing_ok=True)
+
+def _token_file(name: str) -> Path:
+    return Path("/dev/shm" if sys.platform == "linux" else gettempdir(), f"honu-{name}")
 
 
 host = Host()
@@ -93,23 +93,52 @@ def new_replica() -> str:
     return host.random_hex(8)
 
 
-def _token(records: Records, place: Place) -> str:
-    # A restored store that has told its peers less would take their knowledge for a rollback.
-    told = [records.issued(replica) for replica, _ in records.state.members]
-    proof = records.settings.writer, records.head, records.cursors.published, told, place.inode
-    return digest(encode(proof)).hex()[:24]
+def begin_writer(records: Records) -> None:
+    """Go on as a new writer, with new positions for watches."""
+    # The time only sorts a member's writers by age. The random part makes the epoch unique.
+    records.begin_writer(f"{host.wall_ns() // 10**9 % 2**32:08x}{host.random_hex(6)}")
+    Positions(records).jump()
 
 
-def resume_writer(records: Records, place: Place, files: bytes, is_new: bool) -> None:
-    """Continue the store's writer if its token is there, and otherwise begin a new one."""
-    if not is_new and not host.consume(_token(records, place)):
-        # The time only sorts a member's writers by age. The random part makes the epoch unique.
-        records.begin_writer(f"{host.wall_ns() // 10**9 % 2**32:08x}{host.random_hex(6)}")
-        Positions(records).jump()
-    if records.table.get(b"gfiles") != files:
-        records.table.put(b"gfiles", files)
-    if records.table.get(b"p") is None:
-        records.table.put(b"p", encode(_last_place(records, place)))
+class Writer:
+    """One process's right to write as the store's writer, held as a shared lock on `descriptor`."""
+
+    def __init__(self, store: "Store", descriptor: int) -> None:
+        self._store, self._descriptor, self._is_held = store, descriptor, False
+
+    def resume(self, is_new: bool, may_be_copy: bool) -> None:
+        """Continue the writer if another process or a token vouches for it, or begin a new one."""
+
+        def work(records: Records) -> None:
+            is_vouched = not self._is_alone() and not may_be_copy  # it may have missed the copying
+            fcntl.flock(self._descriptor, fcntl.LOCK_SH)  # waits for a closing process's token
+            if not (host.consume(self._token()) or is_vouched or is_new):
+                fcntl.flock(self._descriptor, fcntl.LOCK_UN)  # until the new writer is committed
+                begin_writer(records)
+            if records.table.get(b"p") is None:
+                records.table.put(b"p", encode(_last_place(records, self._store.place)))
+
+        self._store.write(work)
+        fcntl.flock(self._descriptor, fcntl.LOCK_SH)
+        self._is_held = True
+
+    def suspend(self, is_lost: bool) -> None:
+        """Give up the right. The last process leaves a token, unless the files were replaced."""
+        with suppress(StorageError):
+            if self._is_held and not is_lost and self._is_alone():
+                host.leave(self._token())
+        fcntl.flock(self._descriptor, fcntl.LOCK_UN)  # a child being forked may share it
+
+    def _is_alone(self) -> bool:
+        try:
+            fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError as error:
+            return not isinstance(error, BlockingIOError)
+        return True
+
+    def _token(self) -> str:
+        proof = self._store.log.follow(), self._store.place.inode, BOOT
+        return digest(repr(proof).encode()).hex()[:24]
 
 
 def _last_place(records: Records, place: Place) -> Place:
@@ -118,11 +147,6 @@ def _last_place(records: Records, place: Place) -> Place:
         return found
     inode = records.table.get(b"o")  # where a store of format 1 last listened
     return place if inode is None or int(inode) == place.inode else Place(int(inode), b"")
-
-
-def suspend_writer(records: Records, place: Place) -> None:
-    """Leave the token with which the next `open` continues the writer. No write may follow."""
-    host.leave(_token(records, place))
 
 
 def claim_place(records: Records, place: Place, has_moved: bool) -> None:

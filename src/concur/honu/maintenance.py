@@ -42,7 +42,7 @@ class Maintenance:
         while not self._stopping.wait(pause_s):
             started, pause_s = monotonic(), self._interval_s
             try:
-                if sweep_slice(self._store):
+                if not self._store.files.is_backup() and sweep_slice(self._store):
                     pause_s = min(pause_s, (monotonic() - started) * PAUSE_FACTOR)
                 self.error = None
             except Exception as error:  # a user's engine may raise anything

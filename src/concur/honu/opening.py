@@ -1,50 +1,310 @@
-"""Open a directory as a `Store`."""
+"""Open a directory as a `Store`: create, convert or verify it, and settle which writer it is."""
 
+import ctypes
 import os
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing, suppress
+from functools import partial
 from pathlib import Path
 
-from concur.honu import identity, pages
-from concur.honu.directory import Directory
-from concur.honu.engines import Engine, engine_class
+from concur._internal.loggers import get_logger
+from concur.errors import BadInput
+from concur.honu import identity, rebuild
+from concur.honu.directory import BACKUP, ENGINE, FORMAT, LOG, MANIFEST, Directory, torn
+from concur.honu.engines import BUILT_IN, Engine, Snapshot, engine_class
+from concur.honu.engines.base import failure
+from concur.honu.engines.built_in import BuiltIn, reading, scratch
+from concur.honu.engines.locks import DESCRIPTORS
+from concur.honu.errors import Cleaned, Locked, StorageError
 from concur.honu.folding import Folder
+from concur.honu.guard import Guard
 from concur.honu.log import Log
+from concur.honu.migration import migrate
+from concur.honu.pages import Pages
+from concur.honu.salvage import salvage
 from concur.honu.store import Store
-from concur.protocols.honu.records import Settings, configure
+from concur.honu.tail import Tail
+from concur.parts.engine import MemoryTable, Table, walk
+from concur.protocols.honu.records import Records, Settings, configure
+
+Choose = Callable[[Settings, bool], Settings]
+"""Maps the stored settings, or blank ones and True for a new store, to the settings to use."""
+
+logger = get_logger("concur.honu")
+
+_refused: dict[tuple[int, int], str] = {}
+"""Why this process cannot open an engine's folder, by its device and inode. The libraries keep state
+for each open file, which is stale after a fork, or after the file was overwritten."""
 
 
 def open_store(
     path: Path,
     engine: str | type[Engine] | None,
     durable: bool,
-    choose: Callable[[Settings, bool], Settings],
+    choose: Choose,
+    read_only: bool = False,
+    remote: Snapshot | None = None,
+    waiting: Callable[[], object] = bool,
 ) -> Store:
-    """Open or create the store in `path`, with the settings that `choose` returns."""
-    with ExitStack() as opened:
-        directory = Directory(path)
-        opened.callback(directory.close)
-        kind = engine_class(engine or directory.engine or "sqlite")
-        if is_new := directory.engine is None:
-            settings = choose(Settings(replica=identity.new_replica()), True)
+    """Open or create the store in `path`. Raises Locked if another has its engine.
+
+    With `remote`, read the engine through the process that has it. `waiting` is as in `Log`.
+    """
+    kind = None if engine is None else engine_class(engine)
+    try:
+        with suppress(FileNotFoundError, NotADirectoryError):
+            if reason := _refused.get(_inode(path / ENGINE)):
+                raise Locked(f"{path}: {reason}")
+        with ExitStack() as opened:
+            directory = opened.enter_context(closing(Directory(path, create=not read_only)))
+            files = Files(directory, kind, read_only, opened)
+            if remote is None:
+                directory.lock()
+            directory.read()
+            is_new = remote is None and files.prepare(choose)
+            store = files.open(durable, remote, waiting)
+            store.resources.push(opened.pop_all())
+    except OSError as error:
+        raise failure(path, error) from error
+    except Cleaned as error:
+        raise torn(path, "the engine is older than the log") from error
+    try:
+        files.configure(choose, is_new)
+    except BaseException:
+        store.close()
+        raise
+    return store
+
+
+class Files:
+    """What one process holds of a directory. One process at a time has the lock and the engine."""
+
+    def __init__(
+        self, directory: Directory, kind: type[Engine] | None, read_only: bool, opened: ExitStack
+    ) -> None:
+        self.directory, self.read_only = directory, read_only
+        self.is_private = False
+        """Whether the store is a temporary conversion of the directory, which is not locked."""
+        self._path, self._kind, self._opened = directory.path, kind, opened
+        self._may_be_copy = False
+        self._guard: Guard | None = None
+        self._engine: ExitStack | None = None
+
+    @property
+    def kind(self) -> type[Engine]:
+        """The class of the directory's engine. Raises BadInput if the caller has named another."""
+        kind, recorded = self._kind, self.directory.engine
+        if kind is None and recorded not in ("", *BUILT_IN):
+            raise BadInput(
+                f"{self._path}: uses the engine {recorded!r}; pass its class as `engine`"
+            )
+        if kind and recorded not in ("", kind.name):
+            raise BadInput(f"{self._path}: uses the engine {recorded!r}, not {kind.name!r}")
+        return kind or engine_class(recorded or "sqlite")
+
+    def prepare(self, choose: Choose) -> bool:
+        """Bring the locked directory to the current format. Return whether it is new."""
+        directory, path = self.directory, self._path
+        kind = self.kind
+        if not directory.engine:
+            if self.read_only:
+                raise BadInput(f"{path}: has no {MANIFEST}, expected a Honu database to read")
+            configure(table := MemoryTable(), choose(Settings(identity.new_replica()), True))
             directory.start_creation(kind.name)
-            Log.create(path / "log")
-        rows = kind(directory.engine_path, True)
-        opened.callback(rows.close)
-        log = Log(path / "log", durable)
-        opened.callback(log.close)
-        if is_new:
-            pages.create(rows, log.head)
-        store = Store(path, log, pages.Pages(rows, path))
-        opened.callback(store.close)
-        if not is_new:
-            settings = choose(store.settings, False)
-        store.step(lambda table: configure(table, settings))
-        if is_new:
+            rebuild.write_store(path, kind, 0, walk(table, b""))
             directory.finish_creation()
-        store.engine, store.engine_name, store.place = rows, kind.name, identity.host.place(path)
-        store.on_fork = lambda: os.close(directory.descriptor)
-        store.folder = Folder(store.table, rows)
-        store.folder.start()
-        store.resources.push(opened.pop_all())
+            return True
+        self._may_be_copy = directory.may_be_copy()
+        is_copy, is_old = directory.is_copy(), directory.format < FORMAT
+        if not directory.is_installing() and (is_old or directory.wants_salvage()):
+            if not directory.wants_salvage():
+                directory.require_engine()
+            build = partial(migrate if is_old else salvage, directory, kind, choose)
+            if self.read_only:
+                return self._convert_privately(build)
+            rebuild.commit(directory, kind, build)
+        elif not directory.is_installing():
+            directory.require_engine()
+            if self._may_be_copy:
+                _verify(directory, kind, self.read_only)
+        if is_copy and not self.read_only:
+            with suppress(OSError):
+                directory.mark_backup()
+        if directory.is_installing() and not self.read_only:
+            rebuild.install(directory, kind)
+        return False
+
+    def _convert_privately(self, build: rebuild.Builder) -> bool:
+        folder, kind = Path(self._opened.enter_context(scratch())), self.kind
+        build(folder, staging := rebuild.staging_engine(kind))
+        self.directory.unlock()
+        self.directory = self._opened.enter_context(closing(Directory(folder)))
+        self.directory.write_manifest(staging.name, folder / MANIFEST)
+        self.directory.mark_backup()
+        open_store(folder, staging, False, lambda settings, _: settings).close()
+        self.directory.engine, self.is_private = kind.name, True
+        return False
+
+    def open(self, durable: bool, remote: Snapshot | None, waiting: Callable[[], object]) -> Store:
+        """Open the log, and the engine unless it is `remote`."""
+        directory, opened = self.directory, self._opened
+        name = self.kind.name if self._kind else directory.engine
+        guarded = opened.enter_context(ExitStack())  # the guard outlasts the engine
+        opened.callback(self._close_engine)
+        pages = Pages(self._open_engine() if remote is None else remote, self._path)
+        log = Log(directory.find(LOG), durable, self.read_only, pages.root.cursor, waiting=waiting)
+        guarded.callback(lambda: log.abandon() if self._guard and self._guard.lost else log.close())
+        self._store = store = Store(self._path, log, pages)
+        self._tail = store.table
+        store.files, store.engine, store.engine_name = self, pages.engine, name
+        store.place, store.on_fork = identity.host.place(self._path), self._disown
+        if not self.read_only:
+            self._guard = guard = Guard(directory, log, guarded)
+            self._writer = identity.Writer(store, guard.manifest)
+            guarded.callback(lambda: self._writer.suspend(guard.is_lost()))
+            store.check = guard.check
+        if remote is None:
+            self._start_folding()
         return store
+
+    def configure(self, choose: Choose, is_new: bool) -> None:
+        """Apply the chosen settings. Settle the writer, or in a backup leave that to a write."""
+        store = self._store
+        name, settings = store.settings.region, choose(store.settings, is_new)
+        if self.read_only:
+            store.before_write = self._refuse_write
+            if store.view(lambda table: configure(table, settings)) != store.settings:
+                self._refuse_write()
+            return
+
+        def reconfigure(table: Table) -> None:
+            configure(table, settings)
+            if settings.region != name:  # a site that has only moved keeps its name
+                identity.claim_place(Records(table), store.place, has_moved=False)
+
+        store.before_write = partial(self._begin_writing, is_new)
+        if not self.is_backup():
+            with suppress(StorageError):  # a store on a full disk can still be read
+                store.write(bool)
+        store.step(reconfigure)
+
+    def is_backup(self) -> bool:
+        """Return whether this is a backup or a copy that has neither written nor replicated."""
+        return os.access(BACKUP, os.F_OK, dir_fd=self.directory.descriptor)
+
+    def _refuse_write(self) -> None:
+        raise BadInput(f"{self._path}: was opened with read_only=True, so it cannot be changed")
+
+    def _begin_writing(self, is_new: bool) -> None:
+        self._writer.resume(is_new, self._may_be_copy)
+        with suppress(OSError):
+            os.unlink(BACKUP, dir_fd=self.directory.descriptor)
+            logger.warning(
+                "%s: was a backup or a copy, and is now restored as a live database; to inspect "
+                "one without changing it, pass read_only=True",
+                self._path,
+            )
+
+    def take_engine(self) -> None:
+        """Take the lock and the engine, which another process has given up. Raises Locked."""
+        self.directory.lock()
+        try:
+            self._store.check()
+            self._use(self._open_engine())
+            self._start_folding()
+        except BaseException:
+            self._close_engine()
+            self.directory.unlock()
+            raise
+
+    def release_engine(self, remote: Snapshot) -> None:
+        """Give up the engine and the lock, and read through `remote` from now on."""
+        folder, self._store.folder = self._store.folder, None
+        if folder:
+            folder.close()
+        self._use(remote)
+        try:
+            self._close_engine()
+        finally:
+            self.directory.unlock()
+
+    def _use(self, engine: Snapshot) -> None:
+        with self._store.read_lock:
+            self._store.engine = self._tail.pages.engine = engine
+
+    def _open_engine(self) -> Engine:
+        folder, kind = self.directory.find(ENGINE), self.kind
+        if self.is_private or folder.parent != self.directory.path:
+            kind = rebuild.staging_engine(kind)
+        self._engine = ExitStack()
+        if self.read_only:
+            return self._engine.enter_context(reading(kind, folder))
+        self._engine.callback(self.directory.give_to_owner)
+        return self._engine.enter_context(closing(kind(folder, True)))
+
+    def _start_folding(self) -> None:
+        if guard := self._guard:
+            guard.token = b""
+            guard.check_closely()
+            self.directory.give_to_owner()
+            self._store.folder = Folder(self._tail, self._store.engine, guard.check_closely)
+            self._store.folder.start()
+
+    def _close_engine(self) -> None:
+        """Close the engine, unless that would write to files which have replaced its own."""
+        engine, guard, self._engine = self._engine, self._guard, None
+        if engine and guard and guard.is_lost():
+            if os.listdir(guard.engine_folder):
+                _refused[_inode(os.dup(guard.engine_folder))] = (  # the inode stays in use
+                    "was overwritten while this process had it open; end the process, and copy "
+                    "the backup to a new directory"
+                )
+            elif issubclass(self.kind, BuiltIn) and DESCRIPTORS.is_dir():
+                with suppress(StorageError):
+                    engine.close()
+            _never_finalize(engine)
+        elif engine:
+            if guard:
+                guard.release()
+            engine.close()
+
+    def _disown(self) -> None:
+        """In a forked child, give up the locks. The engine would flush into the parent's files."""
+        _never_finalize(self)
+        with suppress(OSError):
+            if self._engine:
+                _refused[_inode(os.open(ENGINE, os.O_RDONLY, dir_fd=self.directory.descriptor))] = (
+                    "was open when this process was forked; open it only after the fork, or start "
+                    "the process with 'spawn'"
+                )
+        os.close(self.directory.descriptor)
+        if self._guard:
+            os.close(self._guard.manifest)
+
+
+def _verify(directory: Directory, kind: type[Engine], read_only: bool) -> None:
+    """Raise StorageError, and change nothing, unless the files of a copy hold one state."""
+    path, is_direct = directory.path, not (read_only or issubclass(kind, BuiltIn))
+    with (
+        closing(kind(path / ENGINE, True)) if is_direct else reading(kind, path / ENGINE) as engine
+    ):
+        if isinstance(engine, BuiltIn) and (problem := engine.structural_problem()):
+            raise torn(path, problem)
+        pages = Pages(engine, path)
+        if not read_only and (leftovers := directory.leftovers(pages.root.cursor)):
+            pages.verify()
+            for segment in leftovers:
+                segment.unlink()
+            return
+        with closing(Log(path / LOG, False, True, pages.root.cursor)) as log:
+            Tail(log, pages).replay()
+            pages.verify()
+
+
+def _inode(file: Path | int) -> tuple[int, int]:
+    found = os.stat(file)
+    return found.st_dev, found.st_ino
+
+
+def _never_finalize(held: object) -> None:
+    ctypes.pythonapi.Py_IncRef(ctypes.py_object(held))

@@ -53,6 +53,7 @@ class Store:
     """
 
     engine: Any
+    files: Any
     engine_name: str
     place: Any
 

@@ -12,6 +12,7 @@ BUILT_IN = {
     "sqlite": ("concur.honu.engines.sqlite", "SQLite"),
     "lmdb": ("concur.honu.engines.lmdb", "LMDB"),
     "rocksdb": ("concur.honu.engines.rocksdb", "RocksDB"),
+    "leveldb": ("concur.honu.engines.leveldb", "LevelDBEngine"),
 }
 
 

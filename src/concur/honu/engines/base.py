@@ -15,11 +15,16 @@ from concur.parts.engine import Table
 
 Method = TypeVar("Method", bound=Callable[..., Any])
 
+RECOVERY = (
+    "restore a backup to a new directory, or create the file `salvage` beside honu.json and open "
+    "it again, which keeps what is intact and gets the rest from peers"
+)
 _DAMAGE = re.compile(
     r"malformed|not a database|Corruption:|MDB_(CORRUPTED|INVALID|PAGE_NOTFOUND)|was truncated"
-    r"|MANIFEST-\d+: No such file"
+    r"|MANIFEST-\d+: No such file|no such (table|column)|unsupported file format|create_if_missing"
+    r"|MDB_(BAD_TXN|VERSION_MISMATCH)|CURRENT: No such file"
 )
-"""How SQLite, RocksDB, LMDB and msgspec describe damaged data."""
+"""How the engines and msgspec describe damaged data."""
 _NO_ACCESS = re.compile(r"Too many open files|Permission denied")
 """RocksDB also reports corruption if it cannot open a table."""
 
@@ -41,8 +46,7 @@ class Engine(ABC):
 
     The database runs one transaction at a time, and one `get` or `scan` at a time, from any thread.
     A `get` or `scan` may run during a transaction, and must see only whole, committed ones. Raise
-    `StorageError` when the storage fails. `read_snapshot` is optional. `check_engine` tests a
-    subclass.
+    `StorageError` when the storage fails. `check_engine` tests a subclass.
 
     Parameters
     ----------
@@ -93,9 +97,7 @@ class Engine(ABC):
     def read_snapshot(self) -> AbstractContextManager[Snapshot]:
         """Return a context manager for a view of the state that is committed when it is entered.
 
-        Any thread may open, read or leave a snapshot, during transactions and beside other
-        snapshots. It must not block commits, and should be cheap to open. After `close`, its reads
-        may raise an error. Without this method, the database reads under its writer lock instead.
+        It is optional. The database no longer calls it, since the log provides such views.
         """
         raise NotImplementedError(f"engine {self.name}: has no snapshots")
 
@@ -122,7 +124,7 @@ def failure(directory: Path, error: BaseException) -> StorageError:
     """Return the StorageError that reports the underlying library's `error`."""
     advice = "Check that the disk is writable and not full, then try again or reopen the database"
     if is_damage(error):
-        advice = "The files are damaged: restore a backup, or start again in an empty directory"
+        advice = f"The files are damaged: {RECOVERY}"
     return StorageError(f"{directory}: {error}. {advice}")
 
 

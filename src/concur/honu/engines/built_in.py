@@ -1,0 +1,124 @@
+"""What the built-in engines share, and reading any engine without changing its files."""
+
+import os
+import shutil
+from abc import abstractmethod
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from tempfile import mkdtemp
+
+from concur._internal.paths import FilePath
+from concur.honu.engines.base import Engine, reporting
+from concur.parts.engine import Row, Table
+
+Writes = dict[bytes, bytes | None]
+"""The new value of each key, or None if it was deleted."""
+
+reported = reporting(Exception)  # rocksdict has no exception class of its own for I/O errors
+
+
+class Buffer:
+    """A `Table` of uncommitted writes in front of the committed rows."""
+
+    def __init__(self, engine: "BuiltIn") -> None:
+        self._engine = engine
+        self.writes: Writes = {}
+
+    def get(self, key: bytes) -> bytes | None:
+        return self.writes[key] if key in self.writes else BuiltIn.get(self._engine, key)
+
+    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
+        own = {k: v for k, v in self.writes.items() if start <= k and (stop is None or k < stop)}
+        merged = dict(BuiltIn.scan(self._engine, start, stop, limit + len(own))) | own
+        return sorted((key, value) for key, value in merged.items() if value is not None)[:limit]
+
+    def put(self, key: bytes, value: bytes) -> None:
+        self.writes[key] = value
+
+    def delete(self, key: bytes) -> None:
+        self.writes[key] = None
+
+
+class BuiltIn(Engine):
+    """An engine that hands a transaction's writes to its library in bulk, and reports errors."""
+
+    _read_only = False
+
+    @reported
+    def __init__(self, directory: FilePath, durable: bool) -> None:
+        super().__init__(directory, durable)
+        self._buffer = Buffer(self)
+        with ExitStack() as opened:
+            self._open(opened)
+            self._resources = opened.pop_all()
+
+    @abstractmethod
+    def _open(self, opened: ExitStack) -> None:
+        """Open the files. `opened` is unwound by `close`."""
+
+    @abstractmethod
+    def _get(self, key: bytes) -> bytes | None: ...
+
+    @abstractmethod
+    def _scan(self, start: bytes, stop: bytes, limit: int) -> list[Row]: ...
+
+    @abstractmethod
+    def _commit(self, writes: Writes) -> None: ...
+
+    def structural_problem(self) -> str | None:
+        """Return what is wrong with the library's own structures, if it can check them."""
+        return None
+
+    @reported
+    def get(self, key: bytes) -> bytes | None:
+        return self._get(key)
+
+    @reported
+    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
+        return self._scan(start, b"\xff" * 512 if stop is None else stop, limit)
+
+    def begin(self) -> Table:
+        return self._buffer
+
+    @reported
+    def commit(self) -> None:
+        if self._buffer.writes:
+            self._commit(self._buffer.writes)
+        self._buffer.writes = {}
+
+    def rollback(self) -> None:
+        self._buffer.writes = {}
+
+    @reported
+    def close(self) -> None:
+        self._resources.close()
+
+
+@contextmanager
+def scratch(original: Path | None = None) -> Iterator[Path]:
+    """Yield a private temporary folder, with a writable copy of `original` if that is given."""
+    root, process = Path(mkdtemp(prefix="honu-")), os.getpid()
+    try:
+        folder = shutil.copytree(original, root / "copy") if original else root
+        for each in root.rglob("*"):
+            each.chmod(0o700)
+        yield folder
+    finally:
+        if os.getpid() == process:
+            shutil.rmtree(root, ignore_errors=True)
+
+
+@contextmanager
+def reading(kind: type[Engine], directory: Path) -> Iterator[Engine]:
+    """Open an engine so that it changes no file in `directory`. A user's gets a copy of them."""
+    with ExitStack() as opened:
+        if issubclass(kind, BuiltIn):
+            engine = kind.__new__(kind)
+            engine._read_only = True  # a subclass's constructor has no such parameter
+            kind.__init__(engine, directory, True)
+            yield opened.enter_context(closing(engine))
+        else:
+            if any(directory.iterdir()):  # or it keeps its data elsewhere
+                directory = opened.enter_context(scratch(directory))
+            yield opened.enter_context(closing(kind(directory, True)))

@@ -1,0 +1,99 @@
+"""Notice that the files of an open database were removed or overwritten. They may be renamed.
+
+A write only compares the status of the manifest and of two folders with what it was, since any
+removal or copy changes one of them. So do `chmod` and a new segment, which a closer look tells apart.
+"""
+
+import ctypes
+import os
+import threading
+from contextlib import ExitStack, suppress
+
+from concur.honu.directory import CLOSED, ENGINE, LASTING_FILES, LOG, MANIFEST, USED, Directory
+from concur.honu.errors import Cleaned, LogDamaged, StorageError
+from concur.honu.log import LIBC, Log
+
+_fstat = getattr(LIBC, "fstat", None)  # keeps the GIL; glibc exports it from 2.33 on
+
+
+class Guard:
+    """Watches the files of `directory`, until `opened` is unwound."""
+
+    def __init__(self, directory: Directory, log: Log, opened: ExitStack) -> None:
+        self._directory, self._log, self._lock = directory, log, threading.RLock()
+        self._identity = directory.identify()
+        self._watched: list[int] = []
+        for name in (MANIFEST, ENGINE, LOG, f"{ENGINE}/{LASTING_FILES.get(directory.engine, '')}"):
+            path = directory.path / name
+            self._watched.append(os.open(path if path.exists() else path.parent, os.O_RDONLY))
+            opened.callback(os.close, self._watched[-1])
+        self.manifest, self.engine_folder = self._watched[:2]
+        self._manifest = os.fstat(self.manifest)
+        self._status = ctypes.create_string_buffer(3 * 256)
+        self._calls = [(self._watched[n], ctypes.byref(self._status, 256 * n)) for n in range(3)]
+        self._seen = b""
+        self.lost = False
+        self.token: bytes | None = None
+        """What this process last wrote to `honu.used`, while it may write to the engine."""
+
+    def check(self) -> None:
+        """Raise StorageError if a write would miss the files that the next `open` reads."""
+        if _fstat:
+            for descriptor, status in self._calls:
+                _fstat(descriptor, status)
+        if self._status.raw != self._seen:
+            self.check_closely()
+
+    def check_closely(self) -> None:
+        """Like `check`, before the engine changes. All copies so far become out of date."""
+        if self.is_lost():
+            raise StorageError(
+                f"{self._directory.path}: the directory was removed or replaced while the database "
+                "was open, so nothing more is written; close the database, and open it again"
+            )
+
+    def is_lost(self) -> bool:
+        with self._lock:
+            status, found, first = self._status.raw, os.fstat(self.manifest), self._manifest
+            # `touch` also sets the time of the last access, and a write does not.
+            is_written = first.st_mtime_ns != found.st_mtime_ns > found.st_atime_ns
+            self.lost = (
+                self.lost
+                or is_written
+                or not all(os.fstat(each).st_nlink for each in self._watched)
+                or not self._has_log()
+                or not self._renew_token()
+            )
+            # Once the manifest has been touched, a copy may still be under way.
+            is_quiet = _fstat and not self.lost and found.st_ctime_ns == first.st_ctime_ns
+            self._seen = status if is_quiet else b""
+            return self.lost
+
+    def _has_log(self) -> bool:
+        head = self._log.head
+        try:
+            return self._log.segments()[0] > head[0] or self._log._cursor(head[0]) == head
+        except Cleaned:
+            return True
+        except (IndexError, LogDamaged):
+            return False
+
+    def release(self) -> None:
+        """Record that this process has closed the engine."""
+        with self._lock:
+            self._renew_token(CLOSED)
+            self.token = None
+
+    def _renew_token(self, token: bytes = b"") -> bool:
+        """Replace the token, or return False if a copy has brought another one."""
+        if self.token is not None:
+            with suppress(OSError), ExitStack() as opened:  # the disk may be full
+                flags = os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW
+                file = os.open(USED, flags, 0o600, dir_fd=self._directory.descriptor)
+                opened.callback(os.close, file)
+                if self.token and os.pread(file, 64, 0) not in (self.token, b""):
+                    return False
+                self.token = b""
+                os.pwrite(file, (token or os.urandom(8).hex().encode()) + self._identity, 0)
+                self.token = os.pread(file, 64, 0)
+        return True

@@ -1,0 +1,141 @@
+"""Write a store afresh from its rows, which is what a backup, a migration and a salvage all do.
+
+The last two replace a directory's contents, and only read the old files until they commit:
+
+| the directory has              | the store is       | the next `open`                    |
+| ------------------------------ | ------------------ | ---------------------------------- |
+| `draft`                        | the old one        | deletes `draft`, and starts again  |
+| `next`, with a manifest in it  | the old one        | deletes `next`, and starts again   |
+| `next`, without one            | the new one        | moves what is left in `next` up    |
+"""
+
+import shutil
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import cast
+
+from concur._internal.loggers import get_logger
+from concur.honu import identity, pages
+from concur.honu.directory import ENGINE, LOG, MANIFEST, NEXT, SALVAGE, USED, Directory, sync
+from concur.honu.engines import Engine, engine_class
+from concur.honu.engines.built_in import BuiltIn, reading
+from concur.honu.log import Log
+from concur.honu.tail import View
+from concur.messages import encode
+from concur.parts.engine import PAGE_ROWS, Row, Table, walk
+from concur.protocols.honu.feed import LOST, Feed, FeedTruncated, Ring
+
+Builder = Callable[[Path, type[Engine]], object]
+"""Writes a store into an empty folder, with the given engine."""
+
+
+def write_store(folder: Path, kind: type[Engine], head: int = 0, rows: Iterable[Row] = ()) -> None:
+    """Create an empty log in `folder`, and an engine with the sorted `rows`."""
+    (folder / ENGINE).mkdir(0o700)
+    Log.create(folder / LOG, id=bytes.fromhex(identity.host.random_hex(16)))
+    with closing(Log(folder / LOG, False)) as log, closing(kind(folder / ENGINE, True)) as engine:
+        pages.create(engine, log.head, head, rows)
+    sync(folder / ENGINE, folder)
+
+
+def rows_of(view: View) -> Iterator[Row]:
+    """Yield the rows of `view` in order, with its whole feed as rows. Lost ranges stay marked."""
+    feed, ring = Feed(view), dict[bytes, bytes]()
+    slot, after = (
+        Ring(view, feed.settings.feed_max).slot,
+        max(0, feed.head - feed.settings.feed_max),
+    )
+    step = 1
+    while after < feed.head:
+        try:
+            changes = feed.changes(after, 1024)
+            ring |= {slot(each.position): encode(each) for each in changes}
+            after, step = after + len(changes), 1
+        except FeedTruncated:  # damage has left a gap
+            after, step = after + step, 2 * step
+
+    def between(start: bytes, stop: bytes) -> Iterator[Row]:
+        while True:
+            with view.lock:
+                rows = view.range(start, stop, PAGE_ROWS)
+            if not rows:
+                return
+            yield from rows
+            start = rows[-1][0] + b"\0"
+
+    yield from between(b"a", b"f")
+    yield from sorted(ring.items())
+    yield from between(b"g", pages.END)
+    with view.lock:  # last, because reading is what finds damage
+        gaps = [(LOST + a, b) for each in view.pages.mended.values() for a, b in each.gaps]
+        gaps += between(LOST, b"a")
+    if gaps:
+        get_logger("concur.honu").warning("%s: has lost rows, and so has its copy", view.pages.path)
+    yield from sorted(gaps)
+
+
+def staging_engine(kind: type[Engine]) -> type[Engine]:
+    """Return the engine in which to build a store for `kind`. A user's may not be movable."""
+    return kind if issubclass(kind, BuiltIn) else engine_class("sqlite")
+
+
+def commit(directory: Directory, kind: type[Engine], build: Builder) -> None:
+    """Build a store, and make it the one of `directory`. `install` must follow."""
+    draft, ready = directory.path / "draft", directory.path / NEXT
+    try:
+        for each in filter(Path.exists, (draft, ready)):
+            shutil.rmtree(each.rename(draft))
+        draft.mkdir(0o700)
+        build(draft, staging_engine(kind))
+        directory.write_manifest(kind.name, draft / MANIFEST)
+        draft.rename(ready)
+    finally:
+        shutil.rmtree(draft, ignore_errors=True)
+    sync(directory.path)
+    (ready / MANIFEST).rename(directory.path / MANIFEST)
+    sync(ready)
+    directory.read()
+
+
+def install(directory: Directory, kind: type[Engine]) -> None:
+    """Move a committed store from `next` into its place. It can be repeated after a crash."""
+    path, ready = directory.path, directory.path / NEXT
+    (path / USED).unlink(missing_ok=True)
+    sync(path)
+    old = ready / "old"
+    old.mkdir(0o700, exist_ok=True)
+    if directory.wants_salvage():
+        (old / SALVAGE).touch()
+    for name in (LOG, ENGINE):
+        if (ready / name).exists():
+            if (path / name).exists() and not (old / name).exists():
+                (path / name).rename(old / name)
+            if name == ENGINE and staging_engine(kind) is not kind:
+                _refill(kind, path / name, ready / name)
+                (ready / name).rename(ready / "copied")
+            else:
+                (ready / name).rename(path / name)
+    (path / SALVAGE).unlink(missing_ok=True)
+    if (old / SALVAGE).exists():
+        old.rename(path / f"damaged-{time.time_ns()}")
+    sync(ready, path)
+    shutil.rmtree(ready)
+
+
+def _refill(kind: type[Engine], folder: Path, staged: Path) -> None:
+    """Replace all rows of a user's engine, which may be kept elsewhere, by the staged ones."""
+    folder.mkdir(0o700, exist_ok=True)
+    with closing(kind(folder, True)) as engine, reading(staging_engine(kind), staged) as new:
+        try:
+            for source in (engine, new):
+                for chunk in pages._chunks(walk(cast(Table, source), b"")):
+                    table = engine.begin()
+                    for key, value in chunk.items():
+                        table.put(key, value) if value and source is new else table.delete(key)
+                    engine.commit()
+        except BaseException:
+            engine.rollback()
+            raise
+    sync(folder, folder.parent)

@@ -1,0 +1,152 @@
+"""Build a sound store from what is intact in a damaged one.
+
+The base is the last whole state: the pages, and the log up to its first damage. That is like a
+restored backup, so it becomes a new writer. If pages are lost, the base is empty. All other intact
+versions are then merged like a peer's, and raise no version vector. The store therefore never claims
+to have seen a write that it has lost, and its peers return those.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+from xxhash import xxh3_64_intdigest as digest
+
+from concur._internal.loggers import get_logger
+from concur.errors import BadInput
+from concur.honu import entries, identity
+from concur.honu.directory import ENGINE, LOG, Directory
+from concur.honu.engines import Engine
+from concur.honu.engines.base import is_damage
+from concur.honu.engines.built_in import reading, scratch
+from concur.honu.errors import StorageError
+from concur.honu.folding import Folder
+from concur.honu.log import _MARKERS, HEADER_BYTES, Log, _parse, _search
+from concur.honu.pages import Pages, Rows
+from concur.honu.rebuild import rows_of, write_store
+from concur.honu.store import Store
+from concur.honu.tail import Tail, View
+from concur.messages import decode, encode
+from concur.parts.engine import MemoryTable, walk
+from concur.protocols.honu.batches import Batch
+from concur.protocols.honu.feed import LOST
+from concur.protocols.honu.history import Past
+from concur.protocols.honu.records import Records, Settings, State, configure
+from concur.protocols.honu.versions import unpack
+
+_IDENTITY = (b"c", b"j", b"msettings", b"mstate", b"p", b"w")
+"""The rows that say who a site is, and whom it knows."""
+
+
+def salvage(
+    directory: Directory,
+    kind: type[Engine],
+    choose: Callable[[Settings, bool], Settings],
+    target: Path,
+    target_kind: type[Engine],
+) -> None:
+    """Write what is intact in `directory` into `target`."""
+    path, engine, tail, is_whole = directory.path, None, None, False
+    with ExitStack() as opened:
+        with _despite_damage(), suppress(BadInput):
+            directory.require_engine()
+            engine = opened.enter_context(reading(kind, path / ENGINE))
+            tail = _last_state(Pages(engine, path), opened)
+            tail.pages.verify()
+            is_whole = not tail.range(LOST + b"d", LOST + b"e", 1)
+        if tail and is_whole:
+            rows = (row for row in rows_of(View(tail)) if not row[0].startswith(LOST))
+            write_store(target, target_kind, tail.head, rows)
+            remains = _logged(path, tail.applied[0])
+        else:
+            write_store(target, target_kind, 0, _blank(_remains(path, engine, tail), choose))
+            remains = _remains(path, engine, tail)
+        new = opened.enter_context(closing(target_kind(target / ENGINE, True)))
+        log = opened.enter_context(closing(Log(target / LOG, False)))
+        store = opened.enter_context(closing(Store(path, log, Pages(new, path))))
+        store.folder = Folder(store.table, new)
+        store.write(identity.begin_writer)
+        for part in remains:
+            store.write(partial(_merge, part))
+        store.folder.fold()
+    get_logger("concur.honu").warning(
+        "%s: was salvaged; writes that damage has destroyed are lost unless a peer has them", path
+    )
+
+
+@contextmanager
+def _despite_damage() -> Iterator[None]:
+    """Suppress an error that is due to damage, and not to a lack of access or resources."""
+    try:
+        yield
+    except StorageError as error:
+        if error.__cause__ and not is_damage(error.__cause__):
+            raise
+
+
+def _last_state(pages: Pages, opened: ExitStack) -> Tail:
+    """Return the state of `pages` after the records that continue it without a gap."""
+    folder, cursor = pages.path / LOG, pages.root.cursor
+    if not any(folder.glob("*.log")):
+        Log.create(folder := opened.enter_context(scratch()) / LOG, cursor)
+    tail = Tail(opened.enter_context(closing(Log(folder, False, True, cursor, True))), pages)
+    with _despite_damage():
+        tail.replay()
+    return tail
+
+
+def _remains(path: Path, engine: Any, tail: Tail | None) -> Iterator[Rows]:
+    """Yield intact rows, the later ones last: by scanning leaves, from the root, and in the log."""
+    for kind in b"bcdhjklmpw" if engine else b"":
+        with _despite_damage():
+            for _, page in walk(engine, bytes([0x80, kind]), page=1):
+                with suppress(msgspec.DecodeError, IndexError, TypeError):
+                    sums = page[: 1 + 8 * page[0]]
+                    rows = msgspec.msgpack.decode(page[len(sums) :], type=Rows).items()
+                    yield {
+                        k: v for k, v in rows if digest(v, digest(k)).to_bytes(8, "little") in sums
+                    }
+        start = bytes([kind])
+        with _despite_damage():  # a scan ends at the engine's first error, and lookups do not
+            while tail and (found := tail.pages.scan(start, bytes([kind + 1]), 16)):
+                yield dict(found)
+                start = found[-1][0] + b"\0"
+    yield from _logged(path, 0)
+
+
+def _logged(path: Path, after: int) -> Iterator[Rows]:
+    """Yield the rows of each intact record from the offset `after` on, whatever precedes it."""
+    for file in sorted((path / LOG).glob("[0-9a-f]" * 16 + ".log")):
+        start, data = int(file.stem, 16), file.read_bytes()[HEADER_BYTES - 8 :]
+        for offset in filter(after.__le__, _search(data, start, _MARKERS)):
+            _, payload, end = next(_parse(data, offset, offset - start + 8))
+            writes = entries.decode(payload, end).writes
+            yield {key: row for key, row in writes.items() if isinstance(row, bytes)}
+
+
+def _blank(remains: Iterator[Rows], choose: Callable[[Settings, bool], Settings]) -> Any:
+    """Return the rows of a store that has the old one's identity, and has seen no write."""
+    kept = {key: rows[key] for rows in remains for key in _IDENTITY if key in rows}
+    table, row = MemoryTable(), kept.get(b"msettings")
+    configure(
+        table, decode(row, Settings) if row else choose(Settings(identity.new_replica()), True)
+    )
+    if row := kept.get(b"mstate"):
+        kept[b"mstate"] = encode(
+            replace(decode(row, State), known=(), stable=(), signed=(), low=())
+        )
+    table.delete(b"mexposed")  # any key may have been replicated
+    return sorted((dict(walk(table, b"")) | kept).items())
+
+
+def _merge(rows: Rows, records: Records) -> None:
+    offers = [(key[1:], unpack(row)) for key, row in rows.items() if key.startswith(b"d")]
+    batches = [decode(row, Batch) for key, row in rows.items() if key.startswith(b"b")]
+    for key, row in rows.items():  # a past value that is a delta may have lost its base
+        if key[0] in b"kl" or (key.startswith(b"h") and not decode(row, Past).link):
+            records.table.put(key, row)
+    records.apply(offers, (), identity.host.wall_ns(), batches)
