@@ -61,11 +61,11 @@ class Site:
         pages.create(self.engine, (0, 1))
         self.restart()
 
-    def attach(self, **options):
+    def attach(self):
         log = Log(self.path / "log", False)
         log.segment_bytes = 2000
         try:
-            store = Store(self.path, log, pages.Pages(self.engine, self.path), **options)
+            store = Store(self.path, log, pages.Pages(self.engine, self.path))
         except BaseException:
             log.abandon()
             raise
@@ -77,9 +77,9 @@ class Site:
             self.store.folder = None
             self.store.close()
 
-    def restart(self, **options):
+    def restart(self):
         self.kill()
-        self.store = self.attach(**options)
+        self.store = self.attach()
         self.store.folder = folding.Folder(self.store.table, self.engine)
 
     def put(self, key, value):
@@ -285,17 +285,12 @@ def test_the_feed_stops_at_a_damaged_record_and_goes_on_after_it(site):
     assert len(site.store.read(lambda records: records.updates(6, 10**6))) == 74
 
 
-def test_salvage_stops_before_a_damaged_record(site):
+def test_a_damaged_unfolded_record_is_not_skipped(site):
     for key, value in zip(KEYS, [b"first", b"second", b"third"], strict=False):
         site.put(key, value)
     site.change_log(b"second", b"secant")
     with pytest.raises(LogDamaged):
         site.restart()
-    site.restart(salvage=True)
-    site.put(KEYS[3], b"fourth")
-    site.restart()
-    assert [get(site.store, key)[:3] for key in KEYS[:4]] == [b"fir", b"new", b"new", b"fou"]
-    assert [key for _, key, _ in site.store.read(feed)[80:]] == [KEYS[0], KEYS[3]]
 
 
 def test_an_interrupt_after_the_append_leaves_the_write_applied_once(site, monkeypatch):

@@ -34,8 +34,6 @@ class Folder:
         """While it is held, neither the engine nor the start of the log changes."""
         self.error: str | None = None
         """Why the last fold in the background failed, if it did."""
-        self.pins: list[object] = []
-        """While it is not empty, no segment is deleted."""
         self._tail, self._engine, self._check = tail, engine, check
         self._due = threading.Event()
         self._thread: threading.Thread | None = None
@@ -66,7 +64,6 @@ class Folder:
                 return
             try:
                 self.fold()
-                self.error = None
             except Exception as error:  # a user's engine may raise anything
                 self.error = str(error)
             self._due.clear()
@@ -75,9 +72,11 @@ class Folder:
 
     def make_room(self) -> None:
         """Have the tail folded. If it is full, wait for that, and raise what folding raises."""
-        if self._tail.size_bytes >= 2 * FOLD_BYTES or not self._thread:
+        if not self._thread:
+            self.fold()
+        elif self._tail.size_bytes >= 2 * FOLD_BYTES:
             with self.lock:
-                if self._tail.size_bytes >= FOLD_BYTES * (2 if self._thread else 1):
+                if self._tail.size_bytes >= 2 * FOLD_BYTES:
                     self.fold()
         elif not self._due.is_set() and not self.error:
             self._due.set()
@@ -101,7 +100,7 @@ class Folder:
                 tail.log.sync()
                 writer = PageWriter(pages, self._engine.begin())
                 _write(writer, writes)
-                kept = self._clean(writer, (head, cursor), purge or tail.is_broken)
+                kept = self._clean(writer, (head, cursor), purge)
                 _replace_damaged(writer)
                 root = writer.finish(cursor=cursor, head=head, chain=chain, checkpoints=kept)
                 self._check()
@@ -110,11 +109,11 @@ class Folder:
                 self._engine.rollback()
                 raise
             with tail.lock:
-                pages.root, pages.mended, tail.is_broken = root, {}, False
+                pages.root, pages.mended = root, {}
                 tail.writes, tail.recent = tail.recent, None
                 tail.size_bytes -= size
-            if not self.pins:
-                tail.log.drop_before(kept[0][1][0])
+            tail.log.drop_before(kept[0][1][0])
+            self.error = None
 
     def _clean(self, writer: PageWriter, now: Checkpoint, purge: bool) -> tuple[Checkpoint, ...]:
         """Return the checkpoints to keep, and copy what watches need of the rest to the ring.

@@ -25,7 +25,7 @@ from xxhash import xxh3_64_intdigest as int_digest
 
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
-from concur.honu.engines.base import Engine, Snapshot, is_damage
+from concur.honu.engines.base import RECOVERY, Engine, Snapshot, is_damage
 from concur.honu.errors import StorageError
 from concur.honu.log import Cursor
 from concur.parts.engine import Row, Table
@@ -103,7 +103,7 @@ class _Cache(OrderedDict[bytes, Any]):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(Page).decode
+_decode: Callable[[bytes], Page] = msgspec.msgpack.Decoder(Page).decode
 
 
 class Pages:
@@ -254,8 +254,7 @@ class Pages:
 
     def _damaged(self, evidence: str) -> StorageError:
         return StorageError(
-            f"{self.path}: is damaged, or mixes the files of two copies ({evidence}); restore a "
-            "backup to a new directory"
+            f"{self.path}: is damaged, or mixes the files of two copies ({evidence}); {RECOVERY}"
         )
 
 
@@ -270,7 +269,7 @@ class PageWriter(Pages):
 
     def update(self, writes: Iterable[tuple[bytes, bytes | None]]) -> None:
         """Apply `writes`, which are sorted by key. None deletes a row."""
-        for chunk in _chunks(writes):
+        for chunk in chunks(writes):
             keys, trees = [*chunk], dict(self.root.trees)
             level, first, hash = trees.pop(keys[0][0], (0, b"", b""))
             tops = self._rewrite(level, first, hash, keys, chunk)
@@ -348,7 +347,7 @@ def create(engine: Engine, cursor: Cursor, head: int = 0, rows: Iterable[Row] = 
     pages = Pages(engine, engine.directory, Root(cursor, head, ((head, cursor),)))
     try:
         size = 0
-        for chunk in _chunks(rows):
+        for chunk in chunks(rows):
             writer = PageWriter(pages, engine.begin())
             writer.update(chunk.items())
             engine.commit()
@@ -395,7 +394,7 @@ def _split(sums: bytes, keys: list[bytes], values: list[bytes]) -> Iterator[Page
         done = end
 
 
-def _chunks(writes: Iterable[tuple[bytes, bytes | None]]) -> Iterator[Writes]:
+def chunks(writes: Iterable[tuple[bytes, bytes | None]]) -> Iterator[Writes]:
     """Divide sorted `writes` into parts of one kind and about `CHUNK_BYTES` at most."""
     for _, group in groupby(writes, lambda write: write[0][0]):
         chunk: Writes = {}

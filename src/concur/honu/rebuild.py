@@ -130,7 +130,7 @@ def _refill(kind: type[Engine], folder: Path, staged: Path) -> None:
     with closing(kind(folder, True)) as engine, reading(staging_engine(kind), staged) as new:
         try:
             for source in (engine, new):
-                for chunk in pages._chunks(walk(cast(Table, source), b"")):
+                for chunk in pages.chunks(walk(cast(Table, source), b"")):
                     table = engine.begin()
                     for key, value in chunk.items():
                         table.put(key, value) if value and source is new else table.delete(key)

@@ -16,7 +16,7 @@ from typing import Any, NoReturn, TypeVar, cast
 from concur._internal.loggers import get_logger
 from concur.errors import ConcurError
 from concur.honu import folding
-from concur.honu.errors import Closed, LogDamaged
+from concur.honu.errors import Closed
 from concur.honu.log import Log
 from concur.honu.pages import Pages
 from concur.honu.tail import Tail, View
@@ -47,9 +47,7 @@ class _Unusable:
 class Store:
     """The table that `log` and `pages` hold together. All methods are thread-safe.
 
-    Opening replays the unfolded records, and writes nothing. If one is damaged it raises
-    LogDamaged, or with `salvage` stops before it and sets `table.is_broken`. That is an earlier
-    state, as after a restore, so the caller must begin a new writer.
+    Opening replays the unfolded records, and writes nothing. Raises LogDamaged.
     """
 
     engine: Any
@@ -57,7 +55,7 @@ class Store:
     engine_name: str
     place: Any
 
-    def __init__(self, path: Path, log: Log, pages: Pages, salvage: bool = False) -> None:
+    def __init__(self, path: Path, log: Log, pages: Pages) -> None:
         self.path, self.log, self.durable = path, log, log.durable
         self.closed = False
         self.shared = False
@@ -66,7 +64,9 @@ class Store:
         self.read_lock = tail.lock
         """Hold it to read from the engine."""
         self.folder: folding.Folder | None = None
-        self.make_room: Callable[[], object] = lambda: self.folder and self.folder.make_room()
+        self.make_room: Callable[[], object] = lambda: (
+            self.folder.make_room() if self.folder else None
+        )
         """Called before a write, without locks, while the tail is due to be folded."""
         self.before_write: Callable[[], object] | None = None
         """Called before the first `write`, and again only if it raises."""
@@ -88,12 +88,7 @@ class Store:
         self._in_transaction = self._is_preparing = False
         self._records: Records | None = None
         self._records_at = self._followed = tail.applied
-        try:
-            tail.replay()
-        except LogDamaged:
-            if not salvage:
-                raise
-            tail.applied, tail.is_broken, tail.size_bytes = log.head, True, 2 * folding.FOLD_BYTES
+        tail.replay()
         self._load_settings()
         _open_stores.add(self)
         self.resources.callback(_open_stores.discard, self)
@@ -181,7 +176,7 @@ class Store:
                 self._report_fork(records.settings)
             return result
 
-        if self.table.size_bytes >= folding.FOLD_BYTES:
+        if self.table.size_bytes >= folding.FOLD_BYTES or self.table.pages.mended:
             self._relieve()
         with self._turnstile:
             result = self._transact(run)

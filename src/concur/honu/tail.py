@@ -7,6 +7,7 @@ from itertools import islice
 from typing import Any
 
 from concur.honu import entries
+from concur.honu.engines.base import RECOVERY
 from concur.honu.entries import HEADER, Entries, chain_at, current_address, derive, past_row
 from concur.honu.errors import Cleaned, StorageError
 from concur.honu.log import Cursor, Log
@@ -68,7 +69,7 @@ class Layer:
                 raise Damaged(
                     f"{self.pages.path}: is damaged at or after key {show(near)}; a site that "
                     "replicates gets current values back from a peer, so try again, or else "
-                    "restore a backup"
+                    f"{RECOVERY}"
                 )
 
     def find(self, key: bytes) -> bytes | None:
@@ -127,8 +128,6 @@ class Tail(Layer):
         self.views: list[View] = []
         self.recent: dict[bytes, Any] | None = None
         """During a fold, the writes that it does not include."""
-        self.is_broken = False
-        """Whether records before `applied` were given up, so that the next fold must purge them."""
         self.restart()
 
     def restart(self) -> None:
@@ -219,7 +218,8 @@ class View(Layer, ChangeLog):
 
     def commit(self) -> None:
         """Append the transaction to the log, apply it, and begin the next."""
-        tail, writes, changed = self.tail, self.writes, []
+        tail, writes = self.tail, self.writes
+        changed: entries.Changed = []
         for key, version, row in self._changed:
             if row and writes[b"d" + key] is row and (row[0] or not version):
                 changed.append((key, None))

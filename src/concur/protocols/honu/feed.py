@@ -2,6 +2,7 @@
 
 from abc import ABC, abstractmethod
 from bisect import bisect_left
+from contextlib import suppress
 from functools import cached_property
 from typing import Any
 
@@ -10,7 +11,7 @@ from msgspec.structs import replace
 
 from concur.errors import ConcurError
 from concur.messages import decode, digest, encode
-from concur.parts.engine import LOST, Table, walk
+from concur.parts.engine import LOST, RowsLost, Table, walk
 from concur.protocols.honu.history import archive, is_marked, past_address
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.stability import State
@@ -26,7 +27,7 @@ STEP_ROWS_MAX = 256
 """The default number of rows in one step of background work."""
 
 Update = tuple[bytes, bytes | None]
-"""A changed key, and its packed versions at that change or a later one, if it has any."""
+"""A changed key, and its packed versions at that change or a later one, if the feed has them."""
 
 
 class FeedTruncated(ConcurError):
@@ -129,8 +130,11 @@ class Ring(ChangeLog):
     def updates(self, after: int, bytes_max: int) -> list[Update]:
         found: list[Update] = []
         while bytes_max >= 0 and (changes := self.changes(after + len(found), 1)):
-            key = changes[0].key
-            found.append((key, row := self._table.get(b"d" + key)))
+            key, row = changes[0].key, None
+            with suppress(RowsLost):
+                row = self._table.get(b"d" + key)
+            is_held = any(each.version == changes[0].version for each in unpack(row))
+            found.append((key, row if is_held else None))
             bytes_max -= len(key) + len(row or b"")
         return found
 
@@ -253,14 +257,14 @@ class Feed:
 
     def lost(self) -> list[tuple[bytes, bytes]]:
         """Return the ranges of keys, without their ends, in which damage has destroyed some."""
-        return [(start[2:], stop[1:]) for start, stop in walk(self.table, LOST + b"d")]
+        return [(start[2:], stop[1:] or b"\xff") for start, stop in walk(self.table, LOST + b"d")]
 
     def found(self, start: bytes, upto: bytes) -> None:
         """Record that the lost range which begins at `start` is whole again below `upto`."""
         address, rest = LOST + b"d" + start, b"d" + upto
         if stop := self.table.get(address):
             self.table.delete(address)
-            if rest < stop:
+            if rest < min(stop, b"d\xff"):
                 self.table.put(LOST + rest, max(stop, self.table.get(LOST + rest) or b""))
 
     def known(self, own: int | None = None) -> Vector:
