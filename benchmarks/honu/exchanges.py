@@ -5,13 +5,14 @@ reconcile. The two nodes run in this process, and every message passes through t
 the CPU time of both nodes together: they include neither a network nor syncs.
 
 A full copy of a million keys takes minutes. With --clone the second store is instead a copy of the
-first one's pairs under another id, and the tree is built in large steps.
+first one's pairs under another id.
 """
 
 import tempfile
 import time
 from collections import deque
 from contextlib import closing
+from itertools import zip_longest
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -22,6 +23,7 @@ from concur.effects import Deliver, Event, Send, SetTimer, Start, Timer
 from concur.honu.engines.sqlite import SQLite
 from concur.messages import Codec, encode
 from concur.node import Config
+from concur.parts.engine import walk
 from concur.protocols.honu import Honu
 from concur.protocols.honu.anti_entropy import AntiEntropy
 from concur.protocols.honu.pulls import PAUSE_NS
@@ -51,13 +53,9 @@ class Site:
             self.engine.commit()
 
     def clone_to(self, other: "Site") -> None:
-        """Build the tree in large steps, and give `other` the state that a full copy would."""
-        more = True
-        while more:
-            records = Records(self.engine.begin())
-            more = records.summarise(2 * BATCH)
-            records.publish()
-            self.engine.commit()
+        """Give `other` the state that a full copy would."""
+        Records(self.engine.begin()).publish()
+        self.engine.commit()
         settings = Records(other.engine.begin()).settings
         other.engine.commit()
         start = b""
@@ -128,15 +126,13 @@ class Pair:
                         queue.append(timer)
         return Cost(time.process_time() - began, len(sizes) - 1, sum(sizes), max(sizes), longest_s)
 
-    def summarise(self) -> Cost:
-        return self.run(*((name, Timer("summarise")) for name in "ab"))
-
     def exchange(self) -> Cost:
         return self.run(("b", Timer("exchange")))
 
-    def roots(self) -> list[bytes | None]:
-        """Return each site's root of the hash tree. They are equal if the stores are."""
-        return [site.engine.scan(b"s", b"t", 1)[0][1] for site in self.sites.values()]
+    def agree(self) -> bool:
+        """Return whether the stores have the same current versions."""
+        rows = [walk(site.engine, b"d", page=BATCH) for site in self.sites.values()]
+        return all(ours == theirs for ours, theirs in zip_longest(*rows))
 
     def close(self) -> None:
         for site in self.sites.values():
@@ -149,14 +145,19 @@ def measure(pair: Pair, keys: int, differing: int, clone: bool = False) -> dict[
     a.write(range(keys), bytes(VALUE_BYTES))
     if clone:
         a.clone_to(b)
-    costs = {} if clone else {"build the tree": pair.summarise(), "full copy": pair.exchange()}
+    costs = {} if clone else {"full copy": pair.exchange()}
     changed = range(0, keys, keys // differing)[:differing]
     a.write(changed[::2], b"a" * VALUE_BYTES)
     b.write(changed[1::2], b"b" * VALUE_BYTES)
     costs[f"{differing} keys differ"] = pair.exchange()
-    if len(set(pair.roots())) != 1:
+    if not pair.agree():
         raise RuntimeError("the stores still differ after an exchange")
-    return costs | {"idle": pair.exchange()}
+    pair.exchange()  # each site passes the other's copies of its writes
+    pair.exchange()
+    costs["scrubbing"] = pair.exchange()
+    while (idle := pair.exchange()).messages > 2:
+        pass
+    return costs | {"idle": idle}
 
 
 def main() -> None:

@@ -40,14 +40,9 @@ def key(number: int) -> str:
 
 
 def fill(db: honu.Database, keys: int) -> None:
-    """Write the keys, and build the hash tree that a listening database builds in small steps."""
-
     for start in range(0, keys, BATCH_KEYS):
         numbers = range(start, min(keys, start + BATCH_KEYS))
         db.batch(dict.fromkeys(map(key, numbers), bytes(VALUE_BYTES)))
-    db._store.write(lambda records: records.trees_ready(records.settings.scope))
-    while db._store.write(lambda records: records.summarise(BATCH_KEYS)):
-        pass
     db._store.write(Records.publish)  # a copy will claim to have pulled these writes
 
 
@@ -143,6 +138,7 @@ def measure(folder: Path, keys: int, differing: int, rounds: int, table: Table) 
             os.fsync(stream)
     with closing(Remote()) as first, closing(Remote()) as second:
         sites, stride = (first, second), keys // differing
+        idle(sites, paths)  # the first exchange compares all keys, and leaves cursors
         changes = [range(n % stride, keys, stride)[:differing] for n in range(rounds)]
         times, sizes = zip(*[reconcile(sites, paths, each) for each in changes], strict=True)
         idle_s, idle_bytes = idle(sites, paths)

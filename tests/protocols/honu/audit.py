@@ -90,9 +90,6 @@ def problems(nodes, held, everyone):
         vouched = all(covers(dict(each.known()), dot) for each in stores for dot in needed)
         if everyone and final and vouched and all(v.tombstone for v in final):
             yield f"not collected: {key}"
-    whole = [each for each in stores if each.settings.scope == (b"",)]
-    if len({nodes[stores.index(each)].summary().roots[0] for each in whole}) > 1:
-        yield "diverged: the hash trees"
 
 
 def audit(seed, kind=AuditedHonu, seconds=8, settle_s=120):

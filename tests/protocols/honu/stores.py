@@ -28,8 +28,8 @@ def pull(into, source, now_ns=0):
     both = tuple((each.settings.replica, "") for each in (into, source))
     for each, other in ((into, source), (source, into)):
         each.save(each.state.with_members(both + other.state.members, other.state.removals))
-        each.publish()
         each.expose(other.settings)
+        each.publish()
     shared = [
         key
         for key in sorted({*data(into), *data(source)})

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from concur.messages import digest, encode
 from concur.node import seconds
 from concur.parts.engine import walk
-from concur.protocols.honu.grants import Grant
+from concur.protocols.honu.cursors import Cursor, Mark
 from concur.protocols.honu.messages import Hello, HelloReply
 from concur.protocols.honu.pull_messages import Pull
 from concur.protocols.honu.records import Conflicts, Records, current, get, qualify
@@ -161,7 +161,7 @@ def test_a_rollback_is_reported_if_only_a_running_pull_has_met_the_other_history
     line.write("r1", ["cart"], 1)
 
     def alter(message):
-        if isinstance(message, Pull) and message.source == writer and not saved:
+        if isinstance(message, Pull) and message.source.writer == writer and not saved:
             saved.extend((node.snapshot(), copy.deepcopy(line.images["r1"])))
             line.write("r1", ["cart"], 2)
         return None if saved and isinstance(message, Hello | HelloReply) else message
@@ -182,9 +182,9 @@ def test_a_new_id_claims_no_pull_from_a_member_whose_removal_may_be_void():
     source, puller = (line.nodes[name].records for name in ("r1", "r2"))
     puller.remove_member(source.settings.replica)
     name = source.settings.replica
-    puller.hold_grant(name, [Grant(name, 1, 0, 0)])  # the reply was in flight
+    puller.save_cursor(name, Cursor(Mark(name, 1, 1)))  # the reply was in flight
     puller.begin_member("new")
-    assert not source.unknown_grant("new", puller.held_grant(name))
+    assert puller.cursor(name).mark is None
 
 
 @pytest.mark.parametrize("kind", [Hello, Pull])

@@ -118,26 +118,6 @@ def test_a_context_does_not_grow_with_every_writer():
     assert get_at(a.table, X, (7, "a")) == b"6"
 
 
-def test_the_trees_of_a_removed_member_are_deleted():
-    a, partial = store("a"), store("p", scope=(Y,))
-    a.write(Y, b"1", 0)
-    pull(a, partial)
-    a.admit(partial.settings, partial.state)
-    a.trees_ready([b""])
-    while a.summarise():
-        pass
-    before = [list(walk(a.table, kind)) for kind in (b"i", b"s")]
-    a.trees_ready([Y])
-    a.summarise()
-    a.track_scopes()
-    assert len(a.roots()) == 2
-    a.remove_member("p")
-    a.track_scopes()
-    while a.summarise(1):
-        pass
-    assert [list(walk(a.table, kind)) for kind in (b"i", b"s")] == before
-
-
 def test_a_policy_can_change_for_keys_that_no_peer_has_seen():
     a, b = store("a"), store("b")
     a.write(X, b"1", 0)
@@ -150,7 +130,10 @@ def test_a_policy_can_change_for_keys_that_no_peer_has_seen():
 
 def test_a_policy_can_change_for_keys_that_no_past_peer_holds():
     def meet(name, scope):
-        a.admit(Settings(name, scope=scope), State(members=((name, ""),)))
+        a.admit(
+            Settings(name, scope=scope, conflicts=a.settings.conflicts),
+            State(members=((name, ""),)),
+        )
 
     a = store("a")
     a.write(Y, b"1", 0)

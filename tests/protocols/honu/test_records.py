@@ -28,7 +28,6 @@ from concur.protocols.honu.records import (
     mark,
     qualify,
 )
-from concur.protocols.honu.summaries import Tree
 from tests.protocols.honu.stores import X, Y, data, pull, settle, store, values
 
 SIBLINGS = ((b"", Conflicts("siblings")),)
@@ -81,8 +80,6 @@ def test_the_longest_key_fits_every_engine():
     a, key = store("a" * 16), qualify("k" * KEY_BYTES_MAX)
     mark(a.table, key, a.write(key, b"1", 0).id)
     a.write(key, None, 0)
-    a.trees_ready([b""])
-    a.summarise()
     assert max(map(len, a.table.commit())) <= 511
 
 
@@ -122,20 +119,6 @@ def test_the_feed_is_a_ring_whose_head_survives_reopening():
     assert a.changes(29, 3) == []
     with pytest.raises(FeedTruncated):
         a.changes(20, 3)
-
-
-def test_trees_are_the_same_whether_followed_or_rebuilt_after_the_feed_overflowed():
-    followed, rebuilt = store("a"), store("a", feed_max=4)
-    for each in (followed, rebuilt):
-        assert not each.trees_ready([b""])
-        each.summarise()
-        for number in range(100):
-            each.write(qualify(str(number % 40)), b"", 0)
-        while each.summarise(7):
-            pass
-        assert each.trees_ready([b""])
-    assert list(walk(followed.table, b"s")) == list(walk(rebuilt.table, b"s"))
-    assert len(Tree(rebuilt.table, b"").keys(b"", 100)) == 40
 
 
 # --- conflicts ------------------------------------------------------------------------------------

@@ -11,7 +11,7 @@ from concur.messages import COUNT_MAX
 from concur.protocols.honu import Honu
 from concur.protocols.honu.messages import Hello, HelloReply
 from concur.protocols.honu.pull_messages import Pull, PullReply
-from concur.protocols.honu.records import VALUE_BYTES_MAX, Conflicts, qualify
+from concur.protocols.honu.records import VALUE_BYTES_MAX, qualify
 from concur.protocols.honu.replica import Replica
 from concur.verify import verify
 from tests.protocols.harness import KV, Table, apart
@@ -48,7 +48,7 @@ def remove(table, at, name):
     table.nodes[at].commit()
 
 
-def test_one_exchange_repairs_both_sides_and_the_next_is_two_messages():
+def test_one_exchange_repairs_both_sides_and_an_idle_one_is_two_messages():
     table = cluster(replicas=2)
     table.write(1, "a", "c1")
     table.write(2, "b", "c2")
@@ -56,6 +56,7 @@ def test_one_exchange_repairs_both_sides_and_the_next_is_two_messages():
     table.settle()
     assert (table.read("b", "c1"), table.read("a", "c2")) == (2, 1)
     assert table.nodes["r2"].bandit.arms[0].mean > 0
+    table.run(2)
     table.fire("r2", "exchange")
     assert (table.deliver(Hello), table.deliver(HelloReply), table.wires) == (1, 1, [])
 
@@ -78,15 +79,6 @@ def test_a_partial_replica_gets_only_its_prefixes_and_shares_its_writes():
     assert (len(whole), whole) == (3, other)
     assert part == {key: whole[key] for key in (qualify("eu/a"), qualify("eu/b"))}
     assert "under this replica's prefixes" in str(table.read("us/a", "c2"))
-
-
-def test_replicas_with_different_conflict_policies_refuse_each_other():
-    table = cluster(differing_at_r2(conflicts=((qualify("cart/"), Conflicts("siblings")),)))
-    table.write(1)
-    table.run(3)
-    assert [len(rows) for rows in stored(table)] == [1, 0, 1]
-    assert "conflict policy of prefix 'cart/'" in table.nodes["r2"].refusals["r1"]
-    assert "conflict policy of prefix 'cart/'" in table.nodes["r1"].refusals["r2"]
 
 
 def test_a_dead_member_holds_up_collection_and_a_removed_one_is_refused():

@@ -29,21 +29,18 @@ def test_traffic_follows_the_differences_and_a_copy_comes_in_bounded_messages(pa
 def test_large_values_travel_one_by_one(pair):
     value = bytes(PROTOCOL.chunk_bytes_max)
     pair.sites["a"].write(range(40), value)
-    pair.summarise()
     assert pair.exchange().largest_bytes < 1.1 * len(value)
     assert all(get(pair.sites["b"].engine, qualify(f"users/{n:010}")) == value for n in range(40))
 
 
-def test_a_peer_learns_no_write_that_the_tree_still_lacks(pair):
-    a, b = pair.sites.values()
-    pair.exchange()  # a store vouches for new writes only once it has met a peer
-    a.write(range(2000), b"")  # more than the steps of one exchange summarise
-    a.node.records_class(a.engine.begin()).publish()
-    a.engine.commit()
-    (hello,) = [e.message for e in a.step(Timer("exchange")) if type(e) is Send]
-    assert 0 < dict(hello.summary.state.known)["a" * 16] < 2000
-    pair.run(("b", Deliver("a", hello)))
-    assert dict(b.node.records_class(b.engine).state.known)["a" * 16] < 2000
+def test_a_source_stores_its_marks_outside_the_pull(pair):
+    a = pair.sites["a"]
+    a.write(range(5), b"v")
+    pair.exchange()
+    records = a.node.records_class(a.engine)
+    assert not records.sent("b" * 16).marks
+    a.step(Timer("save_marks"))
+    assert [mark.position for mark in records.sent("b" * 16).marks] == [5]
 
 
 def test_a_step_replays_from_its_recorded_reads(pair):

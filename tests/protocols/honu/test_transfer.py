@@ -53,13 +53,12 @@ class Line(Table):
         """Write random values, and return the bytes of keys and values."""
         for key in keys:
             self.nodes[node].records.write(qualify(key), self.rng.randbytes(value_bytes), 0)
-        while self.nodes[node].records.summarise():
-            pass
         self.nodes[node].commit()
         return sum(len(key) + value_bytes for key in keys)
 
     def agree(self):
-        return len({node.summary().roots for node in self.nodes.values()}) == 1
+        first, *others = [node.table.scan(b"d", b"e", 1 << 30) for node in self.nodes.values()]
+        return all(rows == first for rows in others)
 
     def wait(self, done, limit_s=2000):
         """Run until `done()`, and return the seconds that it took."""
@@ -229,7 +228,6 @@ def test_a_peer_that_is_far_behind_still_gets_its_own_write_across():
     line = Line(8e3, 0.05)
     line.write("r2", names(4000), 100)
     line.pause(5)
-    assert line.nodes["r2"].deferred_ns
     line.write("r1", ["note"], 10)
     assert line.wait(lambda: current(line.nodes["r2"].table, qualify("note"))) < 40
     assert not line.agree()

@@ -2,10 +2,9 @@
 
 `Core` needs only a running event loop and `env`, and `Driver` gives it the thread. Each step is one
 engine transaction, and its messages leave after the commit. A step that writes nothing does not
-touch the disk. One that answers a pull reads a snapshot, without the writer lock, and is followed
-by a write of one row if it sends writes that are newer than the exchange. A step that fails is
-rolled back and counts as a crash: the driver discards the node, and starts a new one from the store
-after a pause.
+touch the disk. One that answers a pull reads a snapshot, without the writer lock. A step that
+fails is rolled back and counts as a crash: the driver discards the node, and starts a new one from
+the store after a pause.
 """
 
 import asyncio
@@ -31,7 +30,6 @@ from concur.effects import (
     TimerName,
 )
 from concur.errors import ConcurError
-from concur.honu.engines.snapshots import SnapshotLost
 from concur.honu.maintenance import FIRST_SWEEP_S, PAUSE_FACTOR
 from concur.honu.peers import Contact, load_members, prepare_to_replicate, save_members
 from concur.honu.replication.network import Network, log
@@ -42,10 +40,9 @@ from concur.messages import Message
 from concur.node import SECOND, Config
 from concur.parts.engine import Table
 from concur.parts.swim import MemberList, Ping, PingAck, PingReq
-from concur.protocols.honu.grants import Issued
 from concur.protocols.honu.messages import Hello, HelloReply, RequestId
 from concur.protocols.honu.pull_messages import Fetch, Pull, PullReply
-from concur.protocols.honu.records import Records, Ticket
+from concur.protocols.honu.records import Ticket
 from concur.protocols.honu.versions import Vector, member_of, show
 from concur.serve.system.environment import env
 from concur.values import Map
@@ -176,6 +173,8 @@ class Core:
 
     async def stop(self) -> None:
         """Stop the node, and close its connections."""
+        if self.node and self.node.unsaved:
+            self._handle(Timer("save_marks"))
         self._discard_node()
         await self.network.close()
 
@@ -292,8 +291,11 @@ class Core:
                         address,
                         ", ".join(map(show, keys)),
                     )
-                case Observe(name="issued", values=(puller, issued)):
-                    self._save_issued(puller, issued)
+                case Observe(name="blocked", values=(address, reason)):
+                    log.warning("incomplete replication with %s: %r", address, reason)
+                case Observe(name="repaired", values=(address, key)):
+                    path = self._store.path
+                    log.warning("%s: repaired damage at key %s from %s", path, show(key), address)
                 case Observe(name="new_member", values=(replica,)):
                     log.warning("another site has this site's id, so it is now replica %s", replica)
                     self._store.change_identity(lambda records: None)
@@ -313,11 +315,7 @@ class Core:
         A snapshot has every earlier step, and only synced writes, as a transaction would.
         """
         if isinstance(event, Deliver) and isinstance(event.message, Pull | Fetch):
-            before = node.snapshot()
-            try:
-                return self._store.view(work)
-            except SnapshotLost:
-                node.restore(before)
+            return self._store.view(work)
         return self._store.step(work)
 
     def _report_rollback(self, observation: Observe) -> None:
@@ -337,9 +335,6 @@ class Core:
                     self._store.path,
                     address,
                 )
-
-    def _save_issued(self, puller: str, issued: Issued) -> None:
-        self._store.step(lambda table: Records(table).save_issued(puller, issued))
 
     def _number(self, exchange: RequestId) -> None:
         self._numbers[exchange] = self.greetings = self.greetings + 1

@@ -16,7 +16,6 @@ from concur.honu.replication.options import DIAL_ONLY, Options, canonical
 from concur.messages import Codec, Message
 from concur.parts.swim import MEMBERS_MAX
 from concur.protocols.honu import messages, pull_messages
-from concur.protocols.honu.versions import FORMAT
 from concur.serve.net.addresses import join_address, split_address
 from concur.serve.net.dialler import Dialler
 from concur.serve.net.frames import Hello
@@ -29,7 +28,8 @@ UNUSED_S = 60.0
 """A site stops redialling an address for which it has had no message for this long."""
 GREETING_PAUSE_S_MAX = 15.0
 """The longest pause between greetings on a connection whose answers are overdue."""
-RELEASE = f"Honu format {FORMAT}"
+RELEASE = "Honu format 3"
+"""Names the messages. Sites replicate only with the same ones."""
 
 log = get_logger("concur.honu")
 

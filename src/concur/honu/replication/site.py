@@ -20,7 +20,6 @@ from concur.node import on, seconds
 from concur.parts.engine import transaction
 from concur.parts.swim import Member
 from concur.protocols.honu.anti_entropy import AntiEntropy
-from concur.protocols.honu.grants import Issued
 from concur.protocols.honu.messages import Refusal, RequestId, Summary
 from concur.values import Map, Set
 
@@ -98,7 +97,6 @@ class Site(AntiEntropy):
         if address in self.hurried:
             self.hurried = self.hurried.put(address, (self.hurried[address][0], True))
             return
-        self.summarise()
         self.forget_departed()
         self.greet(address)
         self.hurried = self.hurried.put(address, (self.last_request, False))
@@ -131,14 +129,11 @@ class Site(AntiEntropy):
         super().fork_writer()
         Positions(self.records).jump(began)  # the two histories may part anywhere after it
 
-    def save_issued(self, puller: str, issued: Issued) -> None:
-        self.observe("issued", puller, issued)  # the step reads a snapshot, so the driver saves it
-
     def rejoin(self) -> None:
         """Become a new member, with all the data of the old one."""
         name = digest(encode((self.id, self.incarnation, self.jitter(0, 1e9)))).hex()[:16]
         self.records.begin_member(name)
-        self.refusals = Map()
+        self.refusals, self.unsaved = Map(), Map()
         self.join()
         self.observe("new_member", name)
 

@@ -4,7 +4,7 @@
 once, works while disconnected, and converges with its peers in other regions.
 
 **Idea.** A replica reads and writes only its own store, and each write makes a new *version*. Every
-`period_s` it picks a peer, and the two compare hash trees and pull the versions that they lack.
+`period_s` it picks a peer, and each pulls the other's changes from where it left off.
 Both resolve concurrent versions by one rule, so the order of exchanges does not matter. A bandit
 picks the peers, and is rewarded for exchanges that move data quickly. SWIM supplies its arms.
 
@@ -18,14 +18,14 @@ lost with that disk until a peer has pulled it.
 
 **Cost.** A read or a write is one round trip to the nearest replica, and a write is one sync. An
 exchange between equal stores is two messages, whose size grows with the number of members but not
-of keys. Otherwise each direction adds a round trip for each level of the tree that it descends, and
-bytes in proportion to the differences.
+of keys. Otherwise each direction adds a round trip, and the versions that the puller lacks. A first
+sync, or one whose cursor is older than the feed, reads all keys to compare digests of ranges.
 
-**Files.** `records.py` is the record layer, with its parts `feed.py`, `trees.py`, `merge.py`,
-`grants.py` and `members.py`. It builds on `versions.py`, `settings.py`, `history.py`,
-`summaries.py`, `stability.py`, `removals.py` and `tickets.py`. `anti_entropy.py` replicates it,
-with `pulls.py`, `source.py`, `reconcile.py`, `parcels.py` and `window.py`; `concur.honu` embeds
-both. `replica.py` and `client.py` serve a machine, for the other drivers.
+**Files.** `records.py` is the record layer, with its parts `feed.py`, `merge.py`, `cursors.py` and
+`members.py`. It builds on `versions.py`, `settings.py`, `history.py`, `stability.py`, `removals.py`
+and `tickets.py`. `anti_entropy.py` replicates it. The puller's side is in `plans.py`, `pulls.py`,
+`reconcile.py` and `window.py`, and the source's in `source.py`, `answers.py` and `parcels.py`.
+`concur.honu` embeds both. `replica.py` and `client.py` serve a machine, for the other drivers.
 
 **Papers**, with the names that the code uses:
 
@@ -60,10 +60,10 @@ a store must call `Records.begin_writer`, as `concur.honu` does.
 | limit | on | when it is reached |
 | --- | --- | --- |
 | `KEY_BYTES_MAX`, `VALUE_BYTES_MAX` | a key, a value | the write is bad input |
-| `chunk_bytes_max`, `OFFERS_MAX` | one reply of a pull | the puller asks again |
+| `chunk_bytes_max`, `ROWS_MAX` | one reply of a pull | the puller asks again |
 | `PARCELS_BYTES_MAX` | answers being sent or received in pieces | a later pull fetches the rest |
 | `PULLS_MAX` | pulls in flight | the replica skips its half of an exchange |
-| `Settings.feed_max` | writes that the trees lack | the trees are rebuilt from the keys |
+| `Settings.feed_max` | changes that a cursor may lag by | the pull compares ranges of keys |
 | `WAITING_MAX` | requests that wait for a ticket | the client tries another replica |
 
 Vectors keep an entry for every writer that the cluster has had. A tombstone is never collected
@@ -71,7 +71,7 @@ if its writer was removed before any peer had completed a pull that covers it. T
 key travel together, and must fit in `PARCELS_BYTES_MAX`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, Self
 
 from concur.base import Circumstances, Role, Tags, parameter
@@ -113,7 +113,8 @@ class Honu(RoutedProtocol, SwimProtocol):
     reward : {"paper", "priced"}, default "paper"
         "priced" lowers the paper's reward by the bytes that cross regions.
     regions : tuple of str, optional
-        The regions of the replicas, dealt out in turn, for the priced reward.
+        The regions of the replicas, dealt out in turn, for the priced reward. By default they are
+        those of the network.
     exchange_timeout_s : float, default 2.0
         Seconds after which a replica stops waiting for an exchange. Its pulls go on.
     resend_s : float, default 0.5
@@ -281,6 +282,12 @@ class Honu(RoutedProtocol, SwimProtocol):
         yield from super().problems(replicas)
         if any(len(region) > NAME_LENGTH_MAX for region in self.regions):
             yield f"regions: expected names of at most {NAME_LENGTH_MAX} characters"
+
+    def located(self, regions: Mapping[str, str]) -> Self:
+        """Take the regions of the priced reward from the network, unless they are given."""
+        if self.reward != "priced" or self.regions or not any(regions.values()):
+            return self
+        return self.clone().set_params(regions=tuple(regions.values()))
 
     def properties(self) -> tuple[Property, ...]:
         return (NoVersionReturns(),)

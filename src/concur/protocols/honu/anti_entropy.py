@@ -28,10 +28,8 @@ from concur.protocols.honu.records import configure
 from concur.protocols.honu.settings import (
     Retention,
     Settings,
-    describe_dispute,
-    disputed,
 )
-from concur.protocols.honu.versions import PEER_COUNT_MAX
+from concur.protocols.honu.versions import PEER_COUNT_MAX, has_room
 from concur.status import RECOVERED
 from concur.values import Map
 
@@ -80,9 +78,7 @@ class AntiEntropy(Pulling):
     def start(self, event: Start) -> None:
         if not self.has_engine and not self.rows:
             configure(self.table, self.new_settings())
-        records, params = self.records, self.params
-        records.trees_ready(records.settings.scope)
-        self.summarise()
+        params = self.params
         self.join()
         self.bandit = Bandit(params.bandit_strategy(), params.epsilon, params.memory)
         self.set_timer("exchange", self.jitter(params.period_s / 2, params.period_s * 3 / 2))
@@ -98,12 +94,13 @@ class AntiEntropy(Pulling):
         self.start_swim(own, seeds=self.seeds())
 
     def forget_departed(self) -> None:
-        """Drop the SWIM records and the hash trees that only removed members needed."""
+        """Drop the SWIM records and the scopes that only removed members needed."""
         if self.departed != self.records.state.removed:
             self.departed = self.records.state.removed
             self.records.track_scopes()
             for replica in self.departed:
                 self.forget_member(replica)
+                self.scrubs = self.scrubs.discard(replica)
 
     def merge_member(self, member: Member, accuser: str = "") -> None:
         # Only `State` spreads removals, because SWIM cannot tell whether their author was a member.
@@ -118,7 +115,6 @@ class AntiEntropy(Pulling):
     @transaction
     def begin_exchange(self) -> None:
         self.ticks += 1
-        self.summarise()
         self.forget_departed()
         live = self.partners()
         self.bandit = self.bandit.over(live)
@@ -158,8 +154,8 @@ class AntiEntropy(Pulling):
     def summary_for(self, address: str, replicas: Collection[str]) -> Summary:
         """Return the summary for `address`, with what the `replicas` that may be there told us."""
         heard = tuple([dot for each in replicas for dot in self.records.heard(each)])
-        grants = tuple([grant for each in replicas for grant in self.records.held_grant(each)])
-        return replace(self.summary(address), heard=heard, grants=grants)
+        marks = tuple([mark for each in replicas if (mark := self.records.cursor(each).mark)])
+        return replace(self.summary(address), heard=heard, marks=marks)
 
     def clock(self) -> int:
         """Return the uptime, if peer selection depends on latency."""
@@ -168,13 +164,10 @@ class AntiEntropy(Pulling):
     def summary(self, address: str = "") -> Summary:
         """Return the summary of the store, for the peer at `address`."""
         records = self.records
-        # A peer that finds no difference from these trees takes over `known`, so it must not cover
-        # local writes that the trees lack. Nor may it cover unpublished ones: see `is_rolled_back`.
-        own = min(records.cursors.summarised, records.cursors.published)
-        state = replace(records.state, known=records.known(own))
-        return Summary(
-            replace(records.settings, retention=()), state, records.roots(), records.head
-        )
+        # `known` must not cover unpublished writes: see `is_rolled_back`.
+        state = replace(records.state, known=records.known(records.cursors.published))
+        settings, head = replace(records.settings, retention=()), records.head
+        return Summary(settings, state, head, records.chain(head) or 0, bool(records.lost()))
 
     @on(Hello, paper="Bandits, bilateral anti-entropy")
     @transaction
@@ -182,12 +175,12 @@ class AntiEntropy(Pulling):
         if m.summary.settings.writer == self.records.settings.writer and source != self.id:
             self.fork_writer()  # the sender is a live clone
         if self.admit(source, m.summary):
-            pending = self.compare_roots(source, m.summary)
+            transfer = self.plan_pull(source, m)
             # Ahead of the pull, which the initiator answers only once it has admitted this replica.
             summary = self.summary_for(source, [m.summary.settings.replica])
-            self.send(source, HelloReply(m.exchange, summary, bool(pending)))
-            if pending:
-                self.begin_pull(source, m, pending)
+            self.send(source, HelloReply(m.exchange, summary, bool(transfer)))
+            if transfer:
+                self.advance(source, transfer)
 
     @on(HelloReply)
     @transaction
@@ -203,8 +196,8 @@ class AntiEntropy(Pulling):
                 pushed=exchange.pushed if m.pulling else 0,
             )
             self.exchanges = self.exchanges.put(m.exchange[1], exchange)
-        if pending := self.compare_roots(source, m.summary):
-            self.begin_pull(source, m, pending)
+        if transfer := self.plan_pull(source, m):
+            self.advance(source, transfer)
         else:
             self.end_half(source, m.exchange, 0, pulled=0)
 
@@ -228,14 +221,17 @@ class AntiEntropy(Pulling):
         self.refusals = self.refusals.discard(address)
         self.has_met_peer = True
         name = peer.settings.replica
-        unknown = records.unknown_grant(name, peer.grants)
+        self.save_marks()
+        shown, sent = records.own_mark(peer.marks), records.sent(name)
+        unknown = shown if shown and records.is_fork(shown, sent) else None
         shares_writer = unknown is not None and unknown.writer == records.settings.writer
         if shares_writer or records.is_rolled_back(peer.state.known, peer.heard):
             self.fork_writer()
         elif unknown is not None:
             self.observe("went_back", address)
         records.admit(peer.settings, peer.state)
-        records.accept_grant(name, peer.grants, self.wall_ns())
+        if unknown is not None:
+            records.save_sent(name, replace(sent, reported=unknown))
         transfer = self.transfers.get(address)
         if transfer is not None and transfer.peer.settings.writer != peer.settings.writer:
             self.abandon_pull(address)
@@ -252,6 +248,8 @@ class AntiEntropy(Pulling):
         unique = digest(encode((self.id, self.wall_ns(), self.jitter(0, 1e9)))).hex()[:12]
         self.records.fork_writer(f"{self.wall_ns() // SECOND % 2**32:08x}{unique}")
         self.observe("rolled_back")
+        for address in self.transfers:
+            self.abandon_pull(address)
 
     def objection(self, peer: Summary) -> str:
         """Return why this replica must not exchange records with `peer`, or ""."""
@@ -259,19 +257,14 @@ class AntiEntropy(Pulling):
         own = records.settings.replica
         if name == own:
             return f"two stores have the id {own}: the younger one takes a new id"
-        if max(peer.state.floor, peer.state.round) > PEER_COUNT_MAX:
+        state = peer.state
+        if max(state.floor, state.round) > PEER_COUNT_MAX or not has_room(state.clock_floor):
             return f"replica {name} has a counter out of range: remove it, and start empty"
         if len(dict(records.state.members + peer.state.members)) > MEMBERS_MAX + 1:
             return f"with those of replica {name}, there are over {MEMBERS_MAX} other members"
         for replica in (name, own):
             if replica in records.state.removed:
                 return f"replica {replica} was removed: it can only join again as a new member"
-        for prefix in disputed(records.settings, peer.settings):
-            why = describe_dispute(prefix, records.settings, peer.settings)
-            return (
-                f"replica {name} has another {why} as at replica {own}; reopen the one that is "
-                "wrong with the other's `conflicts` and reconfigure=True"
-            )
         return ""
 
     @on(Refusal)

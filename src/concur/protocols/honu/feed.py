@@ -47,10 +47,8 @@ class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Cursors(msgspec.Struct, frozen=True, array_like=True):
     """How far the background work has come.
 
-    The trees reflect the feed up to `summarised`. `trees` has each tree's prefix with the row at
-    which building it goes on, or None once it is built. `history` and `tombstones` are the next
-    rows to sweep. The feed ended at `published` when the store last admitted a peer, and at `began`
-    when its writer began. `dropped` has the prefixes of trees whose rows are still to be deleted.
+    `history` and `tombstones` are the next rows to sweep. The feed ended at `published` when the
+    store last admitted a peer, and at `began` when its writer began. Only format 2 used the rest.
     """
 
     summarised: int = 0
@@ -112,7 +110,8 @@ class Ring(ChangeLog):
 
     def announce(self, position: int, key: bytes, version: Version | None) -> None:
         version = version or current(self._table, key)[0].version
-        chain = int.from_bytes(digest(encode((self.chain(position - 1), key, version)))[:8]) >> 1
+        entry = self.chain(position - 1), key, self._table.get(b"d" + key)
+        chain = int.from_bytes(digest(encode(entry))[:8]) >> 1
         self._table.put(self.slot(position), encode(Change(position, key, version, chain)))
 
     def retire(self, key: bytes, address: bytes, now_ns: int) -> None:
@@ -172,7 +171,7 @@ class Feed:
         """Replace the replication state, and forget what removed members have announced."""
         if state != self.state:
             for replica in sorted(set(state.removed) - set(self.state.removed)):
-                self.table.delete(b"mheard/" + replica.encode())  # grants stay: it may be void
+                self.table.delete(b"mheard/" + replica.encode())  # marks stay: it may be void
             self.state = state
             self.table.put(b"mstate", encode(state))
 

@@ -1,18 +1,18 @@
 """The part of the record layer that tracks identity and members, and collects tombstones."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
 from concur.errors import BadInput
 from concur.messages import decode, encode
-from concur.parts.engine import walk
 from concur.protocols.honu.batches import keep, load, name_of, release
+from concur.protocols.honu.cursors import CURSOR, SENT, Following
 from concur.protocols.honu.feed import STEP_ROWS_MAX
-from concur.protocols.honu.grants import HELD, ISSUED, Granting
 from concur.protocols.honu.history import prune
+from concur.protocols.honu.ranges import END, Range, intersect, ranges_of, scan, subtract
 from concur.protocols.honu.removals import Removal, Removed
-from concur.protocols.honu.settings import Settings, shared_scope
+from concur.protocols.honu.settings import Settings, disputed, shared_scope
 from concur.protocols.honu.stability import State
 from concur.protocols.honu.versions import (
     Revision,
@@ -33,7 +33,7 @@ Scopes = tuple[tuple[str, tuple[bytes, ...]], ...]
 """The members that hold only some of this store's keys, with the prefixes that both hold."""
 
 
-class Members(Granting):
+class Members(Following):
     """Who this store is, what it has learned from the other members, and what all have seen."""
 
     def begin_writer(self, epoch: str) -> None:
@@ -44,7 +44,7 @@ class Members(Granting):
         """Return whether a peer's vectors show another history of this store's writer.
 
         `known` may exceed what was published, since a copy of the directory vouches for all of it.
-        Once this history has published as much to another peer, only a grant still tells.
+        Once this history has published as much to another peer, only a mark still tells.
         """
         writer = self.settings.writer
         limits = (known, self.head), (heard, self.cursors.published)
@@ -76,7 +76,8 @@ class Members(Granting):
             version = replace(version, epoch=epoch, context=join((), context.items()))
             return replace(revision, version=version)
 
-        rows = ((address[1:], unpack(row)) for address, row in walk(self.table, b"d"))
+        intact = subtract([(b"", END)], self.lost())
+        rows = ((key, unpack(row)) for part in intact for key, row in scan(self.table, *part))
         keys = [key for key, held in rows if held != tuple(map(reissue, held))]
         moved = {}
         for key in keys:
@@ -86,18 +87,32 @@ class Members(Granting):
                 writes = tuple([(name, reissue(each)) for name, each in batch.writes])
                 moved[name_of(version)] = replace(batch, writes=writes)
             release(self.table, key, held)
-            self._store(key, self.winners(key, [reissue(each) for each in held]))
+            self._store(key, kept := self.winners(key, [reissue(each) for each in held]))
+            self._announce(key, min(kept, key=lambda each: each.version.tombstone).version)
         for batch in moved.values():
             keep(self.table, batch)
-        self._summarise(keys)
+        self.rewind_cursors()
+
+    def repair(self, gap: Range, offers: Iterable[tuple[bytes, Sequence[Revision]]]) -> None:
+        """Restore the versions in a lost range that this store had seen. `apply` must follow."""
+        self.found(*gap)
+        known, lost = dict(self.known()), self.lost()
+        for key, offered in offers:
+            seen = [each for each in offered if covers(known, each.version.dot)]
+            is_found = gap[0] <= key < gap[1] and not intersect(lost, key, key + b"\0")
+            if seen and is_found and not current(self.table, key):
+                self._store(key, seen)
+        for peer, cursor in self.followed():  # a cursor may have passed versions beyond `known`
+            recheck = (*subtract(list(cursor.recheck), [gap]), gap)
+            self.save_cursor(peer, replace(cursor, recheck=recheck))
 
     def begin_member(self, replica: str) -> None:
         """Go on as the new member `replica`, with all data. The old id stays what it was."""
         old = self.settings
         former = (*old.former, old.replica)[-FORMER_MAX:]
-        for name in sorted(self.state.ids):  # a grant is between two ids
-            self.table.delete(HELD + name.encode())
-            self.table.delete(ISSUED + name.encode())
+        for name in sorted(self.state.ids):  # a mark is between two ids
+            self.table.delete(CURSOR + name.encode())
+            self.table.delete(SENT + name.encode())
         if self.state.ids <= {old.replica}:  # no site knows the old id through this store
             self.save(replace(self.state, members=(), upgraded=()))
         self._become(replace(old, replica=replica, epoch="", former=former))
@@ -122,7 +137,7 @@ class Members(Granting):
             )
 
     def admit(self, peer: Settings, state: State) -> None:
-        """Record the members that a peer knows, and the trees that exchanges with it need."""
+        """Record the members that a peer knows, and which keys it may pull."""
         self.expose(peer)
         ours = self.state.with_members(state.members, state.removals, state.upgraded)
         identities = [each for each in (ours.cluster, state.cluster) if each]
@@ -134,40 +149,63 @@ class Members(Granting):
             self.table.put(b"mheard/" + peer.replica.encode(), encode((announced,)))
 
     def expose(self, peer: Settings) -> None:
-        """Record that the keys which `peer` also holds may be replicated from now on."""
-        exposed = (*self.exposed(), *shared_scope(self.settings.scope, peer.scope))
-        if (row := encode(shared_scope(exposed, exposed))) != self.table.get(b"mexposed"):
-            self.table.put(b"mexposed", row)
+        """Record that `peer` may pull all writes so far to the keys that it holds and agrees on."""
+        own, agreed = self.settings, ranges_of(shared_scope(self.settings.scope, peer.scope))
+        for prefix in disputed(own, peer):
+            inner = [p for p, _ in own.conflicts + peer.conflicts if p > prefix]
+            agreed = subtract(agreed, subtract(ranges_of([prefix]), ranges_of(inner)))
+        row = encode(sorted((self.exposure() | dict.fromkeys(agreed, self.head)).items()))
+        if row != self.table.get(b"mexposure"):
+            self.table.put(b"mexposure", row)
+
+    def exposure(self) -> dict[Range, int]:
+        """Return the ranges of keys that peers may have pulled, and up to which position."""
+        if (row := self.table.get(b"mexposure")) is None:
+            return dict.fromkeys(ranges_of(self.exposed()), self.cursors.published)
+        return dict(decode(row, tuple[tuple[Range, int], ...]))
+
+    def may_be_replicated(self, prefix: bytes) -> bool:
+        """Return False if no admitted peer can have sent or received a key under `prefix`."""
+        own = self.settings.replica, *self.settings.former
+        return any(
+            each.version.replica not in own or each.version.seq <= position
+            for exposed, position in self.exposure().items()
+            for part in intersect(ranges_of([prefix]), *exposed)
+            for _, row in scan(self.table, *part)
+            for each in unpack(row)
+        )
 
     def exposed(self) -> tuple[bytes, ...]:
-        """Return the prefixes that this store has ever shared with an admitted peer."""
+        """Return the prefixes that this store had shared with a peer before format 3."""
         if (row := self.table.get(b"mexposed")) is None:  # a store of format 1 kept no record
             return self.settings.scope
         found: tuple[bytes, ...] = decode(row, tuple[bytes, ...])
         return found
 
     def track_scopes(self, *peers: Settings) -> None:
-        """Record the scopes of `peers`, and drop the trees that no present member needs."""
+        """Record the scopes of `peers`, and forget those of removed members."""
         row, own = self.table.get(b"mscopes") or encode(()), self.settings.scope
         scopes = dict(decode(row, Scopes)) | {p.replica: shared_scope(own, p.scope) for p in peers}
         members = dict(self.state.members)
         kept = sorted(each for each in scopes.items() if each[0] in members and each[1] != own)
         if encode(kept) != row:
             self.table.put(b"mscopes", encode(kept))
-        self.keep_trees({*own, *[prefix for _, scope in kept for prefix in scope]})
 
     def scope_shared_with(self, replica: str) -> tuple[bytes, ...]:
         """Return the prefixes that this store and the admitted member `replica` both hold."""
         scopes: Scopes = decode(self.table.get(b"mscopes") or encode(()), Scopes)
         return dict(scopes).get(replica, self.settings.scope)
 
+    def vouched(self, peer: Settings, known: Vector) -> Vector:
+        """Return the part of a peer's `known` that holds for this store's scope."""
+        if all(prefix.startswith(peer.scope) for prefix in self.settings.scope):
+            return known
+        # The peer lacks some of our keys, so it vouches only for its own writes.
+        return tuple([dot for dot in known if member_of(dot[0]) in (peer.replica, *peer.former)])
+
     def learn(self, peer: Settings, state: State) -> None:
         """Take over what a peer knew, after applying all differences in the shared scope."""
-        known = state.known
-        if not all(prefix.startswith(peer.scope) for prefix in self.settings.scope):
-            # The peer lacks some of our keys, so it vouches only for its own writes.
-            own = (peer.replica, *peer.former)
-            known = tuple(dot for dot in known if member_of(dot[0]) in own)
+        known = self.vouched(peer, state.known)
         others = [dot for dot in known if dot[0] != self.settings.writer]
         self.save(replace(self.state.with_round(state), known=join(self.state.known, others)))
         self.sign()
@@ -219,7 +257,7 @@ class Members(Granting):
 
     def _collect(self, start: bytes, now_ns: int, limit: int, bounds: Iterable[Vector]) -> bytes:
         rows = self.table.scan(start or b"t", b"u", limit + 1)
-        if not rows:
+        if not rows or self.lost():
             return b""
         vector = self.collectable()
         for bound in bounds:
@@ -240,6 +278,5 @@ class Members(Granting):
                 state = state.with_floor(held[0].version.counter, self.settings.conflicts_of(key))
                 gone.append(key)
             self.table.delete(address)
-        self._summarise(gone)
         self.save(replace(state, collected=state.collected + len(gone)))
         return rows[limit][0] if len(rows) > limit else b""

@@ -7,10 +7,11 @@ from msgspec.structs import replace
 from concur.messages import decode, encode
 from concur.parts.engine import prefix_end
 from concur.protocols.honu.batches import Batch, keep, load, name_of, release
+from concur.protocols.honu.feed import Feed
 from concur.protocols.honu.history import archive, archived, is_marked, keep_discarded
 from concur.protocols.honu.incarnations import outlived
 from concur.protocols.honu.losses import note_loss
-from concur.protocols.honu.trees import Trees
+from concur.protocols.honu.ranges import intersect
 from concur.protocols.honu.versions import (
     Dot,
     Revision,
@@ -29,6 +30,12 @@ def _is_covered(known: Mapping[str, int], version: Version) -> bool:
     return all(covers(known, dot) for dot in (version.dot, *version.context))
 
 
+def _follows(version: Version, old: Version) -> bool:
+    """Return whether `version` replaces `old` under any policy, and `old` has no other rows."""
+    is_plain = not old.batch and old.incarnation is None
+    return is_plain and version.counter > old.counter and version.supersedes(old.dot)
+
+
 def _is_replaced(old: Version, winners: Sequence[Revision]) -> bool:
     """Return whether `old` has no value, or one of `winners` may have replaced or beaten it."""
     return old.tombstone or any(
@@ -36,11 +43,12 @@ def _is_replaced(old: Version, winners: Sequence[Revision]) -> bool:
     )
 
 
-class Merging(Trees):
+class Merging(Feed):
     """Decides which versions of a key stay current, and stores them."""
 
     discarded: tuple[bytes, ...] = ()
     """The keys of which the last `apply` dropped a live version that nothing has replaced."""
+    _has_dropped = True
 
     def apply(
         self,
@@ -55,8 +63,8 @@ class Merging(Trees):
         that the peer lacks. `batches` are the atomic batches to which the versions belong.
         """
         ours, theirs = dict(self.known()), dict(peer_known)
-        caught_up = self.cursors.summarised == self.head
-        arrived, keys, self.discarded = [], [], ()
+        arrived, self.discarded = [], ()
+        self._has_dropped = bool(self.table.scan(DROPPED, prefix_end(DROPPED), 1))
         beaten = {each for batch in batches for each in self._beaten(batch, ours, now_ns)}
         if beaten:  # like any version that this store has seen replaced
             offers = [
@@ -65,18 +73,12 @@ class Merging(Trees):
             ]
         for batch in batches:
             for key, write in [each for each in batch.writes if each[1].version.dot not in beaten]:
-                keys.append(key)
                 # The write need not be current at the peer, so it says nothing about other ones.
                 arrived += [(key, each) for each in self._merge(key, [write], ours, {}, now_ns)]
         for key, offered in offers:
-            keys.append(key)
             arrived += [(key, each) for each in self._merge(key, offered, ours, theirs, now_ns)]
         for batch in batches:
             keep(self.table, batch)
-        # At once, because `known` may soon cover these versions, and peers then rely on the trees.
-        self._summarise(list(dict.fromkeys(keys)))
-        if caught_up:
-            self._advance(summarised=self.head)
         return arrived
 
     def _beaten(self, batch: Batch, ours: Mapping[str, int], now_ns: int) -> list[Dot]:
@@ -108,13 +110,19 @@ class Merging(Trees):
     def lacking(self, batches: Iterable[Batch]) -> set[bytes]:
         """Return the names of the batches that omit a key of this store, and so have to wait.
 
-        A batch of a removed member does not wait, since its other writes may be lost.
+        A batch of a removed member does not wait, since its other writes may be lost. One with
+        a key in a lost range waits for the repair.
         """
+        lost = self.lost()
         return {
             name_of(version)
             for batch in batches
-            if any(key.startswith(self.settings.scope) for key in batch.withheld)
-            and (version := batch.writes[0][1].version).replica not in self.state.removed
+            for version in [batch.writes[0][1].version]
+            if (
+                any(key.startswith(self.settings.scope) for key in batch.withheld)
+                and version.replica not in self.state.removed
+            )
+            or (lost and any(intersect(lost, key, key + b"\0") for key, _ in batch.writes))
         }
 
     def _merge(
@@ -126,6 +134,13 @@ class Merging(Trees):
         now_ns: int,
     ) -> list[Revision]:
         held = current(self.table, key)
+        if len(offered) == 1 and len(held) < 2 and not self.dropped(key):
+            # The common case: a new key, or a successor of the only version.
+            version, old = offered[0].version, held[0].version if held else None
+            if not covers(ours, version.dot) and (old is None or _follows(version, old)):
+                new = [Revision(version, offered[0].value)]
+                self.replace_row(key, pack(new), now_ns, old)
+                return new
         held_dots, offered_dots = dots(held), dots(offered)
         # A version that one side has seen and no longer holds was replaced there, perhaps by a
         # tombstone that has been collected since. It must not return.
@@ -202,7 +217,7 @@ class Merging(Trees):
 
     def dropped(self, key: bytes) -> tuple[Version, ...]:
         """Return the versions of `key` that were dropped before `known` covered them."""
-        row = self.table.get(DROPPED + key)
+        row = self.table.get(DROPPED + key) if self._has_dropped else None
         found: tuple[Version, ...] = () if row is None else decode(row, tuple[Version, ...])
         return found
 
@@ -220,6 +235,7 @@ class Merging(Trees):
             if not _is_covered(ours, each.version)
             and not any(winner.version.supersedes(each.version.dot) for winner in winners)
         ]:
+            self._has_dropped = True
             self.table.put(
                 DROPPED + key, encode(tuple(dict.fromkeys((*self.dropped(key), *found))))
             )

@@ -6,7 +6,7 @@ import msgspec
 
 from concur.messages import Count, Message
 from concur.parts.routing import Enqueue
-from concur.protocols.honu.grants import Grant
+from concur.protocols.honu.cursors import Mark
 from concur.protocols.honu.removals import Removal
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.stability import State
@@ -15,31 +15,34 @@ from concur.protocols.honu.versions import Key, ReplicaId, Revision, Vector
 
 RequestId = tuple[Count, Count]
 """The sender's incarnation, and a number that it has not used before in that incarnation."""
-Digests = bytes
-"""The digests of the 16 children of a node of a hash tree."""
 Offer = tuple[Key, tuple[Revision, ...]]
 """A key with its current versions, or with none if the sender lacks it."""
 
 
 class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A store at one moment. The trees, with `roots` by prefix, reflect all of `state.known`.
+    """A store at one moment. Its feed ends at `head`, with the hash `chain`.
 
-    The feed ends at `head`, which the trees may not have reached. `invitation` and `vacant` decide
-    whether unknown peers join, and `settled` and `cached` let a link abridge `state`; the embedded
-    database uses these four. `heard` is how far the receiver's writer has told the sender it was,
-    and `grants` has the one that the sender holds from the receiver.
+    `invitation` and `vacant` decide whether unknown peers join, and `settled` and `cached` let a
+    link abridge `state`; the embedded database uses these four. `heard` is how far the receiver's
+    writer has told the sender it was, and `marks` has that of the sender's cursor into its feed.
     """
 
     settings: Settings
     state: State
-    roots: tuple[tuple[Key, Digests], ...]
     head: Count = 0
+    chain: int = 0
+    damaged: bool = False
     invitation: Literal["none", "first", "repeated"] = "none"
     vacant: bool = False
     settled: bytes = b""
     cached: bytes = b""
     heard: Vector = ()
-    grants: tuple[Grant, ...] = ()
+    marks: tuple[Mark, ...] = ()
+
+    @property
+    def mark(self) -> Mark:
+        """The end of the store's feed."""
+        return Mark(self.settings.writer, self.head, self.chain)
 
 
 class Hello(Message, frozen=True):

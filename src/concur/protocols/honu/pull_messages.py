@@ -1,26 +1,51 @@
 """The messages of a pull."""
 
-from typing import Annotated
+from typing import Annotated, Literal, Self
 
 import msgspec
 
 from concur.messages import COUNT_MAX, Count, Message
 from concur.protocols.honu.batches import Batch
-from concur.protocols.honu.grants import Grant
-from concur.protocols.honu.messages import Digests, Offer, RequestId
-from concur.protocols.honu.versions import Dot, Key, ReplicaId, Vector
+from concur.protocols.honu.cursors import Mark
+from concur.protocols.honu.messages import Offer, RequestId
+from concur.protocols.honu.settings import Conflicts
+from concur.protocols.honu.versions import KEY_BYTES_MAX, Dot, Key, ReplicaId, Vector
 
 Checksum = Annotated[str, msgspec.Meta(max_length=32)]
 Contents = tuple[tuple[Offer, ...], tuple[Batch, ...]]
 """The offers of one reply, and the atomic batches to which they belong."""
+Bound = Annotated[bytes, msgspec.Meta(max_length=2 * KEY_BYTES_MAX)]
+Kind = Literal["feed", "coarse", "fine", "keys", "repair"]
+
+
+class Span(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A part of a pull: some changes of the source's "feed", or a range of keys.
+
+    The puller compares a range by "coarse" or "fine" digests, or by listing its "keys". For a
+    "repair" it wants all of them, even those that it has seen.
+    """
+
+    kind: Kind
+    start: Bound
+    stop: Bound
+
+    @classmethod
+    def of_feed(cls, after: int, upto: int) -> Self:
+        """Return the span of the changes between two positions."""
+        return cls("feed", after.to_bytes(8), upto.to_bytes(8))
+
+    @property
+    def positions(self) -> tuple[int, int]:
+        """The arguments of `of_feed`."""
+        return int.from_bytes(self.start), int.from_bytes(self.stop)
 
 
 class Probe(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A node of a tree that differs. `held` has the puller's keys under it, if they are few."""
+    """A question about `span`, with the puller's keys in it, or each slice's end and digest."""
 
-    prefix: Key
-    path: bytes
-    held: tuple[tuple[Key, tuple[Dot, ...]], ...] | None
+    span: Span | None = None
+    held: tuple[tuple[Key, tuple[Dot, ...]], ...] = ()
+    digests: tuple[tuple[Bound, bytes], ...] = ()
 
 
 class Parcel(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -39,37 +64,43 @@ class LinkEstimate(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Pull(Message, frozen=True):
-    """`puller`, which has seen `known`, asks `source` about some nodes, or about none.
+    """`puller`, which has seen `known`, asks the store whose summary had the mark `source`.
 
-    Long `probes` travel compressed in `packed` instead. Offers of more than `inline_bytes_max`
-    become a parcel. `settled` lets a link abridge `known`. It and `grants` are as in `Summary`.
+    A long `probe` travels compressed in `packed` instead. Offers of more than `inline_bytes_max`
+    become a parcel. `mark` is that of the puller's cursor, `conflicts` are its policies, and it has
+    just received the large `batches`. `settled` lets a link abridge `known`, as in `Summary`.
     """
 
     request: RequestId
     puller: ReplicaId
-    source: ReplicaId
+    source: Mark
     known: Vector
-    probes: tuple[Probe, ...]
+    probe: Probe
     packed: bytes = b""
     inline_bytes_max: Count = 0
     path: LinkEstimate = LinkEstimate()
+    mark: Mark | None = None
+    conflicts: tuple[tuple[Key, Conflicts], ...] = ()
+    batches: tuple[bytes, ...] = ()
     settled: bytes = b""
-    grants: tuple[Grant, ...] = ()
 
 
 class PullReply(Message, frozen=True):
-    """For each of the first probes its children's digests, or None if the offers settle it.
+    """The offers settle the span, except for the `rest` and for keys like `missed`.
 
-    `grants` are those that the source accepts from `puller`. The last covers its offers.
+    `marks` are those that the source accepts from `puller`; the last covers the offers. With
+    `restart`, the cursor is of no use: the feed was cleaned, or has forked.
     """
 
     request: RequestId
-    children: tuple[Digests | None, ...]
-    offers: tuple[Offer, ...]
-    parcel: Parcel | None = None
+    puller: ReplicaId
+    marks: tuple[Mark, ...] = ()
+    rest: tuple[Span, ...] = ()
+    offers: tuple[Offer, ...] = ()
     batches: tuple[Batch, ...] = ()
-    puller: ReplicaId = ""
-    grants: tuple[Grant, ...] = ()
+    parcel: Parcel | None = None
+    missed: Bound | None = None
+    restart: bool = False
 
 
 class Fetch(Message, frozen=True):

@@ -1,10 +1,12 @@
 """One direction of an exchange: a replica pulls the versions that it lacks from a peer.
 
 The puller keeps several requests in flight, as many as its `Window` allows. A `Pull` asks about
-nodes of the trees, and a `Fetch` for a piece of a large answer. Silence never makes it repeat one,
+one span of a plan, and a `Fetch` for a piece of a large answer. Silence never makes it repeat one,
 since the answer may be crossing a slow link. It sends an empty `Pull` instead, and when that is
 answered, it takes the requests that were sent before it for lost.
 """
+
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -14,15 +16,27 @@ from concur.errors import BadInput
 from concur.messages import encode, size
 from concur.node import invariant, on, seconds
 from concur.parts.engine import transaction
-from concur.protocols.honu import parcels, reconcile
+from concur.parts.swim import MEMBERS_MAX
+from concur.protocols.honu import parcels, plans, reconcile
 from concur.protocols.honu.batches import Batch, name_of
+from concur.protocols.honu.cursors import Cursor
 from concur.protocols.honu.messages import Hello, HelloReply, Offer, Pulled, RequestId, Summary
 from concur.protocols.honu.parcels import BLOCK_BYTES, Partial
-from concur.protocols.honu.pull_messages import Fetch, LinkEstimate, Parcel, Piece, Pull, PullReply
-from concur.protocols.honu.reconcile import PROBES_MAX, TreeNode
-from concur.protocols.honu.settings import shared_scope
-from concur.protocols.honu.source import CONGESTED_S, Source
-from concur.protocols.honu.versions import Revision, Vector, covers, member_of
+from concur.protocols.honu.plans import LAG_MAX, Mode, Scrub, lag
+from concur.protocols.honu.pull_messages import (
+    Fetch,
+    LinkEstimate,
+    Parcel,
+    Piece,
+    Probe,
+    Pull,
+    PullReply,
+    Span,
+)
+from concur.protocols.honu.ranges import Range, intersect, subtract
+from concur.protocols.honu.settings import Settings, describe_dispute, disputed, shared_scope
+from concur.protocols.honu.source import Source
+from concur.protocols.honu.versions import Revision, Vector, meet, member_of
 from concur.protocols.honu.window import Window
 from concur.values import Map
 
@@ -33,11 +47,11 @@ ATTEMPTS_MAX = 4
 REQUESTS_MAX = 64
 """A pull sends no further `Pull` while it has this many in flight."""
 LOOKAHEAD = 3
-"""A pull asks about more nodes while it expects less than this many windows of data."""
-LAG_MAX = 256
-"""A peer that lacks more writes than this gets time to pull them before it is pulled from."""
+"""A pull asks about more spans while it expects less than this many windows of data."""
 DEFERRED_S = 30.0
-"""That time, on a congested link."""
+"""The longest that a pull waits for another one, which would make most of it needless."""
+REUSED_WINDOW_BYTES_MAX = 256 << 10
+"""A pull begins with the window of the last one from its peer, up to this size."""
 PARTIAL_S = 3600.0
 """A replica keeps an incomplete parcel for this long after its last piece, if it has the room."""
 PAUSE_NS = 1_000_000
@@ -46,15 +60,24 @@ PARTIAL_BATCH = (
     "it holds only a part of an atomic batch, which this site must get from one that holds all of "
     "it; if none does, remove the batch's author, replica {}"
 )
+DISPUTE = (
+    "it has another {} as at this site, so keys under it do not replicate; reopen the site that is "
+    "wrong with the other's `conflicts` and reconfigure=True"
+)
+DAMAGED_PEER = "it has lost keys to damage, and waits for a peer that can replace them"
+DAMAGED = (
+    "this site has lost keys to damage, and waits for a peer that has seen all that it has; if "
+    "none ever does, salvage it or restore a backup"
+)
 
 
 class Flight(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An unanswered request: a `Pull` about `nodes`, or a `Fetch` of `blocks` from `first`."""
+    """An unanswered request: a `Pull` about `span`, or a `Fetch` of `blocks` from `first`."""
 
     request: RequestId
     sent_ns: int
     delivered_bytes: int
-    nodes: tuple[TreeNode, ...] = ()
+    span: Span | None = None
     probe_bytes: int = 0
     checksum: str = ""
     first: int = 0
@@ -64,28 +87,35 @@ class Flight(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Transfer(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A pull in flight, of the exchange `exchange`, which this replica may have `initiated`.
 
-    A node that differs is on the stack `pending`, in one of `flights`, or settled by a parcel that
-    is `awaited`. `collectable` is what this replica could collect when the pull began. The next
-    `Pull` asks about `batch` nodes, and is expected to cost `reply_bytes`. A pull that is not
-    `complete` has missed a parcel, and ends without vouching for the peer's writes. Neither does
-    one that has `skipped` a part of an atomic batch.
+    A span is on the stack `pending`, in one of `flights`, or settled by a parcel that is `awaited`.
+    This replica had `settings`, and could collect `collectable`, when the pull began. The next
+    reply is expected to cost `reply_bytes`. A pull that is not `complete` has failed to get a
+    parcel, and ends without vouching for the peer's writes. So does one that has `missed` a key.
     """
 
     peer: Summary
     exchange: RequestId
     initiated: bool
-    pending: tuple[TreeNode, ...]
+    mode: Mode
+    pending: tuple[Span, ...]
+    settings: Settings
     collectable: Vector
-    flights: tuple[Flight, ...] = ()
-    awaited: tuple[Parcel, ...] = ()
     window: Window = Window()
-    batch: int = 16
+    scrub: Scrub | None = None
+    flights: tuple[Flight, ...] = ()
+    awaited: tuple[tuple[Parcel, Span], ...] = ()
+    batches: tuple[bytes, ...] = ()
     reply_bytes: int = 16 << 10
     complete: bool = True
     attempts: int = 0
     versions: int = 0
     size_bytes: int = 0
-    skipped: bool = False
+    missed: bytes | None = None
+
+    def open_spans(self) -> list[Span]:
+        """Return the spans that have not been applied yet."""
+        asked = [flight.span for flight in self.flights if flight.span]
+        return [*self.pending, *asked, *[span for _, span in self.awaited]]
 
 
 class Pulling(Source):
@@ -95,7 +125,10 @@ class Pulling(Source):
     transfers: Map[str, Transfer] = Map()  # by address
     partials: Map[str, Partial] = Map()  # by checksum; they outlive pulls
     deferred_ns: Map[str, int] = Map()  # by address: since when
-    blocked: Map[str, str] = Map()  # by address: why pulls from there skip a part of a batch
+    blocked: Map[str, str] = Map()  # by address: why pulls from there may miss keys
+    windows: Map[str, int] = Map()  # by address: the bytes in the window of the last pull
+    scrubs: Map[str, Scrub] = Map()  # by peer
+    damage: tuple[tuple[Range, ...], int] = ((), 0)  # the lost ranges, and the head at their loss
 
     def on_applied(self, offers: tuple[Offer, ...], arrived: list[tuple[bytes, Revision]]) -> None:
         """Hook: a peer's `offers` were merged, or its knowledge. `arrived` were new here."""
@@ -109,44 +142,68 @@ class Pulling(Source):
 
     # --- pulling ----------------------------------------------------------------------------------
 
-    def compare_roots(self, address: str, peer: Summary) -> tuple[TreeNode, ...]:
-        """Return the nodes to pull from `peer`: none if the trees are equal or none can begin."""
-        records, roots = self.records, dict(peer.roots)
-        prefixes = shared_scope(records.settings.scope, peer.settings.scope)
-        records.trees_ready(prefixes)
-        self.summarise()
-        if not records.trees_ready(prefixes) or not all(prefix in roots for prefix in prefixes):
-            self.observe("tree_not_built")
-            return ()
+    def plan_pull(self, address: str, m: Hello | HelloReply) -> Transfer | None:
+        """Return the pull that follows `m`, or None if none is needed or none can begin."""
         if address in self.transfers or len(self.transfers) >= PULLS_MAX:
-            return ()
-        pending = [
-            node
-            for prefix in prefixes
-            for node in reconcile.descend(records, (prefix, b""), roots[prefix], peer)
-        ]
-        if not pending:
-            self.deferred_ns = self.deferred_ns.discard(address)
-            self.blocked = self.blocked.discard(address)
-            records.learn(peer.settings, peer.state)
+            return None
+        records, peer, name = self.records, m.summary, m.summary.settings.replica
+        mode, spans = plans.plan(records, peer)
+        if mode == "check":
+            self.learn(address, peer)
             self.on_applied((), [])
-        return () if pending and self.defers(address, peer) else tuple(pending)
+        elif self.defers(address, peer, mode):
+            return None
+        scrub = None
+        if (lost := tuple(records.lost())) != self.damage[0]:
+            self.damage = lost, records.head
+        if lost:
+            spans += plans.plan_repair(records, peer, self.damage[1])
+        elif mode != "compare" and not peer.damaged and address not in self.congested:
+            before = self.scrubs.get(name) or Scrub(records.cursor(name).scrubbed)
+            scrub, due = plans.plan_scrub(records, peer, before)
+            self.scrubs, spans = self.scrubs.put(name, before if due else scrub), spans + due
+        if not spans:
+            return None
+        window = Window(self.windows[address]) if address in self.windows else Window()
+        began = records.settings, records.collectable(), window, scrub
+        return Transfer(peer, m.exchange, isinstance(m, HelloReply), mode, tuple(spans), *began)
 
-    def defers(self, address: str, peer: Summary) -> bool:
-        """Return whether to let a peer that is far behind catch up before pulling from it.
+    def learn(self, address: str, peer: Summary) -> None:
+        """Take over what `peer` knew, now that this store has seen all of it."""
+        # A damaged store lets the others overtake it, so that one of them can repair it.
+        if peer.damaged or not self.records.lost():
+            self.records.learn(peer.settings, peer.state)
+        self.deferred_ns = self.deferred_ns.discard(address)
+        self.note_obstacle(address, self.obstacle(peer))
 
-        Comparing the trees now would take the link from its own pull. The comparison is put off
-        only for a while, since the peer may hold versions that this replica lacks.
+    def obstacle(self, peer: Summary) -> str:
+        """Return why some keys may not come from `peer`, or ""."""
+        own = self.records.settings
+        for prefix in disputed(own, peer.settings):
+            return DISPUTE.format(describe_dispute(prefix, own, peer.settings))
+        return DAMAGED if self.records.lost() else DAMAGED_PEER * peer.damaged
+
+    def note_obstacle(self, address: str, reason: str) -> None:
+        if not reason:
+            self.blocked = self.blocked.discard(address)
+        elif reason != self.blocked.get(address):
+            self.blocked = self.blocked.put(address, reason)
+            self.observe("blocked", address, reason)
+
+    def defers(self, address: str, peer: Summary, mode: Mode) -> bool:
+        """Return whether to put off a pull that another one will make mostly needless.
+
+        That is a pull of the same writes from a third replica, or that of a peer which is far
+        behind. The wait is bounded, since the peer may hold versions that this replica lacks.
         """
-        ours, theirs = dict(self.records.known()), dict(peer.state.known)
-        lag = sum([max(0, seq - theirs.get(name, 0)) for name, seq in ours.items()])
-        congested, now_ns = address in self.congested, self.link_clock()
-        if lag <= LAG_MAX or peer.settings.scope != self.records.settings.scope or not now_ns:
-            return False
-        if not congested and not all(covers(ours, dot) for dot in peer.state.known):
+        ours, theirs, now_ns = self.records.known(), peer.state.known, self.link_clock()
+        others = [each.peer.state.known for at, each in self.transfers.items() if at != address]
+        overlaps = any(lag(ours, meet(theirs, each)) > 4 * LAG_MAX for each in others)
+        is_behind = mode == "compare" and address in self.congested and lag(theirs, ours) > LAG_MAX
+        if not now_ns or not (overlaps or is_behind):
             return False
         since_ns = self.deferred_ns.get(address, now_ns)
-        defers = now_ns - since_ns < seconds(DEFERRED_S if congested else CONGESTED_S)
+        defers = now_ns - since_ns < seconds(DEFERRED_S)
         self.deferred_ns = self.deferred_ns.put(address, since_ns if defers else now_ns)
         self.set_timer(("deferred", address), seconds(DEFERRED_S))
         return defers
@@ -155,40 +212,37 @@ class Pulling(Source):
     def end_deferral(self, address: str) -> None:
         self.deferred_ns = self.deferred_ns.discard(address)
 
-    def begin_pull(
-        self, address: str, m: Hello | HelloReply, pending: tuple[TreeNode, ...]
-    ) -> None:
-        initiated, collectable = isinstance(m, HelloReply), self.records.collectable()
-        self.advance(address, Transfer(m.summary, m.exchange, initiated, pending, collectable))
-
     def advance(self, address: str, transfer: Transfer) -> None:
         """Store `transfer`, and send the requests that it has room for, or end it."""
+        if lost := self.records.lost():  # `Records.repair` has these ranges compared later
+            pending = [span for span in transfer.pending if span.kind in ("feed", "repair")]
+            for span in [span for span in transfer.pending if span not in pending]:
+                pending += [Span(span.kind, *r) for r in subtract([(span.start, span.stop)], lost)]
+            transfer = replace(transfer, pending=tuple(pending))
         self.transfers = self.transfers.put(address, transfer)
-        pending = transfer.pending and transfer.complete
-        if not (pending or transfer.awaited or any(flight.nodes for flight in transfer.flights)):
-            if transfer.complete:
-                self.end_pull(address, transfer)
-            else:
-                self.abandon_pull(address)
+        if not transfer.complete and len(transfer.open_spans()) == len(transfer.pending):
+            self.abandon_pull(address)
+            return
+        if not transfer.open_spans():
+            self.end_pull(address, transfer)
             return
         self.fetch_pieces(address)
         transfer, expected = self.transfers[address], 0
-        for parcel in transfer.awaited:
+        for parcel, _ in transfer.awaited:
             partial = self.partials.get(parcel.checksum)
             expected += partial.arrived.count(0) * BLOCK_BYTES if partial else parcel.size_bytes
         room = LOOKAHEAD * transfer.window.size_bytes - expected
         wanted = min(REQUESTS_MAX, -(-room // transfer.reply_bytes))
-        for _ in range(sum([bool(flight.nodes) for flight in transfer.flights]), wanted):
+        for _ in range(sum([bool(flight.span) for flight in transfer.flights]), wanted):
             transfer = self.transfers[address]
             asking = sum([flight.probe_bytes for flight in transfer.flights])
             if transfer.complete and transfer.pending and asking < transfer.window.size_bytes // 2:
-                self.send_pull(address, transfer.batch)
+                self.send_pull(address, transfer.pending[0])
         self.await_progress(address)
 
     def record_request(self, address: str, flight: Flight) -> None:
         transfer = self.transfers[address]
-        pending, flights = transfer.pending[len(flight.nodes) :], (*transfer.flights, flight)
-        transfer = replace(transfer, pending=pending, flights=flights)
+        transfer = replace(transfer, flights=(*transfer.flights, flight))
         self.transfers = self.transfers.put(address, transfer)
 
     def new_flight(self, window: Window) -> Flight:
@@ -197,27 +251,31 @@ class Pulling(Source):
             (self.incarnation, self.last_request), self.link_clock(), window.delivered_bytes
         )
 
-    def send_pull(self, address: str, nodes_max: int) -> None:
+    def send_pull(self, address: str, span: Span | None) -> None:
+        """Ask about the first pending `span` or its beginning, or about nothing."""
         records, transfer = self.records, self.transfers[address]
         window, flight = transfer.window, self.new_flight(transfer.window)
-        probes = reconcile.probes(self.table, transfer.pending[:nodes_max], window.size_bytes // 2)
-        nodes = transfer.pending[: len(probes)]
-        data, packed = encode(probes), b""
+        probe = reconcile.probe(self.table, span, window.size_bytes // 64) if span else Probe()
+        if span and (asked := probe.span):
+            rest = (replace(span, start=asked.stop),) * (asked.stop < span.stop)
+            transfer = replace(transfer, pending=rest + transfer.pending[1:])
+            self.transfers = self.transfers.put(address, transfer)
+        data, packed, span = encode(probe), b"", probe.span
         if self.compressor and parcels.SMALL_OFFER_BYTES < len(data) <= parcels.EXPANDED_BYTES_MAX:
-            probes, packed = (), self.compressor.compress(data)
-        self.record_request(address, replace(flight, nodes=nodes, probe_bytes=len(packed or data)))
-        names = records.settings.replica, transfer.peer.settings.writer
+            probe, packed = Probe(), self.compressor.compress(data)
+        self.record_request(address, replace(flight, span=span, probe_bytes=len(packed or data)))
+        own, peer = records.settings, transfer.peer
+        question = own.replica, peer.mark, records.known(), probe, packed
+        held = records.cursor(peer.settings.replica).mark, own.conflicts, transfer.batches
         limits = window.size_bytes // 2, window.path
-        pull = Pull(flight.request, *names, records.known(), probes, packed, *limits)
-        grants = records.held_grant(transfer.peer.settings.replica)
-        self.send(address, replace(pull, grants=grants))
+        self.send(address, Pull(flight.request, *question, *limits, *held))
 
     def fetch_pieces(self, address: str) -> None:
         """Fill the window with blocks that no pull of this replica has asked for."""
         transfer = self.transfers[address]
         window = transfer.window
         room = window.size_bytes // BLOCK_BYTES - sum([f.blocks for f in transfer.flights])
-        for parcel in transfer.awaited:
+        for parcel, _ in transfer.awaited:
             if room <= 0 or not self.make_room(parcel):
                 return
             checksum = parcel.checksum
@@ -249,7 +307,7 @@ class Pulling(Source):
         return [
             address
             for address, transfer in self.transfers.items()
-            if any(parcel.checksum == checksum for parcel in transfer.awaited)
+            if any(parcel.checksum == checksum for parcel, _ in transfer.awaited)
         ]
 
     def keep_partial(self, partial: Partial) -> None:
@@ -277,7 +335,7 @@ class Pulling(Source):
             return
         transfer = replace(transfer, attempts=transfer.attempts + 1)
         self.transfers = self.transfers.put(address, transfer)
-        self.send_pull(address, 0)
+        self.send_pull(address, None)
         self.await_progress(address)
 
     def repeat_lost(self, address: str, transfer: Transfer, answered: RequestId) -> None:
@@ -285,12 +343,13 @@ class Pulling(Source):
         lost = [flight for flight in transfer.flights if flight.request < answered]
         if lost:
             self.observe("pull_repeated")
-        pending = (*[node for flight in lost for node in flight.nodes], *transfer.pending)
+        pending = (*[flight.span for flight in lost if flight.span], *transfer.pending)
         flights = transfer.flights[len(lost) + 1 :]
         self.advance(address, replace(transfer, pending=pending, flights=flights))
 
     def abandon_pull(self, address: str) -> None:
         self.observe("pull_abandoned")
+        self.windows = self.windows.discard(address)
         self.transfers = self.transfers.remove(address)
         self.cancel_timer(("pull", address))
 
@@ -324,45 +383,59 @@ class Pulling(Source):
         flight = self.flight_of(source, m.request)
         if flight is None or flight.blocks:
             return
-        records, transfer = self.records, self.transfers[source]
-        has_new_id = m.puller != records.settings.replica
-        granted = has_new_id or records.hold_grant(transfer.peer.settings.replica, m.grants)
-        if not flight.nodes:
+        records, transfer, span = self.records, self.transfers[source], flight.span
+        if span is None:
             self.repeat_lost(source, transfer, m.request)
-            return
-        if not granted:
-            # Another reply has replaced the grant since the request. If that came from another
-            # history of the source, taking both would leave no evidence for one of the two.
-            transfer = self.complete_request(source, flight, size(m))
-            self.advance(source, replace(transfer, pending=(*flight.nodes, *transfer.pending)))
             return
         if m.parcel and not parcels.has_room([m.parcel.size_bytes]):
             self.observe("refused", source, parcels.describe_excess(m.parcel))
             self.abandon_pull(source)
             return
-        if not reconcile.fits(m, flight.nodes):
+        if not m.marks or m.puller != records.settings.replica or not reconcile.fits(m.rest, span):
             self.abandon_pull(source)
             return
-        size_bytes, count = size(m), len(m.children)
-        transfer = self.complete_request(source, flight, size_bytes)
-        deeper = [
-            child
-            for node, theirs in zip(flight.nodes, m.children, strict=False)
-            if theirs is not None
-            for child in reconcile.descend(self.records, node, theirs, transfer.peer)
-        ]
-        if m.parcel:
-            transfer = replace(transfer, awaited=(*transfer.awaited, m.parcel))
-            size_bytes += m.parcel.size_bytes
-        batch = count if count < len(flight.nodes) else max(transfer.batch, 2 * count)
+        name, size_bytes = transfer.peer.settings.replica, size(m)
+        cursor, transfer = records.cursor(name), self.complete_request(source, flight, size_bytes)
+        if cursor.mark not in (None, *m.marks):
+            # Another reply has replaced the mark since the request. If that came from another
+            # history of the source, taking both would leave no evidence for one of the two.
+            self.advance(source, replace(transfer, pending=(span, *transfer.pending)))
+            return
+        if m.restart:
+            self.restart_pull(source, transfer, Cursor(m.marks[-1], None, None))
+            return
+        records.save_cursor(name, replace(cursor, mark=m.marks[-1]))
+        size_bytes += m.parcel.size_bytes if m.parcel else 0
         transfer = replace(
             transfer,
-            pending=(*deeper, *flight.nodes[count:], *transfer.pending),
-            batch=min(batch, PROBES_MAX),
             reply_bytes=max(size_bytes, BLOCK_BYTES),
             size_bytes=transfer.size_bytes + size_bytes * (self.params.reward == "priced"),
         )
-        self.apply_offers(source, transfer, m.offers, m.batches)
+        if span.kind != "repair":
+            missed = transfer.missed if m.missed is None else m.missed
+            transfer = replace(transfer, pending=(*m.rest, *transfer.pending), missed=missed)
+        elif m.missed is not None:
+            self.advance(source, transfer)
+            return
+        elif m.rest:  # the next pull repairs the rest
+            span = replace(span, stop=m.rest[0].start)
+        if m.parcel:
+            self.advance(source, replace(transfer, awaited=(*transfer.awaited, (m.parcel, span))))
+        else:
+            self.apply_offers(source, transfer, span, m.offers, m.batches)
+
+    def restart_pull(self, address: str, transfer: Transfer, cursor: Cursor) -> None:
+        """Replace the cursor, and plan `transfer` again from there."""
+        name = transfer.peer.settings.replica
+        self.records.save_cursor(name, cursor)
+        for at, other in self.transfers.items():
+            if at != address and other.peer.settings.replica == name:
+                self.abandon_pull(at)  # it may follow another history
+        mode, spans = plans.plan(self.records, transfer.peer)
+        if self.defers(address, transfer.peer, mode):
+            mode, spans = "check", []
+        fresh = replace(transfer, flights=(), awaited=(), batches=(), missed=None, scrub=None)
+        self.advance(address, replace(fresh, mode=mode, pending=tuple(spans)))
 
     @on(Piece)
     @transaction
@@ -381,7 +454,7 @@ class Pulling(Source):
         elif partial and flight and 1 not in partial.arrived[flight.first :][: flight.blocks]:
             # The source lacks the parcel. Fetch those that it holds; a later pull gets the rest.
             transfer = self.transfers[source]
-            others = tuple([each for each in transfer.awaited if each.checksum != m.checksum])
+            others = tuple([each for each in transfer.awaited if each[0].checksum != m.checksum])
             transfer = replace(transfer, awaited=others, complete=False)
             self.transfers = self.transfers.put(source, transfer)
         if source in self.transfers:
@@ -390,69 +463,110 @@ class Pulling(Source):
     def open_parcel(self, partial: Partial) -> None:
         checksum = partial.parcel.checksum
         self.drop_partial(checksum)
-        for address in self.awaiting(checksum):
+        while awaiting := self.awaiting(checksum):
+            transfer = self.transfers[address := awaiting[0]]
             try:
                 contents = partial.unwrap(self.compressor)
             except BadInput:
                 self.abandon_pull(address)
             else:
-                transfer = self.transfers[address]
-                others = tuple([each for each in transfer.awaited if each.checksum != checksum])
-                self.apply_offers(address, replace(transfer, awaited=others), *contents)
+                others = tuple([each for each in transfer.awaited if each[0].checksum != checksum])
+                span = next(span for each, span in transfer.awaited if each.checksum == checksum)
+                self.apply_offers(address, replace(transfer, awaited=others), span, *contents)
 
     def apply_offers(
         self,
         address: str,
         transfer: Transfer,
+        span: Span,
         offers: tuple[Offer, ...],
         batches: tuple[Batch, ...],
     ) -> None:
         """Merge the offers of one reply, in one transaction, and go on with `transfer`."""
         records, peer = self.records, transfer.peer
         shared = shared_scope(records.settings.scope, peer.settings.scope)
-        if self.objection(peer) or not reconcile.are_valid(offers, shared, batches):
-            self.abandon_pull(address)  # the peer was removed meanwhile, or is faulty
+        is_outdated = records.settings != transfer.settings or self.objection(peer)
+        if is_outdated or not reconcile.are_valid(offers, shared, batches):
+            self.abandon_pull(address)
             return
-        self.summarise()  # so that a long pull cannot overrun the feed
+        if span.kind == "repair" and self.repair(address, span, offers):
+            transfer = replace(transfer, mode="check", pending=(), flights=(), awaited=())
+        large = [name_of(b.writes[0][1].version) for b in batches if len(b.writes) > LAG_MAX]
+        transfer = replace(transfer, batches=(*transfer.batches, *large)[-PULLS_MAX:])
         if lacking := records.lacking(batches):
             batches = tuple([b for b in batches if name_of(b.writes[0][1].version) not in lacking])
-            offers = tuple(
-                [o for o in offers if not o[1] or name_of(o[1][0].version) not in lacking]
-            )
-            transfer = replace(transfer, skipped=True)
+            skipped = {key for key, held in offers if held and name_of(held[0].version) in lacking}
+            offers = tuple([offer for offer in offers if offer[0] not in skipped])
+            transfer = replace(transfer, missed=min(skipped, default=b""))
             author = member_of(min(lacking).partition(b"\0")[0].decode())
-            self.blocked = self.blocked.put(address, PARTIAL_BATCH.format(author))
+            self.note_obstacle(address, self.obstacle(peer) or PARTIAL_BATCH.format(author))
+        if lost := records.lost():
+            offers = tuple([o for o in offers if not intersect(lost, o[0], o[0] + b"\0")])
         conflicts = records.state.conflicts
         arrived = records.apply(offers, peer.state.known, self.wall_ns(), batches)
         if records.state.conflicts > conflicts:
             self.observe("conflict")
         if records.discarded:
             self.observe("discarded", address, records.discarded)
+        unread = [each.positions[0] for each in transfer.open_spans() if each.kind == "feed"]
+        if unread and transfer.complete:
+            self.move_cursor(transfer, min(unread))
         self.advance(address, replace(transfer, versions=transfer.versions + len(arrived)))
         self.on_applied(offers, arrived)
 
+    def repair(self, address: str, span: Span, offers: tuple[Offer, ...]) -> bool:
+        """Restore the lost `span`, and end the other pulls, which have skipped it."""
+        records, (lost, head) = self.records, self.damage
+        planned = plans.plan_repair(records, self.transfers[address].peer, head)
+        if lost != tuple(records.lost()) or span.start not in [each.start for each in planned]:
+            return False
+        records.repair((span.start, span.stop), offers)
+        self.damage = tuple(records.lost()), head
+        self.observe("repaired", address, span.start)
+        for other in self.transfers:
+            if other != address:
+                self.abandon_pull(other)
+        return True
+
+    def move_cursor(self, transfer: Transfer, position: int, **fields: Any) -> None:
+        """Record that `transfer` has applied the feed up to `position`, but for missed keys."""
+        name = transfer.peer.settings.replica
+        cursor = replace(self.records.cursor(name), position=position, **fields)
+        if transfer.missed is not None:
+            cursor = replace(cursor, missed=transfer.missed)
+        elif cursor.missed is None:
+            cursor = replace(cursor, complete=position)
+        self.records.save_cursor(name, cursor)
+
     def end_pull(self, address: str, transfer: Transfer) -> None:
-        # Every node was either equal or fetched, so this store has seen all that the peer had.
-        if not transfer.skipped:
-            self.blocked = self.blocked.discard(address)
-            self.records.learn(transfer.peer.settings, transfer.peer.state)
+        peer, name = transfer.peer, transfer.peer.settings.replica
+        cursor = self.records.cursor(name)
+        if transfer.mode == "stream" and cursor.missed is not None and transfer.missed is None:
+            # The missed key has come, so go back for the others.
+            cursor = replace(cursor, position=cursor.complete, missed=None)
+            self.restart_pull(address, transfer, cursor)
+            return
+        if transfer.scrub:
+            self.scrubs = self.scrubs.put(name, transfer.scrub)
+        if transfer.mode != "check" and transfer.missed is None:
+            scrubbed = transfer.scrub.start if transfer.scrub else cursor.scrubbed
+            self.move_cursor(transfer, peer.head, missed=None, recheck=(), scrubbed=scrubbed)
+            self.learn(address, peer)
+        elif transfer.mode != "check":
+            complete = cursor.complete if transfer.mode == "stream" else None
+            self.move_cursor(transfer, peer.head, complete=complete)
+            self.note_obstacle(address, self.obstacle(peer) or self.blocked.get(address, ""))
+        if (
+            reused := min(transfer.window.size_bytes, REUSED_WINDOW_BYTES_MAX)
+        ) != Window().size_bytes:
+            kept = self.windows if len(self.windows) < MEMBERS_MAX else Map[str, int]()
+            self.windows = kept.put(address, reused)
         self.transfers = self.transfers.remove(address)
         self.cancel_timer(("pull", address))
         if transfer.initiated:
             self.end_half(address, transfer.exchange, transfer.size_bytes, pulled=transfer.versions)
         else:
             self.send(address, Pulled(transfer.exchange, transfer.versions, transfer.size_bytes))
-
-    # --- hash trees -------------------------------------------------------------------------------
-
-    @on(Timer("summarise"))
-    @transaction
-    def summarise_more(self) -> None:
-        self.summarise()
-
-    def summarise(self) -> None:
-        if self.records.summarise():
-            self.set_timer("summarise", PAUSE_NS)
 
     @invariant
     def pulls_stay_under_their_limit(self) -> bool:

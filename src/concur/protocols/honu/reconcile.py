@@ -1,199 +1,80 @@
-"""Both sides of a pull: descending two hash trees to the keys in which they differ.
+"""The puller's questions about a range of keys, and the checks of questions and answers.
 
-The puller keeps a stack of the nodes that differ. The constants bound each message, the work of
-each step, and the stack.
+The puller sends the digests of coarse slices, then those of fine slices where they differ, and then
+lists its keys. Both sides compute digests by scanning, so writes maintain nothing for them.
 """
 
-from collections.abc import Container, Iterable
+from collections.abc import Sequence
 
-from concur.errors import ConcurError
 from concur.messages import digest, encode
-from concur.parts.engine import Table
-from concur.protocols.honu.batches import BATCH_BYTES_MAX, BATCH_KEYS_MAX, Batch, load, name_of
-from concur.protocols.honu.messages import Offer, Summary
-from concur.protocols.honu.pull_messages import Probe, Pull, PullReply
-from concur.protocols.honu.records import Records
-from concur.protocols.honu.summaries import DIGITS, POSITION_DIGITS, Tree, differing
+from concur.parts.engine import Row, Table
+from concur.protocols.honu.batches import BATCH_BYTES_MAX, BATCH_KEYS_MAX, Batch, name_of
+from concur.protocols.honu.messages import Offer
+from concur.protocols.honu.pull_messages import Kind, Probe, Span
+from concur.protocols.honu.ranges import SLICE_BYTES, slices
 from concur.protocols.honu.versions import (
     VALUE_BYTES_MAX,
-    covers,
-    current,
+    Dot,
+    Revision,
+    dots,
     has_room,
     is_qualified,
-    show,
+    unpack,
 )
 
-PROBES_MAX = 64
-"""Nodes in one request."""
+GRAINS: dict[Kind, tuple[int, Kind]] = {"coarse": (512, "fine"), "fine": (16, "keys")}
+"""The keys in a slice of each kind, and the kind of span that it becomes if it differs."""
 HELD_MAX = 32
-"""A puller lists its keys under a node if it has at most this many."""
-OFFERS_MAX = 256
-"""Keys in one reply, and keys that the source looks at under one node."""
+"""A puller lists its keys in a range at once if it has at most this many."""
 ROWS_MAX = 2048
-"""Keys that the source looks at for one request, after which it leaves the other probes."""
-ALONE_BYTES = 32 << 10
-"""Larger offers under one node get a reply to themselves, so every pull names the same parcel."""
-REWRITTEN_BYTES_MAX = 64 << 20
-"""Up to this size, a batch travels with the later values of its keys that were collected."""
-VERSION_BYTES = 96
-"""About the encoded size of a version, which counts toward the size of a reply."""
-
-TreeNode = tuple[bytes, bytes]
-"""The prefix of a tree, and a path in it."""
+"""Keys that one request is about."""
 
 
-def descend(records: Records, node: TreeNode, theirs: bytes, peer: Summary) -> list[TreeNode]:
-    """Return the children of `node` that differ from the peer's digests `theirs`."""
-    prefix, path = node
-    differ = list(differing(Tree(records.table, prefix).children(path), theirs))
-    # A peer lacks a key that it has seen only by collection, or if the key's writer was rolled
-    # back. The search for the latter waits until the peer is not simply behind.
-    if any(empty for _, empty in differ) and not peer.state.floor and _is_behind(records, peer):
-        differ = [each for each in differ if not each[1]]
-    found = [(prefix, path + digit) for digit, _ in differ]
-    # In another order for each peer, so that concurrent pulls do not fetch the same keys.
-    return sorted(found, key=lambda child: digest(peer.settings.replica.encode() + child[1]))
+def digest_of(rows: list[Row]) -> bytes:
+    """Return the digest of a slice."""
+    return digest(encode(rows))
 
 
-def _is_behind(records: Records, peer: Summary) -> bool:
-    theirs = dict(peer.state.known)
-    return not all(covers(theirs, dot) for dot in records.known())
+def stamped(revisions: Sequence[Revision]) -> tuple[Dot, ...]:
+    """Return what a puller lists of a key: its dots, and their times as a dot without a writer.
 
-
-def probe(table: Table, node: TreeNode) -> Probe:
-    """Return the question about `node`."""
-    prefix, path = node
-    held = Tree(table, prefix).keys(path, HELD_MAX + 1)
-    listed = len(held) <= HELD_MAX or len(path) == POSITION_DIGITS
-    return Probe(prefix, path, tuple(held.items()) if listed else None)
-
-
-def probes(table: Table, nodes: Iterable[TreeNode], bytes_max: int) -> tuple[Probe, ...]:
-    """Return the questions about the first of `nodes`, until they exceed `bytes_max`."""
-    found = []
-    for node in nodes:
-        found.append(probe(table, node))
-        bytes_max -= len(encode(found[-1]))
-        if bytes_max < 0:
-            break
-    return tuple(found)
-
-
-def is_valid(probes: Iterable[Probe], prefixes: Container[bytes]) -> bool:
-    """Return whether `probes` are well formed, and ask only about trees with those `prefixes`."""
-    return all(
-        each.prefix in prefixes
-        and not each.path.strip(DIGITS)
-        and len(each.path) <= POSITION_DIGITS - (each.held is None)
-        for each in probes
-    )
-
-
-def answer(records: Records, pull: Pull, bytes_max: int) -> PullReply:
-    """Answer as many probes as fit in one reply, and at least one."""
-    ours, theirs = dict(records.known()), dict(pull.known)
-    children: list[bytes | None] = []
-    offers: list[Offer] = []
-    batches: dict[bytes, Batch] = {}
-    rows = size = 0
-    for each in pull.probes[:PROBES_MAX]:
-        tree = Tree(records.table, each.prefix)
-        found, cost = None, 0
-        needed = dict(batches)
-        if each.held is not None:
-            keys = tree.keys(each.path, OFFERS_MAX + 1)
-            rows += len(keys)
-            divisible = len(each.path) < POSITION_DIGITS
-            if len(keys) <= OFFERS_MAX or not divisible:
-                held = dict(each.held)
-                differ = [key for key in {**keys, **held} if keys.get(key) != held.get(key)]
-                wanted = [
-                    key
-                    for key in differ
-                    if not all(covers(theirs, dot) for dot in keys.get(key, ()) if dot[0])
-                    or any(covers(ours, dot) for dot in held.get(key, ()) if dot[0])
-                ]  # in the others only the puller is ahead
-                found, cost = _read(records, pull, wanted, needed, bytes_max if divisible else None)
-                for key, revisions in found or ():
-                    # A key leaves the trees with its row. The puller would take it for deleted.
-                    if not revisions and key in keys:
-                        raise ConcurError(
-                            f"the store is damaged: it lacks the key {show(key)}, which its hash "
-                            "tree has; restore a backup, or start again in an empty directory"
-                        )
-        if found is not None:
-            full = size + cost > bytes_max or len(offers) + len(found) > OFFERS_MAX
-            if offers and (full or cost > ALONE_BYTES):
-                break
-            offers += found
-            batches = needed
-            size += cost
-        children.append(None if found is not None else tree.children(each.path))
-        if rows >= ROWS_MAX or cost > bytes_max or (found and cost > ALONE_BYTES):
-            break
-    return PullReply(pull.request, tuple(children), tuple(offers), None, tuple(batches.values()))
-
-
-def _read(
-    records: Records,
-    pull: Pull,
-    keys: list[bytes],
-    batches: dict[bytes, Batch],
-    bytes_max: int | None,
-) -> tuple[list[Offer] | None, int]:
-    """Return the offers of `keys` and their size; None if there are several and they are large.
-
-    Add the atomic batches that the puller needs to `batches`. The keys of one count as one offer.
+    The times tell apart the writes of a writer that was rolled back and has reused a dot.
     """
-    table, theirs = records.table, dict(pull.known)
-    offers: list[Offer] = []
-    size, parts, queue, queued = 0, set(), list(keys), set(keys)
-    for at, key in enumerate(queue):
-        revisions = current(table, key)
-        if at >= len(keys) and revisions and size > REWRITTEN_BYTES_MAX:
-            continue  # a later reply has it
-        offers.append((key, revisions))
-        size += len(key) + sum([len(each.value) + VERSION_BYTES for each in revisions])
-        version = revisions[0].version if revisions else None
-        name = key
-        if version and version.batch and not covers(theirs, version.dot):
-            name = name_of(version)
-            if name not in batches and (stored := load(table, version)):
-                batch = batches[name] = _to_send(records, stored, pull.puller)
-                # The puller may hold what a collected write replaced, and must drop it at once.
-                queue += [gone for gone in batch.collected if gone not in queued]
-                queued.update(batch.collected)
-                size += len(encode(batch))
-        if at < len(keys):
-            parts.add(name)
-        if bytes_max is not None and size > bytes_max and len(parts) > 1:
-            return None, size
-    return offers, size
+    stamp = sum([each.version.time_ns for each in revisions]) % (2**32 - 5)  # a prime
+    return (*dots(revisions), ("", stamp)) if stamp else dots(revisions)
 
 
-def _to_send(records: Records, batch: Batch, puller: str) -> Batch:
-    """Return `batch` without the writes that `puller` does not hold, or that must not return."""
-    scope = records.scope_shared_with(puller)
-    writes, gone = [], list(batch.collected)
-    for key, write in batch.writes:
-        held, rank = current(records.table, key), records.settings.conflicts_of(key).rank
-        if held and rank(key, held[0].version) >= rank(key, write.version):
-            writes.append((key, write))
-        else:  # the tombstone that would beat the write at the puller no longer exists
-            gone.append(key)
-    outside = [key for key in (*dict(writes), *gone) if not key.startswith(scope)]
-    return Batch(
-        tuple([write for write in writes if write[0].startswith(scope)]),
-        tuple([key for key in gone if key.startswith(scope)]),
-        (*batch.withheld, *outside),
-    )
+def probe(table: Table, span: Span, listed_max: int) -> Probe:
+    """Return the question about `span`, or about its first part."""
+    if span.kind in ("feed", "repair"):
+        return Probe(span)
+    rows_max = min(listed_max, ROWS_MAX) if span.kind == "keys" else HELD_MAX
+    rows, end, _ = next(slices(table, span.start, span.stop, rows_max))
+    if span.kind == "keys" or end == span.stop:
+        held = tuple([(key, stamped(unpack(row))) for key, row in rows])
+        return Probe(Span("keys", span.start, end), held)
+    digests, count, read = [], 0, 0
+    for rows, end, size in slices(table, span.start, span.stop, GRAINS[span.kind][0]):
+        digests.append((end, digest_of(rows)))
+        count, read = count + len(rows), read + size
+        if count >= ROWS_MAX or read > SLICE_BYTES:
+            break
+    return Probe(Span(span.kind, span.start, end), (), tuple(digests))
 
 
-def fits(reply: PullReply, nodes: tuple[TreeNode, ...]) -> bool:
-    """Return whether `reply` can be the answer about `nodes`."""
-    return 0 < len(reply.children) <= len(nodes) and all(
-        digests is None or len(path) < POSITION_DIGITS
-        for (_, path), digests in zip(nodes, reply.children, strict=False)
+def is_valid(asked: Probe, head: int) -> bool:
+    """Return whether `asked` is well formed, for a feed that ends at `head`."""
+    if asked.span is not None and asked.span.kind == "feed":
+        after, upto = asked.span.positions
+        return after <= upto <= head
+    return max(len(asked.digests), len(asked.held)) <= ROWS_MAX
+
+
+def fits(rest: tuple[Span, ...], span: Span) -> bool:
+    """Return whether `rest` can be what remains of `span`."""
+    kinds = span.kind, GRAINS.get(span.kind, (0, span.kind))[1]
+    return span not in rest and all(
+        each.kind in kinds and span.start <= each.start < each.stop <= span.stop for each in rest
     )
 
 

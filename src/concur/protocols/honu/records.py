@@ -6,7 +6,7 @@ and the replica node call the same code. Keys are qualified with their namespace
 `Records` adds local writes and tickets to a chain of parts, from `feed.py` to `members.py`.
 
 A get reads one row. A put reads that row and writes it, an entry of the feed, and the past version
-if retention keeps it. The hash trees follow later, from the feed (`Records.summarise`).
+if retention keeps it.
 
 Examples
 --------
@@ -176,7 +176,7 @@ def configure(table: Table, settings: Settings) -> Settings:
             why = describe_dispute(prefix, old, settings)
             if old.conflicts_of(prefix).resolve == "clock" and any(walk(table, b"d" + prefix)):
                 raise BadInput(f"{why}, because keys under it are already ordered by time")
-            if records.state.ids - {old.replica} and _may_be_replicated(records, prefix):
+            if records.state.ids - {old.replica} and records.may_be_replicated(prefix):
                 raise BadInput(f"{why}, because keys under it are already replicated")
         if table.get(b"mformat") == b"1":
             _migrate(records)
@@ -185,24 +185,12 @@ def configure(table: Table, settings: Settings) -> Settings:
     return settings
 
 
-def _may_be_replicated(records: "Records", prefix: bytes) -> bool:
-    """Return False if no admitted peer can have sent or received a key under `prefix`."""
-    own, published = (records.settings.replica, *records.settings.former), records.cursors.published
-    return any(
-        each.version.replica not in own or each.version.seq <= published
-        for shared in shared_scope((prefix,), records.exposed())
-        for _, row in walk(records.table, b"d" + shared)
-        for each in unpack(row)
-    )
-
-
 def _migrate(records: "Records") -> None:
     """Turn a store of format 1 into one of format 2. Its versions stay as they are."""
     own = records.settings.replica
     removals = tuple([Removal(name, own) for name in records.state.removed if name != own])
     removals += (Removal(own, ""),) if records.is_removed() else ()
     records.save(records.state.with_members(removals=removals, upgraded=(own,)))
-    records.rebuild_trees()  # they lack the times of the versions
     records.table.put(b"mformat", b"%d" % FORMAT)
 
 

@@ -103,8 +103,6 @@ class Replica(AntiEntropy, Backlog[Any]):
             ticket = Ticket.of(key, version)
             self.observe(VISIBLE, (key, *version.id))
             self.report(key)
-            if 2 * (records.head - records.cursors.summarised) >= records.settings.feed_max:
-                self.summarise()
         self.send(client, Response(m.request, result, ticket))
         return True
 

@@ -12,11 +12,12 @@ from concur.node import SECOND, invariant, on, seconds
 from concur.parts.engine import EngineNode, transaction
 from concur.parts.swim import Member, Swim
 from concur.protocols.honu import parcels, reconcile
-from concur.protocols.honu.grants import Grant, Issued
+from concur.protocols.honu.answers import Answer
+from concur.protocols.honu.cursors import MARKS_MAX, Mark, Sent
 from concur.protocols.honu.messages import Hello, RequestId
 from concur.protocols.honu.parcels import BLOCK_BYTES, PIECE_BYTES_MAX
 from concur.protocols.honu.pull_messages import Fetch, LinkEstimate, Piece, Probe, Pull, PullReply
-from concur.protocols.honu.records import Records
+from concur.protocols.honu.records import FeedTruncated, Records
 from concur.values import Map
 
 if TYPE_CHECKING:
@@ -26,6 +27,8 @@ SERVED_S = 30.0
 """A source keeps a parcel for this long after a request, or for `resend_s` after its last block."""
 CONGESTED_S = 4.0
 """A link counts as congested for this long after a pull has found it so."""
+SAVE_S = 1.0
+"""A source stores the marks that it has sent with its next exchange, or after this long."""
 HELLO_SHARE = 1 / 32
 """The share of a congested link for one replica's `Hello`s."""
 
@@ -35,6 +38,7 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
 
     served: Map[str, bytes] = Map()  # parcels by checksum
     congested: Map[str, tuple[int, int]] = Map()  # by address: the rate, and the last Hello's time
+    unsaved: Map[str, Sent] = Map()  # by peer
 
     records_class: ClassVar[type[Records]] = Records
     compressor: ClassVar[parcels.Compressor | None] = None
@@ -54,7 +58,7 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
             vars(self).pop("records", None)
 
     def wall_ns(self) -> int:
-        """Return the time for retention and grants. Only a driver's engine has a use for one."""
+        """Return the time for retention. Only a driver's engine has a use for one."""
         return self._inputs.now() if self.has_engine else 0
 
     def end_half(self, address: str, name: RequestId, size_bytes: int, **half: int) -> None:
@@ -63,47 +67,87 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
     @on(Pull)
     @transaction
     def handle_pull(self, source: str, m: Pull) -> None:
-        records = self.records
-        # The puller trusts a summary of one writer. A store that was wiped or restored since then
-        # would pass off the keys that it lacks as deleted.
-        known = m.source == records.settings.writer and m.puller in dict(records.state.members)
-        known = known and not records.unknown_grant(m.puller, m.grants)  # `admit` reports it first
         try:
-            if known and m.packed:
-                m = replace(m, probes=parcels.expand(self.compressor, m.packed, tuple[Probe, ...]))
+            if m.packed:
+                m = replace(m, probe=parcels.expand(self.compressor, m.packed, Probe))
+            is_welcome = self.may_answer(m) and reconcile.is_valid(m.probe, self.records.head)
         except BadInput:
-            known = False
-        # So would a tree that was dropped since then, and is being built again.
-        built = [prefix for prefix, building in records.cursors.trees if building is None]
-        if not known or not reconcile.is_valid(m.probes, built):
+            is_welcome = False
+        if is_welcome:
+            self.note_progress(source, m.path)
+            self.send(source, self.answer(m))
+        else:
             self.observe("pull_ignored")
-            return
-        self.note_progress(source, m.path)
-        reply = reconcile.answer(records, m, self.params.chunk_bytes_max)
-        reply = replace(reply, puller=m.puller, grants=self.grant(m, reply))
-        data = encode((reply.offers, reply.batches))
-        if reply.offers and len(data) > min(m.inline_bytes_max, PIECE_BYTES_MAX):
-            writes = sum([len(batch.writes) for batch in reply.batches])
-            parcel, data = parcels.wrap(self.compressor, data, len(reply.offers) + writes)
-            self.keep_parcel(parcel.checksum, data)
-            reply = replace(reply, offers=(), batches=(), parcel=parcel)
-        self.send(source, reply)
 
-    def grant(self, pull: Pull, reply: PullReply) -> tuple[Grant, ...]:
-        """Return the grants for `reply`, with a new one if it has own writes that none covers."""
+    def may_answer(self, m: Pull) -> bool:
         records = self.records
-        issued = records.issued(pull.puller).confirmed(records.own_grant(pull.grants))
-        covered = issued.grants[-1].position if issued.grants else 0
-        sent = [each.version for _, revisions in reply.offers for each in revisions]
-        sent += [batch.writes[-1][1].version for batch in reply.batches if batch.writes]
-        if any(each.replica == records.settings.replica and each.seq > covered for each in sent):
-            issued = records.extended(issued, self.wall_ns())
-            self.save_issued(pull.puller, issued)
-        return (*[each for each in pull.grants if each not in issued.grants], *issued.grants)
+        if m.mark and records.is_fork(m.mark, self.sent_to(m.puller)):
+            return False  # `admit` reports it first
+        # The puller trusts a summary of one history. A store that was wiped, restored or rolled
+        # back since then would pass off the keys that it lacks as deleted.
+        return (
+            m.puller in dict(records.state.members)
+            and m.source.writer == records.settings.writer
+            and m.source.position <= records.head
+            and (not m.source.chain or records.chain(m.source.position) in (None, m.source.chain))
+        )
 
-    def save_issued(self, puller: str, issued: Issued) -> None:
-        """Make the grants of `puller` durable before the reply leaves."""
-        self.records.save_issued(puller, issued)
+    def answer(self, m: Pull) -> PullReply:
+        records, sent = self.records, self.sent_to(m.puller)
+        if m.probe.span is None:
+            return PullReply(m.request, m.puller)
+        marks = sent.since(m.mark)
+        end = Mark(records.settings.writer, records.head, records.chain(records.head) or 0)
+        if end not in marks:
+            marks = (*marks[:1], *marks[1:][2 - MARKS_MAX :], end)
+            self.note_sent(m.puller, replace(sent, marks=marks))
+        if m.mark and m.mark not in marks:
+            marks = (m.mark, *marks)
+        restart = PullReply(m.request, m.puller, marks, restart=True)
+        if m.mark and not records.is_on_chain(m.mark, sent):
+            return restart
+        answer = Answer(records, m, self.params.chunk_bytes_max)
+        try:
+            rest = tuple(answer.read(m.probe.span))
+        except FeedTruncated:
+            return restart
+        reply = PullReply(m.request, m.puller, marks, rest, missed=answer.missed)
+        offers, batches = tuple(sorted(answer.offers.items())), tuple(answer.batches.values())
+        data = encode((offers, batches))
+        if not offers or len(data) <= min(m.inline_bytes_max, PIECE_BYTES_MAX):
+            return replace(reply, offers=offers, batches=batches)
+        writes = sum([len(batch.writes) for batch in batches])
+        parcel, data = parcels.wrap(self.compressor, data, len(offers) + writes)
+        self.keep_parcel(parcel.checksum, data)
+        return replace(reply, parcel=parcel)
+
+    def sent_to(self, peer: str) -> Sent:
+        """Return the marks that `peer` may hold."""
+        return self.unsaved.get(peer) or self.records.sent(peer)
+
+    def note_sent(self, peer: str, sent: Sent) -> None:
+        """Remember `sent`. On an engine it is stored later, so that a pull never holds up a write.
+
+        If a crash loses a mark, and the feed is cleaned before it is shown, it counts as a fork.
+        """
+        if not self.has_engine:
+            self.records.save_sent(peer, sent)
+            return
+        if not self.unsaved:
+            self.set_timer("save_marks", seconds(SAVE_S))
+        self.unsaved = self.unsaved.put(peer, sent)
+
+    @on(Timer("save_marks"))
+    @transaction
+    def handle_save_marks(self) -> None:
+        self.save_marks()
+
+    def save_marks(self) -> None:
+        if self.unsaved:
+            for peer, sent in self.unsaved.items():
+                self.records.save_sent(peer, sent)
+            self.unsaved = Map()
+            self.cancel_timer("save_marks")
 
     def keep_parcel(self, checksum: str, data: bytes) -> None:
         """Keep a parcel if there is room. Otherwise its pull fails, and a later one asks again."""

@@ -3,7 +3,7 @@
 The first byte of a row's key tells what the row is. This is format 2:
 
     m NAME                        the format, settings, state, cursors, and what concerns peers
-    m NAME / REPLICA              a peer's announced position, or the grants from or to it
+    m NAME / REPLICA              a peer's announced position, its cursor, or the marks sent to it
     d KEY                         the current version and its value, or several siblings
     h KEY 0 ~COUNTER WRITER       a past version; the counter is inverted, so the newest is first
     l KEY 0 ~COUNTER WRITER       a landmark
@@ -15,8 +15,6 @@ The first byte of a row's key tells what the row is. This is format 2:
     b BATCH                       an atomic batch, named by its writer and first position
     c BATCH KEY                   a key whose current version belongs to that batch
     f SLOT                        an entry of the change feed, which is a ring
-    i TREE POSITION KEY           the versions of a key that a hash tree has summarised
-    s TREE PATH                   the 16 digests of an inner node of a hash tree
 
 A *replica* is a member of a cluster. A *writer* is one unbroken run of a replica's change feed. A
 store that cannot prove that it is where its writer stopped, such as a restored or copied one, goes

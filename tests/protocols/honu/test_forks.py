@@ -1,12 +1,10 @@
-"""Grants tell a store of its other histories, and of nothing else."""
+"""Marks tell a store of its other histories, and of nothing else."""
 
 import copy
 
 import pytest
 
 from concur.effects import Timer
-from concur.messages import COUNT_MAX
-from concur.protocols.honu.grants import Grant
 from concur.protocols.honu.messages import Hello, HelloReply
 from concur.protocols.honu.pull_messages import Fetch, Piece, Pull, PullReply
 from concur.protocols.honu.records import get, qualify
@@ -79,22 +77,15 @@ def test_both_clones_warn_even_if_one_is_far_ahead(line):
 
 def test_a_witness_outlasts_a_void_removal_of_the_store(line):
     source, witness = (line.nodes[name].records for name in ("r1", "r2"))
-    held = witness.held_grant(source.settings.replica)
+    held = witness.cursor(source.settings.replica).mark
     witness.remove_member(source.settings.replica)
-    assert witness.held_grant(source.settings.replica) == held != ()
+    assert witness.cursor(source.settings.replica).mark == held is not None
 
 
-def test_a_new_id_hands_out_no_grant_of_the_old_one(line):
+def test_a_new_id_hands_out_no_mark_of_the_old_one(line):
     source, puller = (line.nodes[name].records for name in ("r1", "r2"))
     source.begin_member("new")
-    assert not source.issued(puller.settings.replica).grants
-
-
-def test_a_grant_with_the_highest_number_does_not_damage_the_store(line):
-    source, puller = (line.nodes[name].records for name in ("r1", "r2"))
-    shown = [Grant(source.settings.writer, 1, 0, COUNT_MAX)]
-    source.accept_grant(puller.settings.replica, shown, 0)
-    assert not source.unknown_grant(puller.settings.replica, shown)
+    assert not source.sent(puller.settings.replica).marks
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -130,8 +121,9 @@ def test_a_restored_peer_causes_no_warning(line):
     assert "r1" not in warned(line)
 
 
-def test_a_reply_that_a_newer_grant_has_overtaken_is_requested_again(line):
-    keys, overtaken = names(600), 0
+def test_a_reply_that_a_newer_mark_has_overtaken_is_requested_again(line):
+    keys, overtaken = names(40), 0
+    line.protocol.chunk_bytes_max = 500
     line.write("r1", keys, 1)
     exchange(line, "r1", (Hello, HelloReply))
     while pulls := line.take(Pull, to="r1"):
@@ -139,7 +131,7 @@ def test_a_reply_that_a_newer_grant_has_overtaken_is_requested_again(line):
             line.write("r1", [] if overtaken else keys, 1)
             line.hand(wire)
         replies = line.take(PullReply)
-        overtaken += len({reply.grants for _, _, reply in replies}) > 1
+        overtaken += len({reply.marks for _, _, reply in replies}) > 1
         for wire in reversed(replies):
             line.hand(wire)
         deliver(line, Fetch, Piece)

@@ -1,0 +1,194 @@
+"""How a source answers one `Pull`.
+
+The feed only names the keys. An answer always has their current versions, so a value that was
+replaced never travels, and the puller merges the answers about all kinds of span alike.
+"""
+
+from itertools import islice, pairwise
+
+from msgspec.structs import replace
+
+from concur.messages import encode
+from concur.parts.engine import RowsLost
+from concur.protocols.honu.batches import Batch, load, name_of
+from concur.protocols.honu.deltas import EDITED
+from concur.protocols.honu.pull_messages import Pull, Span
+from concur.protocols.honu.ranges import intersect, scan, slices, subtract
+from concur.protocols.honu.reconcile import GRAINS, ROWS_MAX, digest_of, stamped
+from concur.protocols.honu.records import Records
+from concur.protocols.honu.settings import disputed
+from concur.protocols.honu.versions import Revision, covers, current, unpack
+
+ALONE_BYTES = 32 << 10
+"""A larger key or batch gets a reply to itself, so that every pull names the same parcel."""
+CUTS_MAX = 32
+"""The rest of a span is cut into this many at most, which the puller asks about in parallel."""
+READ_BYTES_MAX = 4 << 20
+"""Bytes of rows that an answer reads without sending them."""
+REWRITTEN_BYTES_MAX = 64 << 20
+"""Up to this size, a batch travels with the later values of its keys that were collected."""
+VERSION_BYTES = 64
+"""About the encoded size of a version, which counts toward the size of a reply."""
+
+Offers = dict[bytes, tuple[Revision, ...]]
+
+
+def _size(key: bytes, revisions: tuple[Revision, ...]) -> int:
+    return len(key) + sum([len(each.value) + VERSION_BYTES for each in revisions])
+
+
+class Answer:
+    """Collects about `bytes_max` of `offers` and `batches`, and a key that it has `missed`."""
+
+    def __init__(self, records: Records, pull: Pull, bytes_max: int) -> None:
+        self.records, self.pull, self.room = records, pull, bytes_max
+        self.theirs, self.scope = dict(pull.known), records.scope_shared_with(pull.puller)
+        self.peer = replace(records.settings, conflicts=pull.conflicts)
+        self.disputed = tuple(disputed(records.settings, self.peer))
+        self.offers: Offers = {}
+        self.batches: dict[bytes, Batch] = {}
+        self.missed: bytes | None = None
+
+    def read(self, span: Span) -> list[Span]:
+        """Answer about `span`, and return the spans that remain. Raises FeedTruncated."""
+        if span.kind == "feed":
+            return self.read_feed(*span.positions)
+        if lost := intersect(self.records.lost(), span.start, span.stop):
+            self.missed = lost[0][0]  # the puller would take an absent key for deleted
+            return [Span(span.kind, *part) for part in subtract([(span.start, span.stop)], lost)]
+        return self.compare(span) if span.kind in GRAINS else self.read_keys(span)
+
+    def read_feed(self, after: int, upto: int) -> list[Span]:
+        """Offer the keys that changed between two positions, unless the puller knows the change."""
+        records, theirs, until = self.records, self.theirs, self.pull.source
+        updates = records.updates(after, self.room)
+        latest = dict(updates) if after + len(updates) == records.head else {}
+        del updates[upto - after :]
+        last = {key: at for at, (key, _) in enumerate(updates)}
+        count, is_idle = len(updates), records.head == until.position
+        for at, (key, row) in enumerate(updates):
+            if last[key] != at or not key.startswith(self.scope):
+                continue
+            logged = held = unpack(row) if row and row[0] != EDITED else ()
+            if logged and all(covers(theirs, each.version.dot) for each in logged):
+                continue
+            if not logged or latest.get(key) is not row or logged[0].version.tombstone:
+                try:  # it may have been replaced, or collected
+                    held = current(records.table, key)
+                except RowsLost:
+                    self.missed = key
+                    continue
+                if held and all(covers(theirs, each.version.dot) for each in held):
+                    continue
+                if len(held) == len(logged) == 1 and held != logged:
+                    writer, seq = held[0].version.dot
+                    if is_idle or (writer == until.writer and upto < seq <= until.position):
+                        continue  # this pull will come to the later change
+            if not self.add(key, held):
+                count = at
+                break
+        cuts = range(after + count, upto, count * 7 // 8 or 1)[:CUTS_MAX]
+        return [Span.of_feed(*each) for each in pairwise([*cuts, upto])]
+
+    def compare(self, span: Span) -> list[Span]:
+        """Return the slices of `span` whose digests differ from the puller's."""
+        (rows_max, finer), start, read = GRAINS[span.kind], span.start, 0
+        differing: list[Span] = []
+        for stop, theirs in self.pull.probe.digests:
+            is_equal = False
+            if read < READ_BYTES_MAX:
+                rows, end, size = next(slices(self.records.table, start, stop, rows_max))
+                is_equal, read = end == stop and digest_of(rows) == theirs, read + size
+            if not is_equal:
+                adjoins = differing and differing[-1].stop == start
+                differing.append(Span(finer, differing.pop().start if adjoins else start, stop))
+            start = stop
+        return differing
+
+    def read_keys(self, span: Span) -> list[Span]:
+        """Offer the keys of a range in which the puller's list differs, unless it is only ahead."""
+        ours, listed = dict(self.records.known()), dict(self.pull.probe.held)
+        table, theirs = self.records.table, {} if span.kind == "repair" else self.theirs
+        rows, end, _ = next(slices(table, span.start, span.stop, ROWS_MAX))
+        found = dict(rows)
+        keys = sorted({*found, *[key for key in listed if span.start <= key < end]})
+        for at, key in enumerate(keys):
+            held, other = unpack(found.get(key)), listed.get(key, ())
+            if (other and stamped(held) == other) or not key.startswith(self.scope):
+                continue
+            is_new = not all(covers(theirs, each.version.dot) for each in held)
+            is_wanted = is_new or any(covers(ours, dot) for dot in other if dot[0])
+            if is_wanted and not self.add(key, held):
+                keys, end = keys[:at], key
+                break
+        cuts, read, step = {end, span.stop}, 0, len(keys) * 7 // 8 or 1
+        for at, (key, row) in enumerate(islice(scan(table, end, span.stop), step * CUTS_MAX)):
+            if at % step == 0:
+                cuts.add(key)
+            if (read := read + len(row)) > READ_BYTES_MAX:
+                break
+        return [Span(span.kind, *each) for each in pairwise(sorted(cuts))]
+
+    def is_disputed(self, key: bytes) -> bool:
+        """Return whether the puller resolves the conflicts of `key` by another policy."""
+        return not self.records.settings.conflicts_of(key).agrees(self.peer.conflicts_of(key))
+
+    def add(self, key: bytes, held: tuple[Revision, ...]) -> bool:
+        """Offer `key`, with its atomic batch. Return False if that is for another reply."""
+        offers, size = {key: held}, _size(key, held)
+        batches: dict[bytes, Batch] = {}
+        if held and (version := held[0].version).batch and not covers(self.theirs, version.dot):
+            if name_of(version) in self.batches or name_of(version) in self.pull.batches:
+                return True
+            try:
+                size += self.read_batches(offers, batches) if self.room > 0 else 0
+            except RowsLost:
+                self.missed = key
+                return True
+        if self.disputed:
+            written = [name for batch in batches.values() for name, _ in batch.writes]
+            if any(map(self.is_disputed, (*offers, *written))):
+                self.missed = key
+                return True
+        if self.offers and size > min(self.room, ALONE_BYTES):
+            return False
+        self.offers |= offers
+        self.batches |= batches
+        self.room = 0 if size > ALONE_BYTES else self.room - size
+        return True
+
+    def read_batches(self, offers: Offers, batches: dict[bytes, Batch]) -> int:
+        """Add the atomic batches of `offers`, with offers of their other keys. Return the size."""
+        table, size = self.records.table, 0
+        queue = [held[0].version for held in offers.values()]
+        for version in queue:
+            if name_of(version) in batches or not (stored := load(table, version)):
+                continue
+            batch = batches[name_of(version)] = self.to_send(stored)
+            size += 2 * len(encode(batch))
+            for key, write in batch.writes:
+                if (held := current(table, key))[0].version == write.version:
+                    offers[key] = held
+            # The puller may hold what a collected write replaced, and must drop it at once.
+            for key in batch.collected:
+                if not (held := current(table, key)) or size <= REWRITTEN_BYTES_MAX:
+                    offers[key], size = held, size + _size(key, held)
+                    queue += [r.version for r in held if not covers(self.theirs, r.version.dot)]
+        return size
+
+    def to_send(self, batch: Batch) -> Batch:
+        """Return `batch` without the writes that the puller does not hold, or must not revive."""
+        records, scope = self.records, self.scope
+        writes, gone = [], list(batch.collected)
+        for key, write in batch.writes:
+            held, rank = current(records.table, key), records.settings.conflicts_of(key).rank
+            if held and rank(key, held[0].version) >= rank(key, write.version):
+                writes.append((key, write))
+            else:  # the tombstone that would beat the write at the puller no longer exists
+                gone.append(key)
+        outside = [key for key in (*dict(writes), *gone) if not key.startswith(scope)]
+        return Batch(
+            tuple([write for write in writes if write[0].startswith(scope)]),
+            tuple([key for key in gone if key.startswith(scope)]),
+            (*batch.withheld, *outside),
+        )

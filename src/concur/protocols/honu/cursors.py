@@ -1,0 +1,112 @@
+"""The part of the record layer that keeps a cursor into each peer's feed, and detects forks.
+
+Every reply of a pull has a *mark*: the end of the source's feed, with the hash of its chain there.
+The puller stores the mark before the versions, and shows it in every greeting and pull. A mark that
+is not on the source's chain comes from another history of it, so the source was restored, copied or
+rolled back. It answers that puller again only after reporting the fork.
+"""
+
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from concur.messages import Count, decode, encode
+from concur.parts.engine import walk
+from concur.protocols.honu.merge import Merging
+from concur.protocols.honu.ranges import Range
+from concur.protocols.honu.versions import ReplicaId, member_of
+
+MARKS_MAX = 256
+"""Marks that a store remembers for one peer. It exceeds the requests that a pull has in flight."""
+
+CURSOR, SENT = b"mcursor/", b"msent/"
+
+
+class Mark(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The feed of `writer` ended at `position`, where its hash was `chain`."""
+
+    writer: ReplicaId
+    position: Count
+    chain: int
+
+
+class Cursor(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """How far a store has pulled the feed whose chain has `mark`.
+
+    It has merged the keys whose last change is at or before `position`; None means that the next
+    pull compares all keys. If it has `missed` a key, it may have missed others since `complete`.
+    The next pull also compares the ranges in `recheck`. A scrub has reached the key `scrubbed`.
+    """
+
+    mark: Mark | None = None
+    position: int | None = 0
+    complete: int | None = 0
+    missed: bytes | None = None
+    recheck: tuple[Range, ...] = ()
+    scrubbed: bytes = b""
+
+
+class Sent(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The marks that a peer may hold, oldest first, and one whose fork has been `reported`.
+
+    They stand in for the chain once the feed has been cleaned.
+    """
+
+    marks: tuple[Mark, ...] = ()
+    reported: Mark | None = None
+
+    def since(self, shown: Mark | None) -> tuple[Mark, ...]:
+        """Return the marks without those that precede `shown`."""
+        return self.marks[self.marks.index(shown) :] if shown in self.marks else self.marks
+
+
+class Following(Merging):
+    """Keeps this store's cursors, and checks the marks that its peers show."""
+
+    def cursor(self, peer: str) -> Cursor:
+        """Return the cursor into the feed of `peer`."""
+        row = self.table.get(CURSOR + peer.encode())
+        found: Cursor = Cursor() if row is None else decode(row, Cursor)
+        return found
+
+    def save_cursor(self, peer: str, cursor: Cursor) -> None:
+        """Replace the cursor into the feed of `peer`."""
+        if cursor != self.cursor(peer):
+            self.table.put(CURSOR + peer.encode(), encode(cursor))
+
+    def followed(self) -> Iterator[tuple[str, Cursor]]:
+        """Yield each peer that this store has pulled from, with its cursor."""
+        for address, row in list(walk(self.table, CURSOR)):
+            yield address[len(CURSOR) :].decode(), decode(row, Cursor)
+
+    def rewind_cursors(self) -> None:
+        """Make the next pull from each peer compare all keys. Call it when `known` goes back."""
+        for peer, cursor in self.followed():
+            self.save_cursor(peer, Cursor(cursor.mark, None, None))
+
+    def sent(self, peer: str) -> Sent:
+        """Return the stored marks that this store has sent to `peer`."""
+        row = self.table.get(SENT + peer.encode())
+        found: Sent = Sent() if row is None else decode(row, Sent)
+        return found
+
+    def save_sent(self, peer: str, sent: Sent) -> None:
+        """Replace the stored marks that this store has sent to `peer`."""
+        if sent != self.sent(peer):
+            self.table.put(SENT + peer.encode(), encode(sent))
+
+    def own_mark(self, shown: Sequence[Mark]) -> Mark | None:
+        """Return the one of the marks `shown` by a peer that names this replica, if any."""
+        return next((m for m in shown if member_of(m.writer) == self.settings.replica), None)
+
+    def is_on_chain(self, mark: Mark, sent: Sent) -> bool:
+        """Return whether `mark` is known to come from this store's past."""
+        return mark in sent.marks or self.chain(mark.position) == mark.chain
+
+    def is_fork(self, mark: Mark, sent: Sent) -> bool:
+        """Return whether `mark` shows another history, which has not been reported yet."""
+        if mark == sent.reported or self.is_on_chain(mark, sent):
+            return False
+        # A peer that has since shown a later mark was restored, or its message is late.
+        is_outdated = sent.marks and mark.position < sent.marks[0].position
+        return not is_outdated or self.chain(mark.position) is not None

@@ -1,0 +1,102 @@
+"""What a replica asks a peer about in one pull.
+
+It *streams* the peer's feed from its cursor. Where that is impossible or slower, it *compares* all
+keys. If it has seen all that the peer has, it only *checks* some ranges, or asks nothing.
+
+Two rare differences show in no feed: a late version that loses to a tombstone which another replica
+has already collected, and dots that two histories of a writer share. A *scrub* finds them. It
+compares one slice of keys at a time, and rests after a lap in which neither store has changed.
+"""
+
+from typing import Literal
+
+import msgspec
+
+from concur.messages import digest, encode
+from concur.protocols.honu.messages import Summary
+from concur.protocols.honu.pull_messages import Span
+from concur.protocols.honu.ranges import END, Range, intersect, ranges_of, slices
+from concur.protocols.honu.reconcile import GRAINS
+from concur.protocols.honu.records import Records
+from concur.protocols.honu.settings import shared_scope
+from concur.protocols.honu.versions import Vector, covers, join, meet
+
+LAG_MAX = 256
+"""A store that lacks more writes than this is far behind."""
+SCRUB_BYTES = 128 << 10
+"""Bytes of rows that a scrub reads for each exchange between equal stores, on average."""
+BUSY_SCRUB_BYTES = 2 << 10
+"""The same for any other exchange."""
+
+Mode = Literal["stream", "compare", "check"]
+
+
+class Scrub(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A scrub goes on at `start` once it has no debt. `lap` names the stores when its lap began."""
+
+    start: bytes = b""
+    lap: bytes = b""
+    debt_bytes: int = SCRUB_BYTES
+
+
+def lag(known: Vector, wanted: Vector) -> int:
+    """Return how many of the writes that `wanted` covers are beyond `known`."""
+    seen = dict(known)
+    return sum([max(0, seq - seen.get(writer, 0)) for writer, seq in wanted])
+
+
+def shared_ranges(records: Records, peer: Summary) -> list[Range]:
+    """Return the ranges of the keys that both stores hold."""
+    return ranges_of(shared_scope(records.settings.scope, peer.settings.scope))
+
+
+def plan(records: Records, peer: Summary) -> tuple[Mode, list[Span]]:
+    """Return the spans after which this store will have seen all that `peer` has."""
+    cursor, known = records.cursor(peer.settings.replica), records.known()
+    vouched, shared = records.vouched(peer.settings, peer.state.known), shared_ranges(records, peer)
+    position, missed = cursor.position, cursor.missed
+    if not shared or not lag(known, join(vouched, [(peer.settings.writer, peer.head)])):
+        return "check", []
+    # A restored store may hold keys whose deletes were collected without entering the peer's feed.
+    is_restored = missed is None and lag(known, meet(peer.state.stable, vouched))
+    # In the order of the keys, a first sync writes each page of the engine once.
+    is_first = position == 0 and peer.head - records.head > LAG_MAX
+    if position is None or is_restored or is_first:
+        return "compare", [Span("coarse", *each) for each in shared]
+    spans = [Span("coarse", *part) for each in cursor.recheck for part in intersect(shared, *each)]
+    if missed is not None:
+        spans.append(Span("keys", missed, missed + b"\0"))
+    elif not spans and (position, cursor.mark) == (peer.head, peer.mark):
+        return "check", []
+    return "stream", [Span.of_feed(min(position, peer.head), peer.head), *spans]
+
+
+def plan_scrub(records: Records, peer: Summary, scrub: Scrub) -> tuple[Scrub, list[Span]]:
+    """Return the slice to compare in this exchange, if one is due, and the scrub after it."""
+    ours, theirs = records.known(), peer.state.known
+    is_quiet = covers(dict(theirs), (records.settings.writer, records.head))
+    is_quiet = is_quiet and covers(dict(ours), (peer.settings.writer, peer.head))
+    debt = scrub.debt_bytes - (SCRUB_BYTES if is_quiet else BUSY_SCRUB_BYTES)
+    if debt > 0:
+        return Scrub(scrub.start, scrub.lap, debt), []
+    shared, lap = shared_ranges(records, peer), scrub.lap
+    rest = intersect(shared, scrub.start, END)
+    if not rest or not scrub.start:
+        rest, lap = shared, digest(encode((ours, theirs)))
+        if lap == scrub.lap or not (shared and records.head):
+            return scrub, []
+    _, end, size = next(slices(records.table, *rest[0], GRAINS["coarse"][0]))
+    return Scrub(end, lap, max(size, SCRUB_BYTES)), [Span("coarse", rest[0][0], end)]
+
+
+def plan_repair(records: Records, peer: Summary, head: int) -> list[Span]:
+    """Return the lost ranges that `peer` can replace. The feed ended at `head` after their loss.
+
+    The peer must have seen every write that this store has. An older version would otherwise stand
+    in for a lost one, which other replicas would then take for replaced.
+    """
+    if lag(peer.state.known, records.known(head)):
+        return []
+    own, shared = ranges_of(records.settings.scope), shared_ranges(records, peer)
+    held = [gap for gap in records.lost() if intersect(own, *gap) == intersect(shared, *gap)]
+    return [Span("repair", *gap) for gap in held]
