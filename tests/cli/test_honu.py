@@ -1,4 +1,4 @@
-"""`concur honu`, on a directory that is not in use and against a running `serve`."""
+"""`concur honu`, on a directory that is not in use beside `serve` and beside an application."""
 
 import os
 import pty
@@ -16,7 +16,7 @@ from concur.crdts import Counter
 from concur.honu.peers import answered_seeds, save_answered_seeds
 from concur.protocols.honu.removals import Removal
 from tests.cli.helpers import concur, concur_json, refused
-from tests.honu.helpers import DEADLINE_S
+from tests.honu.helpers import DEADLINE_S, replicate
 from tests.honu.sites import ANY_PORT, until
 
 CONCUR = [sys.executable, "-m", "concur.cli", "honu"]
@@ -33,11 +33,14 @@ def serving(path, *options):
             process.kill()
 
 
-@pytest.fixture(params=["not in use", "served"])
+@pytest.fixture(params=["not in use", "served", "open"])
 def data(request, tmp_path):
     path = tmp_path / ("long" * 30)  # longer than the name of a socket may be
     if request.param == "served":
         with serving(path):
+            yield str(path)
+    elif request.param == "open":
+        with honu.open(path):
             yield str(path)
     else:
         yield str(path)
@@ -67,6 +70,9 @@ def test_the_commands_read_and_write(data, tmp_path):
     late = concur("honu", "get", data, "k", "--ticket", unknown, "--timeout", "0.05")
     assert (late.exit_code, late.stdout) == (3, "")
     assert "the ticket's writes" in late.stderr
+    assert (
+        concur("honu", "put", data, "k", "v", "--ticket", unknown, "--timeout", "0").exit_code == 3
+    )
 
     (tmp_path / "value").write_bytes(bytes((4 << 20) + 1))
     for message, *arguments in (
@@ -92,6 +98,16 @@ def test_a_backup_opens_and_is_never_overwritten(data, tmp_path, monkeypatch):
     assert "is not empty" in refused("honu", "backup", data, "monday")
     assert "inside the database" in refused("honu", "backup", data, f"{data}/copy")
     assert concur("honu", "get", "monday", "users/ann").stdout == "admin"
+
+
+def test_lost_lists_the_writes_that_lost_a_conflict(tmp_path):
+    with honu.open(path := str(tmp_path / "a")) as a, honu.open(tmp_path / "b") as b:
+        a.put("k", b"loses"), b.put("k", b""), b.put("k", b"wins")
+        replicate(b, a, "k")
+        (lost,) = concur_json("honu", "lost", path)["lost"]
+        assert (lost["key"], lost["replica"]) == ("k", a.replica)
+        assert a.replica in concur("honu", "lost", path).stdout
+        assert concur("honu", "lost", path, "other").stdout == "no lost writes\n"
 
 
 def test_serve_needs_an_address_or_a_peer(tmp_path):
@@ -139,18 +155,18 @@ def test_serve_passes_on_its_options(tmp_path):
         ("pass --reconfigure", "--cluster", "other"),
         ("pass --reconfigure", "--siblings", "other/"),
         ("TLS certificate a.pem: cannot be read", "--tls", "a.pem", "a.key", "ca.pem"),
+        ("pass --reconfigure", "--clock", "other/"),
+        ("either --siblings or --clock", "--clock", "a", "--siblings", "a"),
         ("interval", "--interval", "0"),
         ("priced", "--reward", "high"),
     ):
         assert message in refused("honu", "serve", str(tmp_path), "--listen", ANY_PORT, *options)
 
 
-def test_a_missing_foreign_or_locked_directory_is_bad_input(tmp_path, monkeypatch):
-    monkeypatch.setattr(control, "LOCKED_S", 0)
+def test_a_missing_or_foreign_directory_is_bad_input(tmp_path):
     assert "no Honu database" in refused("honu", "get", str(tmp_path / "absent"), "k")
     assert not (tmp_path / "absent").exists()
-    with honu.open(tmp_path / "data"):
-        assert "is open in a program" in refused("honu", "status", str(tmp_path / "data"))
+    (tmp_path / "other").touch()
     assert "expected a Honu database" in refused("honu", "put", str(tmp_path), "k", "v")
 
 

@@ -76,16 +76,13 @@ def test_a_newer_format_is_refused(tmp_path):
 
 
 @pytest.mark.parametrize("segment_bytes", [1, 30, 1000])
-def test_records_are_read_by_cursor_and_by_offset(opened, tmp_path, segment_bytes):
+def test_records_are_read_only_from_a_cursor_on_the_chain(opened, segment_bytes):
     cursors = fill_and_kill(opened(), segment_bytes)
     log = opened()
-    assert contents(log) == [log.record(offset) for offset, _ in cursors[:-1]] == PAYLOADS
-    assert all(map(log.holds, cursors))
-    assert not any(log.holds((offset, chain ^ 1)) for offset, chain in cursors)
-    log.copy(tmp_path / "copy", cursors[2])
-    copy = opened(at=tmp_path / "copy")
-    assert contents(copy) == PAYLOADS[:2]
-    assert not log.holds(copy.append(b"other" * 4))
+    for index, (offset, chain) in enumerate(cursors):
+        assert contents(log, (offset, chain)) == PAYLOADS[index:]
+        with pytest.raises(LogDamaged):
+            log.read((offset, chain ^ 1))
 
 
 def test_cleaning_drops_whole_segments(opened):
@@ -94,7 +91,7 @@ def test_cleaning_drops_whole_segments(opened):
     log.drop_before(cursors[3][0] - 1)
     assert (log.start, contents(log)) == (cursors[2], PAYLOADS[2:])
     with pytest.raises(Cleaned):
-        log.record(0)
+        log.read(cursors[0])
 
 
 @pytest.mark.parametrize("durable", [True, False])
@@ -135,8 +132,10 @@ def test_a_power_loss_leaves_a_prefix_of_unsynced_records(path, opened, monkeypa
 
 
 def test_a_damaged_head_loses_nothing(path, opened):
-    fill_and_kill(opened(), 30)
+    follower = opened(joins=(log := opened()).head)
+    cursors = fill_and_kill(log, 30)
     flip(path / "head", 9)
+    assert follower.follow() == cursors[-1]
     assert contents(opened()) == PAYLOADS
 
 
@@ -159,7 +158,7 @@ def test_a_wrong_segment_is_damage_that_salvage_skips(path, tmp_path, opened, fa
         contents(log)
     log = opened(salvage=True)
     log.append(b"new")
-    assert log.record(0) == PAYLOADS[0]
+    assert log.read(cursors[0])[0][1] == PAYLOADS[0]
     assert contents(log, log.skip(cursors[index][0])) == [*PAYLOADS[index + 1 :], b"new"]
 
 

@@ -58,7 +58,7 @@ MODULES = {
     "admin backup": "concur.cli.cluster.backup",
     "honu": "concur.cli.honu.commands",
     "honu serve": "concur.cli.honu.serve",
-    **_each("honu", "get put delete history status", "concur.cli.honu.commands"),
+    **_each("honu", "get put delete history lost status", "concur.cli.honu.commands"),
     **_each("honu", "accept rejoin backup remove", "concur.cli.honu.commands"),
 }
 """The module of each command, in the order of `--help`.

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from typing import Any, Self
 
 from concur.errors import between
-from concur.honu.database import PEER_TIMEOUT_S, Database, Status, open
+from concur.honu.database import PEER_TIMEOUT_S, Database, Status, _PeerWait, open
 from concur.honu.errors import Closed
 from concur.honu.namespace import TICKET_TIMEOUT_S, C, Namespace, VersionId, ticket_timeout
 from concur.honu.store import Store
@@ -245,9 +245,9 @@ class AsyncDatabase(AsyncNamespace):
 
     async def wait_for_peers(self, *addresses: str, timeout_s: float = PEER_TIMEOUT_S) -> None:
         """See `Database.wait_for_peers`."""
-        waiting = await asyncio.to_thread(self.sync._catch_up, addresses, timeout_s)
+        waiting = _PeerWait(self.sync._site, addresses, timeout_s)
         if not await _wait(self.sync._store, waiting.done, timeout_s):
-            raise await asyncio.to_thread(waiting.timeout, timeout_s)
+            raise waiting.timeout()
 
     async def remove_member(self, replica: str) -> None:
         """See `Database.remove_member`."""

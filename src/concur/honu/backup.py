@@ -6,25 +6,31 @@ refuses the copy.
 """
 
 import os
+from collections.abc import Iterator
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from concur.errors import BadInput
 from concur.honu.directory import CLOSED, PARTIAL, USED, Directory, expand_home
 from concur.honu.engines import Engine
 from concur.honu.engines.base import failure
 from concur.honu.rebuild import rows_of, write_store
+from concur.honu.tail import View
 
 if TYPE_CHECKING:
     from concur.honu.store import Store
 
 
-def backup(store: "Store", path: str | os.PathLike[str]) -> None:
+def backup(
+    store: "Store", path: str | os.PathLike[str], source: Iterator[Any] | None = None
+) -> None:
     """Back up `store` to `path`, a new or empty directory, and sync it.
 
     Writes go on meanwhile. Raises BadInput if `path` holds
-    anything or is inside the database, StorageError if the copy fails, and Closed.
+    anything or is inside the database, StorageError if the copy fails, and Closed. A guest, which
+    cannot hold a snapshot, passes the owner's as `source`: its last position, and then its rows.
     """
     if not isinstance(path, str | os.PathLike) or not str(path) or "\0" in str(path):
         raise BadInput(f"path: {path!r}, expected a directory")
@@ -38,7 +44,15 @@ def backup(store: "Store", path: str | os.PathLike[str]) -> None:
             if directory.names():
                 raise BadInput(f"{target}: is not empty, expected a new or empty directory")
             try:
-                store.view(lambda view: _fill(directory, store.files.kind, view))
+                fill = partial(_fill, directory, store.files.kind)
+                if source:
+                    fill(next(source), source)
+                else:
+                    store.view(
+                        lambda view: fill(
+                            cast(View, view).last_position(), rows_of(cast(View, view))
+                        )
+                    )
             except BaseException:
                 with suppress(OSError):  # what remains is still marked as partial
                     directory.abandon_backup()
@@ -47,9 +61,9 @@ def backup(store: "Store", path: str | os.PathLike[str]) -> None:
         raise failure(target, error) from error
 
 
-def _fill(directory: Directory, kind: type[Engine], view: Any) -> None:
+def _fill(directory: Directory, kind: type[Engine], head: int, rows: Iterator[Any]) -> None:
     directory.start_creation(kind.name, PARTIAL)
-    write_store(directory.path, kind, view.last_position(), rows_of(view))
+    write_store(directory.path, kind, head, rows)
     directory.mark_backup()
     (directory.path / USED).touch(0o600)
     (directory.path / USED).write_bytes(CLOSED)

@@ -2,126 +2,64 @@
 
 import os
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Self, cast
 
 import msgspec
 
 from concur.errors import BadInput, between
-from concur.honu.backup import backup
 from concur.honu.directory import expand_home
 from concur.honu.engines import Engine
-from concur.honu.identity import new_replica
-from concur.honu.maintenance import Maintenance, sweep_slice
+from concur.honu.errors import PeerTimeout
 from concur.honu.namespace import Namespace
-from concur.honu.opening import open_store
-from concur.honu.peers import (
-    CatchUp,
-    Peer,
-    choose_cluster,
-    forget_answer,
-    list_peers,
-    remove_member,
-    replication_error,
-    stored_cluster,
-)
 from concur.honu.policies import ByPrefix, Merge, Policies, Prefix
-from concur.honu.positions import Positions
+from concur.honu.services import Services, Wanted
+from concur.honu.services import Status as Status
+from concur.honu.sharing.channel import Rank
+from concur.honu.sharing.handle import Handle, open_exclusively
 from concur.honu.store import Store
 from concur.honu.watch import TIMEOUT_S_MAX
-from concur.protocols.honu.records import Conflicts, Records, Retention
+from concur.protocols.honu.records import Conflicts, Retention
 
 if TYPE_CHECKING:
     from concur.honu.replication.driver import Driver
 
 PEER_TIMEOUT_S = 30.0
+SWEEP_S = 60.0
 
 
-class Status(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of a database, from `Database.status`.
+class _PeerWait:
+    """A wait for peers, in whichever process replicates."""
 
-    Attributes
-    ----------
-    path : str
-        The directory.
-    engine : str
-        The engine's name.
-    durable : bool
-        Whether writes survive a power loss.
-    name : str
-        The site's name.
-    replica : str
-        The replica's id.
-    position : int
-        The position of the last change in the feed that watches read.
-    conflicts : int
-        How many conflicts this replica has resolved.
-    tombstones_collected : int
-        How many tombstones it has removed.
-    maintenance_error : str or None
-        Why background maintenance last failed, until it succeeds again.
-    cluster : str or None
-        The cluster's name, once the database has listened.
-    address : str or None
-        The address that it advertises, while it listens.
-    peers : tuple of Peer
-        The other sites, in the order of their addresses.
-    bytes_sent, bytes_received : int
-        The traffic with all peers since `open`, without the overhead of TCP and TLS.
-    replication_error : str or None
-        Why replication has failed, until it has recovered.
-    cluster_id : str or None
-        The cluster's random identity, once the site has exchanged with another.
-    changes : int
-        How many changes the feed has recorded.
-    """
+    def __init__(self, site: Services | Handle, addresses: Sequence[str], timeout_s: float) -> None:
+        between("timeout_s", timeout_s, 0, TIMEOUT_S_MAX)
+        self._site, self._arguments = site, (os.urandom(8), addresses, timeout_s)
+        if isinstance(site, Handle):
+            site.catch_ups.add(self)
 
-    path: str
-    engine: str
-    durable: bool
-    name: str
-    replica: str
-    position: int
-    conflicts: int
-    tombstones_collected: int
-    maintenance_error: str | None
-    cluster: str | None
-    address: str | None
-    peers: tuple[Peer, ...]
-    bytes_sent: int
-    bytes_received: int
-    replication_error: str | None
-    cluster_id: str | None = None
-    changes: int = 0
+    def done(self) -> bool:
+        self._reason = self._site.call("catch_up", *self._arguments)
+        return not self._reason
+
+    def timeout(self) -> PeerTimeout:
+        return PeerTimeout(self._reason)
 
 
 class Database(Namespace):
     """An open database, and its default namespace. `open` creates it, and has an example."""
 
-    def __init__(
-        self,
-        store: Store,
-        policies: Policies,
-        maintenance: Maintenance | None,
-        driver: "Driver | None" = None,
-    ) -> None:
-        super().__init__(store, policies, "")
-        self._maintenance = maintenance
-        self._driver = driver
+    def __init__(self, site: Services | Handle) -> None:
+        store = site.store if isinstance(site, Services) else cast(Store, site)
+        super().__init__(store, site.wanted.policies, "")
+        self._site = site
+
+    @property
+    def _driver(self) -> "Driver | None":
+        return self._site.driver
 
     @property
     def address(self) -> str:
         """The address at which peers reach this site. Raises BadInput if it does not listen."""
-        driver = self._require_driver()
-        if driver.options.listen is None:
-            raise BadInput(f"{self._store.path}: only dials, so it has no address; pass `listen`")
-        return driver.network.address
-
-    def _require_driver(self) -> "Driver":
-        if self._driver is None:
-            raise BadInput(
-                f"{self._store.path}: does not replicate; open it with `listen` or `peers`"
-            )
-        return self._driver
+        return cast(str, self._site.call("address"))
 
     @property
     def replica(self) -> str:
@@ -134,28 +72,11 @@ class Database(Namespace):
 
     def status(self) -> Status:
         """Return the database's identity, its counters, and what it knows of its peers."""
-        return self._store.read(self._status)
-
-    def _status(self, records: Records) -> Status:
-        store, driver, state = self._store, self._driver, records.state
-        return Status(
-            path=str(store.path),
-            engine=store.engine_name,
-            durable=store.durable,
-            name=store.settings.region,
-            replica=self.replica,
-            position=Positions(records).of(records.head),
-            changes=records.head,
-            conflicts=state.conflicts,
-            tombstones_collected=state.collected,
-            maintenance_error=self._maintenance.error if self._maintenance else None,
-            cluster=stored_cluster(records.table),
-            address=self.address if driver and driver.options.listen else None,
-            peers=list_peers(records, driver),
-            bytes_sent=driver.network.counters["bytes sent"] if driver else 0,
-            bytes_received=driver.network.counters["bytes received"] if driver else 0,
-            replication_error=replication_error(records, driver),
-            cluster_id=state.cluster or None,
+        site, found = self._site, self._site.call("status")
+        return msgspec.structs.replace(
+            found if isinstance(found, Status) else msgspec.convert(found, Status),
+            path=str(site.wanted.path),
+            overridden_options=site.differences if isinstance(site, Handle) else (),
         )
 
     def wait_for_peers(self, *addresses: str, timeout_s: float = PEER_TIMEOUT_S) -> None:
@@ -178,13 +99,9 @@ class Database(Namespace):
         BadInput
             If the database does not replicate.
         """
-        waiting = self._catch_up(addresses, timeout_s)
+        waiting = _PeerWait(self._site, addresses, timeout_s)
         if not self._store.wait(waiting.done, timeout_s):
-            raise waiting.timeout(timeout_s)
-
-    def _catch_up(self, addresses: Sequence[str], timeout_s: float) -> CatchUp:
-        between("timeout_s", timeout_s, 0, TIMEOUT_S_MAX)
-        return CatchUp(self._store, self._require_driver(), addresses)
+            raise waiting.timeout()
 
     def remove_member(self, replica: str) -> None:
         """Remove another replica from the cluster for good. The removal spreads to all sites.
@@ -202,9 +119,7 @@ class Database(Namespace):
         BadInput
             If `replica` is not another member.
         """
-        self._store.write(lambda records: remove_member(records, self._driver, replica))
-        if self._driver is not None:
-            self._driver.hurry(*[p.address for p in self.status().peers if p.state == "alive"])
+        self._site.call("remove_member", replica)
 
     def accept_peer(self, address: str) -> None:
         """Let the next site that answers at `address` join, although another has answered there.
@@ -222,9 +137,7 @@ class Database(Namespace):
         BadInput
             If `address` is not such an address.
         """
-        forgotten = self._store.write(lambda records: forget_answer(records, self._driver, address))
-        if self._driver is not None:
-            self._driver.hurry(forgotten)
+        self._site.call("accept_peer", address)
 
     def rejoin(self) -> None:
         """Join the cluster again after a removal, as a new member that keeps all its data.
@@ -236,24 +149,11 @@ class Database(Namespace):
         BadInput
             If this replica was not removed, or has not heard of it.
         """
-
-        def work(records: Records) -> None:
-            if not records.is_removed():
-                raise BadInput(
-                    f"replica {self.replica}: is a member, expected a removed one; if another site "
-                    "has removed it, connect to a peer first, so that it hears of that"
-                )
-            records.begin_member(new_replica())
-
-        self._store.change_identity(work)
-        if self._driver is not None:
-            self._driver.restart()
+        self._site.call("rejoin")
 
     def maintain(self) -> None:
         """Apply retention and collect tombstones now. Other writers proceed in between."""
-        for _ in range(2):  # the first pass may only finish a sweep that had already begun
-            while sweep_slice(self._store, self._driver.bounds if self._driver else list):
-                pass
+        self._site.call("maintain")
 
     def backup(self, path: str | os.PathLike[str]) -> None:
         """Copy one consistent state of the database to `path`, and sync it. `open` opens the copy.
@@ -283,7 +183,7 @@ class Database(Namespace):
         ...         restored.get("users/ann")
         b'admin'
         """
-        backup(self._store, path)
+        self._site.backup(path)
 
     def close(self) -> None:
         """Stop all background work, end the watches, and release the directory.
@@ -310,11 +210,12 @@ def open(
     name: str | None = None,
     engine: str | type[Engine] | None = None,
     durable: bool = True,
+    shared: bool = False,
     retention: ByPrefix[Retention | str] | None = None,
     conflicts: ByPrefix[Conflicts | str] | None = None,
     merge: ByPrefix[Merge] | None = None,
     reconfigure: bool = False,
-    maintenance_interval_s: float | None = 60.0,
+    maintenance_interval_s: float | None = SWEEP_S,
     prefixes: list[Prefix] | None = None,
     listen: str | None = None,
     peers: Sequence[str] | None = None,
@@ -350,10 +251,15 @@ def open(
     durable : bool
         Whether each write is synced before it returns. If false, writes survive a crash of the
         program, but a power loss may undo the last ones. A database that listens must be durable.
+    shared : bool
+        Let other processes of this machine open the directory with `shared=True` too, and let
+        forked children use this object. One process has the engine and replicates, and another
+        takes over when it ends. An update function may run again then; only one result is stored.
     retention : Retention, str or mapping, optional
         Which old versions to keep. A new database keeps all.
     conflicts : Conflicts, str or mapping, optional
-        What happens to concurrent writes. In a new database the latest wins.
+        What happens to concurrent writes: "clock", "latest" or "siblings". A new database has
+        "latest".
     merge : callable or mapping, optional
         A function from the list of a key's concurrent values to one value. It must be
         deterministic, and must not use the database. Its prefix keeps siblings.
@@ -388,12 +294,13 @@ def open(
         What the bandit values; by default the first. "priced" also charges for the bytes exchanged
         with sites of another name.
     read_only : bool
-        Change no file, and refuse writes with BadInput. Use it to inspect a backup.
+        Change no file, and refuse writes with BadInput. Use it to inspect a backup, or a database
+        that another process has open.
 
     Raises
     ------
     Locked
-        If the directory is already open.
+        If another application has the directory open, unless both pass `shared=True`.
     BadInput
         If an option is invalid or contradicts the stored one, or the directory holds other files or
         a newer format, or `listen` is in use.
@@ -419,7 +326,8 @@ def open(
     """
     if not isinstance(path, str | os.PathLike) or not str(path) or "\0" in str(path):
         raise BadInput(f"path: {path!r}, expected a directory")
-    for option, flag in dict(durable=durable, reconfigure=reconfigure, read_only=read_only).items():
+    flags = {"durable": durable, "reconfigure": reconfigure, "shared": shared}
+    for option, flag in (*flags.items(), ("read_only", read_only)):
         if not isinstance(flag, bool):
             raise BadInput(f"{option}: {flag!r}, expected True or False")
     if maintenance_interval_s is not None:
@@ -440,24 +348,22 @@ def open(
         raise BadInput(
             f"{min(replication)}: has no effect without `listen` or an address in `peers`"
         )
+    options = None
     if replicates:
         if not durable:
             # A power loss would undo what the site has confirmed to its peers.
             raise BadInput("durable: False, but a database that replicates must sync its writes")
-        from concur.honu.replication.driver import Driver
         from concur.honu.replication.options import Options
 
         options = Options(listen, **replication)
-    store = open_store(
-        expand_home(path).absolute(), engine, durable, policies.settings_for, read_only
-    )
-    try:
-        if replicates:
-            chosen = store.read(lambda records: choose_cluster(records.table, cluster, reconfigure))
-            driver = Driver(store, options, chosen, maintenance_interval_s, reconfigure)
-            return Database(store, policies, None, driver)
-        maintenance = Maintenance(store, maintenance_interval_s) if maintenance_interval_s else None
-        return Database(store, policies, maintenance)
-    except BaseException:
-        store.close()
-        raise
+        replication |= {"listen": options.listen, "peers": [*options.peers]}
+    given = {option: repr(value) for option, value in replication.items() if value}
+    if maintenance_interval_s != SWEEP_S:
+        given["maintenance_interval_s"] = repr(maintenance_interval_s)
+    path, sweep_s = expand_home(path).absolute(), maintenance_interval_s
+    wanted = Wanted(path, policies, given, engine, durable, sweep_s, options, reconfigure)
+    if read_only:
+        return Database(Handle(wanted, Rank.READER))
+    if shared:
+        return Database(Handle(wanted, Rank.REPLICATING if replicates else Rank.SHARED))
+    return Database(open_exclusively(wanted))

@@ -28,7 +28,7 @@ import re
 import struct
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, suppress
 from itertools import pairwise
 from pathlib import Path
 from threading import RLock
@@ -37,14 +37,17 @@ from typing import Any
 
 from xxhash import xxh3_64_intdigest as digest
 
+from concur._internal.loggers import get_logger
 from concur.errors import BadInput
-from concur.honu.engines.base import failure, reporting
+from concur.honu.engines.base import RECOVERY, failure, reporting
 from concur.honu.errors import Cleaned, LogDamaged, StorageError
 
 Cursor = tuple[int, int]
 """An offset between two records, and the hash of the chain up to it."""
 Record = tuple[int, bytes, Cursor]
 """A record's offset, its payload, and the cursor after it."""
+
+logger = get_logger("concur.honu")
 
 FORMAT = 1
 HEAD = "head"
@@ -70,6 +73,7 @@ _PREFIX = struct.Struct("<4sI")  # marker, length
 _HASH = struct.Struct("<Q")
 _LINK = struct.Struct("<Q4sI")  # a hash, and the prefix of the next record
 _HEAD_BYTES, _ZERO = ctypes.c_size_t(_HASH.size + _HEAD.size), ctypes.c_long(0)
+_HeadBuffer = ctypes.c_char * _HEAD_BYTES.value
 _NAME = re.compile(r"[0-9a-f]{16}\.log")
 _MAGIC = b"honu log"
 _SYNCED, _UNSYNCED = _MARKERS = b"\xf5SYN", b"\xf6uns"
@@ -100,8 +104,9 @@ class Log:
 
     Any thread may read, follow, sync or drop. One at a time may lock, append and unlock.
 
-    `known` is a cursor that the log must reach. With `salvage`, a log whose end is damaged goes on
-    in a new segment. `waiting` is called repeatedly while another process holds the lock.
+    `known` is a cursor that the log must reach. With `salvage`, a damaged end is skipped instead of
+    refused. With `joins`, the head of another process that has the log open, it is neither
+    recovered nor locked.
     """
 
     @reporting(OSError)
@@ -112,10 +117,11 @@ class Log:
         read_only: bool = False,
         known: Cursor | None = None,
         salvage: bool = False,
-        waiting: Callable[[], object] = lambda: None,
+        joins: Cursor | None = None,
     ) -> None:
         self.directory, self.durable, self.read_only = directory, durable, read_only
-        self.waiting = waiting
+        self.waiting: Callable[[], object] = bool
+        """Called repeatedly while another process holds the lock."""
         self.segment_bytes = SEGMENT_BYTES
         self.id = b""
         self.held = False
@@ -131,13 +137,17 @@ class Log:
         try:
             with suppress(FileNotFoundError):
                 self._folder = os.open(directory, os.O_RDONLY)
-                flags = os.O_RDONLY if read_only else os.O_RDWR | os.O_CREAT
+                flags = os.O_RDONLY if read_only else os.O_RDWR | os.O_CREAT * (not joins)
                 self._head_file = _open(self._folder, HEAD, flags)
             if self._folder < 0 or not self.segments():
                 raise self._damaged(0, "it has no segments")
-            self._acquire()
-            self._find_end(known, salvage)
-            self.held = True
+            if joins:
+                self.head = max(joins, known or joins)
+                self.follow()
+            else:
+                self._acquire()
+                self._find_end(known, salvage)
+                self.held = True
         except BaseException:
             self.abandon()
             raise
@@ -265,23 +275,6 @@ class Log:
                 os.unlink(_name(start), dir_fd=self._folder)
         self.segments()
 
-    @reporting(OSError)
-    def copy(self, directory: Path, upto: Cursor) -> None:
-        """Copy the log up to a cursor into a new folder, and verify each record on the way."""
-        cursor = self.start
-        try:
-            Log.create(directory, cursor, self.id)
-        except OSError as error:
-            raise failure(directory, error) from error
-        with closing(Log(directory, False)) as copy:
-            while cursor[0] < upto[0] and (records := self.read(cursor)):
-                for offset, payload, _ in records:
-                    if offset < upto[0]:
-                        cursor = copy.append(payload)
-            if cursor != upto:
-                raise self._damaged(upto[0], "it does not reach the state to copy")
-            copy.sync()
-
     # Reading
 
     @reporting(OSError)
@@ -300,12 +293,6 @@ class Log:
         """The cursor before the oldest record."""
         return self._cursor(self._starts[0])
 
-    def holds(self, cursor: Cursor) -> bool:
-        """Return whether `cursor` is on this chain. Raises Cleaned if it is before `start`."""
-        return cursor == self.head or (
-            0 <= cursor[0] < self.head[0] and self._cursor(cursor[0]) == cursor
-        )
-
     @reporting(OSError)
     def read(self, after: Cursor, bytes_max: int = 1 << 20) -> list[Record]:
         """Return the next records: about `bytes_max` at most, and none only at the head."""
@@ -317,13 +304,6 @@ class Log:
         data = self._fetch(offset, min(bytes_max, head[0] - offset))
         if records := list(_parse(_HASH.pack(after[1]) + data[8:], offset)):
             return records
-        raise self._damaged(offset, "a record is missing, or does not match its hash")
-
-    @reporting(OSError)
-    def record(self, offset: int) -> bytes:
-        """Return the payload of the record at `offset`."""
-        for _, payload, _ in _parse(self._fetch(offset, 2048), offset):
-            return payload
         raise self._damaged(offset, "a record is missing, or does not match its hash")
 
     @reporting(OSError)
@@ -361,7 +341,7 @@ class Log:
             if self.segments() and offset < self._starts[0]:
                 return self._segment(offset)
             raise self._damaged(offset, f"{_name(start)} is missing") from None
-        header = _unseal(segment.descriptor, _HEADER)
+        header = _unseal(os.pread(segment.descriptor, HEADER_BYTES, 0), _HEADER)
         if header and header[1] > FORMAT:
             raise BadInput(
                 f"{self.directory}: has format {header[1]}, but this version of Concur reads up to "
@@ -377,7 +357,7 @@ class Log:
     def _damaged(self, offset: int, evidence: str) -> LogDamaged:
         return LogDamaged(
             f"{self.directory}: is damaged, or mixes the files of two copies (at offset {offset}, "
-            f"{evidence}); restore a backup to a new directory",
+            f"{evidence}); {RECOVERY}",
             offset,
         )
 
@@ -387,17 +367,30 @@ class Log:
     def follow(self) -> Cursor:
         """Advance `head` over the records that other processes have published, and return it."""
         with self._following:
-            found = None if self.held else self._published()
-            if found and found[0] > self.head[0]:
+            if self.held:
+                return self.head
+            if not (found := self._published()):
+                self._follow_records()
+            elif found[0] >= self.head[0]:
                 if found[3] != self._starts[-1]:
                     self.segments()
                 self.head, self._synced = found[:2], max(found[2], self._synced)
             return self.head
 
+    def _follow_records(self) -> None:
+        """Advance without the file `head`, until the next append repairs that."""
+        self.segments()
+        self.head = max(self.head, self.start)
+        while records := [*_parse(self._fetch(self.head[0], 4096), self.head[0])]:
+            self.head = records[-1][2]
+
     def _published(self) -> tuple[Any, ...] | None:
         """Return the fields of `head`, unless they are damaged or a reboot has voided them."""
+        buffer = _HeadBuffer()
         for attempt in range(5 if self._head_file >= 0 else 0):
-            if found := _unseal(self._head_file, _HEAD):
+            if LIBC.pread(self._head_file, buffer, _HEAD_BYTES, _ZERO) > 0 and (
+                found := _unseal(buffer.raw, _HEAD)
+            ):
                 return found if found[0] == found[2] or found[4] == BOOT else None
             sleep(attempt**3 / 1000)  # a read can overlap a write
         return None
@@ -484,6 +477,8 @@ class Log:
             self.head = cursor
         if not self.read_only:
             if data.count(0, 8) != len(data) - 8:
+                if [*_search(data, offset, _MARKERS)]:
+                    logger.warning("%s: was not synced; its last writes are lost", self.directory)
                 self._cut(last)
             if self._synced < offset or last.start == offset:
                 os.fsync(self._folder)
@@ -549,8 +544,7 @@ def _seal(fields: bytes) -> bytes:
     return _HASH.pack(digest(fields)) + fields
 
 
-def _unseal(descriptor: int, layout: struct.Struct) -> tuple[Any, ...] | None:
-    data = os.pread(descriptor, 8 + layout.size, 0)
+def _unseal(data: bytes, layout: struct.Struct) -> tuple[Any, ...] | None:
     return layout.unpack(data[8:]) if data == _seal(data[8:]) else None
 
 

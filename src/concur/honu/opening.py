@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
+from typing import cast
 
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
@@ -22,6 +23,7 @@ from concur.honu.log import Log
 from concur.honu.migration import migrate
 from concur.honu.pages import Pages
 from concur.honu.salvage import salvage
+from concur.honu.sharing.guest import Guest
 from concur.honu.store import Store
 from concur.honu.tail import Tail
 from concur.parts.engine import MemoryTable, Table, walk
@@ -43,17 +45,16 @@ def open_store(
     durable: bool,
     choose: Choose,
     read_only: bool = False,
-    remote: Snapshot | None = None,
-    waiting: Callable[[], object] = bool,
+    remote: Guest | None = None,
 ) -> Store:
     """Open or create the store in `path`. Raises Locked if another has its engine.
 
-    With `remote`, read the engine through the process that has it. `waiting` is as in `Log`.
+    With `remote`, read the engine through the process that has it.
     """
     kind = None if engine is None else engine_class(engine)
     try:
         with suppress(FileNotFoundError, NotADirectoryError):
-            if reason := _refused.get(_inode(path / ENGINE)):
+            if not remote and (reason := _refused.get(_inode(path / ENGINE))):
                 raise Locked(f"{path}: {reason}")
         with ExitStack() as opened:
             directory = opened.enter_context(closing(Directory(path, create=not read_only)))
@@ -62,7 +63,7 @@ def open_store(
                 directory.lock()
             directory.read()
             is_new = remote is None and files.prepare(choose)
-            store = files.open(durable, remote, waiting)
+            store = files.open(durable, remote)
             store.resources.push(opened.pop_all())
     except OSError as error:
         raise failure(path, error) from error
@@ -145,14 +146,15 @@ class Files:
         self.directory.engine, self.is_private = kind.name, True
         return False
 
-    def open(self, durable: bool, remote: Snapshot | None, waiting: Callable[[], object]) -> Store:
+    def open(self, durable: bool, remote: Guest | None) -> Store:
         """Open the log, and the engine unless it is `remote`."""
         directory, opened = self.directory, self._opened
         name = self.kind.name if self._kind else directory.engine
         guarded = opened.enter_context(ExitStack())  # the guard outlasts the engine
         opened.callback(self._close_engine)
-        pages = Pages(self._open_engine() if remote is None else remote, self._path)
-        log = Log(directory.find(LOG), durable, self.read_only, pages.root.cursor, waiting=waiting)
+        pages = Pages(self._open_engine() if remote is None else cast(Snapshot, remote), self._path)
+        joins = remote.welcome.head if remote else None
+        log = Log(directory.find(LOG), durable, self.read_only, pages.root.cursor, joins=joins)
         guarded.callback(lambda: log.abandon() if self._guard and self._guard.lost else log.close())
         self._store = store = Store(self._path, log, pages)
         self._tail = store.table
@@ -165,6 +167,9 @@ class Files:
             store.check = guard.check
         if remote is None:
             self._start_folding()
+        else:
+            store.shared, log.waiting, pages.on_damage = True, remote.require_owner, remote.repair
+            store.make_room = partial(remote.call, "make_room")
         return store
 
     def configure(self, choose: Choose, is_new: bool) -> None:
@@ -178,7 +183,8 @@ class Files:
             return
 
         def reconfigure(table: Table) -> None:
-            configure(table, settings)
+            # Another process may have changed the settings before this transaction.
+            configure(table, settings := choose(Records(table).settings, is_new))
             if settings.region != name:  # a site that has only moved keeps its name
                 identity.claim_place(Records(table), store.place, has_moved=False)
 
@@ -204,33 +210,6 @@ class Files:
                 "one without changing it, pass read_only=True",
                 self._path,
             )
-
-    def take_engine(self) -> None:
-        """Take the lock and the engine, which another process has given up. Raises Locked."""
-        self.directory.lock()
-        try:
-            self._store.check()
-            self._use(self._open_engine())
-            self._start_folding()
-        except BaseException:
-            self._close_engine()
-            self.directory.unlock()
-            raise
-
-    def release_engine(self, remote: Snapshot) -> None:
-        """Give up the engine and the lock, and read through `remote` from now on."""
-        folder, self._store.folder = self._store.folder, None
-        if folder:
-            folder.close()
-        self._use(remote)
-        try:
-            self._close_engine()
-        finally:
-            self.directory.unlock()
-
-    def _use(self, engine: Snapshot) -> None:
-        with self._store.read_lock:
-            self._store.engine = self._tail.pages.engine = engine
 
     def _open_engine(self) -> Engine:
         folder, kind = self.directory.find(ENGINE), self.kind

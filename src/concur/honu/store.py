@@ -127,15 +127,29 @@ class Store:
             self._followed = head
         self.notify()
 
+    def share(self, is_needed: Callable[[], bool]) -> None:
+        """Release the log's lock between transactions if `is_needed()`, and otherwise keep it."""
+        with self._write_lock:
+            log = self.table.log
+            if is_needed():
+                self.shared = True
+                log.unlock()
+            elif self.shared:
+                log.lock()
+                self.follow()
+                self.shared = False
+
     def change_identity(self, work: Callable[[Records], object]) -> None:
         """Like `write`, for work that may change the store's writer or its id."""
         self.write(work)
 
     def read(self, work: Callable[[Records], T]) -> T:
         """Return `work(records)`, which sees one consistent state and changes nothing."""
-        if self.shared:
+        if not self.shared:
+            return self._transact(work)
+        with self._write_lock:  # the driver's state changes under it
+            self._require_no_transaction()
             return self.view(lambda table: work(Records(table)))
-        return self._transact(work)
 
     def write(self, work: Callable[[Records], T]) -> T:
         """Run `work(records)` in one transaction, commit it, and call the listeners."""

@@ -1,1 +1,1 @@
-"""`concur honu`: the commands, and the channel through which they reach a running site."""
+"""The commands of `concur honu`."""

@@ -1,17 +1,21 @@
-"""The commands of `concur honu` that read or change a database, whether or not it is served."""
+"""The commands of `concur honu` that read or change a database, whether or not it is open."""
 
 import base64
 import os
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from concur.cli.options import Json
 from concur.errors import BadInput, between, whole
+
+if TYPE_CHECKING:
+    from concur.honu import Database, Ticket, Version
 
 EXAMPLES = """Examples:
 
@@ -33,7 +37,11 @@ PUT_EXAMPLES = """Examples:
 
 concur honu put data users/ann admin
 
-concur honu put data logo --file logo.png"""
+concur honu put data logo --file logo.png
+
+concur honu put tokyo users/ann admin --ticket "$(concur honu put paris users/ann guest)"
+
+Exit status: 0, or 2 for bad input, or 3 if the ticket timed out and nothing was written."""
 
 DELETE_EXAMPLES = """Example:
 
@@ -44,6 +52,10 @@ HISTORY_EXAMPLES = """Example:
 concur honu history data users/ann --limit 10
 
 Exit status: 0 if the key has versions, 1 if not, 2 for bad input."""
+
+LOST_EXAMPLES = """Example:
+
+concur honu lost data users/"""
 
 STATUS_EXAMPLES = """Example:
 
@@ -69,8 +81,9 @@ concur honu backup data backups/monday
 
 concur honu get backups/monday users/ann
 
-Exit status: 0 once the backup is on disk, 2 if it failed, 3 if the server stopped meanwhile."""
+Exit status: 0 once the backup is on disk, 2 if it failed."""
 
+ORIGIN = "counter", "replica", "region", "written (UTC)"
 UNDECIDED = 3
 SHOWN_BYTES_MAX = 60
 
@@ -79,25 +92,27 @@ Key = Annotated[str, typer.Argument(help="The key.")]
 Namespace = Annotated[
     str, typer.Option(help="The key's namespace.", metavar="NAME", show_default=False)
 ]
+After = Annotated[str | None, typer.Option(help="Wait for the write that printed this ticket.")]
+Timeout = Annotated[float, typer.Option(help="How long to wait for the ticket.", metavar="SECONDS")]
 
 
 def get(
     directory: Directory,
     key: Key,
     namespace: Namespace = "",
-    ticket: Annotated[
-        str | None, typer.Option(help="Wait for the write that printed this ticket.")
-    ] = None,
-    timeout: Annotated[
-        float, typer.Option(help="How long to wait for the ticket.", metavar="SECONDS")
-    ] = 5.0,
+    ticket: After = None,
+    timeout: Timeout = 5.0,
     json: Json = False,
 ) -> int:
     """Print a key's value: as escaped text on a terminal, and otherwise byte for byte."""
     from concur.cli.terminal import print_json
+    from concur.honu import Unmerged
 
-    between("--timeout", timeout, 0, 86_400)
-    value = _run(directory, "get", key=key, namespace=namespace, ticket=ticket, timeout_s=timeout)
+    with _open(directory) as db, _waiting(ticket, timeout) as after:
+        try:
+            value = db.namespace(namespace).get(key, ticket=after, timeout_s=timeout)
+        except Unmerged:
+            raise BadInput(f"key {key!r}: has concurrent values; see concur honu history") from None
     if json:
         print_json({"key": key, **_json_value(value)})
     elif value is None:
@@ -118,18 +133,37 @@ def put(
         Path | None, typer.Option(help="Read the value from this file; - is standard input.")
     ] = None,
     namespace: Namespace = "",
+    ticket: After = None,
+    timeout: Timeout = 5.0,
     json: Json = False,
 ) -> None:
     """Write a value, and print the write's ticket. A missing database is created."""
     if (value is None) == (file is None):
         raise BadInput("expected either a value or --file")
     data = os.fsencode(value or "") if file is None else _read_value(file)
-    _print_ticket(_run(directory, "put", key=key, namespace=namespace, value=data), json)
+    with _open(directory, writes=True, creates=True) as db, _waiting(ticket, timeout) as after:
+        keys = db.namespace(namespace)
+        if any(_is_crdt(each.value) for each in keys.siblings(key)) and not _is_crdt(data):
+            raise BadInput(
+                f"key {key!r}: holds a CRDT, which a plain value would destroy; change it with "
+                "`update_crdt`, or delete the key first"
+            )
+        written = keys.put(key, data, ticket=after, timeout_s=timeout)
+    _print_ticket(written.encode(), json)
 
 
-def delete(directory: Directory, key: Key, namespace: Namespace = "", json: Json = False) -> None:
+def delete(
+    directory: Directory,
+    key: Key,
+    namespace: Namespace = "",
+    ticket: After = None,
+    timeout: Timeout = 5.0,
+    json: Json = False,
+) -> None:
     """Delete a key, and print the write's ticket."""
-    _print_ticket(_run(directory, "delete", key=key, namespace=namespace), json)
+    with _open(directory, writes=True) as db, _waiting(ticket, timeout) as after:
+        written = db.namespace(namespace).delete(key, ticket=after, timeout_s=timeout)
+    _print_ticket(written.encode(), json)
 
 
 def history(
@@ -140,41 +174,58 @@ def history(
     json: Json = False,
 ) -> int:
     """Show the versions of a key: the current ones, then the rest, newest first."""
-    import msgspec
-
     from concur.cli.terminal import print_json
-    from concur.honu import Revision
 
     if limit is not None:
         whole("--limit", limit, 1, 2**31)
-    found = _run(directory, "history", key=key, namespace=namespace, limit=limit)
+    with _open(directory) as db:
+        found = db.namespace(namespace).history(key, limit)
     rows, versions = [], []
-    for each in msgspec.convert(found, list[Revision]):
+    for each in found:
         version = each.version
         state = "current" if each.superseded_ns is None else "lost" if each.lost else "replaced"
         value = _json_value(None if version.tombstone else each.value)
-        versions.append({**msgspec.structs.asdict(version), "state": state, **value})
+        versions.append({**_json_version(version), "state": state, **value})
         shown = _text(each.value[:SHOWN_BYTES_MAX]) + "..." * (len(each.value) > SHOWN_BYTES_MAX)
-        written = datetime.fromtimestamp(0, UTC) + timedelta(seconds=version.time_ns // 10**9)
-        where = version.counter, version.replica, version.region or None
-        rows.append(
-            (*where, f"{written:%F %T}", state, "(deleted)" if version.tombstone else shown)
-        )
+        rows.append((*_origin(version), state, "(deleted)" if version.tombstone else shown))
     if json:
         print_json({"key": key, "versions": versions})
     elif rows:
-        _print_table(("counter", "replica", "region", "written (UTC)", "state", "value"), rows)
+        _print_table((*ORIGIN, "state", "value"), rows)
     else:
         print(f"concur: key {key!r} has no versions", file=sys.stderr)
     return int(not rows)
 
 
+def lost(
+    directory: Directory,
+    prefix: Annotated[str, typer.Argument(help="The start of the keys.", show_default=False)] = "",
+    namespace: Namespace = "",
+    json: Json = False,
+) -> None:
+    """List the writes that lost a conflict, the latest first. `history` shows their values."""
+    from concur.cli.terminal import print_json
+
+    with _open(directory) as db:
+        found = db.namespace(namespace).lost_writes(prefix)
+    if json:
+        writes = [{"key": w.key, "lost_ns": w.lost_ns, **_json_version(w.version)} for w in found]
+        print_json({"lost": writes})
+    elif found:
+        _print_table(("key", *ORIGIN), [(each.key, *_origin(each.version)) for each in found])
+    else:
+        print("no lost writes")
+
+
 def status(directory: Directory, json: Json = False) -> int:
     """Show a site's conflicts and its peers, with their state, lag and the bandit's estimates."""
+    import msgspec
+
     from concur.cli.terminal import print_json
     from concur.histories.formats import plain
 
-    found = _run(directory, "status")
+    with _open(directory) as db:
+        found = msgspec.to_builtins(db.status())
     error, peers = found["replication_error"], found["peers"]
     if json:
         print_json(found)
@@ -190,7 +241,8 @@ def status(directory: Directory, json: Json = False) -> int:
     if peers:
         titles = [column.replace("_", " ") for column in columns]
         _print_table(titles, [[peer[column] for column in columns] for peer in peers])
-    for subject, problem in (*[(p["address"], p["problem"]) for p in peers], ("this site", error)):
+    own = ("this site", error), ("maintenance", found["maintenance_error"])
+    for subject, problem in (*[(peer["address"], peer["problem"]) for peer in peers], *own):
         if problem:
             print(plain(f"concur: {subject}: {problem}"), file=sys.stderr)
     return int(error is not None)
@@ -201,7 +253,8 @@ def remove(
     replica: Annotated[str, typer.Argument(help="The replica's id, from concur honu status.")],
 ) -> None:
     """Remove another replica for good, so that tombstones no longer wait for it."""
-    _run(directory, "remove", key=replica)
+    with _open(directory, writes=True) as db:
+        db.remove_member(replica)
     print(f"removed replica {replica}")
 
 
@@ -210,13 +263,16 @@ def accept(
     address: Annotated[str, typer.Argument(help="An address that the site has as a --peer.")],
 ) -> None:
     """Merge with the next site that answers at a peer's address, as after its disk was replaced."""
-    _run(directory, "accept", key=address)
+    with _open(directory, writes=True) as db:
+        db.accept_peer(address)
     print(f"the next site that answers at {address} will be accepted")
 
 
 def rejoin(directory: Directory) -> None:
     """Make a removed site a new member, which hands over its unreplicated writes."""
-    print(f"rejoined as replica {_run(directory, 'rejoin')}")
+    with _open(directory, writes=True) as db:
+        db.rejoin()
+        print(f"rejoined as replica {db.replica}")
 
 
 def backup(
@@ -224,25 +280,58 @@ def backup(
     destination: Annotated[Path, typer.Argument(help="A new or empty directory for the backup.")],
     json: Json = False,
 ) -> None:
-    """Copy a consistent state of a database, even while it is served. The copy opens as a site."""
+    """Copy a consistent state of a database, even while it is open. The copy opens as a site."""
     from concur.cli.terminal import print_json
 
-    path = os.fsencode(destination.absolute())  # the server has another working directory
-    _run(directory, "backup", value=path)
+    path = os.fsencode(destination.absolute())
+    with _open(directory) as db:
+        db.backup(destination.absolute())
     if json:
         print_json({"backup": path.decode(errors="backslashreplace")})
     else:
         print(f"backed up to {_text(path)}")
 
 
-def _run(directory: Path, operation: Any, **arguments: Any) -> Any:
-    from concur.cli.honu import control
+def _open(
+    directory: Path, writes: bool = False, creates: bool = False
+) -> AbstractContextManager["Database"]:
+    from concur.cli.honu.control import opened
 
+    return opened(directory, writes, creates)
+
+
+@contextmanager
+def _waiting(ticket: str | None, timeout_s: float) -> Iterator["Ticket | None"]:
+    """Yield the decoded ticket, and end the command if the wait for it times out."""
+    from concur.honu import Ticket, TicketTimeout
+
+    between("--timeout", timeout_s, 0, 86_400)
     try:
-        return control.run(directory, control.Request(operation, **arguments))
-    except control.Undecided as error:
-        print(f"concur: {error}", file=sys.stderr)
+        yield None if ticket is None else Ticket.decode(ticket)
+    except TicketTimeout as error:
+        print(f"concur: {error}; they arrive only while the site replicates", file=sys.stderr)
         raise typer.Exit(UNDECIDED) from None
+
+
+def _is_crdt(value: bytes) -> bool:
+    from concur import crdts
+
+    with suppress(BadInput):
+        crdts.decode(value)
+        return True
+    return False
+
+
+def _origin(version: "Version") -> tuple[object, ...]:
+    written = datetime.fromtimestamp(0, UTC) + timedelta(seconds=version.time_ns // 10**9)
+    return version.counter, version.replica, version.region or None, f"{written:%F %T}"
+
+
+def _json_version(version: "Version") -> dict[str, object]:
+    import msgspec
+
+    fields: dict[str, object] = msgspec.to_builtins(msgspec.structs.asdict(version))
+    return fields
 
 
 def _read_value(file: Path) -> bytes:

@@ -1,6 +1,7 @@
 """`concur honu serve`: one replicating site."""
 
 import logging
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any
@@ -82,11 +83,25 @@ def serve(
         list[str] | None,
         _option("Keep concurrent values under this prefix; repeatable.", "PREFIX", panel=STORE),
     ] = None,
+    clock: Annotated[
+        list[str] | None,
+        _option(
+            "Order concurrent writes under this prefix by time; repeatable.", "PREFIX", panel=STORE
+        ),
+    ] = None,
+    shared: Annotated[
+        bool,
+        typer.Option(
+            "--shared",
+            help="Replicate for applications that open the database with shared=True.",
+            rich_help_panel=STORE,
+        ),
+    ] = False,
     reconfigure: Annotated[
         bool,
         typer.Option(
             "--reconfigure",
-            help="Replace the stored --name, --cluster or --siblings, or accept a moved directory.",
+            help="Replace the stored --name, --cluster or policies, or accept a moved directory.",
             rich_help_panel=STORE,
         ),
     ] = False,
@@ -95,25 +110,30 @@ def serve(
         typer.Option("--verbose", "-v", help="Log links and members too.", rich_help_panel=OUTPUT),
     ] = False,
 ) -> None:
-    """Replicate a database, and answer the other commands for it, until Ctrl-C or SIGTERM."""
+    """Replicate a database until Ctrl-C or SIGTERM."""
     from concur import honu
-    from concur.cli.honu.control import listening
+    from concur.honu.sharing.channel import request_folder
 
     if listen is None and not peer:
         raise BadInput("expected --listen, --peer or both")
+    if both := {*(siblings or ())} & {*(clock or ())}:
+        raise BadInput(f"prefix {min(both)!r}: expected either --siblings or --clock")
+    conflicts = dict.fromkeys(siblings or (), "siblings") | dict.fromkeys(clock or (), "clock")
     log_to_stderr()
     logging.getLogger("concur.honu").setLevel(logging.INFO if verbose else logging.WARNING)
     try:
         db = honu.open(
             directory, name=name, engine=engine, reconfigure=reconfigure,
             prefixes=[*prefix] if prefix else None,
-            conflicts=dict.fromkeys(siblings, "siblings") if siblings else None,
+            conflicts=conflicts or None, shared=shared,
             listen=listen, peers=peer, advertise=advertise, cluster=cluster, tls=tls,
             insecure=insecure, interval_s=interval, strategy=strategy, reward=reward,
         )  # fmt: skip
     except (BadInput, honu.StorageError) as error:
         raise BadInput(str(error).replace("reconfigure=True", "--reconfigure")) from None
-    with db, listening(db) as server, suppress(KeyboardInterrupt, SystemExit):
+    with db, suppress(KeyboardInterrupt, SystemExit):
+        request_folder(Path(db.status().path))  # for commands in other containers
         doing = f"listening at {db.address}" if listen else f"dialling {', '.join(peer or ())}"
         print(f"replica {db.replica} is {doing}", flush=True)
-        server.serve_forever()
+        while True:
+            time.sleep(1)

@@ -1,0 +1,253 @@
+"""What only the process that has the engine does: replication, maintenance, and calls on them."""
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+from time import monotonic
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from concur._internal.loggers import get_logger
+from concur.errors import BadInput, ConcurError
+from concur.honu.backup import backup
+from concur.honu.engines import Engine
+from concur.honu.identity import new_replica
+from concur.honu.maintenance import Maintenance, sweep_slice
+from concur.honu.peers import (
+    CatchUp,
+    Peer,
+    choose_cluster,
+    forget_answer,
+    list_peers,
+    remove_member,
+    replication_error,
+    stored_cluster,
+)
+from concur.honu.policies import Policies
+from concur.honu.positions import Positions
+from concur.honu.store import Store
+from concur.protocols.honu.records import Records, Ticket
+
+if TYPE_CHECKING:
+    from concur.honu.replication.driver import Driver
+    from concur.honu.replication.options import Options
+
+logger = get_logger("concur.honu")
+
+RETRY_S = 0.1, 10.0
+"""The first and the longest pause before a new owner tries to replicate again."""
+CATCH_UPS_MAX = 1024
+
+
+class Status(msgspec.Struct, frozen=True, kw_only=True):
+    """The state of a database, from `Database.status`.
+
+    Attributes
+    ----------
+    path : str
+        The directory.
+    engine : str
+        The engine's name.
+    durable : bool
+        Whether writes survive a power loss.
+    name : str
+        The site's name.
+    replica : str
+        The replica's id.
+    position : int
+        The position of the last change in the feed that watches read.
+    conflicts : int
+        How many conflicts this replica has resolved.
+    tombstones_collected : int
+        How many tombstones it has removed.
+    maintenance_error : str or None
+        Why background maintenance last failed, until it succeeds again.
+    cluster : str or None
+        The cluster's name, once the database has listened.
+    address : str or None
+        The address that it advertises, while it listens.
+    peers : tuple of Peer
+        The other sites, in the order of their addresses.
+    bytes_sent, bytes_received : int
+        The traffic with all peers since `open`, without the overhead of TCP and TLS.
+    replication_error : str or None
+        Why replication has failed, until it has recovered.
+    cluster_id : str or None
+        The cluster's random identity, once the site has exchanged with another.
+    changes : int
+        How many changes the feed has recorded.
+    owner_pid : int
+        The process that has the engine and replicates. See `shared` in `open`.
+    overridden_options : tuple of str
+        The options of this process that are not in force, because another process has others.
+    """
+
+    path: str
+    engine: str
+    durable: bool
+    name: str
+    replica: str
+    position: int
+    conflicts: int
+    tombstones_collected: int
+    maintenance_error: str | None
+    cluster: str | None
+    address: str | None
+    peers: tuple[Peer, ...]
+    bytes_sent: int
+    bytes_received: int
+    replication_error: str | None
+    cluster_id: str | None = None
+    changes: int = 0
+    owner_pid: int = 0
+    overridden_options: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class Wanted:
+    """The checked arguments of `open`. `given` shows those that apply only in the owner."""
+
+    path: Path
+    policies: Policies
+    given: dict[str, str]
+    engine: str | type[Engine] | None = None
+    durable: bool = True
+    sweep_s: float | None = None
+    options: "Options | None" = None
+    reconfigure: bool = False
+
+    def cluster(self, records: Records) -> str:
+        """Return the cluster's name. Raises BadInput if it contradicts the stored one."""
+        name = self.options.cluster if self.options else None
+        return choose_cluster(records.table, name, self.reconfigure)
+
+
+class Services:
+    """The background work on `store`, and the calls that `Database` documents."""
+
+    CHANGES = "remove_member", "accept_peer", "rejoin", "maintain"
+    CALLS = *CHANGES, "address", "status", "catch_up", "fetch"
+
+    def __init__(self, store: Store, wanted: Wanted) -> None:
+        self.store, self.wanted = store, wanted
+        self.driver: Driver | None = None
+        self._maintenance: Maintenance | None = None
+        self._catch_ups: dict[bytes, CatchUp] = {}
+        self._start_error: str | None = None
+        self._start_at, self._retry_s = 0.0, RETRY_S[0]
+
+    def start(self) -> None:
+        """Begin to replicate, or else to sweep. Raises BadInput, as for an address in use."""
+        store, wanted = self.store, self.wanted
+        if wanted.options:
+            from concur.honu.replication.driver import Driver
+
+            cluster = store.read(wanted.cluster)
+            self.driver = Driver(store, wanted.options, cluster, wanted.sweep_s, wanted.reconfigure)
+        elif wanted.sweep_s:
+            self._maintenance = Maintenance(store, wanted.sweep_s)
+        self._start_at, self._start_error = float("inf"), None
+
+    def keep_trying(self) -> None:
+        """Call `start` if that is due. After a takeover, its failure must not stop the store."""
+        if monotonic() >= self._start_at and not self.store.closed:
+            try:
+                self.start()
+            except ConcurError as error:
+                if self._start_error != str(error):
+                    logger.error("%s: cannot replicate yet: %s", self.store.path, error)
+                self._start_error, self._start_at = str(error), monotonic() + self._retry_s
+                self._retry_s = min(2 * self._retry_s, RETRY_S[1])
+
+    def call(self, operation: str, *arguments: Any) -> Any:
+        """Run the method `operation`, for this process or another."""
+        if operation not in self.CALLS:
+            raise BadInput(f"{self.store.path}: is open in a version without {operation!r}")
+        return getattr(self, operation)(*arguments)
+
+    def _require_driver(self) -> "Driver":
+        if self.driver is None:
+            advice = self._start_error or "open it with `listen` or `peers`"
+            raise BadInput(f"{self.store.path}: does not replicate; {advice}")
+        return self.driver
+
+    def status(self) -> Status:
+        return self.store.read(self._status)
+
+    def _status(self, records: Records) -> Status:
+        store, driver, state = self.store, self.driver, records.state
+        errors = [each.error for each in (store.folder, self._maintenance) if each]
+        return Status(
+            path=str(store.path),
+            engine=store.engine_name,
+            durable=store.durable,
+            name=store.settings.region,
+            replica=records.settings.replica,
+            position=Positions(records).of(records.head),
+            changes=records.head,
+            conflicts=state.conflicts,
+            tombstones_collected=state.collected,
+            maintenance_error=next(filter(None, errors), None),
+            cluster=stored_cluster(records.table),
+            address=self.address() if driver and driver.options.listen else None,
+            peers=list_peers(records, driver),
+            bytes_sent=driver.network.counters["bytes sent"] if driver else 0,
+            bytes_received=driver.network.counters["bytes received"] if driver else 0,
+            replication_error=self._start_error or replication_error(records, driver),
+            owner_pid=os.getpid(),
+            cluster_id=state.cluster or None,
+        )
+
+    def catch_up(self, id: bytes, addresses: list[str], timeout_s: float) -> str | None:
+        """Return why the wait `id` is not over, or None. To begin it again is always safe."""
+        if self._start_error:
+            return f"not caught up within {timeout_s:g} s: {self._start_error}"
+        waits = self._catch_ups
+        waiting = waits.pop(id, None) or CatchUp(self.store, self._require_driver(), addresses)
+        if waiting.done():
+            return None
+        waits[id] = waiting
+        for abandoned in [*waits][:-CATCH_UPS_MAX]:
+            waits.pop(abandoned, None)
+        return str(waiting.timeout(timeout_s))
+
+    def fetch(self, ticket: str) -> None:
+        self.store.fetch(Ticket.decode(ticket))
+
+    def remove_member(self, replica: str) -> None:
+        self.store.write(lambda records: remove_member(records, self.driver, replica))
+        if self.driver is not None:
+            self.driver.hurry(*[p.address for p in self.status().peers if p.state == "alive"])
+
+    def accept_peer(self, address: str) -> None:
+        forgotten = self.store.write(lambda records: forget_answer(records, self.driver, address))
+        if self.driver is not None:
+            self.driver.hurry(forgotten)
+
+    def rejoin(self) -> None:
+        def work(records: Records) -> None:
+            if not records.is_removed():
+                raise BadInput(
+                    f"replica {records.settings.replica}: is a member, expected a removed one; if "
+                    "another site has removed it, connect to a peer first, so that it hears of that"
+                )
+            records.begin_member(new_replica())
+
+        self.store.change_identity(work)
+        if self.driver is not None:
+            self.driver.restart()
+
+    def maintain(self) -> None:
+        for _ in range(2):  # the first pass may only finish a sweep that had already begun
+            while sweep_slice(self.store, self.driver.bounds if self.driver else list):
+                pass
+
+    def address(self) -> str:
+        driver = self._require_driver()
+        if driver.options.listen is None:
+            raise BadInput(f"{self.store.path}: only dials, so it has no address; pass `listen`")
+        return driver.network.address
+
+    def backup(self, path: str | os.PathLike[str]) -> None:
+        backup(self.store, path)

@@ -1,0 +1,106 @@
+"""A guest's end of the socket."""
+
+import os
+import select
+import socket
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from concur.errors import BadInput
+from concur.honu import log
+from concur.honu.errors import StorageError
+from concur.honu.sharing import channel
+from concur.honu.sharing.channel import VERSION, OwnerGone, Rank, Welcome
+
+
+class Guest:
+    """Connections to one owner of `path`. Any thread may call. Raises OwnerGone."""
+
+    def __init__(self, path: Path, rank: Rank, timeout_s: float) -> None:
+        self._path, self._process = path, "the process"
+        self._idle: list[socket.socket] = []
+        self._presence = channel.connect(path, timeout_s)  # its end tells of the other side's
+        self.welcome = msgspec.convert(self._ask(self._presence, "hello", VERSION, rank), Welcome)
+        self._process = f"process {self.welcome.pid}"
+
+    def begin_writing(self) -> None:
+        """Have the owner share the log's lock until `close`."""
+        self._ask(self._presence, "write")
+
+    def require_owner(self) -> None:
+        """Raise OwnerGone if the owner has left."""
+        with suppress(ValueError):  # closed
+            (poller := select.poll()).register(self._presence, select.POLLIN)
+            if not poller.poll(0):
+                return
+        raise self._gone()
+
+    def get(self, key: bytes) -> Any:
+        """Return a row of the owner's engine."""
+        return self.call("page", key)
+
+    def repair(self, key: bytes) -> None:
+        """Have the owner find the damage at `key`, so that it repairs it."""
+        with suppress(StorageError):
+            self.call("repair", key)
+
+    def call(self, operation: str, *arguments: object) -> Any:
+        """Return the owner's answer, or raise its error."""
+        try:
+            connection = self._idle.pop()
+        except IndexError:
+            connection = self._connect()
+        result = self._ask(connection, operation, *arguments)
+        self._idle.append(connection)
+        return result
+
+    def rows(self) -> Iterator[Any]:
+        """Yield the last position of a snapshot that the owner holds, and then its rows."""
+        with self._connect() as connection:
+            yield self._ask(connection, "rows")
+            while piece := self._ask(connection, "more"):
+                yield from piece.items()
+
+    def _connect(self) -> socket.socket:
+        self.require_owner()
+        return channel.connect(self._path, log.PATIENCE_S)
+
+    def _ask(self, connection: socket.socket, *request: object) -> Any:
+        try:
+            channel.send(connection, *request)
+            while request[0] in ("maintain", "backup"):  # these take as long as the owner lives
+                with suppress(TimeoutError):
+                    connection.recv(1, socket.MSG_PEEK)
+                    break
+                self.get(b"\0")
+            kind, result = channel.receive(connection)
+            if kind:
+                raise channel.ERRORS[kind](os.fsdecode(result))
+            return result
+        except BaseException as error:
+            connection.close()
+            if isinstance(error, TimeoutError):
+                raise Unanswered(
+                    f"{self._path}: is already open, and {self._process} that has its engine has "
+                    f"not answered for {connection.gettimeout():g} s; resume or end it"
+                ) from None
+            if isinstance(error, TypeError | OverflowError | UnicodeError):
+                raise BadInput(f"{request[0]}: {request[1:]!r:.80}, expected UTF-8 text") from None
+            if isinstance(error, OSError):
+                raise self._gone() from None
+            raise
+
+    def _gone(self) -> OwnerGone:
+        return OwnerGone(f"{self._path}: {self._process} has closed it")
+
+    def close(self) -> None:
+        for connection in (self._presence, *self._idle):
+            connection.close()
+
+
+class Unanswered(StorageError):
+    """The owner is stopped or busy."""

@@ -1,0 +1,170 @@
+"""The owner's end of the socket: a thread that accepts guests, and one for each connection."""
+
+import os
+import select
+import socket
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from time import sleep
+from typing import Any
+
+from msgspec.structs import replace
+
+from concur.errors import BadInput, ConcurError
+from concur.honu import folding, pages
+from concur.honu.engines.locks import DESCRIPTORS
+from concur.honu.errors import Closed
+from concur.honu.log import give_to_owner
+from concur.honu.rebuild import rows_of
+from concur.honu.services import Services
+from concur.honu.sharing import channel
+from concur.honu.sharing.channel import FOLDER, FOLLOW_S, VERSION, Rank, Welcome
+
+IDLE_S = 1.0
+
+
+class Owner:
+    """Answers guests until the store closes. `give_way` is called when a higher rank arrives."""
+
+    def __init__(
+        self, services: Services, rank: Rank, give_way: Callable[[], object] = bool
+    ) -> None:
+        self._services, self._store = services, services.store
+        self._rank, self._give_way = rank, give_way
+        self._listeners: dict[bool, socket.socket] = {}
+        self._guests: dict[socket.socket, threading.Thread] = {}
+        self._writers: set[socket.socket] = set()
+        self._woken, self._wake = map(channel.own, socket.socketpair())
+        self._is_stopping, self._control = False, self._folder() / FOLDER
+        self._listen()
+        self._thread = threading.Thread(target=self._run, name="honu-owner", daemon=True)
+        self._thread.start()
+        self._store.services.callback(self._stop)
+
+    def _listen(self) -> None:
+        for in_folder in {False, True} - self._listeners.keys():
+            with (
+                suppress(OSError),
+                channel.address(self._folder(), in_folder) as name,
+                channel.own() as listener,
+            ):
+                if in_folder and os.path.lexists(name):
+                    os.unlink(name)  # of a killed owner
+                listener.bind(name)
+                listener.listen(128)
+                self._listeners[in_folder] = channel.own(listener.dup())
+                if in_folder:
+                    give_to_owner(Path(name), self._folder())
+
+    def _folder(self) -> Path:
+        """Return a path that leads to the open directory, even if that was moved or replaced."""
+        link = DESCRIPTORS / str(self._store.files.directory.descriptor)
+        return link if link.exists() else self._store.path
+
+    def _run(self) -> None:
+        while True:
+            listeners, poller = [*self._listeners.values()], select.poll()
+            for each in (self._woken, *listeners):
+                poller.register(each, select.POLLIN)
+            ready = dict(poller.poll(1000 * (FOLLOW_S if self._writers else IDLE_S)))
+            if self._woken.fileno() in ready and not self._woken.recv(4096):
+                return
+            try:
+                for listener in listeners:
+                    if listener.fileno() in ready:
+                        self._accept(channel.own(listener.accept()[0]))
+                if self._writers:
+                    self._store.follow()
+                if True not in self._listeners and os.access(self._control, os.F_OK):
+                    self._listen()
+            except Exception:  # callers meet the same error, such as a lack of descriptors
+                sleep(IDLE_S)
+
+    def _accept(self, guest: socket.socket) -> None:
+        guest.settimeout(None)
+        thread = threading.Thread(target=self._serve, args=(guest,), name="honu-guest", daemon=True)
+        thread.start()
+        self._guests = {k: v for k, v in self._guests.items() if v.is_alive()} | {guest: thread}
+
+    def _serve(self, guest: socket.socket) -> None:
+        reply: tuple[str | None, object]
+        with guest, suppress(OSError, ValueError, Closed):
+            is_trusted = channel.is_trusted(guest, self._folder())
+            while is_trusted:
+                operation, *arguments = channel.receive(guest)
+                try:
+                    reply = None, self._answer(guest, operation, *arguments)
+                except Closed:
+                    raise
+                except Exception as error:  # a user's engine may raise anything
+                    kinds = [k for k, kind in channel.ERRORS.items() if isinstance(error, kind)]
+                    reply = [*kinds, "StorageError"][0], os.fsencode(str(error))
+                channel.send(guest, *reply)
+        if guest in self._writers:
+            self._writers.remove(guest)
+            with suppress(ConcurError):
+                self._store.share(lambda: bool(self._writers) or self._is_stopping)
+
+    def _answer(self, guest: socket.socket, operation: str, *arguments: Any) -> Any:
+        store = self._store
+        match operation:
+            case "page":
+                with store.read_lock:
+                    return store.engine.get(*arguments)
+            case "hello":
+                return self._welcome(*arguments)
+            case "write":
+                self._writers.add(guest)
+                self._wake.send(b".")
+                store.share(lambda: True)
+            case "make_room":
+                store.follow()
+                if store.table.size_bytes >= folding.FOLD_BYTES:
+                    store.make_room()
+            case "status":  # a path need not be UTF-8
+                return replace(self._services.status(), path="")
+            case "repair":
+                store.get(*arguments)
+            case "rows":
+                store.view(lambda view: _send_rows(guest, view))
+            case "backup":
+                if channel.peer_user(guest) not in (0, os.geteuid()):
+                    raise BadInput(f"{store.path}: back it up as the user who has it open")
+                self._services.backup(os.fsdecode(*arguments))
+            case _:
+                return self._services.call(operation, *arguments)
+        return None
+
+    def _welcome(self, version: int, rank: int, *later: object) -> Welcome:
+        if version != VERSION:
+            raise BadInput(f"{self._store.path}: is open in another version of Concur")
+        self._store.check()
+        if Rank(rank).displaces(self._rank):
+            self._give_way()
+        services = self._services
+        return Welcome(os.getpid(), self._rank, self._store.log.head, services.wanted.given)
+
+    def _stop(self) -> None:
+        self._is_stopping = True
+        self._wake.shutdown(socket.SHUT_WR)
+        self._thread.join()
+        with suppress(OSError), channel.address(self._folder(), True) as name:
+            os.unlink(name)
+        for each in (*self._listeners.values(), *self._guests):
+            with suppress(OSError):
+                each.shutdown(socket.SHUT_RDWR)
+        for each in (*self._listeners.values(), self._wake, self._woken):
+            each.close()
+        for thread in self._guests.values():  # a long call ends once the store refuses it
+            self._store.resources.callback(thread.join)
+
+
+def _send_rows(guest: socket.socket, view: Any) -> None:
+    """Send the last position of `view`, and then its rows in pieces, each when the guest asks."""
+    channel.send(guest, None, view.last_position())
+    channel.receive(guest)
+    for piece in pages._chunks(rows_of(view)):
+        channel.send(guest, None, piece)
+        channel.receive(guest)
