@@ -67,7 +67,7 @@ def test_updates_stay_atomic_while_processes_are_killed(share, tmp_path):
     script = """
         from concur.honu import folding, log
         folding.FOLD_BYTES = log.SEGMENT_BYTES = 30_000
-        db = honu.open(sys.argv[1], shared=True, retention="latest", maintenance_interval_s=0.2)
+        db = honu.open(sys.argv[1], shared=True, retention="one", maintenance_interval_s=0.2)
         acknowledged = os.open(sys.argv[2], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
         def add(old):
             global new
@@ -141,7 +141,7 @@ def test_a_takeover_waits_for_its_port_and_serves_meanwhile(share):
 def test_differing_options_are_refused_or_reported(share, caplog):
     owner, old = share(listen=ANY_PORT, retention="all"), share(retention="all")
     for message, options in (
-        ("reconfigure", {"retention": "latest"}),
+        ("reconfigure", {"retention": "one"}),
         ("reconfigure", {"listen": ANY_PORT, "cluster": "other"}),
         ("uses the engine", {"engine": "lmdb"}),
         ("durable", {"durable": False}),
@@ -149,7 +149,7 @@ def test_differing_options_are_refused_or_reported(share, caplog):
     ):
         with pytest.raises(BadInput, match=message):
             share(**options)
-    share(retention="latest", reconfigure=True).close()
+    share(retention="one", reconfigure=True).close()
     until(lambda: owner.status().overridden_options and old.status().overridden_options)
     assert "retention: another process has reconfigured it" in caplog.text
     owner.close()
@@ -197,6 +197,9 @@ def test_commands_need_no_class_for_the_engine_of_an_open_site(open_db, tmp_path
     assert concur("honu", "backup", path, str(tmp_path / "copy")).exit_code == 0
     assert db.get("k") == open_db("copy", engine=Own).get("k") == b"v"
     until(lambda: not db._store.shared)
+    open_db("other", engine=Own, shared=True)
+    with pytest.raises(BadInput, match="pass its class"):  # it could not take over
+        open_db("other", shared=True)
 
 
 def test_a_guest_in_another_network_namespace_uses_a_socket_file(share, tmp_path, monkeypatch):
@@ -225,6 +228,7 @@ def test_the_wait_for_a_stopped_owner_ends(share, tmp_path, monkeypatch):
     script = "db = honu.open(sys.argv[1], shared=True); input('\\n')"
     with started(script, tmp_path / "data") as owner:
         guest = share()
+        guest._site._attached[1]._idle.pop().close()  # it has the usual timeout
         owner.send_signal(signal.SIGSTOP)
         os.waitpid(owner.pid, os.WUNTRACED)
         with monkeypatch.context() as patch:

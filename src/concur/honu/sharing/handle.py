@@ -153,7 +153,9 @@ class Handle:
                 )
             store, guest = attach(self.wanted, self._rank, is_first, self._own_at)
             opened.callback(store.close)
-            self.engine_name, self._must_give_way = store.engine_name, False
+            needs_class = self._rank >= Rank.SHARED  # to take over; `kind` raises without it
+            self.engine_name = store.files.kind.name if needs_class else store.engine_name
+            self._must_give_way = False
             services = guest or Services(store, self.wanted)
             if is_first and self.wanted.options:
                 store.read(self.wanted.cluster)
@@ -218,6 +220,8 @@ class Handle:
         else:
             with self._lock:
                 services.keep_trying()
+        if store.shared and store.log.held:  # an interrupt can make a transaction skip its unlock
+            store.share(lambda: store.shared)
         self._compare(store, services)
 
     def _run(self) -> None:

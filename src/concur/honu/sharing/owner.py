@@ -165,6 +165,6 @@ def _send_rows(guest: socket.socket, view: Any) -> None:
     """Send the last position of `view`, and then its rows in pieces, each when the guest asks."""
     channel.send(guest, None, view.last_position())
     channel.receive(guest)
-    for piece in pages._chunks(rows_of(view)):
+    for piece in pages.chunks(rows_of(view)):
         channel.send(guest, None, piece)
         channel.receive(guest)

@@ -186,7 +186,7 @@ def qualify(key: str, namespace: str = "") -> bytes:
     try:
         qualified = f"{namespace}\0{key}".encode()
     except UnicodeEncodeError:
-        raise BadInput(f"key {key[:40]!r}: not valid Unicode, expected text") from None
+        raise BadInput(f"key {key[:40]!r}: not valid Unicode, expected UTF-8 text") from None
     if "\0" in key or "\0" in namespace:
         raise BadInput(f"key {key[:40]!r}: expected no NUL character in a key or a namespace")
     if len(qualified) > KEY_BYTES_MAX + 1:
