@@ -3,27 +3,20 @@
 import pytest
 
 from concur import honu
-from concur.honu import identity
 from concur.honu.positions import Positions
 from concur.messages import decode
 from tests.protocols.honu.stores import store
 
 
-def test_a_position_is_refused_after_a_rollback_within_the_same_files(open_db, monkeypatch):
-    def roll_back(table):
-        for address, _ in table.scan(b"\0", None, 1000):
-            table.delete(address)
-        for address, row in snapshot:
-            table.put(address, row)
-
+def test_a_position_is_refused_after_a_rollback_within_the_same_files(open_db, tmp_path):
     with open_db() as db:
         db.put("kept", b"")
         kept = db.status().position
-        snapshot = db._store.read(lambda records: records.table.scan(b"\0", None, 1000))
+        snapshot = {file: file.read_bytes() for file in tmp_path.rglob("*") if file.is_file()}
         db.put("undone", b"")
         undone = db.status().position
-        db._store.step(roll_back)
-        monkeypatch.setattr(identity.host, "leave", lambda name: None)  # as after a power loss
+    for file, data in snapshot.items():
+        file.write_bytes(data)
     db = open_db()
     db.batch({"a": b"", "b": b""})
     assert [change.key for change in iter(db.watch(after=kept).poll, None)] == ["a", "b"]

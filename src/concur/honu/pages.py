@@ -38,9 +38,10 @@ END = b"\x80"
 """Above the key of every row."""
 PAGE_BYTES = 3960
 """With its key, a page fits into one 4 KiB page of SQLite or LMDB. A larger row has its own."""
-LEAF_CACHE_BYTES = 20 << 20
+LEAF_CACHE_BYTES = 16 << 20
 INNER_CACHE_BYTES = 16 << 20
-CHUNK_BYTES = 2 << 20
+ADMISSION_ODDS = 13
+CHUNK_BYTES = 1 << 20
 """How much of a large update is in memory at once."""
 SINGLE_KINDS = b"dfh"
 """The leaves of values, the feed and the history are stored once, and all other pages twice."""
@@ -86,7 +87,7 @@ class _Cache(OrderedDict[bytes, Any]):
     """Pages by their hash, so that none is ever stale. The oldest leave first."""
 
     def __init__(self, room_bytes: int, weigh: Callable[[Any], int] = len) -> None:
-        self._room, self._weigh = room_bytes, weigh
+        self._room, self._weigh, self._offers = room_bytes, weigh, 0
 
     def add(self, hash: bytes, page: Any) -> None:
         size = self._weigh(page)  # another thread may run during a call, so none is within a sum
@@ -95,6 +96,12 @@ class _Cache(OrderedDict[bytes, Any]):
         while self._room < 0 and self:
             size = self._weigh(self.popitem(False)[1])
             self._room += size + 200
+
+    def offer(self, hash: bytes, page: bytes) -> None:
+        """Add `page` if there is room, and else now and then: most would leave again unread."""
+        self._offers += 1
+        if self._room > 2 * PAGE_BYTES or not self._offers % ADMISSION_ODDS:
+            self.add(hash, bytes(memoryview(page)))  # an encoder's result has spare capacity
 
     def discard(self, hash: bytes) -> None:
         if page := self.pop(hash, None):
@@ -213,7 +220,7 @@ class Pages:
         data = _fetch(self.engine, b"%c%b" % (0x80 + 2 * level, first))
         if digest(data) == hash[:8]:
             if not level and first[0] not in UNCACHED_KINDS:
-                self._leaves.add(hash, data)
+                self._leaves.offer(hash, data)
             return data
         if self.refresh():
             raise _Outdated
@@ -333,7 +340,7 @@ class PageWriter(Pages):
             for address in _addresses(level, first) if hash != stored else ():
                 self._table.put(address, data)
             if not level and first[0] not in UNCACHED_KINDS:
-                self._leaves.add(hash, data)
+                self._leaves.offer(hash, data)
         return pages
 
 
