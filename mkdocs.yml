@@ -67,6 +67,7 @@ nav:
       - Replicate a class: guides/objects.md
       - Simulate your program: guides/simulated-programs.md
       - Honu: guides/honu.md
+      - Honu in several processes: guides/honu-processes.md
       - Operate Honu sites: guides/honu-sites.md
       - Local clusters: guides/local-clusters.md
       - Deploy a cluster: guides/deploy.md

@@ -11,7 +11,8 @@ import pytest
 from concur.errors import BadInput
 from concur.honu import log as module
 from concur.honu.errors import Cleaned, LogDamaged, StorageError
-from concur.honu.log import HEADER_BYTES, Log
+from concur.honu.log import Log
+from concur.honu.segments import HEADER_BYTES
 
 PAYLOADS = [b"first", b"", b"third" * 4, b"last"]
 FIRST = "0000000000000000.log"
@@ -69,7 +70,7 @@ def test_format_1_keeps_its_bytes(path, opened, monkeypatch):
 
 
 def test_a_newer_format_is_refused(tmp_path):
-    with patch.object(module, "FORMAT", 2):
+    with patch("concur.honu.segments.FORMAT", 2):
         Log.create(tmp_path / "new")
     with pytest.raises(BadInput, match="has format 2"):
         Log(tmp_path / "new", True)
@@ -110,7 +111,7 @@ def test_after_a_power_loss_only_the_last_record_can_be_torn(path, opened):
     stale = (path / "head").read_bytes()
     cursors = fill_and_kill(opened())
     whole = (path / FIRST).read_bytes()
-    for offset in [*range(cursors[2][0]), *range(cursors[3][0], cursors[4][0])]:
+    for offset in range(cursors[-1][0]):
         (path / "head").write_bytes(stale)
         (path / FIRST).write_bytes(whole)
         flip(path / FIRST, HEADER_BYTES + offset)
@@ -208,6 +209,6 @@ def test_the_next_writer_adopts_what_a_killed_one_did_not_publish(opened, segmen
 
 def test_the_wait_for_a_stopped_writer_ends(opened, monkeypatch):
     opened()
-    monkeypatch.setattr(module, "PATIENCE_S", 0.1)
+    monkeypatch.setattr(module, "LOCK_TIMEOUT_S", 0.1)
     with pytest.raises(StorageError, match="another process has been in a transaction"):
         opened()

@@ -232,7 +232,7 @@ def test_the_wait_for_a_stopped_owner_ends(share, tmp_path, monkeypatch):
         owner.send_signal(signal.SIGSTOP)
         os.waitpid(owner.pid, os.WUNTRACED)
         with monkeypatch.context() as patch:
-            patch.setattr(log, "PATIENCE_S", 0.1)
+            patch.setattr(log, "LOCK_TIMEOUT_S", 0.1)
             with pytest.raises(honu.StorageError, match=f"process {owner.pid} .* not answered"):
                 guest.status()
         owner.send_signal(signal.SIGCONT)

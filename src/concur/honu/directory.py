@@ -22,7 +22,8 @@ from concur.errors import BadInput
 from concur.honu.engines.base import RECOVERY
 from concur.honu.engines.locks import DESCRIPTORS
 from concur.honu.errors import Locked, StorageError
-from concur.honu.log import HEAD, Cursor, give_to_owner
+from concur.honu.log import HEAD, Cursor
+from concur.honu.segments import give_to_owner
 
 FORMAT = 3
 """The version of the directory's layout. Stores of formats 1 and 2 both record 1."""

@@ -16,8 +16,9 @@ from typing import Any, NamedTuple
 import msgspec
 
 from concur.honu.errors import Cleaned, LogDamaged
-from concur.honu.log import FRAME_BYTES, Cursor, Log
+from concur.honu.log import Cursor, Log
 from concur.honu.pages import Checkpoint, Root, Rows
+from concur.honu.segments import FRAME_BYTES
 from concur.protocols.honu.feed import Change, Update
 from concur.protocols.honu.history import past_address
 from concur.protocols.honu.versions import Version, unpack

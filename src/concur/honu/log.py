@@ -1,9 +1,5 @@
 """The log: opaque records in segment files, each chained to its predecessor by a hash.
 
-A segment is named after its first offset. It has a header, records, and then zeros, so that most
-appends change no metadata. A record is a marker, a length, the payload and a hash. The header also
-ends with a hash, so the eight bytes before any offset are the hash of the chain up to there.
-
 A writer holds the lock, writes and syncs a record, and then publishes the new end in the file
 `head`. Other processes read up to the published end, without the lock. `head` is synced only on
 closing, so it is a lower bound. Each process that takes the lock recovers from there:
@@ -24,11 +20,9 @@ Earlier records, and the headers of their segments, are verified whenever they a
 import ctypes
 import fcntl
 import os
-import re
-import struct
 from bisect import bisect_right
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 from threading import RLock
@@ -41,20 +35,44 @@ from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.honu.engines.base import RECOVERY, failure, reporting
 from concur.honu.errors import Cleaned, LogDamaged, StorageError
-
-Cursor = tuple[int, int]
-"""An offset between two records, and the hash of the chain up to it."""
-Record = tuple[int, bytes, Cursor]
-"""A record's offset, its payload, and the cursor after it."""
+from concur.honu.segments import (
+    FORMAT,
+    FRAME_BYTES,
+    FULL_SYNC,
+    HASH,
+    HEADER,
+    HEADER_BYTES,
+    MAGIC,
+    MARKERS,
+    NAME,
+    PREFIX,
+    PUBLISHED,
+    SYNCED,
+    UNSYNCED,
+    Record,
+    Segment,
+    flush,
+    give_to_owner,
+    install,
+    name_of,
+    open_in,
+    pack_header,
+    parse,
+    precedes_synced,
+    seal,
+    search,
+    unseal,
+    write_all,
+)
+from concur.honu.segments import Cursor as Cursor
 
 logger = get_logger("concur.honu")
 
-FORMAT = 1
 HEAD = "head"
 SEGMENT_BYTES = 4 << 20
 FILL_BYTES_MAX = 256 << 10
 OPEN_SEGMENTS_MAX = 16
-PATIENCE_S = 30.0
+LOCK_TIMEOUT_S = 30.0
 """How long a process waits for another, which may have been stopped."""
 TURN_S = 0.05
 """How long a process gives way to one that was waiting for the lock before it."""
@@ -67,36 +85,8 @@ BOOT = 0
 with suppress(OSError):
     BOOT = digest(Path("/proc/sys/kernel/random/boot_id").read_bytes())
 
-_HEADER = struct.Struct("<8sI16sQQ")  # magic, format, log id, offset, hash; after their checksum
-_HEAD = struct.Struct("<5Q")  # offset, hash, synced offset, last segment, boot; likewise
-_PREFIX = struct.Struct("<4sI")  # marker, length
-_HASH = struct.Struct("<Q")
-_LINK = struct.Struct("<Q4sI")  # a hash, and the prefix of the next record
-_HEAD_BYTES, _ZERO = ctypes.c_size_t(_HASH.size + _HEAD.size), ctypes.c_long(0)
+_HEAD_BYTES, _ZERO = ctypes.c_size_t(HASH.size + PUBLISHED.size), ctypes.c_long(0)
 _HeadBuffer = ctypes.c_char * _HEAD_BYTES.value
-_NAME = re.compile(r"[0-9a-f]{16}\.log")
-_MAGIC = b"honu log"
-_SYNCED, _UNSYNCED = _MARKERS = b"\xf5SYN", b"\xf6uns"
-"""A record's marker says whether all earlier records were on disk when it was written."""
-HEADER_BYTES = _HASH.size + _HEADER.size
-FRAME_BYTES = _PREFIX.size + _HASH.size
-
-
-class _Segment:
-    """An open segment. It closes with its last reference, so readers need no lock."""
-
-    def __init__(self, descriptor: int, start: int) -> None:
-        self.descriptor, self.start, self.base = descriptor, start, start - HEADER_BYTES
-
-    def read(self, offset: int, size: int | None = None) -> bytes:
-        """Return the hash before `offset`, and the `size` bytes from there, or all."""
-        if size is None or size > SEGMENT_BYTES:  # a damaged length must not exhaust the memory
-            rest = max(os.fstat(self.descriptor).st_size + self.base - offset, 0)
-            size = min(size or rest, rest)
-        return os.pread(self.descriptor, size + 8, offset - self.base - 8)
-
-    def __del__(self, close: Callable[[int], None] = os.close) -> None:
-        close(self.descriptor)
 
 
 class Log:
@@ -130,15 +120,15 @@ class Log:
         self._synced = self._filled = 0
         self._folder = self._head_file = -1
         self._starts: list[int] = []
-        self._open: dict[int, _Segment] = {}
-        self._last: _Segment | None = None  # None makes the next append recover first
+        self._open: dict[int, Segment] = {}
+        self._last: Segment | None = None  # None makes the next append recover first
         self._sync_error: OSError | None = None
         self._following = RLock()
         try:
             with suppress(FileNotFoundError):
                 self._folder = os.open(directory, os.O_RDONLY)
                 flags = os.O_RDONLY if read_only else os.O_RDWR | os.O_CREAT * (not joins)
-                self._head_file = _open(self._folder, HEAD, flags)
+                self._head_file = open_in(self._folder, HEAD, flags)
             if self._folder < 0 or not self.segments():
                 raise self._damaged(0, "it has no segments")
             if joins:
@@ -159,8 +149,8 @@ class Log:
         offset, chain = start = start or (0, digest(id))
         directory.mkdir(0o700)
         give_to_owner(directory, directory.parent)
-        _install(directory, _name(offset), _header(id, start))
-        _install(directory, HEAD, _seal(_HEAD.pack(offset, chain, offset, offset, 0)))
+        install(directory, name_of(offset), pack_header(id, start))
+        install(directory, HEAD, seal(PUBLISHED.pack(offset, chain, offset, offset, 0)))
 
     # Writing
 
@@ -173,8 +163,8 @@ class Log:
         if self._synced != offset and self.durable:
             self.sync()
         chain = digest(payload, chain ^ offset)
-        marker = _SYNCED if self._synced == offset else _UNSYNCED
-        data = _PREFIX.pack(marker, len(payload)) + payload + _HASH.pack(chain)
+        marker = SYNCED if self._synced == offset else UNSYNCED
+        data = PREFIX.pack(marker, len(payload)) + payload + HASH.pack(chain)
         size = len(data)
         end = offset + size
         try:
@@ -182,11 +172,13 @@ class Log:
                 data += self._padding(last, end)
             written = os.pwrite(last.descriptor, data, offset - last.base)  # syncs, if durable
             if written < size:
-                _write(last.descriptor, data[written:size], offset - last.base + written)
+                write_all(last.descriptor, data[written:size], offset - last.base + written)
             elif written > size and hasattr(os, "posix_fadvise"):
                 # A large write is cached in large folios, which each small one would dirty whole.
                 for advice in (os.POSIX_FADV_DONTNEED, os.POSIX_FADV_WILLNEED):
                     os.posix_fadvise(last.descriptor, (offset - last.base) & -4096, 0, advice)
+            if FULL_SYNC and self.durable:
+                flush(last.descriptor)
             self.head = head = end, chain
             if self.durable:
                 self._synced = end
@@ -201,7 +193,7 @@ class Log:
             raise
         return head
 
-    def _padding(self, last: _Segment, end: int) -> bytes:
+    def _padding(self, last: Segment, end: int) -> bytes:
         """Return the zeros to write after a record, unless another process has written them."""
         self._filled = os.lseek(last.descriptor, 0, os.SEEK_END) + last.base
         if end <= self._filled:
@@ -211,13 +203,13 @@ class Log:
         return bytes(self._filled - end)
 
     @reporting(OSError)
-    def _prepare(self) -> _Segment:
+    def _prepare(self) -> Segment:
         """Return the segment for the next record."""
         if self.read_only or self._sync_error:
             raise failure(self.directory, self._sync_error or OSError("the log is read-only"))
         if self._last is None:  # the caller has not seen what a failed append may have left
             self.segments()
-            os.fsync(self._folder)
+            flush(self._folder)
             self._cut(self._segment(self.head[0]))
         if self.head[0] - self._starts[-1] >= self.segment_bytes:
             self.sync()
@@ -234,20 +226,20 @@ class Log:
 
     def _begin_segment(self) -> None:
         self._last, self._filled = None, 0
-        _install(".", _name(self.head[0]), _header(self.id, self.head), self._folder)
+        install(".", name_of(self.head[0]), pack_header(self.id, self.head), self._folder)
         self._open = {}
         self.segments()
 
-    def _cut(self, last: _Segment) -> None:
+    def _cut(self, last: Segment) -> None:
         self._filled = 0
         os.ftruncate(last.descriptor, self.head[0] - last.base)
         self._flush(last)
 
     def _publish(self) -> None:
-        fields = _HEAD.pack(*self.head, self._synced, self._starts[-1], BOOT)
-        data = _HASH.pack(digest(fields)) + fields
+        fields = PUBLISHED.pack(*self.head, self._synced, self._starts[-1], BOOT)
+        data = HASH.pack(digest(fields)) + fields
         if LIBC.pwrite(self._head_file, data, _HEAD_BYTES, _ZERO) != len(data):
-            _write(self._head_file, data, 0)
+            write_all(self._head_file, data, 0)
 
     @reporting(OSError)
     def sync(self) -> None:
@@ -257,11 +249,11 @@ class Log:
             self._flush(self._segment(offset))
             self._synced = max(self._synced, offset)
 
-    def _flush(self, segment: _Segment) -> None:
+    def _flush(self, segment: Segment) -> None:
         if self._sync_error:
             raise self._sync_error
         try:
-            os.fsync(segment.descriptor)
+            flush(segment.descriptor)
         except OSError as error:
             if self._synced < self.head[0]:  # the kernel drops the pages, so a retry would lie
                 self._sync_error, self._last = error, None
@@ -272,7 +264,7 @@ class Log:
         """Delete the segments that end at or before `offset`. The last one always stays."""
         for start, end in pairwise(self.segments()):
             if end <= offset:
-                os.unlink(_name(start), dir_fd=self._folder)
+                os.unlink(name_of(start), dir_fd=self._folder)
         self.segments()
 
     # Reading
@@ -282,7 +274,7 @@ class Log:
         """Return the first offset of each segment, in order."""
         with self._following:
             os.fstat(self._folder)  # `listdir` takes a closed log's -1 for the working directory
-            names = [name for name in os.listdir(self._folder) if _NAME.fullmatch(name)]
+            names = [name for name in os.listdir(self._folder) if NAME.fullmatch(name)]
             starts = sorted([int(name[:16], 16) for name in names])
             if starts and starts != self._starts:
                 self._starts, self._open = starts, {}
@@ -302,7 +294,7 @@ class Log:
         if offset >= head[0]:
             raise self._damaged(offset, "it ends too early, or belongs to another copy")
         data = self._fetch(offset, min(bytes_max, head[0] - offset))
-        if records := list(_parse(_HASH.pack(after[1]) + data[8:], offset)):
+        if records := list(parse(HASH.pack(after[1]) + data[8:], offset)):
             return records
         raise self._damaged(offset, "a record is missing, or does not match its hash")
 
@@ -312,12 +304,12 @@ class Log:
         head = self.head
         for start in (offset + 1, *[each for each in self._starts if each > offset]):
             with suppress(LogDamaged):
-                for found in _search(self._segment(start).read(start), start, _MARKERS):
+                for found in search(self._segment(start).read(start), start, MARKERS):
                     return min(self._cursor(found), head)
         return head
 
     def _fetch(self, offset: int, size: int) -> bytes:
-        """Like `_Segment.read`, but extend `size` to the end of the first record."""
+        """Like `Segment.read`, but extend `size` to the end of the first record."""
         segment = self._segment(offset)
         data = segment.read(offset, max(size, FRAME_BYTES))
         needed = int.from_bytes(data[12:16], "little") + FRAME_BYTES
@@ -327,7 +319,7 @@ class Log:
     def _cursor(self, offset: int) -> Cursor:
         return offset, int.from_bytes(self._segment(offset).read(offset, 0), "little")
 
-    def _segment(self, offset: int) -> _Segment:
+    def _segment(self, offset: int) -> Segment:
         starts = self._starts
         if offset < starts[0]:
             raise Cleaned(f"{self.directory}: offset {offset} is no longer in the log")
@@ -336,19 +328,19 @@ class Log:
             return segment
         flags = os.O_RDONLY if self.read_only else os.O_RDWR | os.O_DSYNC * self.durable
         try:
-            segment = _Segment(_open(self._folder, _name(start), flags), start)
+            segment = Segment(open_in(self._folder, name_of(start), flags), start)
         except FileNotFoundError:
             if self.segments() and offset < self._starts[0]:
                 return self._segment(offset)
-            raise self._damaged(offset, f"{_name(start)} is missing") from None
-        header = _unseal(os.pread(segment.descriptor, HEADER_BYTES, 0), _HEADER)
+            raise self._damaged(offset, f"{name_of(start)} is missing") from None
+        header = unseal(os.pread(segment.descriptor, HEADER_BYTES, 0), HEADER)
         if header and header[1] > FORMAT:
             raise BadInput(
                 f"{self.directory}: has format {header[1]}, but this version of Concur reads up to "
                 f"{FORMAT}; upgrade concur-consensus"
             )
-        if not header or header[:4] != (_MAGIC, FORMAT, self.id or header[2], start):
-            raise self._damaged(offset, f"{_name(start)} has a broken header, or another log's")
+        if not header or header[:4] != (MAGIC, FORMAT, self.id or header[2], start):
+            raise self._damaged(offset, f"{name_of(start)} has a broken header, or another log's")
         if len(self._open) >= OPEN_SEGMENTS_MAX:
             self._open = {}
         self.id, self._open[start] = header[2], segment
@@ -381,7 +373,7 @@ class Log:
         """Advance without the file `head`, until the next append repairs that."""
         self.segments()
         self.head = max(self.head, self.start)
-        while records := [*_parse(self._fetch(self.head[0], 4096), self.head[0])]:
+        while records := [*parse(self._fetch(self.head[0], 4096), self.head[0])]:
             self.head = records[-1][2]
 
     def _published(self) -> tuple[Any, ...] | None:
@@ -389,7 +381,7 @@ class Log:
         buffer = _HeadBuffer()
         for attempt in range(5 if self._head_file >= 0 else 0):
             if LIBC.pread(self._head_file, buffer, _HEAD_BYTES, _ZERO) > 0 and (
-                found := _unseal(buffer.raw, _HEAD)
+                found := unseal(buffer.raw, PUBLISHED)
             ):
                 return found if found[0] == found[2] or found[4] == BOOT else None
             sleep(attempt**3 / 1000)  # a read can overlap a write
@@ -404,8 +396,8 @@ class Log:
             self._acquire()
             offset, chain = self.follow()
             last = self._segment(offset)
-            is_clean = last.read(offset, 8).ljust(16, b"\0") == _HASH.pack(chain) + bytes(8)
-            if is_clean and not os.access(_name(offset), os.F_OK, dir_fd=self._folder):
+            is_clean = last.read(offset, 8).ljust(16, b"\0") == HASH.pack(chain) + bytes(8)
+            if is_clean and not os.access(name_of(offset), os.F_OK, dir_fd=self._folder):
                 self._last = self._last and last
             else:
                 self._recover(self.head)
@@ -423,7 +415,7 @@ class Log:
         # File locks are not fair and have no timeout. The next in line holds a lock on `head`.
         started, flags = monotonic(), fcntl.LOCK_EX | fcntl.LOCK_NB
         try:
-            while (waited_s := monotonic() - started) < PATIENCE_S:
+            while (waited_s := monotonic() - started) < LOCK_TIMEOUT_S:
                 is_next = not LIBC.flock(self._head_file, flags)
                 if (is_next or waited_s > TURN_S) and not LIBC.flock(self._folder, flags):
                     return
@@ -434,7 +426,7 @@ class Log:
             LIBC.flock(self._head_file, fcntl.LOCK_UN)
         raise StorageError(
             f"{self.directory.parent}: another process has been in a transaction for "
-            f"{PATIENCE_S:g} s, so nothing was written; resume or end it, if it is stopped"
+            f"{LOCK_TIMEOUT_S:g} s, so nothing was written; resume or end it, if it is stopped"
         )
 
     def _find_end(self, known: Cursor | None, salvage: bool) -> None:
@@ -451,7 +443,7 @@ class Log:
             for offset in self._starts:
                 with suppress(LogDamaged):
                     self._segment(offset)  # the oldest intact header has the id
-            end = last + os.stat(_name(last), dir_fd=self._folder).st_size
+            end = last + os.stat(name_of(last), dir_fd=self._folder).st_size
             self._synced = max([end, *[offset for offset, _ in bounds]]) + 1
             self.id, self.head = self.id or os.urandom(16), (self._synced, digest(os.urandom(8)))
             if not self.read_only:
@@ -464,24 +456,24 @@ class Log:
         while True:
             last, offset = self._segment(cursor[0]), cursor[0]
             data = last.read(offset)
-            if data[:8] != _HASH.pack(cursor[1]):
+            if data[:8] != HASH.pack(cursor[1]):
                 raise self._damaged(offset, "the last acknowledged record is missing or changed")
-            cursor = max([cursor, *[after for _, _, after in _parse(data, offset)]])
+            cursor = max([cursor, *[after for _, _, after in parse(data, offset)]])
             if cursor[0] == offset:
                 break
             if not self.read_only:  # after a failed sync, only a new write reaches the disk
-                _write(last.descriptor, data[8 : 8 + cursor[0] - offset], offset - last.base)
-        if last.start != self._starts[-1] or [*_search(data, offset, (_SYNCED,))]:
+                write_all(last.descriptor, data[8 : 8 + cursor[0] - offset], offset - last.base)
+        if last.start != self._starts[-1] or precedes_synced(data, offset):
             raise self._damaged(offset, "the chain breaks before later records")
         with self._following:
             self.head = cursor
         if not self.read_only:
             if data.count(0, 8) != len(data) - 8:
-                if [*_search(data, offset, _MARKERS)]:
+                if [*search(data, offset, MARKERS)]:
                     logger.warning("%s: was not synced; its last writes are lost", self.directory)
                 self._cut(last)
             if self._synced < offset or last.start == offset:
-                os.fsync(self._folder)
+                flush(self._folder)
                 self.sync()
             with suppress(OSError):  # a store on a full disk can still be read
                 self._publish()
@@ -495,7 +487,7 @@ class Log:
                 found = self._published()
                 if self.held and found and found[:2] == self.head:
                     self._publish()
-                os.fsync(self._head_file)
+                flush(self._head_file)
         self.unlock()  # a child being forked may share the descriptor
         self.abandon()
 
@@ -507,75 +499,3 @@ class Log:
         for descriptor in descriptors:
             if descriptor >= 0:
                 os.close(descriptor)
-
-
-def _parse(data: bytes, offset: int, at: int = 8) -> Iterator[Record]:
-    """Yield the intact records from `data[at]` on, which is at `offset` and follows a hash."""
-    size = len(data)
-    while at + FRAME_BYTES <= size:
-        chain, marker, length = _LINK.unpack_from(data, at - 8)
-        end = at + length + FRAME_BYTES
-        if end > size or marker not in _MARKERS:
-            return
-        payload = data[at + 8 : end - 8]
-        chain = digest(payload, chain ^ offset)
-        if (chain,) != _HASH.unpack_from(data, end - 8):
-            return
-        yield offset, payload, (offset := offset + end - at, chain)
-        at = end
-
-
-def _search(data: bytes, offset: int, markers: tuple[bytes, ...]) -> Iterator[int]:
-    """Yield the offsets of the intact records anywhere in `data`, from `_Segment.read(offset)`."""
-    for match in re.compile(b"|".join(markers)).finditer(data, 8):
-        if record := next(_parse(data, offset + match.start() - 8, match.start()), None):
-            yield record[0]
-
-
-def _name(start: int) -> str:
-    return f"{start:016x}.log"
-
-
-def _header(id: bytes, start: Cursor) -> bytes:
-    return _seal(_HEADER.pack(_MAGIC, FORMAT, id, *start))
-
-
-def _seal(fields: bytes) -> bytes:
-    return _HASH.pack(digest(fields)) + fields
-
-
-def _unseal(data: bytes, layout: struct.Struct) -> tuple[Any, ...] | None:
-    return layout.unpack(data[8:]) if data == _seal(data[8:]) else None
-
-
-def _write(descriptor: int, data: bytes, position: int) -> None:
-    while data:
-        written = os.pwrite(descriptor, data, position)
-        data, position = data[written:], position + written
-
-
-def _open(folder: int, name: str, flags: int) -> int:
-    descriptor = os.open(name, flags | os.O_NOFOLLOW, 0o600, dir_fd=folder)
-    if flags & os.O_CREAT:
-        give_to_owner(descriptor, folder)
-    return descriptor
-
-
-def _install(directory: Path | str, name: str, data: bytes, parent: int | None = None) -> None:
-    """Create a file atomically and durably."""
-    with ExitStack() as opened:
-        opened.callback(os.close, folder := os.open(directory, os.O_RDONLY, dir_fd=parent))
-        with suppress(FileNotFoundError):
-            os.unlink("new", dir_fd=folder)
-        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_DSYNC
-        opened.callback(os.close, file := _open(folder, "new", flags))
-        _write(file, data, 0)
-        os.rename("new", name, src_dir_fd=folder, dst_dir_fd=folder)
-        os.fsync(folder)
-
-
-def give_to_owner(file: int | Path, folder: int | Path) -> None:
-    """As root, give a new `file` to the owner of `folder`, whose programs must still open it."""
-    if os.geteuid() == 0 and (owner := os.stat(folder)).st_uid:
-        with suppress(OSError):
-            os.chown(file, owner.st_uid, owner.st_gid, follow_symlinks=isinstance(file, int))

@@ -25,9 +25,10 @@ from concur.honu.engines.base import is_damage
 from concur.honu.engines.built_in import reading, scratch
 from concur.honu.errors import StorageError
 from concur.honu.folding import Folder
-from concur.honu.log import _MARKERS, HEADER_BYTES, Log, _parse, _search
+from concur.honu.log import Log
 from concur.honu.pages import Pages, Rows
 from concur.honu.rebuild import rows_of, write_store
+from concur.honu.segments import HEADER_BYTES, MARKERS, parse, search
 from concur.honu.store import Store
 from concur.honu.tail import Tail, View
 from concur.messages import decode, encode
@@ -122,8 +123,8 @@ def _logged(path: Path, after: int) -> Iterator[Rows]:
     """Yield the rows of each intact record from the offset `after` on, whatever precedes it."""
     for file in sorted((path / LOG).glob("[0-9a-f]" * 16 + ".log")):
         start, data = int(file.stem, 16), file.read_bytes()[HEADER_BYTES - 8 :]
-        for offset in filter(after.__le__, _search(data, start, _MARKERS)):
-            _, payload, end = next(_parse(data, offset, offset - start + 8))
+        for offset in filter(after.__le__, search(data, start, MARKERS)):
+            _, payload, end = next(parse(data, offset, offset - start + 8))
             writes = entries.decode(payload, end).writes
             yield {key: row for key, row in writes.items() if isinstance(row, bytes)}
 

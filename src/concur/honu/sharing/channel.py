@@ -21,7 +21,8 @@ import msgspec
 from concur.errors import BadInput, ConcurError
 from concur.honu.engines.locks import DESCRIPTORS
 from concur.honu.errors import Closed, StorageError
-from concur.honu.log import Cursor, give_to_owner
+from concur.honu.log import Cursor
+from concur.honu.segments import give_to_owner
 from concur.protocols.honu.removals import Removed
 
 VERSION = 1

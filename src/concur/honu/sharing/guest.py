@@ -67,7 +67,7 @@ class Guest:
 
     def _connect(self) -> socket.socket:
         self.require_owner()
-        return channel.connect(self._path, log.PATIENCE_S)
+        return channel.connect(self._path, log.LOCK_TIMEOUT_S)
 
     def _ask(self, connection: socket.socket, *request: object) -> Any:
         try:

@@ -70,19 +70,19 @@ def attach(
     """
     choose: Choose = wanted.policies.settings_for if is_first else lambda stored, _: stored
     path, read_only = wanted.path, rank == Rank.READER
-    patience_s = EXCLUSIVE_S if rank == Rank.EXCLUSIVE else log.PATIENCE_S
+    timeout_s = EXCLUSIVE_S if rank == Rank.EXCLUSIVE else log.LOCK_TIMEOUT_S
     started, refusal = monotonic(), None
-    while monotonic() < started + patience_s:
+    while monotonic() < started + timeout_s:
         try:
             if monotonic() >= own_at:
                 return open_store(path, wanted.engine, wanted.durable, choose, read_only), None
         except Locked as error:
             refusal = error
         with suppress(OwnerGone), ExitStack() as opened:
-            guest = opened.enter_context(closing(Guest(path, rank, patience_s)))
+            guest = opened.enter_context(closing(Guest(path, rank, timeout_s)))
             lower, higher = sorted((rank, guest.welcome.rank))
             if rank.displaces(guest.welcome.rank):
-                patience_s = log.PATIENCE_S
+                timeout_s = log.LOCK_TIMEOUT_S
             elif is_first and refusal and lower >= Rank.SHARED and higher == Rank.EXCLUSIVE:
                 raise refusal
             else:

@@ -16,8 +16,8 @@ from concur.errors import BadInput, ConcurError
 from concur.honu import folding, pages
 from concur.honu.engines.locks import DESCRIPTORS
 from concur.honu.errors import Closed
-from concur.honu.log import give_to_owner
 from concur.honu.rebuild import rows_of
+from concur.honu.segments import give_to_owner
 from concur.honu.services import Services
 from concur.honu.sharing import channel
 from concur.honu.sharing.channel import FOLDER, FOLLOW_S, VERSION, Rank, Welcome
