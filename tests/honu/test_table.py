@@ -106,9 +106,9 @@ def feed(records):
 
 @pytest.fixture
 def blank(tmp_path, monkeypatch):
-    monkeypatch.setattr(pages, "PAGE_BYTES", 300)
-    monkeypatch.setattr(pages, "LEAF_CACHE_BYTES", 3000)
-    monkeypatch.setattr(pages, "CHUNK_BYTES", 1000)
+    monkeypatch.setattr(pages.writer, "PAGE_BYTES", 300)
+    monkeypatch.setattr(pages.cache, "CACHE_BYTES", 12_000)
+    monkeypatch.setattr(pages.writer, "CHUNK_BYTES", 1000)
     site = Site(tmp_path)
     yield site
     site.kill()
@@ -218,7 +218,7 @@ def test_any_damaged_or_missing_page_is_restored_from_the_log(site):
         assert site.rows() == expected
         site.store.folder.fold()
         site.restart()
-        assert (site.rows(), site.store.table.pages.mended) == (expected, {})
+        assert (site.rows(), site.store.table.pages.repaired) == (expected, {})
 
 
 def test_without_the_log_a_read_is_right_or_raises(site):

@@ -5,13 +5,14 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from itertools import pairwise
-from typing import Any
+from typing import Any, cast
 
 from concur.honu.engines import Engine
 from concur.honu.entries import derive, encode
 from concur.honu.pages import Checkpoint, PageWriter, Root
+from concur.honu.pages.layout import HISTORY
 from concur.honu.tail import Tail
-from concur.parts.engine import LOST
+from concur.parts.engine import LOST, Table
 from concur.protocols.honu.feed import Feed, Ring
 
 FOLD_BYTES = 12 << 20
@@ -29,12 +30,16 @@ class Folder:
     `check` is called before each fold, and raises if the files must not be written.
     """
 
-    def __init__(self, tail: Tail, engine: Engine, check: Callable[[], object] = bool) -> None:
+    def __init__(
+        self, tail: Tail, engine: Engine, check: Callable[[], object] = lambda: None
+    ) -> None:
         self.lock = threading.RLock()
         """While it is held, neither the engine nor the start of the log changes."""
         self.error: str | None = None
         """Why the last fold in the background failed, if it did."""
-        self._tail, self._engine, self._check = tail, engine, check
+        self._tail = tail
+        self._engine = engine
+        self._check = check
         self._due = threading.Event()
         self._thread: threading.Thread | None = None
         tail.pages.on_damage = lambda first: self._due.set()
@@ -88,52 +93,59 @@ class Folder:
         """
         tail, pages = self._tail, self._tail.pages
         with self.lock:
+            tail.replay()
+            if not (tail.size_bytes or pages.repaired or purge):
+                return
+            self._check()
             with tail.lock:
-                tail.replay()
-                if not (tail.size_bytes or pages.mended or purge):
-                    return
                 pages.refresh()  # a commit that raised may have been applied
-                writes, size, tail.recent = tail.writes.copy(), tail.size_bytes, {}
-                head, cursor, chain = tail.head, tail.applied, tail.chain
-            try:
-                self._check()
-                tail.log.sync()
-                writer = PageWriter(pages, self._engine.begin())
-                _write(writer, writes)
-                kept = self._clean(writer, (head, cursor), purge)
-                _replace_damaged(writer)
-                root = writer.finish(cursor=cursor, head=head, chain=chain, checkpoints=kept)
-                self._check()
-                self._engine.commit()
-            except BaseException:
-                self._engine.rollback()
-                raise
+                writes, size = tail.writes.copy(), tail.size_bytes
+                now, chain = Checkpoint(tail.head, tail.applied), tail.chain
+                tail.recent = {}
+            root = self._commit(writes, now, chain, purge)
             with tail.lock:
-                pages.root, pages.mended = root, {}
+                pages.adopt(root)
                 tail.writes, tail.recent = tail.recent, None
                 tail.size_bytes -= size
-            tail.log.drop_before(kept[0][1][0])
+            tail.log.drop_before(root.checkpoints[0].offset)
             self.error = None
+
+    def _commit(self, writes: dict[bytes, Any], now: Checkpoint, chain: int, purge: bool) -> Root:
+        self._tail.log.sync()  # the engine must never be ahead of the log
+        try:
+            writer = PageWriter(self._tail.pages, self._engine.begin())
+            _write(writer, writes)
+            kept = self._clean(writer, now, purge)
+            _replace_damaged(writer)
+            root = writer.finish(
+                cursor=now.cursor, head=now.position, chain=chain, checkpoints=kept
+            )
+            self._check()
+            self._engine.commit()
+            return root
+        except BaseException:
+            self._engine.rollback()
+            raise
 
     def _clean(self, writer: PageWriter, now: Checkpoint, purge: bool) -> tuple[Checkpoint, ...]:
         """Return the checkpoints to keep, and copy what watches need of the rest to the ring.
 
-        A peer gains nothing from more log than there is data, since it can copy that instead.
+        A peer gains nothing from much more log than there is data, since it can copy that instead.
         """
-        root: Root = writer.root
-        table: Any = writer
-        kept, segment_bytes = root.checkpoints, self._tail.log.segment_bytes
-        if now[1][0] - kept[-1][1][0] < segment_bytes // 2 and not purge:
+        root, kept = writer.root, writer.root.checkpoints
+        if now.offset - kept[-1].offset < self._tail.log.segment_bytes // 2 and not purge:
             return kept
         kept += (now,)
-        feed_max = Feed(table).settings.feed_max
-        ring, oldest = Ring(table, feed_max), now[0] - feed_max
-        for (first, (start, _)), (last, (end, _)) in pairwise(kept):
-            is_watched = last > oldest and end - start < SMALL_CHANGE_BYTES * (last - first)
-            is_recent = now[1][0] - start <= min(2 * writer.data_bytes, KEPT_BYTES_MAX)
-            if (is_watched or is_recent) and not purge:
+        feed_max = Feed(table := cast(Table, writer)).settings.feed_max
+        ring = Ring(table, feed_max)
+        oldest = now.position - feed_max
+        for start, end in pairwise(kept):
+            count = end.position - start.position
+            is_small = end.offset - start.offset < SMALL_CHANGE_BYTES * count
+            is_recent = now.offset - start.offset <= min(2 * root.data_bytes, KEPT_BYTES_MAX)
+            if not purge and (is_recent or (is_small and end.position > oldest)):
                 break
-            changes = self._tail.entries.changes(root, max(first, oldest), last)
+            changes = self._tail.entries.changes(root, max(start.position, oldest), end.position)
             writer.update(sorted([(ring.slot(each.position), encode(each)) for each in changes]))
             kept = kept[1:]
         return kept
@@ -146,15 +158,15 @@ def _write(writer: PageWriter, writes: dict[bytes, Any]) -> None:
             yield key, derive(key, row, writer.get) if type(row) is int else row
 
     keys = sorted(writes)
-    history = bisect_left(keys, b"h")  # it goes first, while the pages have the replaced versions
+    history = bisect_left(keys, HISTORY)  # first, while the pages have the replaced versions
     writer.update(rows(keys[history:] + keys[:history]))
 
 
 def _replace_damaged(writer: PageWriter) -> None:
-    """Write each mended page again, and record the ranges in which rows are lost."""
+    """Write each repaired page again, and record the ranges in which rows are lost."""
     done: set[bytes] = set()
-    while pending := sorted(writer.mended.keys() - done):
-        first, _, gaps = writer.mended[pending[0]]
+    while pending := sorted(writer.repaired.keys() - done):
+        first, _, gaps = writer.repaired[pending[0]]
         done.add(pending[0])
         writer.update([(first, writer.get(first))])
         for start, stop in gaps:

@@ -69,7 +69,7 @@ def rows_of(view: View) -> Iterator[Row]:
     yield from sorted(ring.items())
     yield from between(b"g", pages.END)
     with view.lock:  # last, because reading is what finds damage
-        gaps = [(LOST + a, b) for each in view.pages.mended.values() for a, b in each.gaps]
+        gaps = [(LOST + a, b) for each in view.pages.repaired.values() for a, b in each.gaps]
         gaps += between(LOST, b"a")
     if gaps:
         get_logger("concur.honu").warning("%s: has lost rows, and so has its copy", view.pages.path)

@@ -83,8 +83,8 @@ def precedes_synced(data: bytes, offset: int) -> bool:
     chain, _, length = _LINK.unpack(data[: _LINK.size].ljust(_LINK.size, b"\0"))
     if length < len(data):  # the damage may be in its hash, on which the next record depends
         end = _LINK.size + length
-        mended = HASH.pack(digest(data[_LINK.size : end], chain ^ offset)) + data[end + 8 :]
-        if mended.startswith(SYNCED, 8) and any(parse(mended, offset + end)):
+        repaired = HASH.pack(digest(data[_LINK.size : end], chain ^ offset)) + data[end + 8 :]
+        if repaired.startswith(SYNCED, 8) and any(parse(repaired, offset + end)):
             return True
     return bool([*search(data, offset, (SYNCED,))])
 

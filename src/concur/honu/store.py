@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
 
 from concur._internal.loggers import get_logger
 from concur.errors import ConcurError
@@ -23,6 +23,10 @@ from concur.honu.tail import Tail, View
 from concur.messages import decode
 from concur.parts.engine import Row, Table
 from concur.protocols.honu.records import Records, Settings, Ticket
+
+if TYPE_CHECKING:
+    from concur.honu.engines import Engine
+    from concur.honu.identity import Place
 
 T = TypeVar("T")
 
@@ -50,13 +54,15 @@ class Store:
     Opening replays the unfolded records, and writes nothing. Raises LogDamaged.
     """
 
-    engine: Any
+    engine: "Engine"
     files: Any
     engine_name: str
-    place: Any
+    place: "Place"
 
     def __init__(self, path: Path, log: Log, pages: Pages) -> None:
-        self.path, self.log, self.durable = path, log, log.durable
+        self.path = path
+        self.log = log
+        self.durable = log.durable
         self.closed = False
         self.shared = False
         """Whether other processes may append to the log."""
@@ -70,9 +76,9 @@ class Store:
         """Called before a write, without locks, while the tail is due to be folded."""
         self.before_write: Callable[[], object] | None = None
         """Called before the first `write`, and again only if it raises."""
-        self.check: Callable[[], object] = bool
+        self.check: Callable[[], object] = lambda: None
         """Called before each append and view. It raises if the files were replaced."""
-        self.on_fork: Callable[[], object] = bool
+        self.on_fork: Callable[[], object] = lambda: None
         self.resources = ExitStack()
         """Unwound last by `close`."""
         self.listeners: set[Callable[[], object]] = set()
@@ -120,7 +126,7 @@ class Store:
             if (head := tail.log.follow()) == self._followed:
                 return
             if not self.folder and not self._in_transaction:
-                is_due = tail.size_bytes >= folding.FOLD_BYTES or tail.pages.mended
+                is_due = tail.size_bytes >= folding.FOLD_BYTES or tail.pages.repaired
                 tail.skip_folded(0 if is_due else folding.FOLD_BYTES // 16)
             tail.replay()
             self._load_settings()
@@ -190,7 +196,7 @@ class Store:
                 self._report_fork(records.settings)
             return result
 
-        if self.table.size_bytes >= folding.FOLD_BYTES or self.table.pages.mended:
+        if self.table.size_bytes >= folding.FOLD_BYTES or self.table.pages.repaired:
             self._relieve()
         with self._turnstile:
             result = self._transact(run)
@@ -234,7 +240,8 @@ class Store:
             if self._in_transaction:
                 self._require_no_transaction()
             tail, records = self.table, self._records
-            log, self._records = tail.log, None  # the caches are valid again only after a commit
+            log = tail.log
+            self._records = None  # the caches are valid again only after a commit
             try:
                 if self.shared:
                     log.lock()
@@ -262,8 +269,13 @@ class Store:
 
     def purge(self) -> None:
         """Fold the whole log and delete it, so that it keeps no value that retention has pruned."""
-        if self.folder and self.table.head > self.table.pages.root.checkpoints[0][0]:
-            self.write(lambda records: (self.check(), self.log.roll()))
+
+        def roll(records: Records) -> None:
+            self.check()
+            self.log.roll()
+
+        if self.folder and self.table.head > self.table.pages.root.checkpoints[0].position:
+            self.write(roll)
             self.folder.fold(purge=True)
 
     def _require_no_transaction(self) -> None:

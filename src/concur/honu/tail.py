@@ -49,19 +49,19 @@ class Layer:
 
     def confirm(self, key: bytes, row: bytes | None) -> bytes | None:
         """Return the empty result of `find`, unless `key` may be a lost current value."""
-        if (self.pages.mended or LOST[0] in self.pages.root.trees) and key.startswith(b"d"):
+        if (self.pages.repaired or LOST[0] in self.pages.root.trees) and key.startswith(b"d"):
             self._require_whole(key, key + b"\0")
         return row
 
     def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
         with self.lock:
             rows = self.range(start, stop := END if stop is None else stop, limit)
-            if self.pages.mended or LOST[0] in self.pages.root.trees:
+            if self.pages.repaired or LOST[0] in self.pages.root.trees:
                 self._require_whole(start, rows[-1][0] if rows and len(rows) == limit else stop)
             return rows
 
     def _require_whole(self, start: bytes, stop: bytes) -> None:
-        gaps = [gap for each in self.pages.mended.values() for gap in each.gaps]
+        gaps = [gap for each in self.pages.repaired.values() for gap in each.gaps]
         gaps += [(low[1:], high) for low, high in self.range(LOST, LOST + stop, 1 << 30)]
         for low, high in gaps:
             if low < stop and start < high:

@@ -1,0 +1,90 @@
+"""How pages are named and encoded.
+
+| part       | format                                                                      |
+| ---------- | --------------------------------------------------------------------------- |
+| engine key | the byte `LEAF_TAG + 2 * level + copy`, then the page's first key           |
+| page       | in msgpack: the checksums of the rows, their keys, and their values         |
+| its hash   | a checksum of the page, then one of the rows' checksums alone, for repairs  |
+| root       | a checksum of the rest, the byte `FORMAT`, then a `Root` in msgpack         |
+"""
+
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+import msgspec
+from xxhash import xxh3_64_digest, xxh3_64_intdigest
+
+from concur.honu.log import Cursor
+from concur.parts.engine import Row
+
+FORMAT = 1
+END = b"\x80"
+"""Above the key of every row. The keys of pages begin here, so one engine can hold both."""
+LEAF_TAG = END[0]
+ROOT_KEYS = END, b"\xff"
+SUM_BYTES = 8
+PAGE_BYTES = 3960
+"""With its key, a page fits into one 4 KiB page of SQLite or LMDB. A larger row has its own."""
+
+CURRENT, FEED, HISTORY = BULK_KINDS = b"d", b"f", b"h"
+"""The leaves of these kinds are stored once, and all other pages twice."""
+
+Rows = dict[bytes, bytes]
+Page = tuple[bytes, list[bytes], list[bytes]]
+
+checksum = xxh3_64_digest
+encode = msgspec.msgpack.Encoder().encode
+decode: Callable[[bytes], Page] = msgspec.msgpack.Decoder(Page).decode
+
+
+class Top(NamedTuple):
+    """The top page of a tree. Leaves are at level 0."""
+
+    level: int
+    first: bytes
+    hash: bytes
+
+
+class Checkpoint(NamedTuple):
+    """A position of the feed, and a cursor of the log before the next change."""
+
+    position: int
+    cursor: Cursor
+
+    @property
+    def offset(self) -> int:
+        return self.cursor[0]
+
+
+class Root(msgspec.Struct, frozen=True, array_like=True):
+    """The state at `cursor`, where the feed ended at `head` with the hash `chain`.
+
+    The log is kept from the first of `checkpoints` on. `trees` is sorted by kind. `data_bytes` is
+    the size of the current versions.
+    """
+
+    cursor: Cursor
+    head: int
+    checkpoints: tuple[Checkpoint, ...]
+    trees: dict[int, Top] = {}
+    chain: int = 0
+    data_bytes: int = 0
+    generation: int = 0
+
+
+def addresses(level: int, first: bytes) -> tuple[bytes, ...]:
+    """Return the engine's key for each copy of a page."""
+    tag = LEAF_TAG + 2 * level
+    if not level and first.startswith(BULK_KINDS):
+        return (b"%c%b" % (tag, first),)
+    return b"%c%b" % (tag, first), b"%c%b" % (tag + 1, first)
+
+
+def row_checksum(key: bytes, value: bytes) -> bytes:
+    return checksum(value, xxh3_64_intdigest(key))
+
+
+def page_of(rows: Sequence[Row]) -> Page:
+    """Return the page that holds the sorted `rows`."""
+    sums = b"".join([row_checksum(*row) for row in rows])
+    return sums, [key for key, _ in rows], [value for _, value in rows]

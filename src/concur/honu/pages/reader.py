@@ -1,0 +1,194 @@
+"""Read rows from pages, and verify each page against its parent."""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import msgspec
+
+from concur._internal.loggers import get_logger
+from concur.errors import BadInput
+from concur.honu.engines.base import RECOVERY, Snapshot, is_damage
+from concur.honu.errors import StorageError
+from concur.honu.pages.cache import Cache
+from concur.honu.pages.layout import (
+    END,
+    FORMAT,
+    HISTORY,
+    PAGE_BYTES,
+    ROOT_KEYS,
+    SUM_BYTES,
+    Page,
+    Root,
+    Rows,
+    addresses,
+    checksum,
+    decode,
+)
+from concur.honu.pages.repair import Repaired, repair_leaf
+from concur.parts.engine import Row
+
+log = get_logger("concur.honu")
+
+CHILD_BYTES = 100
+"""What decoding an inner page adds to the memory of each entry."""
+
+
+class _Outdated(Exception):
+    """A fold has replaced the root from which a read began."""
+
+
+class Pages:
+    """Reads the rows in `engine`, for one thread at a time. Another may fold meanwhile.
+
+    Reads omit the rows that damage has destroyed; see `repaired`.
+    """
+
+    def __init__(self, engine: Snapshot, path: Path, root: Root | None = None) -> None:
+        self.engine, self.path = engine, path
+        self.root = root or self._read_root()
+        self.repaired: dict[bytes, Repaired] = {}
+        """The damaged pages that the next fold replaces, by their hash."""
+        self.logged: Callable[[bytes, bytes, Root], Rows] = lambda start, stop, root: {}
+        """Returns the rows of a range that the log still has."""
+        self.on_damage: Callable[[bytes], object] = lambda first: None
+        self._leaves: Cache[bytes] = Cache(len)
+        self._inner: Cache[Page] = Cache(lambda page: PAGE_BYTES + CHILD_BYTES * len(page[1]))
+
+    def _read_root(self) -> Root:
+        copies = [_fetch(self.engine, key) for key in ROOT_KEYS]
+        intact = [body for data in copies if data.startswith(checksum(body := data[SUM_BYTES:]))]
+        if not intact:
+            raise self._damaged("the root page is missing or changed")
+        if (found := max(data[0] for data in intact)) > FORMAT:
+            raise BadInput(f"{self.path}: has pages of format {found}; upgrade Concur")
+        roots = [msgspec.msgpack.decode(data[1:], type=Root) for data in intact]
+        return max(roots, key=lambda root: root.generation)
+
+    def refresh(self) -> bool:
+        """Move to the engine's latest root. Return whether that is a new one."""
+        root = self._read_root()
+        if is_new := root.generation > self.root.generation:
+            self.adopt(root)
+        return is_new
+
+    def adopt(self, root: Root) -> None:
+        """Move to a newer `root`. Damage that it still has is found again."""
+        self.root = root
+        self.repaired = {}
+
+    def close(self, unusable: Snapshot) -> None:
+        """Drop the caches, so that any further read reaches `unusable`."""
+        self.engine = unusable
+        self._leaves.clear()
+        self._inner.clear()
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the value of `key`, or None."""
+        while (top := self.root.trees.get(key[0])) and key >= top.first:
+            level, first, hash = top
+            try:
+                while level:
+                    _, keys, hashes = self._inner.get(hash) or self._page(level, first, hash)
+                    at = bisect_right(keys, key) - 1
+                    level, first, hash = level - 1, keys[at], hashes[at]
+                _, keys, values = decode(self._leaves.get(hash) or self._load(0, first, hash))
+                at = bisect_right(keys, key)
+                return values[at - 1] if at and keys[at - 1] == key else None
+            except _Outdated:
+                pass
+        return None
+
+    def scan(self, start: bytes, stop: bytes, limit: int) -> list[Row]:
+        """Return the first `limit` rows with `start <= key < stop`."""
+        found: list[Row] = []
+        try:
+            for first, hash in self._walk(start, stop):
+                _, keys, values = decode(self._leaves.get(hash) or self._load(0, first, hash))
+                found += zip(keys, values)  # noqa: B905  (the keyword makes a scan slower)
+                if first < start:
+                    del found[: bisect_left(keys, start)]
+                if len(found) >= limit:
+                    break
+        except _Outdated:
+            return self.scan(start, stop, limit)
+        return found[: min(limit, bisect_left(found, (stop,)))]
+
+    def verify(self) -> None:
+        """Read every page, while nothing folds. Raises StorageError if one cannot be restored."""
+        for first, hash in self._walk(b"", END):
+            self._page(0, first, hash)
+            if hash in self.repaired and self.repaired[hash].gaps:
+                raise self._damaged(f"the page at {first!r:.60} does not match its hash")
+
+    def _walk(self, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the first key and the hash of each leaf that may have rows in a range."""
+        for kind, top in self.root.trees.items():
+            if top.first < stop and (not start or start[0] <= kind):
+                yield from self._descend(*top, start, stop)
+
+    def _descend(
+        self, level: int, first: bytes, hash: bytes, start: bytes, stop: bytes
+    ) -> Iterator[tuple[bytes, bytes]]:
+        if not level:
+            yield first, hash
+            return
+        _, keys, hashes = self._page(level, first, hash)
+        for at in range(bisect_right(keys, start, 1) - 1, bisect_left(keys, stop)):
+            if level == 1:
+                yield keys[at], hashes[at]
+            else:
+                yield from self._descend(level - 1, keys[at], hashes[at], start, stop)
+
+    def _page(self, level: int, first: bytes, hash: bytes) -> Page:
+        if not level:
+            return decode(self._leaves.get(hash) or self._load(0, first, hash))
+        page: Page | None = self._inner.get(hash)
+        if page is None:
+            page = decode(self._load(level, first, hash))
+            self._inner.add(hash, page)
+        return page
+
+    def _load(self, level: int, first: bytes, hash: bytes) -> bytes:
+        data = _fetch(self.engine, addresses(level, first)[0])
+        if checksum(data) == hash[:SUM_BYTES]:
+            if not level and not first.startswith(HISTORY) and self._leaves.admits():
+                self._leaves.add(hash, data)
+            return data
+        if self.refresh():
+            raise _Outdated
+        if hash not in self.repaired:
+            self.repaired[hash] = repaired = self._repair(level, first, hash, data)
+            result = "rows are lost" if repaired.gaps else "it was restored"
+            log.warning("%s: the page at %r is damaged, and %s", self.path, first, result)
+            self.on_damage(first)
+        return self.repaired[hash].data
+
+    def _repair(self, level: int, first: bytes, hash: bytes, data: bytes) -> Repaired:
+        """Restore a page from its copy, or else from its intact rows and the log."""
+        for address in addresses(level, first)[1:]:
+            if checksum(copy := _fetch(self.engine, address)) == hash[:SUM_BYTES]:
+                return Repaired(first, copy, [])
+            if self.refresh():
+                raise _Outdated
+            raise self._damaged(f"both copies of the page at {first!r:.60} differ from its hash")
+        stop = bytes([first[0] + 1])
+        stop = next((key for key, _ in self._walk(first, stop) if key > first), stop)
+        logged = self.logged(first, stop, self.root)
+        return repair_leaf(data, hash, first, stop, [*logged.items()])
+
+    def _damaged(self, evidence: str) -> StorageError:
+        return StorageError(
+            f"{self.path}: is damaged, or mixes the files of two copies ({evidence}); {RECOVERY}"
+        )
+
+
+def _fetch(engine: Snapshot, address: bytes) -> bytes:
+    """Return a page as the engine has it, or nothing if the engine itself finds it damaged."""
+    try:
+        data = engine.get(address)
+    except StorageError as error:
+        if not is_damage(error.__cause__ or error):
+            raise
+        return b""
+    return data if isinstance(data, bytes) else b""

@@ -1,0 +1,179 @@
+"""Change the rows in pages, splitting those that overflow and deleting those that become empty."""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator
+from itertools import accumulate, groupby
+from math import ceil
+
+from msgspec.structs import replace
+
+from concur.honu.engines.base import Engine
+from concur.honu.log import Cursor
+from concur.honu.pages.layout import (
+    CURRENT,
+    FORMAT,
+    HISTORY,
+    PAGE_BYTES,
+    ROOT_KEYS,
+    SUM_BYTES,
+    Checkpoint,
+    Page,
+    Root,
+    Rows,
+    Top,
+    addresses,
+    checksum,
+    encode,
+    page_of,
+    row_checksum,
+)
+from concur.honu.pages.reader import Pages
+from concur.parts.engine import Row, Table
+
+CHUNK_BYTES = 1 << 20
+"""How much of a large update is in memory at once."""
+FRAMING_BYTES = 16
+"""An upper bound on what a page needs for a row, beyond its key and value."""
+
+Writes = dict[bytes, bytes | None]
+
+
+class PageWriter(Pages):
+    """Changes the rows of `pages` in `table`, a transaction of its engine, and reads the result."""
+
+    def __init__(self, pages: Pages, table: Table) -> None:
+        super().__init__(table, pages.path, pages.root)
+        self._leaves, self._inner = pages._leaves, pages._inner
+        self.logged = pages.logged
+        self.repaired = pages.repaired.copy()
+        self._table = table
+        self._growth_bytes = 0
+
+    def update(self, writes: Iterable[tuple[bytes, bytes | None]]) -> None:
+        """Apply `writes`, which are sorted within each kind. None deletes a row."""
+        for chunk in chunks(writes):
+            keys = [*chunk]
+            kind = keys[0][0]
+            trees = dict(self.root.trees)
+            level, first, hash = trees.pop(kind, Top(0, b"", b""))
+            self._growth_bytes = 0
+            tops = self._rewrite(level, first, hash, keys, chunk)
+            while len(tops) > 1:
+                level += 1
+                tops = self._store(level, page_of([*tops.items()]))
+            if tops:
+                trees[kind] = Top(level, *tops.popitem())
+            size = self.root.data_bytes + (self._growth_bytes if kind in CURRENT else 0)
+            self.root = replace(self.root, trees=dict(sorted(trees.items())), data_bytes=size)
+
+    def finish(self, **fields: object) -> Root:
+        """Store and return the new root, with these `fields`."""
+        root = replace(self.root, generation=self.root.generation + 1, **fields)
+        data = bytes([FORMAT]) + encode(root)
+        for key in ROOT_KEYS:
+            self._table.put(key, checksum(data) + data)
+        return root
+
+    def _rewrite(
+        self, level: int, first: bytes, hash: bytes, keys: list[bytes], writes: Writes
+    ) -> Rows:
+        """Apply the writes of `keys` below a page. Return the entries of its replacements."""
+        page = self._page(level, first, hash) if hash else page_of([])
+        if level:
+            _, firsts, hashes = page
+            children: Writes = {}
+            done = 0
+            while done < len(keys):
+                at = bisect_right(firsts, keys[done], 1)
+                end = bisect_left(keys, firsts[at], done) if at < len(firsts) else len(keys)
+                children[child := firsts[at - 1]] = None
+                children |= self._rewrite(level - 1, child, hashes[at - 1], keys[done:end], writes)
+                done = end
+            page, _ = _edit(page, sorted(children), children)
+        else:
+            page, growth = _edit(page, keys, writes)
+            self._growth_bytes += growth
+        (self._inner if level else self._leaves).discard(hash)
+        entries = self._store(level, page, b"" if hash in self.repaired else hash)
+        if hash and first not in entries:
+            for address in addresses(level, first):
+                self._table.delete(address)
+        return entries
+
+    def _store(self, level: int, page: Page, stored: bytes = b"") -> Rows:
+        """Write the parts of `page`, except one with the hash `stored`. Return their entries."""
+        entries = {}
+        for first, sums, data in _split(page):
+            entries[first] = hash = checksum(data) + checksum(sums)
+            for address in addresses(level, first) if hash != stored else ():
+                self._table.put(address, data)
+            if not level and not first.startswith(HISTORY) and self._leaves.admits():
+                self._leaves.add(hash, bytes(memoryview(data)))  # without the encoder's spare room
+        return entries
+
+
+def _edit(page: Page, changed: list[bytes], writes: Writes) -> tuple[Page, int]:
+    """Return `page` after the writes of the sorted keys `changed`, and its growth in bytes."""
+    sums, keys, values = bytearray(page[0]), page[1].copy(), page[2].copy()
+    at = growth = 0
+    for key in changed:
+        at = bisect_left(keys, key, at)
+        offset = at * SUM_BYTES
+        if at < len(keys) and keys[at] == key:
+            growth -= len(keys.pop(at)) + len(values.pop(at))
+            del sums[offset : offset + SUM_BYTES]
+        if (value := writes[key]) is not None:
+            growth += len(key) + len(value)
+            keys.insert(at, key)
+            values.insert(at, value)
+            sums[offset:offset] = row_checksum(key, value)
+    return (bytes(sums), keys, values), growth
+
+
+def _split(page: Page) -> Iterator[tuple[bytes, bytes, bytes]]:
+    """Divide `page` into even parts that fit. Yield each one's first key, checksums and bytes."""
+    sums, keys, values = page
+    if keys and len(whole := encode(page)) <= PAGE_BYTES:
+        yield keys[0], sums, whole
+        return
+    sizes = [len(key) + len(value) + FRAMING_BYTES for key, value in zip(keys, values, strict=True)]
+    offsets = [0, *accumulate(sizes)]
+    start = 0
+    while start < len(keys):
+        left = offsets[-1] - offsets[start]
+        even = bisect_left(offsets, offsets[start] + left // ceil(left / PAGE_BYTES))
+        full = bisect_right(offsets, offsets[start] + PAGE_BYTES) - 1
+        end = max(min(even, full), start + 1)
+        part = sums[start * SUM_BYTES : end * SUM_BYTES]
+        yield keys[start], part, encode((part, keys[start:end], values[start:end]))
+        start = end
+
+
+def chunks(writes: Iterable[tuple[bytes, bytes | None]]) -> Iterator[Writes]:
+    """Divide sorted `writes` into parts of one kind and about `CHUNK_BYTES` at most."""
+    for _, group in groupby(writes, lambda write: write[0][:1]):
+        chunk: Writes = {}
+        size = 0
+        for key, value in group:
+            if size > CHUNK_BYTES:
+                yield chunk
+                chunk, size = {}, 0
+            chunk[key] = value
+            size += len(key) + len(value or b"") + FRAMING_BYTES
+        yield chunk
+
+
+def create(engine: Engine, cursor: Cursor, head: int = 0, rows: Iterable[Row] = ()) -> None:
+    """Store the sorted `rows` as the state at `cursor`, in several commits. The root comes last."""
+    pages = Pages(engine, engine.directory, Root(cursor, head, (Checkpoint(head, cursor),)))
+    try:
+        for chunk in chunks(rows):
+            writer = PageWriter(pages, engine.begin())
+            writer.update(chunk.items())
+            engine.commit()
+            pages.root = writer.root
+        PageWriter(pages, engine.begin()).finish()
+        engine.commit()
+    except BaseException:
+        engine.rollback()
+        raise
