@@ -86,3 +86,28 @@ def test_a_state_that_would_not_read_back_is_refused(open_db, numbers):
     with pytest.raises(BadInput, match="Maximum cannot be stored"):
         db.update_crdt("most", Maximum(), lambda old, me: Maximum(numbers))
     assert db.history("most") == []
+
+
+def type_into(db, text):
+    return db.update_crdt("note", Text(), lambda note, me: note.insert(me, 0, text))
+
+
+def test_the_log_grows_with_the_edits_and_replays(open_db):
+    db = open_db(conflicts="siblings")
+    for text in ("x" * 2000, "y"):
+        type_into(db, text)
+    store = db._store
+    store.folder.fold()
+    start = store.log.head[0]
+    for _ in range(30):
+        type_into(db, "z")
+    assert store.log.head[0] - start < 30 * 1000 < len(db.get("note"))
+    expected = db.history("note")
+    with store.read_lock:
+        store.table.restart()
+        store.table.replay()
+    assert db.history("note") == expected
+    assert db.get_crdt("note", Text()).value == "z" * 30 + "y" + "x" * 2000
+    store.folder.fold()
+    repaired = store.table.entries.rows(b"d", b"e", store.table.pages.root)
+    assert repaired == {b"d\0note": store.get(b"d\0note")}

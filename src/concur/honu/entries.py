@@ -3,7 +3,8 @@
 A record is one transaction: the feed's position before it, its number of changes, and in msgpack
 
     writes     each row's new value, or None for a delete. A row of the history may have a time
-               instead: it holds the version that its key had before this record, retired then
+               instead: it holds the version that its key had before this record, retired then.
+               The row of a CRDT may be edits of the row before (`deltas.shrink`)
     changes    each changed key, with its version unless that is the only one in its new row
 """
 
@@ -19,6 +20,7 @@ from concur.honu.errors import Cleaned, LogDamaged
 from concur.honu.log import Cursor, Log
 from concur.honu.pages import Checkpoint, Root, Rows
 from concur.honu.segments import FRAME_BYTES
+from concur.protocols.honu.deltas import EDITED, NO_EDITS, restore
 from concur.protocols.honu.feed import Change, Update
 from concur.protocols.honu.history import past_address
 from concur.protocols.honu.versions import Version, unpack
@@ -93,10 +95,14 @@ class Entries:
     def updates(self, root: Root, after: int, upto: int, bytes_max: int) -> list[Update]:
         """Like `changes`, but return the keys with their rows, until they exceed `bytes_max`."""
         found = []
+        sent: dict[bytes, bytes] = {}
         for before, writes, changed, _ in self.between(root, after, upto):
             for at in range(after - before if after > before else 0, len(changed)):
-                key = changed[at][0]
-                found.append((key, row := writes[b"d" + key]))
+                key, version = changed[at]
+                row = writes[b"d" + key]
+                if version and row and row[0] == EDITED:  # one row covers all the record's changes
+                    row, sent[key] = NO_EDITS if sent.get(key) is row else row, row
+                found.append((key, row))
                 bytes_max -= len(key) + len(row or b"")
                 if bytes_max < 0:
                     return found
@@ -153,6 +159,9 @@ class Entries:
             if end[0] - len(payload) - FRAME_BYTES != offset:  # a damaged record may replace any
                 rows = {}
             offset = end[0]
+            for key, row in writes.items():
+                if low <= key < high and key.startswith(b"d") and row and row[0] == EDITED:
+                    writes[key] = restore(rows.get(key), row)
             rows |= {
                 key: derive(key, row, rows.get) if type(row) is int else row
                 for key, row in writes.items()

@@ -13,6 +13,7 @@ from concur.honu.errors import Cleaned, StorageError
 from concur.honu.log import Cursor, Log
 from concur.honu.pages import END, Pages
 from concur.parts.engine import LOST, PAGE_ROWS, Row, RowsLost
+from concur.protocols.honu.deltas import EDITED, VALUE_BYTES_MIN, restore, shrink
 from concur.protocols.honu.feed import Change, ChangeLog, Update
 from concur.protocols.honu.versions import Version, show, unpack
 
@@ -166,7 +167,22 @@ class Tail(Layer):
                     continue
                 for _, payload, end in records:
                     before, writes, changed, _ = entries.decode(payload, end)
-                    self.apply(writes, before + len(changed), len(payload), end)
+                    size = len(payload)
+                    for key in {key for key, version in changed if version and version.incarnation}:
+                        size += self._restore(writes, b"d" + key)
+                    self.apply(writes, before + len(changed), size, end)
+
+    def _restore(self, writes: dict[bytes, Any], key: bytes) -> int:
+        """Make the row `key` of a record whole, and return the bytes that it takes then.
+
+        If its base is gone, the write is omitted: the tail or the pages already have it, or damage
+        has destroyed the row, which reads then report.
+        """
+        if not writes[key] or writes[key][0] != EDITED:
+            return 0
+        if row := restore(self.find(key), writes.pop(key)):
+            writes[key] = row
+        return len(row or b"")
 
     def apply(self, writes: dict[bytes, Any], head: int, size: int, end: Cursor) -> None:
         """Apply the record that ends at `end`. After an interrupt, it can be applied again."""
@@ -220,13 +236,21 @@ class View(Layer, ChangeLog):
         """Append the transaction to the log, apply it, and begin the next."""
         tail, writes = self.tail, self.writes
         changed: entries.Changed = []
+        edited, size = {}, 0
         for key, version, row in self._changed:
-            if row and writes[b"d" + key] is row and (row[0] or not version):
+            if version and version.incarnation:
+                changed.append((key, version))
+                if row and writes[address := b"d" + key] is row and len(row) >= VALUE_BYTES_MIN:
+                    with self.lock:
+                        old = tail.find(address)
+                    edited[address], size = shrink(old, row), size + len(row)
+            elif row and writes[b"d" + key] is row and (row[0] or not version):
                 changed.append((key, None))
             else:
                 changed.append((key, version or unpack(row)[0].version))
-        payload = HEADER.pack(self._head, len(changed)) + entries.encode((writes, changed))
-        tail.apply(writes, self._head + len(changed), len(payload), tail.log.append(payload))
+        logged = writes | edited if edited else writes
+        payload = HEADER.pack(self._head, len(changed)) + entries.encode((logged, changed))
+        tail.apply(writes, self._head + len(changed), size + len(payload), tail.log.append(payload))
         self.writes, self._changed, self._head, self._chain = {}, [], tail.head, tail.chain
 
     def last_position(self) -> int:
