@@ -6,8 +6,11 @@ import pytest
 
 from concur import BadInput, honu
 from concur.crdts import Counter, Crdt, ORSet, Text
+from concur.messages import size
+from concur.protocols.honu import hybrid, pulls
+from concur.protocols.honu.source import Source
 from tests.honu.helpers import DEADLINE_S
-from tests.honu.sites import converge
+from tests.honu.sites import converge, peer, until
 
 WRITES = {
     "put": lambda db, **more: db.put("k", b"second", **more),
@@ -111,3 +114,62 @@ def test_the_log_grows_with_the_edits_and_replays(open_db):
     store.folder.fold()
     repaired = store.table.entries.rows(b"d", b"e", store.table.pages.root)
     assert repaired == {b"d\0note": store.get(b"d\0note")}
+
+
+@pytest.fixture
+def replies(monkeypatch):
+    """The size of each answer to a pull, with its parcel."""
+    sizes, answer = [], Source.answer
+
+    def measured(self, pull):
+        reply = answer(self, pull)
+        sizes.append(size(reply) + (reply.parcel.size_bytes if reply.parcel else 0))
+        return reply
+
+    monkeypatch.setattr(Source, "answer", measured)
+    return sizes
+
+
+@pytest.mark.parametrize("retention", ["all", "one"])
+def test_traffic_grows_with_the_edits_also_across_folds(site, replies, retention):
+    a = site("a", conflicts="siblings", retention=retention)
+    b = site("b", a, conflicts="siblings", retention=retention)
+    type_into(a, "x" * 3000)
+    converge(a, b)
+    replies.clear()
+    for db in (a, a, b, a):
+        db._store.folder.fold()
+        type_into(db, "y")
+        converge(a, b)
+    assert b.get_crdt("note", Text()).value == "yyyy" + "x" * 3000
+    assert max(replies) < 1500
+
+
+def test_a_peer_without_the_base_gets_the_whole_value(site, switch):
+    a = site("a", conflicts="siblings", retention="one")
+    b = site("b", a, conflicts="siblings", retention="one")
+    type_into(a, "x" * 300)
+    converge(a, b)
+    switch.isolate(b.address)
+    type_into(a, "a")
+    type_into(b, "b")
+    switch.isolate()
+    converge(a, b)
+    assert a.siblings("note") == b.siblings("note")
+    assert "".join(sorted(a.get_crdt("note", Text()).value)) == "ab" + "x" * 300
+
+
+@pytest.mark.parametrize(("error_ns", "word"), [(10**17, "ahead"), (-(10**17), "behind")])
+def test_a_wrong_clock_is_reported_and_replication_goes_on(site, monkeypatch, error_ns, word):
+    def skewed(settings, peer_ns, now_ns):
+        return hybrid.describe_skew(settings, peer_ns + error_ns, now_ns)
+
+    a = site("a", conflicts="clock")
+    b = site("b", a, conflicts="clock")
+    converge(b, a)
+    assert peer(a, b.replica).problem is None
+    monkeypatch.setattr(pulls, "describe_skew", skewed)
+    assert word in until(lambda: peer(a, b.replica).problem)
+    assert a.get("k", ticket=b.put("k", b"v"), timeout_s=DEADLINE_S) == b"v"
+    b.delete("k")
+    until(lambda: b.maintain() or not b.siblings("k"))

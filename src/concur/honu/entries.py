@@ -20,7 +20,7 @@ from concur.honu.errors import Cleaned, LogDamaged
 from concur.honu.log import Cursor, Log
 from concur.honu.pages import Checkpoint, Root, Rows
 from concur.honu.segments import FRAME_BYTES
-from concur.protocols.honu.deltas import EDITED, NO_EDITS, restore
+from concur.protocols.honu.deltas import EDITED, restore
 from concur.protocols.honu.feed import Change, Update
 from concur.protocols.honu.history import past_address
 from concur.protocols.honu.versions import Version, unpack
@@ -95,14 +95,10 @@ class Entries:
     def updates(self, root: Root, after: int, upto: int, bytes_max: int) -> list[Update]:
         """Like `changes`, but return the keys with their rows, until they exceed `bytes_max`."""
         found = []
-        sent: dict[bytes, bytes] = {}
         for before, writes, changed, _ in self.between(root, after, upto):
             for at in range(after - before if after > before else 0, len(changed)):
-                key, version = changed[at]
-                row = writes[b"d" + key]
-                if version and row and row[0] == EDITED:  # one row covers all the record's changes
-                    row, sent[key] = NO_EDITS if sent.get(key) is row else row, row
-                found.append((key, row))
+                key = changed[at][0]
+                found.append((key, row := writes[b"d" + key]))
                 bytes_max -= len(key) + len(row or b"")
                 if bytes_max < 0:
                     return found

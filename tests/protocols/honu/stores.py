@@ -36,7 +36,7 @@ def pull(into, source, now_ns=0):
         if key.startswith(into.settings.scope) and key.startswith(source.settings.scope)
     ]
     into.apply([(key, current(source.table, key)) for key in shared], source.known(), now_ns)
-    into.learn(source.settings, replace(source.state, known=source.known()))
+    into.learn(source.settings, replace(source.state, known=source.known()), now_ns)
 
 
 def settle(*stores):

@@ -63,25 +63,43 @@ def test_time_orders_a_key_again_after_a_wrong_clock_wrote_it(error_ns):
     assert a.write(Y, b"unaffected", NOW).counter == NOW // 1000
 
 
-@pytest.mark.parametrize("error_ns", [0, SECOND, YEARS])
-def test_a_write_beats_a_tombstone_that_only_its_own_site_has_collected(error_ns):
-    a, b = sites("ab")
-    a.write(X, None, NOW + error_ns)
-    settle(a, b)
-    a.maintain(NOW + error_ns)
-    assert not data(a)
-    a.write(X, b"again", NOW)
-    assert a.write(X, b"and again", NOW).counter < (NOW + 2 * SECOND) // 1000
-    b.apply([(X, current(a.table, X))], (), NOW)
-    assert (values([b]), lost(b)) == ([b"and again"], [])
-    settle(a, b)
-    assert b.write(Y, b"unaffected", NOW).counter < (NOW + 2 * SECOND) // 1000
+def collect(a, b, a_ns, b_ns):
+    """Exchange with each site's own clock, and let `a` collect."""
+    for _ in range(4):
+        pull(a, b, a_ns)
+        pull(b, a, b_ns)
+    a.maintain(a_ns)
+
+
+@pytest.mark.parametrize("error_ns", [0, YEARS])
+@pytest.mark.parametrize("step_ns", [2 * SECOND, -YEARS])
+def test_a_write_after_a_delete_survives_collection_and_a_new_site(error_ns, step_ns):
+    a, b, new = sites("abn")
+    deleted = a.write(X, None, NOW + error_ns)
+    collect(a, b, NOW + error_ns + SECOND, NOW + SECOND)
+    assert bool(data(a)) == bool(error_ns)
+    assert a.write(X, b"again", NOW + step_ns).counter > deleted.counter
+    new.write(X, b"before the delete", NOW + error_ns - SECOND)
+    pull(b, new)
+    pull(a, new)
+    settle(a, b, new)
+    assert values([a, b, new]) == [b"again"] * 3
+    assert b.write(Y, b"unaffected", NOW + SECOND).counter == (NOW + SECOND) // 1000
+
+
+def test_a_fast_site_that_collected_alone_moves_no_key_ahead():
+    fast, b = sites("fb")
+    fast.write(X, None, NOW + YEARS)
+    fast.maintain(NOW + YEARS + SECOND)
+    assert not data(fast)
+    settle(fast, b)
+    assert b.write(Y, b"unaffected", NOW).counter == NOW // 1000
 
 
 def test_a_collected_tombstone_gives_no_time_to_keys_under_another_policy():
-    (a,) = sites("a", prefix=X)
+    a, b = sites("ab", prefix=X)
     a.write(X, None, NOW)
-    a.maintain(NOW)
+    collect(a, b, NOW + SECOND, NOW + SECOND)
     assert a.write(Y, b"counted", NOW).counter == 2
 
 

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from concur.messages import encode
 from concur.parts.engine import RowsLost
 from concur.protocols.honu.batches import Batch, load, name_of
-from concur.protocols.honu.deltas import EDITED
+from concur.protocols.honu.deltas import EDITED, Edit, edits
+from concur.protocols.honu.edits import blank, by_key, leading_to
 from concur.protocols.honu.pull_messages import Pull, Span
 from concur.protocols.honu.ranges import intersect, scan, slices, subtract
 from concur.protocols.honu.reconcile import GRAINS, ROWS_MAX, digest_of, stamped
@@ -47,6 +48,7 @@ class Answer:
         self.disputed = tuple(disputed(records.settings, self.peer))
         self.offers: Offers = {}
         self.batches: dict[bytes, Batch] = {}
+        self.edits: dict[bytes, tuple[Edit, ...]] = {}
         self.missed: bytes | None = None
 
     def read(self, span: Span) -> list[Span]:
@@ -63,16 +65,17 @@ class Answer:
         records, theirs, until = self.records, self.theirs, self.pull.source
         updates = records.updates(after, self.room)
         latest = dict(updates) if after + len(updates) == records.head else {}
+        edited = by_key(updates)
         del updates[upto - after :]
         last = {key: at for at, (key, _) in enumerate(updates)}
         count, is_idle = len(updates), records.head == until.position
         for at, (key, row) in enumerate(updates):
             if last[key] != at or not key.startswith(self.scope):
                 continue
-            logged = held = unpack(row) if row and row[0] != EDITED else ()
+            logged = held = blank(edits(row)) if row and row[0] == EDITED else unpack(row)
             if logged and all(covers(theirs, each.version.dot) for each in logged):
                 continue
-            if not logged or latest.get(key) is not row or logged[0].version.tombstone:
+            if not logged or latest.get(key) is not row or not logged[0].value:
                 try:  # it may have been replaced, or collected
                     held = current(records.table, key)
                 except RowsLost:
@@ -80,13 +83,16 @@ class Answer:
                     continue
                 if held and all(covers(theirs, each.version.dot) for each in held):
                     continue
-                if len(held) == len(logged) == 1 and held != logged:
+                if len(held) == len(logged) == 1 and held[0].version != logged[0].version:
                     writer, seq = held[0].version.dot
                     if is_idle or (writer == until.writer and upto < seq <= until.position):
                         continue  # this pull will come to the later change
-            if not self.add(key, held):
+            path = leading_to(held, edited[key], theirs) if key in edited else ()
+            if not self.add(key, blank(held) if path else held):
                 count = at
                 break
+            if path and key in self.offers:
+                self.edits[key] = path
         cuts = range(after + count, upto, count * 7 // 8 or 1)[:CUTS_MAX]
         return [Span.of_feed(*each) for each in pairwise([*cuts, upto])]
 

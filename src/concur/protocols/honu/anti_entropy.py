@@ -167,7 +167,8 @@ class AntiEntropy(Pulling):
         # `known` must not cover unpublished writes: see `is_rolled_back`.
         state = replace(records.state, known=records.known(records.cursors.published))
         settings, head = replace(records.settings, retention=()), records.head
-        return Summary(settings, state, head, records.chain(head) or 0, bool(records.lost()))
+        chain, damaged = records.chain(head) or 0, bool(records.lost())
+        return Summary(settings, state, head, chain, damaged, time_ns=self.wall_ns())
 
     @on(Hello, paper="Bandits, bilateral anti-entropy")
     @transaction

@@ -11,8 +11,6 @@ Examples
 (23, b'new')
 """
 
-from collections.abc import Callable
-
 import msgspec
 from xxhash import xxh3_64_intdigest as checksum
 
@@ -29,7 +27,6 @@ from concur.protocols.honu.versions import (
 
 EDITED = 1
 """The first byte of a row of edits. No row of `versions.pack` begins with it."""
-NO_EDITS = b"\x01\x90"
 VALUE_BYTES_MIN = 256
 """A smaller value stays whole."""
 ANCHOR_BYTES = 64
@@ -48,6 +45,9 @@ class Edit(msgspec.Struct, frozen=True, array_like=True, gc=False):
     base: VersionId
     delta: bytes
 
+
+Edits = tuple[tuple[bytes, tuple[Edit, ...]], ...]
+"""The edits of some keys."""
 
 _delta = msgspec.msgpack.Decoder(tuple[int, list[bytes | tuple[Count, Count]]]).decode
 _edits = msgspec.msgpack.Decoder(tuple[Edit, ...]).decode
@@ -121,15 +121,8 @@ def edits(row: bytes) -> tuple[Edit, ...]:
 
 def restore(old: bytes | None, row: bytes) -> bytes | None:
     """Undo `shrink` for a row of edits. Return None if `old` is not the row that it replaced."""
+    bases = {each.version.id: each.value for each in unpack(old)}
     try:
-        return pack(expand(row, {each.version.id: each.value for each in unpack(old)}.get))
-    except BadDelta:
+        return pack([Revision(e.version, patch(bases[e.base], e.delta)) for e in edits(row)])
+    except (BadDelta, KeyError):
         return None
-
-
-def expand(row: bytes, find: Callable[[VersionId], bytes | None]) -> list[Revision]:
-    """Return the revisions in a row of edits. `find` gives the value of a version, if it is held.
-
-    Raises BadDelta if a base is missing.
-    """
-    return [Revision(e.version, patch(find(e.base) or b"", e.delta)) for e in edits(row)]

@@ -9,11 +9,24 @@ from collections.abc import Iterable
 
 from concur.clocks import HybridClock, TooFarAhead
 from concur.node import seconds
-from concur.protocols.honu.settings import Conflicts
+from concur.protocols.honu.settings import Conflicts, Settings
 from concur.protocols.honu.versions import TIME_US_MAX, TIME_US_MIN, Version
 
 ELAPSED_US_MAX = 30 * 86_400 * 10**6
 """The most that one write adds to a counter that is too far ahead."""
+DELAY_S_MAX = 3600
+"""The time in a peer's summary may be this old when a pull ends."""
+
+
+def describe_skew(settings: Settings, peer_ns: int, now_ns: int) -> str:
+    """Return a warning if a peer's wall clock is out of bounds for a "clock" policy, or ""."""
+    bounds = [each.skew_s_max for _, each in settings.conflicts if each.resolve == "clock"]
+    if not bounds or -DELAY_S_MAX - min(bounds) <= (peer_ns - now_ns) / 1e9 <= min(bounds):
+        return ""
+    return (
+        f"its clock is over {min(bounds):g} s {'ahead of' if peer_ns > now_ns else 'behind'} this "
+        "site's, so earlier writes can beat later ones; correct the clock, and check `lost_writes`"
+    )
 
 
 def follow(policy: Conflicts, counter: int, now_ns: int) -> int | None:
@@ -31,9 +44,9 @@ def follow(policy: Conflicts, counter: int, now_ns: int) -> int | None:
 def next_counter(policy: Conflicts, held: Iterable[Version], floor: int, now_ns: int) -> int:
     """Return the counter of a write, or of an atomic batch, that replaces the versions `held`.
 
-    A `floor` that is too far ahead is ignored, or one deleted key would move all others ahead.
+    It also exceeds `floor`, and so every tombstone that was collected here.
     """
-    counters = [follow(policy, floor, now_ns) or follow(policy, 0, now_ns) or 1]
+    counters = [follow(policy, floor, now_ns) or floor + 1]
     for old in held:
         # Either clock may be the wrong one, but both can measure an interval. Adding it keeps later
         # writes in the order of time, where adding 1 would let the busiest site win.

@@ -203,12 +203,12 @@ class Members(Following):
         # The peer lacks some of our keys, so it vouches only for its own writes.
         return tuple([dot for dot in known if member_of(dot[0]) in (peer.replica, *peer.former)])
 
-    def learn(self, peer: Settings, state: State) -> None:
+    def learn(self, peer: Settings, state: State, now_ns: int = 0) -> None:
         """Take over what a peer knew, after applying all differences in the shared scope."""
         known = self.vouched(peer, state.known)
         others = [dot for dot in known if dot[0] != self.settings.writer]
         self.save(replace(self.state.with_round(state), known=join(self.state.known, others)))
-        self.sign()
+        self.sign(now_ns)
 
     def remove_member(self, replica: str, support: int = 0, now_ns: int = 0) -> None:
         """Stop waiting for `replica` before collecting tombstones, and refuse it from now on.
@@ -228,10 +228,10 @@ class Members(Following):
             repeated = [replace(r, author=own) for r in theirs if r.replica in state.removed]
             self.save(state.with_members(removals=(made, *repeated)))
 
-    def sign(self) -> None:
+    def sign(self, now_ns: int = 0) -> None:
         """Sign the current round of stability. Only a store with tombstones begins a round."""
         if self.state.signed or self.table.scan(b"t", b"u", 1):
-            self.save(self.state.signed_by(self.settings.replica, self.known()))
+            self.save(self.state.signed_by(self.settings.replica, self.known(), now_ns))
 
     def collectable(self) -> Vector:
         """Return the writes that this store and every other member have seen."""
@@ -263,6 +263,8 @@ class Members(Following):
         for bound in bounds:
             vector = meet(vector, bound)
         stable, state, gone = dict(vector), self.state, []
+        own = {self.settings.replica}
+        passed_ns = state.passed_ns if dict(state.members).keys() - own else now_ns
         for address, _ in rows[:limit]:
             key = address[1:]
             held = current(self.table, key)
@@ -271,11 +273,17 @@ class Members(Following):
                 ancestors = [dot for each in held for dot in each.version.context]
                 if not all(covers(stable, dot) for dot in (*dots(held), *ancestors)):
                     continue
+                counter, policy = held[0].version.counter, self.settings.conflicts_of(key)
+                if policy.resolve == "clock":
+                    if counter >= passed_ns // 1000:
+                        continue
+                    if state.ids <= own:  # no peer holds the tombstone, or has checked this clock
+                        counter = 0
                 for each in held:
                     self._retire(key, each, now_ns)
                 release(self.table, key, held)
                 self.table.delete(b"d" + key)
-                state = state.with_floor(held[0].version.counter, self.settings.conflicts_of(key))
+                state = state.with_floor(counter, policy)
                 gone.append(key)
             self.table.delete(address)
         self.save(replace(state, collected=state.collected + len(gone)))

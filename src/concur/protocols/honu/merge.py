@@ -254,10 +254,9 @@ class Merging(Feed):
             return revisions
         policy = self.settings.conflicts_of(key)
         ranked = sorted(revisions, key=lambda each: policy.rank(key, each.version), reverse=True)
-        if policy.resolve == "latest":
+        if policy.resolve != "siblings":
             return ranked[:1]
-        kept = [r for r in ranked if not any(o.version.supersedes(r.version.dot) for o in ranked)]
-        return kept if policy.resolve == "siblings" else (kept or ranked)[:1]
+        return [r for r in ranked if not any(o.version.supersedes(r.version.dot) for o in ranked)]
 
     def _store(self, key: bytes, revisions: Sequence[Revision]) -> None:
         self.table.put(b"d" + key, pack(revisions))

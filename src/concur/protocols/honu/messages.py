@@ -20,7 +20,7 @@ Offer = tuple[Key, tuple[Revision, ...]]
 
 
 class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A store at one moment. Its feed ends at `head`, with the hash `chain`.
+    """A store at the wall time `time_ns`. Its feed ends at `head`, with the hash `chain`.
 
     `invitation` and `vacant` decide whether unknown peers join, and `settled` and `cached` let a
     link abridge `state`; the embedded database uses these four. `heard` is how far the receiver's
@@ -38,6 +38,7 @@ class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     cached: bytes = b""
     heard: Vector = ()
     marks: tuple[Mark, ...] = ()
+    time_ns: int = 0
 
     @property
     def mark(self) -> Mark:

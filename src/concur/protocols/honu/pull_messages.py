@@ -7,13 +7,14 @@ import msgspec
 from concur.messages import COUNT_MAX, Count, Message
 from concur.protocols.honu.batches import Batch
 from concur.protocols.honu.cursors import Mark
+from concur.protocols.honu.deltas import Edits
 from concur.protocols.honu.messages import Offer, RequestId
 from concur.protocols.honu.settings import Conflicts
 from concur.protocols.honu.versions import KEY_BYTES_MAX, Dot, Key, ReplicaId, Vector
 
 Checksum = Annotated[str, msgspec.Meta(max_length=32)]
-Contents = tuple[tuple[Offer, ...], tuple[Batch, ...]]
-"""The offers of one reply, and the atomic batches to which they belong."""
+Contents = tuple[tuple[Offer, ...], tuple[Batch, ...], Edits]
+"""The offers of one reply, their atomic batches, and the edits that stand for their values."""
 Bound = Annotated[bytes, msgspec.Meta(max_length=2 * KEY_BYTES_MAX)]
 Kind = Literal["feed", "coarse", "fine", "keys", "repair"]
 
@@ -101,6 +102,7 @@ class PullReply(Message, frozen=True):
     parcel: Parcel | None = None
     missed: Bound | None = None
     restart: bool = False
+    edits: Edits = ()
 
 
 class Fetch(Message, frozen=True):

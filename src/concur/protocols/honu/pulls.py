@@ -20,6 +20,9 @@ from concur.parts.swim import MEMBERS_MAX
 from concur.protocols.honu import parcels, plans, reconcile
 from concur.protocols.honu.batches import Batch, name_of
 from concur.protocols.honu.cursors import Cursor
+from concur.protocols.honu.deltas import Edits
+from concur.protocols.honu.edits import fill
+from concur.protocols.honu.hybrid import describe_skew
 from concur.protocols.honu.messages import Hello, HelloReply, Offer, Pulled, RequestId, Summary
 from concur.protocols.honu.parcels import BLOCK_BYTES, Partial
 from concur.protocols.honu.plans import LAG_MAX, Mode, Scrub, lag
@@ -172,9 +175,10 @@ class Pulling(Source):
         """Take over what `peer` knew, now that this store has seen all of it."""
         # A damaged store lets the others overtake it, so that one of them can repair it.
         if peer.damaged or not self.records.lost():
-            self.records.learn(peer.settings, peer.state)
+            self.records.learn(peer.settings, peer.state, self.wall_ns())
         self.deferred_ns = self.deferred_ns.discard(address)
-        self.note_obstacle(address, self.obstacle(peer))
+        skew = describe_skew(self.records.settings, peer.time_ns, self.wall_ns())
+        self.note_obstacle(address, self.obstacle(peer) or skew)
 
     def obstacle(self, peer: Summary) -> str:
         """Return why some keys may not come from `peer`, or ""."""
@@ -422,7 +426,7 @@ class Pulling(Source):
         if m.parcel:
             self.advance(source, replace(transfer, awaited=(*transfer.awaited, (m.parcel, span))))
         else:
-            self.apply_offers(source, transfer, span, m.offers, m.batches)
+            self.apply_offers(source, transfer, span, m.offers, m.batches, m.edits)
 
     def restart_pull(self, address: str, transfer: Transfer, cursor: Cursor) -> None:
         """Replace the cursor, and plan `transfer` again from there."""
@@ -481,6 +485,7 @@ class Pulling(Source):
         span: Span,
         offers: tuple[Offer, ...],
         batches: tuple[Batch, ...],
+        edits: Edits = (),
     ) -> None:
         """Merge the offers of one reply, in one transaction, and go on with `transfer`."""
         records, peer = self.records, transfer.peer
@@ -502,6 +507,10 @@ class Pulling(Source):
             self.note_obstacle(address, self.obstacle(peer) or PARTIAL_BATCH.format(author))
         if lost := records.lost():
             offers = tuple([o for o in offers if not intersect(lost, o[0], o[0] + b"\0")])
+        if edits:
+            offers, failed = fill(records, offers, edits)
+            whole = [Span("keys", key, key + b"\0") for key in failed]
+            transfer = replace(transfer, pending=(*whole, *transfer.pending))
         conflicts = records.state.conflicts
         arrived = records.apply(offers, peer.state.known, self.wall_ns(), batches)
         if records.state.conflicts > conflicts:
@@ -509,7 +518,8 @@ class Pulling(Source):
         if records.discarded:
             self.observe("discarded", address, records.discarded)
         unread = [each.positions[0] for each in transfer.open_spans() if each.kind == "feed"]
-        if unread and transfer.complete:
+        awaits_key = any(each.stop == each.start + b"\0" for each in transfer.open_spans())
+        if unread and transfer.complete and not awaits_key:
             self.move_cursor(transfer, min(unread))
         self.advance(address, replace(transfer, versions=transfer.versions + len(arrived)))
         self.on_applied(offers, arrived)

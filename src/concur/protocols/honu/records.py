@@ -294,8 +294,6 @@ class Records(Members):
         # peer's version may also be below it, and counting on from there would reuse an id.
         if policy.resolve == "clock":
             counter = counter or next_counter(policy, seen, self.state.clock_floor, now_ns)
-            if counter <= self.state.clock_floor:  # only its context can beat that tombstone
-                context = join(context, seen[0].context if held else self.known())
         elif not counter:
             counter = max(held[0].version.counter if held else 0, (parent or (0,))[0]) + 1
             if not held or held[0].version.writer != settings.writer:

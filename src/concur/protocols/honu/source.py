@@ -113,9 +113,10 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
             return restart
         reply = PullReply(m.request, m.puller, marks, rest, missed=answer.missed)
         offers, batches = tuple(sorted(answer.offers.items())), tuple(answer.batches.values())
-        data = encode((offers, batches))
+        edits = tuple(sorted(answer.edits.items()))
+        data = encode((offers, batches, edits))
         if not offers or len(data) <= min(m.inline_bytes_max, PIECE_BYTES_MAX):
-            return replace(reply, offers=offers, batches=batches)
+            return replace(reply, offers=offers, batches=batches, edits=edits)
         writes = sum([len(batch.writes) for batch in batches])
         parcel, data = parcels.wrap(self.compressor, data, len(offers) + writes)
         self.keep_parcel(parcel.checksum, data)

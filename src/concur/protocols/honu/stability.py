@@ -48,6 +48,9 @@ class State(msgspec.Struct, frozen=True, array_like=True):
         may turn out to be void.
     clock_floor : int
         The `floor` of the keys under a "clock" policy, whose counters are times.
+    passed_ns, low_ns : int
+        A time that the wall clock of every member has reached, and of every signer of the round.
+        Later tombstones under "clock" stay, so one fast clock cannot move `clock_floor` ahead.
     """
 
     members: tuple[tuple[ReplicaId, str], ...] = ()
@@ -64,6 +67,8 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     cluster: ReplicaId = ""
     upgraded: tuple[ReplicaId, ...] = ()
     clock_floor: Counter = 0
+    passed_ns: int = 0
+    low_ns: int = 0
 
     @property
     def ids(self) -> set[str]:
@@ -107,21 +112,26 @@ class State(msgspec.Struct, frozen=True, array_like=True):
         """Return the state with the round of a peer, whose members it has already."""
         state = replace(self, floor=max(self.floor, other.floor))
         state = replace(state, clock_floor=max(self.clock_floor, other.clock_floor))
+        state = replace(state, passed_ns=max(self.passed_ns, other.passed_ns))
         if other.stable != self.stable:
             state = replace(state, stable=join(self.stable, other.stable))
         if other.round > self.round or (other.round == self.round and not self.signed):
-            return replace(state, round=other.round, signed=other.signed, low=other.low)
+            return replace(
+                state, round=other.round, signed=other.signed, low=other.low, low_ns=other.low_ns
+            )
         if other.round == self.round and other.signed:
             signed = tuple(sorted({*self.signed, *other.signed}))
-            return replace(state, signed=signed, low=meet(self.low, other.low))
+            low_ns = min(self.low_ns, other.low_ns)
+            return replace(state, signed=signed, low=meet(self.low, other.low), low_ns=low_ns)
         return state
 
-    def signed_by(self, replica: str, known: Vector) -> "State":
+    def signed_by(self, replica: str, known: Vector, now_ns: int = 0) -> "State":
         """Return the state after `replica`, which holds `known`, has signed the current round."""
-        signed, low = self.signed, self.low
+        signed, low, low_ns = self.signed, self.low, self.low_ns
         if replica not in signed:
+            low_ns = min(low_ns, now_ns) if signed else now_ns
             signed, low = tuple(sorted((*signed, replica))), meet(low, known) if signed else known
         if {member for member, _ in self.members} <= set(signed):
-            stable = join(self.stable, low)
-            return replace(self, stable=stable, round=self.round + 1, signed=(), low=())
-        return replace(self, signed=signed, low=low)
+            state = replace(self, stable=join(self.stable, low), round=self.round + 1)
+            return replace(state, signed=(), low=(), passed_ns=max(self.passed_ns, low_ns))
+        return replace(self, signed=signed, low=low, low_ns=low_ns)

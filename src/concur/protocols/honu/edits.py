@@ -1,0 +1,75 @@
+"""Offers of CRDTs that travel as the edits in the source's log, in place of their values."""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from concur.parts.engine import RowsLost, Table
+from concur.protocols.honu.deltas import EDITED, BadDelta, Edit, Edits, edits, patch
+from concur.protocols.honu.feed import Feed, Update
+from concur.protocols.honu.history import value_of
+from concur.protocols.honu.messages import Offer
+from concur.protocols.honu.versions import Revision, VersionId, covers, current, dots, unpack
+
+
+def blank(revisions: Iterable[Revision | Edit]) -> tuple[Revision, ...]:
+    """Return `revisions` without their values."""
+    return tuple([Revision(each.version, b"") for each in revisions])
+
+
+def by_key(updates: Sequence[Update]) -> dict[bytes, list[bytes]]:
+    """Return the logged rows of each key that has edits among `updates`."""
+    found: dict[bytes, list[bytes]] = {key: [] for key, row in updates if row and row[0] == EDITED}
+    for key, row in updates if found else ():
+        if row and key in found:
+            found[key].append(row)
+    return found
+
+
+def leading_to(
+    held: Sequence[Revision], rows: list[bytes], theirs: Mapping[str, int]
+) -> tuple[Edit, ...]:
+    """Return the edits in `rows` that yield `held`, or none if its values should travel whole."""
+    found: dict[VersionId, Edit] = {}
+    for row in rows:
+        if row[0] != EDITED and not all(covers(theirs, dot) for dot in dots(unpack(row))):
+            return ()
+        for edit in edits(row) if row[0] == EDITED else ():
+            found.setdefault(edit.version.id, edit)
+    size = sum([len(row) for row in rows if row[0] == EDITED])
+    is_smaller = size < sum([len(each.value) for each in held])
+    return tuple(found.values()) if is_smaller and all(r.version.id in found for r in held) else ()
+
+
+def fill(
+    records: Feed, offers: tuple[Offer, ...], edited: Edits
+) -> tuple[tuple[Offer, ...], list[bytes]]:
+    """Return `offers` with their values, but for the keys that lack a base, and those keys."""
+    filled, failed, known = dict(offers), [], dict(records.known())
+    for key, path in [each for each in edited if each[0] in filled]:
+        try:
+            held, whole = {r.version.dot: r for r in current(records.table, key)}, []
+            for each in filled[key]:
+                version, own = each.version, held.get(each.version.dot)
+                if own and own.version == version:
+                    each = own
+                # Merging needs no value of a version that this store has seen replaced.
+                elif not version.tombstone and (own or not covers(known, version.dot)):
+                    each = Revision(version, _rebuild(records.table, key, version.id, path))
+                whole.append(each)
+            filled[key] = tuple(whole)
+        except (BadDelta, RowsLost):
+            del filled[key]
+            failed.append(key)
+    return tuple(filled.items()), failed
+
+
+def _rebuild(table: Table, key: bytes, version: VersionId, path: Sequence[Edit]) -> bytes:
+    """Return the value of `version`, from the nearest base that `table` holds."""
+    unused, deltas, value = {edit.version.id: edit for edit in path}, [], None
+    while value is None:
+        if (edit := unused.pop(version, None)) is None:
+            raise BadDelta("the base of the edits is not held")
+        deltas.append(edit.delta)
+        value = value_of(table, key, version := edit.base)
+    for delta in reversed(deltas):
+        value = patch(value, delta)
+    return value
