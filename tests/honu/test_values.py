@@ -6,6 +6,7 @@ import pytest
 
 from concur import BadInput, honu
 from concur.crdts import Counter, Crdt, ORSet, Text
+from concur.honu import pages
 from concur.messages import size
 from concur.protocols.honu import hybrid, pulls
 from concur.protocols.honu.source import Source
@@ -173,3 +174,34 @@ def test_a_wrong_clock_is_reported_and_replication_goes_on(site, monkeypatch, er
     assert a.get("k", ticket=b.put("k", b"v"), timeout_s=DEADLINE_S) == b"v"
     b.delete("k")
     until(lambda: b.maintain() or not b.siblings("k"))
+
+
+def test_a_replay_of_edits_that_the_pages_already_have_ends_at_the_last(open_db):
+    db = open_db(conflicts="siblings")
+    tail, fold = db._store.table, db._store.folder.fold
+    type_into(db, "x" * 300)
+    behind = tail.applied, tail.head
+    type_into(db, "a")
+    type_into(db, "b")
+    fold()
+    type_into(db, "c")
+    with tail.lock:
+        tail.restart()
+        tail.applied, tail.head = behind
+        tail.replay()
+    assert db.get_crdt("note", Text()).value == "cba" + "x" * 300
+
+
+def test_an_edit_of_a_destroyed_value_reads_as_damage(open_db, monkeypatch):
+    db = open_db(conflicts="siblings")
+    tail, fetch = db._store.table, pages._fetch
+    type_into(db, "x" * 300)
+    db._store.folder.fold(purge=True)
+    type_into(db, "a")
+    monkeypatch.setattr(pages, "_fetch", lambda e, at: b"" if at[1:2] == b"d" else fetch(e, at))
+    with tail.lock:
+        tail.pages._leaves.clear()
+        tail.restart()
+        tail.replay()
+    with pytest.raises(honu.StorageError, match="damaged"):
+        db.get_crdt("note", Text())

@@ -1,6 +1,8 @@
 """Incarnations of CRDT keys, and their deltas."""
 
+import json
 import random
+from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -163,3 +165,13 @@ def test_the_history_is_small_and_readable_and_is_freed_by_pruning():
         pass
     assert [each.value for each in history(a.table, X)] == [written[-1][1], value]
     assert sum(len(row) for _, row in walk(a.table, b"v")) < 3 * len(value)
+
+
+def test_stored_chains_losses_and_edits_still_read():
+    (a,), stored = sites("a"), json.loads(Path(__file__).with_name("crdt_rows.json").read_text())
+    for key, row in stored["rows"].items():
+        a.table.put(bytes.fromhex(key), bytes.fromhex(row))
+    states = [crdts.decode(each.value).value for each in history(a.table, X, 3)]
+    assert states == [{"x" * 300, *more} for more in ("yz", "y", "")]
+    assert [version.id for version in lost(a)] == [(2, "b")]
+    assert deltas.restore(*(bytes.fromhex(stored[k]) for k in ("before", "edits"))) == data(a)[X]

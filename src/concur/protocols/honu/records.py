@@ -246,9 +246,7 @@ class Records(Members):
             if old.counter >= counter or writer == settings.writer:
                 counter = old.counter + 1
         if settings.conflicts and (policy := settings.conflicts_of(key)).resolve == "clock":
-            counter = next_counter(policy, (old,) if old else (), state.floor, now_ns)
-            if counter <= state.floor:
-                return self._write(key, value, now_ns)
+            counter = next_counter(policy, (old,) if old else (), state.clock_floor, now_ns)
         replica, region, seq = settings.replica, settings.region, self.head + 1
         made = Version(
             counter, replica, region, parent, False, now_ns, seq, context, settings.epoch
