@@ -263,7 +263,14 @@ def test_a_lost_value_costs_no_other_key_and_is_listed_until_it_is_found(site):
         site.restart()
     [(start, stop)] = site.store.read(Records.lost)
     assert [each for each in KEYS if start <= each < stop] == [key]
-    site.store.write(lambda r: (r.found(start, stop), r.table.put(b"d" + key, row)))
+
+    def repair_during(view):
+        site.store.write(lambda r: (r.found(start, stop), r.table.put(b"d" + key, row)))
+        site.store.folder.fold()
+        with pytest.raises(Damaged):
+            get(view, key)
+
+    site.store.view(repair_during)
     assert site.rows() == expected
 
 

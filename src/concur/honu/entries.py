@@ -19,6 +19,7 @@ import msgspec
 from concur.honu.errors import Cleaned, LogDamaged
 from concur.honu.log import Cursor, Log
 from concur.honu.pages import Checkpoint, Root, Rows
+from concur.honu.pages.layout import CURRENT, HISTORY
 from concur.honu.segments import FRAME_BYTES
 from concur.protocols.honu.deltas import EDITED, restore
 from concur.protocols.honu.feed import Change, Update
@@ -57,7 +58,7 @@ def chain_at(end: Cursor) -> int:
 
 def current_address(address: bytes) -> bytes:
     """Return the key of the row with the current versions, for a row of the history."""
-    return b"d" + address[1 : address.index(0, address.index(0) + 1)]
+    return CURRENT + address[1 : address.index(0, address.index(0) + 1)]
 
 
 def past_row(row: bytes, now_ns: int) -> bytes:
@@ -89,7 +90,7 @@ class Entries:
         for before, writes, changed, end in self.between(root, after, upto):
             for key, version in changed[after - before : upto - before]:
                 after += 1
-                shown = version or unpack(writes[b"d" + key])[0].version
+                shown = version or unpack(writes[CURRENT + key])[0].version
                 yield Change(after, key, shown, chain_at(end))
 
     def updates(self, root: Root, after: int, upto: int, bytes_max: int) -> list[Update]:
@@ -98,7 +99,7 @@ class Entries:
         for before, writes, changed, _ in self.between(root, after, upto):
             for at in range(after - before if after > before else 0, len(changed)):
                 key = changed[at][0]
-                found.append((key, row := writes[b"d" + key]))
+                found.append((key, row := writes[CURRENT + key]))
                 bytes_max -= len(key) + len(row or b"")
                 if bytes_max < 0:
                     return found
@@ -106,18 +107,17 @@ class Entries:
 
     def between(self, root: Root, after: int, upto: int) -> Iterator[Entry]:
         """Yield the records with the changes between two positions, as far as they are unbroken."""
-        if not root.checkpoints[0][0] <= after < upto:
+        if not root.checkpoints[0].position <= after < upto:
             return
-        entry, start = self._last, None
-        if entry.before <= after <= (last := entry.before + len(entry.changed)) and entry.changed:
-            if after < last:
-                yield entry
-            after, start = last, entry.end
-        if after >= upto:
-            return
-        known = (root.checkpoints, self._hints.copy(), [(root.head, root.cursor)])
-        nearest = [each[at - 1][1] for each in known if (at := bisect_left(each, (after + 1,)))]
-        for payload, end in self._records(max(start or (0, 0), *nearest)):
+        entry = self._last
+        last = Checkpoint(entry.before + len(entry.changed), entry.end)
+        if entry.before <= after < last.position:
+            yield entry
+            if (after := last.position) >= upto:
+                return
+        known = root.checkpoints, self._hints.copy(), [last], [Checkpoint(root.head, root.cursor)]
+        nearest = [each[at - 1].cursor for each in known if (at := bisect_left(each, (after + 1,)))]
+        for payload, end in self._records(max(nearest)):
             before, count = HEADER.unpack_from(payload)
             if before > after:
                 return
@@ -138,17 +138,19 @@ class Entries:
                     continue
                 if len(self._hints) > HINTS_MAX:
                     self._hints = self._hints[1::2]
-                insort(self._hints, (HEADER.unpack_from(records[0][1])[0], cursor))
+                position, _ = HEADER.unpack_from(records[0][1])
+                insort(self._hints, Checkpoint(position, cursor))
                 for _, payload, cursor in records:
                     yield payload, cursor
 
     def rows(self, start: bytes, stop: bytes, root: Root) -> Rows:
         """Return the sorted rows of a range at `root`, of those that the log has."""
         rows: dict[bytes, Any] = {}
-        low = current_address(start + b"\0\0") if start.startswith(b"h") else start
-        high = b"d" + (stop[1:] or b"\xff") if start.startswith(b"h") else stop
-        offset = root.checkpoints[0][1][0]
-        for payload, end in self._records(root.checkpoints[0][1]):
+        low, high = start, stop
+        if start.startswith(HISTORY):  # it is derived from the current versions of the same keys
+            low, high = current_address(start + b"\0\0"), CURRENT + (stop[1:] or b"\xff")
+        offset = root.checkpoints[0].offset
+        for payload, end in self._records(root.checkpoints[0].cursor):
             if end[0] > root.cursor[0]:
                 break
             writes = decode(payload, end).writes
@@ -156,7 +158,7 @@ class Entries:
                 rows = {}
             offset = end[0]
             for key, row in writes.items():
-                if low <= key < high and key.startswith(b"d") and row and row[0] == EDITED:
+                if low <= key < high and key.startswith(CURRENT) and row and row[0] == EDITED:
                     writes[key] = restore(rows.get(key), row)
             rows |= {
                 key: derive(key, row, rows.get) if type(row) is int else row

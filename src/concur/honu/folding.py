@@ -105,7 +105,8 @@ class Folder:
             root = self._commit(writes, now, chain, purge)
             with tail.lock:
                 pages.adopt(root)
-                tail.writes, tail.recent = tail.recent, None
+                tail.replace_writes(tail.recent)
+                tail.recent = None
                 tail.size_bytes -= size
             tail.log.drop_before(root.checkpoints[0].offset)
             self.error = None

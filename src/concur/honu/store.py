@@ -325,7 +325,8 @@ class Store:
                     self.notify()
                     if self.folder:
                         self.folder.close()
-                    tail.close(self.engine)
+                    with self.read_lock:
+                        tail.pages.close(self.engine)
 
     def _disable(self, reason: str) -> None:
         self.closed = True

@@ -1,7 +1,9 @@
 """A store's table: the log's unfolded records in memory, in front of the engine's pages."""
 
+import sys
 import threading
 from bisect import bisect_left, insort
+from collections import defaultdict
 from collections.abc import Callable
 from itertools import islice
 from typing import Any
@@ -12,6 +14,7 @@ from concur.honu.entries import HEADER, Entries, chain_at, current_address, deri
 from concur.honu.errors import Cleaned, StorageError
 from concur.honu.log import Cursor, Log
 from concur.honu.pages import END, Pages
+from concur.honu.pages.layout import CURRENT
 from concur.parts.engine import LOST, PAGE_ROWS, Row, RowsLost
 from concur.protocols.honu.deltas import EDITED, VALUE_BYTES_MIN, restore, shrink
 from concur.protocols.honu.feed import Change, ChangeLog, Update
@@ -19,10 +22,41 @@ from concur.protocols.honu.versions import Version, show, unpack
 
 ROW_BYTES = 150
 """The memory that a row of the tail takes, beyond its key and value."""
+INSERTION_RATIO = 16
+"""Inserting keys one by one beats sorting again, if the list has this many times as many."""
 
 
 class Damaged(StorageError, RowsLost):
     """A read needs rows that damage has destroyed, and that no peer has replaced yet."""
+
+
+class _SortedKeys:
+    """The keys of a growing dict, in order. Only scans pay for sorting, and only for their kind."""
+
+    def __init__(self) -> None:
+        self._count = 0
+        self._sorted: dict[int, list[bytes]] = defaultdict(list)
+        self._added: dict[int, list[bytes]] = defaultdict(list)
+
+    def between(self, rows: dict[bytes, Any], start: bytes, stop: bytes, limit: int) -> list[bytes]:
+        """Return the first `limit` keys of `rows` with `start <= key < stop`."""
+        for key in islice(reversed(rows), len(rows) - self._count):
+            self._added[key[0]].append(key)
+        self._count = len(rows)
+        found = []
+        for kind, added in sorted(self._added.items()):
+            if start[:1] <= bytes([kind]) < stop:
+                keys = self._sorted[kind]
+                if len(added) * INSERTION_RATIO < len(keys):
+                    for key in added:
+                        insort(keys, key)
+                else:
+                    keys += added
+                    keys.sort()
+                added.clear()
+                first = bisect_left(keys, start)
+                found += keys[first : min(first + limit, bisect_left(keys, stop))]
+        return found[:limit]
 
 
 class Layer:
@@ -38,10 +72,15 @@ class Layer:
         find: Callable[[bytes], bytes | None],
         range: Callable[[bytes, bytes, int], list[Row]],
     ) -> None:
-        self.pages, self._find_below, self._range_below = pages, find, range
+        self.pages = pages
+        self._find_below, self._range_below = find, range
         self.lock = threading.RLock()
         self.writes: dict[bytes, Any] = {}
-        self._index: tuple[object, int, dict[int, tuple[list[bytes], list[bytes]]]] = (None, 0, {})
+        self._index: _SortedKeys | None = None
+
+    def replace_writes(self, writes: dict[bytes, Any]) -> None:
+        self._index = None
+        self.writes = writes
 
     def get(self, key: bytes) -> bytes | None:
         with self.lock:
@@ -50,20 +89,23 @@ class Layer:
 
     def confirm(self, key: bytes, row: bytes | None) -> bytes | None:
         """Return the empty result of `find`, unless `key` may be a lost current value."""
-        if (self.pages.repaired or LOST[0] in self.pages.root.trees) and key.startswith(b"d"):
+        if self.pages.had_losses and key.startswith(CURRENT):
             self._require_whole(key, key + b"\0")
         return row
 
     def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
         with self.lock:
+            root = self.pages.root
             rows = self.range(start, stop := END if stop is None else stop, limit)
-            if self.pages.repaired or LOST[0] in self.pages.root.trees:
+            if self.pages.had_losses:
+                if self.pages.root is not root:  # the gaps that the scan has met may be forgotten
+                    return self.scan(start, stop, limit)
                 self._require_whole(start, rows[-1][0] if rows and len(rows) == limit else stop)
             return rows
 
     def _require_whole(self, start: bytes, stop: bytes) -> None:
         gaps = [gap for each in self.pages.repaired.values() for gap in each.gaps]
-        gaps += [(low[1:], high) for low, high in self.range(LOST, LOST + stop, 1 << 30)]
+        gaps += [(low[1:], high) for low, high in self.range(LOST, LOST + stop, sys.maxsize)]
         for low, high in gaps:
             if low < stop and start < high:
                 near = current_address(max(low, start) + b"\0\0")[1:]
@@ -95,25 +137,11 @@ class Layer:
             start, page = end, max(limit, PAGE_ROWS)  # deletes have shortened the page
 
     def _keys(self, start: bytes, stop: bytes, limit: int) -> list[bytes]:
-        """Return the first keys of `writes` in a range. Only scanned kinds are ever sorted."""
-        writes, found = self.writes, []
-        (indexed, count, kinds), self._index = self._index, (None, 0, {})  # in case of a signal
-        if indexed is not writes:
-            count, kinds = 0, {}
-        for key in islice(reversed(writes), len(writes) - count):
-            (kinds.get(key[0]) or kinds.setdefault(key[0], ([], [])))[1].append(key)
-        for kind, (keys, added) in sorted(kinds.items()):
-            if start[:1] <= bytes([kind]) < stop:
-                if 16 * len(added) < len(keys):
-                    for key in added:
-                        insort(keys, key)
-                else:
-                    keys[:] = sorted(keys + added)
-                added.clear()
-                first = bisect_left(keys, start)
-                found += keys[first : min(first + limit, bisect_left(keys, stop))]
-        self._index = writes, len(writes), kinds
-        return found[:limit]
+        index = self._index or _SortedKeys()
+        self._index = None  # a signal may interrupt the update, or scan meanwhile
+        found = index.between(self.writes, start, stop, limit)
+        self._index = index
+        return found
 
 
 class Tail(Layer):
@@ -124,7 +152,8 @@ class Tail(Layer):
 
     def __init__(self, log: Log, pages: Pages) -> None:
         super().__init__(pages, pages.get, pages.scan)
-        self.log, self.entries = log, Entries(log)
+        self.log = log
+        self.entries = Entries(log)
         pages.logged = self.entries.rows
         self.views: list[View] = []
         self.recent: dict[bytes, Any] | None = None
@@ -135,7 +164,9 @@ class Tail(Layer):
         """Go back to the state of the pages. `replay` must follow, under the same lock."""
         root = self.pages.root
         self.applied, self.head, self.chain = root.cursor, root.head, root.chain
-        self.writes, self.size_bytes, self._begins = {}, 0, root.cursor
+        self.replace_writes({})
+        self.size_bytes = 0
+        self._begins = root.cursor
         self._asked = root.cursor[0]
 
     def skip_folded(self, interval_bytes: int) -> None:
@@ -146,12 +177,6 @@ class Tail(Layer):
         if self.pages.root.cursor > self._begins:
             self.log.follow()
             self.restart()
-
-    def close(self, unusable: Any) -> None:
-        """Free the memory, and make the views that are still open read from `unusable`."""
-        with self.lock:
-            self.writes, self._index = {}, (None, 0, {})
-            self.pages.close(unusable)
 
     def replay(self) -> None:
         """Apply the records up to the log's head."""
@@ -169,7 +194,7 @@ class Tail(Layer):
                     before, writes, changed, _ = entries.decode(payload, end)
                     size = len(payload)
                     for key in {key for key, version in changed if version and version.incarnation}:
-                        size += self._restore(writes, b"d" + key)
+                        size += self._restore(writes, CURRENT + key)
                     self.apply(writes, before + len(changed), size, end)
 
     def _restore(self, writes: dict[bytes, Any], key: bytes) -> int:
@@ -213,7 +238,8 @@ class View(Layer, ChangeLog):
 
     def __init__(self, tail: Tail) -> None:
         super().__init__(tail.pages, tail.find, tail.range)
-        self.tail, self.lock = tail, tail.lock
+        self.tail = tail
+        self.lock = tail.lock
         self._head, self._chain = tail.head, tail.chain
         self._changed: list[tuple[bytes, Version | None, bytes | None]] = []
 
@@ -229,7 +255,7 @@ class View(Layer, ChangeLog):
         self.writes[key] = value
 
     def delete(self, key: bytes) -> None:
-        if key.startswith(b"d") or self.get(key) is not None:
+        if key.startswith(CURRENT) or self.get(key) is not None:
             self.writes[key] = None
 
     def commit(self) -> None:
@@ -240,29 +266,31 @@ class View(Layer, ChangeLog):
         for key, version, row in self._changed:
             if version and version.incarnation:
                 changed.append((key, version))
-                if row and writes[address := b"d" + key] is row and len(row) >= VALUE_BYTES_MIN:
+                if row and writes[address := CURRENT + key] is row and len(row) >= VALUE_BYTES_MIN:
                     with self.lock:
                         old = tail.find(address)
                     edited[address], size = shrink(old, row), size + len(row)
-            elif row and writes[b"d" + key] is row and (row[0] or not version):
+            elif row and writes[CURRENT + key] is row and (row[0] or not version):
                 changed.append((key, None))
             else:
                 changed.append((key, version or unpack(row)[0].version))
         logged = writes | edited if edited else writes
         payload = HEADER.pack(self._head, len(changed)) + entries.encode((logged, changed))
         tail.apply(writes, self._head + len(changed), size + len(payload), tail.log.append(payload))
-        self.writes, self._changed, self._head, self._chain = {}, [], tail.head, tail.chain
+        self.replace_writes({})
+        self._changed = []
+        self._head, self._chain = tail.head, tail.chain
 
     def last_position(self) -> int:
         return self._head + len(self._changed)
 
     def announce(self, position: int, key: bytes, version: Version | None) -> None:
-        if (address := b"d" + key) not in self.writes:
+        if (address := CURRENT + key) not in self.writes:
             self.writes[address] = self.get(address)
         self._changed.append((key, version, self.writes[address]))
 
     def retire(self, key: bytes, address: bytes, now_ns: int) -> None:
-        row = self.writes.get(b"d" + key)
+        row = self.writes.get(CURRENT + key)
         self.writes[address] = past_row(row, now_ns) if row else now_ns
 
     def changes(self, after: int, limit: int) -> list[Change]:

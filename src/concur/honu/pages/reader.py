@@ -26,7 +26,7 @@ from concur.honu.pages.layout import (
     decode,
 )
 from concur.honu.pages.repair import Repaired, repair_leaf
-from concur.parts.engine import Row
+from concur.parts.engine import LOST, Row
 
 log = get_logger("concur.honu")
 
@@ -47,6 +47,8 @@ class Pages:
     def __init__(self, engine: Snapshot, path: Path, root: Root | None = None) -> None:
         self.engine, self.path = engine, path
         self.root = root or self._read_root()
+        self.had_losses = LOST[0] in self.root.trees
+        """Whether rows were lost at any time since opening. A snapshot may outlast their return."""
         self.repaired: dict[bytes, Repaired] = {}
         """The damaged pages that the next fold replaces, by their hash."""
         self.logged: Callable[[bytes, bytes, Root], Rows] = lambda start, stop, root: {}
@@ -74,6 +76,7 @@ class Pages:
 
     def adopt(self, root: Root) -> None:
         """Move to a newer `root`. Damage that it still has is found again."""
+        self.had_losses |= LOST[0] in root.trees
         self.root = root
         self.repaired = {}
 
@@ -158,7 +161,9 @@ class Pages:
         if self.refresh():
             raise _Outdated
         if hash not in self.repaired:
-            self.repaired[hash] = repaired = self._repair(level, first, hash, data)
+            repaired = self._repair(level, first, hash, data)
+            self.had_losses |= bool(repaired.gaps)
+            self.repaired[hash] = repaired
             result = "rows are lost" if repaired.gaps else "it was restored"
             log.warning("%s: the page at %r is damaged, and %s", self.path, first, result)
             self.on_damage(first)
