@@ -12,7 +12,6 @@ import trustme
 from concur import honu
 from concur.crdts import Counter
 from concur.errors import BadInput
-from concur.honu.engines.sqlite import SQLite
 from concur.honu.replication.network import Network
 from concur.honu.replication.options import Options, canonical
 from concur.parts.swim import PingNack
@@ -206,6 +205,7 @@ def test_clusters_with_different_names_stay_apart(site):
 
 def test_a_wait_names_the_reason_why_a_peer_refuses(site):
     paris = site("paris", conflicts="siblings")
+    paris.put("k", b"v")
     tokyo = site("tokyo", paris)
     until(lambda: "conflict policy" in (tokyo.status().peers[0].problem or ""))
     with pytest.raises(honu.PeerTimeout, match=paris.address):
@@ -236,48 +236,36 @@ def test_mutual_tls_admits_only_certificates_of_the_authority(open_db, tmp_path)
     assert [each.replica for each in paris.status().peers] == [tokyo.replica]
 
 
-class Metered(SQLite):
-    """Counts the commits that write, and fails them while the disk is `full`."""
-
-    name = "metered"
-    full = False
-    writes = 0
-
-    def commit(self):
-        if self._journal._writes or self._journal._direct:
-            if self.full:
-                raise honu.StorageError("the disk is full")
-            self.writes += 1
-        super().commit()
-
-
 def test_idle_exchanges_write_nothing(site):
-    paris = site("paris", engine=Metered, interval_s=0.005)
+    paris = site("paris", interval_s=0.005)
     tokyo = site("tokyo", paris, interval_s=0.005)
     paris.put("a", b"1"), tokyo.put("b", b"2")
     converge(paris, tokyo)
 
     def ten_exchanges_write_nothing():  # a false suspicion on a busy machine does write
-        writes, exchanges = paris._store.engine.writes, peer(paris, tokyo.replica).exchanges
+        writes, exchanges = paris._store.table.log.head, peer(paris, tokyo.replica).exchanges
         until(lambda: peer(paris, tokyo.replica).exchanges >= exchanges + 10)
-        return paris._store.engine.writes == writes
+        return paris._store.table.log.head == writes
 
     assert until(ten_exchanges_write_nothing)
 
 
-def test_a_full_disk_is_reported_and_loses_nothing(site, caplog):
+def test_a_full_disk_is_reported_and_loses_nothing(site, caplog, monkeypatch):
+    def fail(payload):
+        raise honu.StorageError("the disk is full")
+
     paris = site("paris")
-    tokyo = site("tokyo", paris, engine=Metered)
+    tokyo = site("tokyo", paris)
     tokyo.put("before", b"1")
     converge(paris, tokyo)
-    tokyo._store.engine.full = True
+    monkeypatch.setattr(tokyo._store.table.log, "append", fail)
     paris.put("during", b"2")
     assert "full" in until(lambda: tokyo.status().replication_error)
     assert "the disk is full" in caplog.text
     with pytest.raises(honu.PeerTimeout):
         paris.wait_for_peers(timeout_s=0.3)
     assert dict(tokyo.iter()) == {"before": b"1"}
-    tokyo._store.engine.full = False
+    monkeypatch.undo()
     converge(paris, tokyo)
     until(lambda: tokyo.status().replication_error is None)
     assert dict(tokyo.iter()) == {"before": b"1", "during": b"2"}

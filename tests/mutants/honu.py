@@ -52,6 +52,45 @@ class DeletesTheRow(Records):
             super()._store(key, revisions)
 
 
+class TrustsPositions(Records):
+    """A source accepts any mark that is not beyond its head."""
+
+    def is_on_chain(self, mark: Any, sent: Any) -> bool:
+        return bool(mark.position <= self.head)
+
+
+class TrustsCleanedMarks(Records):
+    def is_fork(self, mark: Any, sent: Any) -> bool:
+        return self.chain(mark.position) is not None and super().is_fork(mark, sent)
+
+
+class KeepsCursorsAtAFork(Records):
+    def rewind_cursors(self) -> None:
+        pass
+
+
+class ForgetsMissedKeys(Records):
+    def save_cursor(self, peer: str, cursor: Any) -> None:
+        super().save_cursor(peer, replace(cursor, missed=None))
+
+
+class NeverGoesBack(Records):
+    """After a dispute, a replica fetches only the one key that it has recorded."""
+
+    def save_cursor(self, peer: str, cursor: Any) -> None:
+        super().save_cursor(peer, replace(cursor, complete=cursor.position))
+
+
+class HidesDamage(Records):
+    def lost(self) -> list[tuple[bytes, bytes]]:
+        return []
+
+
+class SkipsTheRecheck(Records):
+    def save_cursor(self, peer: str, cursor: Any) -> None:
+        super().save_cursor(peer, replace(cursor, recheck=()))
+
+
 def with_records(kind: type[Records], base: type[Replica] = Replica) -> type[Replica]:
     return type(kind.__name__, (base,), {"records_class": kind})
 

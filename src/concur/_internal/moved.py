@@ -225,7 +225,11 @@ RENAMED = {
         "is_time=snapshot_due kept=entries_to_keep take_snapshot_now=handle_take_snapshot "
         "transfer_stalled=on_transfer_timeout take_chunk=handle_snapshot_chunk"
     ),
-    "protocols.honu.pulls.Pulling": "repeat_pull=check_for_loss request_more=advance",
+    "protocols.honu.pulls.Pulling": (
+        "repeat_pull=check_for_loss request_more=advance compare_roots=plan_pull "
+        "summarise_more=summarise"
+    ),
+    "protocols.honu.source.Source": "grant=marks_for save_issued=save_sent",
     "protocols.raft.replica.Replica": "first=term_start count_pre_vote=handle_pre_vote",
 }
 """The renamed fields and methods of node classes, as `old=new`."""

@@ -14,6 +14,22 @@ import pytest
 ROOT = Path(__file__).parent
 FOUND = json.loads((ROOT / "released.json").read_text())
 
+REMOVED = {
+    f"concur.protocols.honu.{name}"
+    for name in (
+        "grants",
+        "summaries",
+        "trees",
+        "messages:Summary.grants",
+        "pull_messages:Pull.grants",
+        "pull_messages:PullReply.grants",
+        "pulls:Flight.nodes",
+        "pulls:Transfer.batch",
+        "pulls:Transfer.skipped",
+    )
+}
+"""The helpers of Honu's hash trees and grants, which no release promised to keep."""
+
 PAGE = """
 from page_runner import run_blocks
 blocks = {!a}
@@ -66,8 +82,11 @@ def test_docstring(name, tmp_path, monkeypatch):
 def test_classes():
     gone = []
     for module, classes in FOUND["classes"].items():
+        if module in REMOVED:
+            continue
         found = importlib.import_module(module)
         for name, members in classes.items():
             cls = getattr(found, name)
             gone += [f"{module}:{name}.{each}" for each in members if not hasattr(cls, each)]
+    gone = [name for name in gone if name not in REMOVED]
     assert gone == [], "add them to RENAMED in concur._internal.moved"

@@ -33,14 +33,15 @@ def test_large_values_travel_one_by_one(pair):
     assert all(get(pair.sites["b"].engine, qualify(f"users/{n:010}")) == value for n in range(40))
 
 
-def test_a_source_stores_its_marks_outside_the_pull(pair):
-    a = pair.sites["a"]
-    a.write(range(5), b"v")
+def test_without_a_cursor_traffic_still_follows_the_differences(pair):
+    a, b = pair.sites.values()
+    a.write(range(20_000), b"v")
     pair.exchange()
-    records = a.node.records_class(a.engine)
-    assert not records.sent("b" * 16).marks
-    a.step(Timer("save_marks"))
-    assert [mark.position for mark in records.sent("b" * 16).marks] == [5]
+    a.write(range(0, 20_000, 10_000), b"w")
+    b.node.records_class(b.engine.begin()).rewind_cursors()
+    b.engine.commit()
+    assert pair.exchange().total_bytes < 20_000
+    assert pair.agree()
 
 
 def test_a_step_replays_from_its_recorded_reads(pair):

@@ -2,9 +2,10 @@
 
 `Core` needs only a running event loop and `env`, and `Driver` gives it the thread. Each step is one
 engine transaction, and its messages leave after the commit. A step that writes nothing does not
-touch the disk. One that answers a pull reads a snapshot, without the writer lock. A step that
-fails is rolled back and counts as a crash: the driver discards the node, and starts a new one from
-the store after a pause.
+touch the disk. One that answers a pull reads a snapshot, without the writer lock, and is followed
+by a write of one row if it sends writes that are newer than the exchange. A step that fails is
+rolled back and counts as a crash: the driver discards the node, and starts a new one from the store
+after a pause.
 """
 
 import asyncio
@@ -40,9 +41,10 @@ from concur.messages import Message
 from concur.node import SECOND, Config
 from concur.parts.engine import Table
 from concur.parts.swim import MemberList, Ping, PingAck, PingReq
+from concur.protocols.honu.cursors import Sent
 from concur.protocols.honu.messages import Hello, HelloReply, RequestId
 from concur.protocols.honu.pull_messages import Fetch, Pull, PullReply
-from concur.protocols.honu.records import Ticket
+from concur.protocols.honu.records import Records, Ticket
 from concur.protocols.honu.versions import Vector, member_of, show
 from concur.serve.system.environment import env
 from concur.values import Map
@@ -53,6 +55,10 @@ HURRY_S = 0.1
 """The least time between two rounds of exchanges on behalf of callers that wait."""
 IN_TOUCH_S = 10.0
 """A connected member that has exchanged this recently supports a removal."""
+BUSY_CHANGES = 64
+"""A site with more changes between two turns to exchange is busy. Each exchange delays a few of its
+writes, so it skips a turn if a peer has begun one meanwhile, up to `SKIPS_MAX` times in a row."""
+SKIPS_MAX = 3
 GREETINGS_MAX = 4096
 """How many of its latest greetings a site can match with their replies."""
 
@@ -125,6 +131,7 @@ class Core:
         self._restart_s = RESTART_S[0]
         self._hurried: set[str] = set()
         self._hurried_s = 0.0
+        self._turn_head, self._skips, self._was_greeted = 0, 0, False
 
     def hurry(self, *addresses: str) -> None:
         """Exchange with `addresses` soon, without waiting for the bandit to pick them."""
@@ -173,8 +180,6 @@ class Core:
 
     async def stop(self) -> None:
         """Stop the node, and close its connections."""
-        if self.node and self.node.unsaved:
-            self._handle(Timer("save_marks"))
         self._discard_node()
         await self.network.close()
 
@@ -231,7 +236,16 @@ class Core:
 
     def _fire(self, name: TimerName) -> None:
         del self._timers[name]
-        self._handle(Timer(name))
+        if name == "exchange" and self._skips_turn():
+            self._set_timer(name, 2 * self.options.protocol.period_s)
+        else:
+            self._handle(Timer(name))
+
+    def _skips_turn(self) -> bool:
+        before, self._turn_head = self._turn_head, self._store.table.head
+        skips = self._was_greeted and self._turn_head - before > BUSY_CHANGES
+        self._skips, self._was_greeted = (self._skips + 1) % (SKIPS_MAX + 1) * skips, False
+        return self._skips > 0
 
     def _handle(self, event: Deliver | Timer) -> None:
         if (node := self.node) is None:
@@ -291,6 +305,8 @@ class Core:
                         address,
                         ", ".join(map(show, keys)),
                     )
+                case Observe(name="sent", values=(puller, sent)):
+                    self._save_sent(puller, sent)
                 case Observe(name="blocked", values=(address, reason)):
                     log.warning("incomplete replication with %s: %r", address, reason)
                 case Observe(name="repaired", values=(address, key)):
@@ -336,6 +352,9 @@ class Core:
                     address,
                 )
 
+    def _save_sent(self, puller: str, sent: Sent) -> None:
+        self._store.step(lambda table: Records(table).save_sent(puller, sent))
+
     def _number(self, exchange: RequestId) -> None:
         self._numbers[exchange] = self.greetings = self.greetings + 1
         if len(self._numbers) > GREETINGS_MAX:
@@ -345,6 +364,7 @@ class Core:
         peer, members = message.summary, dict(node.members)
         name, writer = peer.settings.replica, peer.settings.writer
         answered = self._numbers.get(message.exchange, 0) if isinstance(message, HelloReply) else 0
+        self._was_greeted |= isinstance(message, Hello)
         last = self.contacts.get(name)
         if last is not None and last.writer == writer:
             answered = max(answered, last.answered)

@@ -20,6 +20,7 @@ from concur.node import on, seconds
 from concur.parts.engine import transaction
 from concur.parts.swim import Member
 from concur.protocols.honu.anti_entropy import AntiEntropy
+from concur.protocols.honu.cursors import Sent
 from concur.protocols.honu.messages import Refusal, RequestId, Summary
 from concur.values import Map, Set
 
@@ -129,11 +130,14 @@ class Site(AntiEntropy):
         super().fork_writer()
         Positions(self.records).jump(began)  # the two histories may part anywhere after it
 
+    def save_sent(self, puller: str, sent: Sent) -> None:
+        self.observe("sent", puller, sent)  # the step reads a snapshot, so the driver saves it
+
     def rejoin(self) -> None:
         """Become a new member, with all the data of the old one."""
         name = digest(encode((self.id, self.incarnation, self.jitter(0, 1e9)))).hex()[:16]
         self.records.begin_member(name)
-        self.refusals, self.unsaved = Map(), Map()
+        self.refusals = Map()
         self.join()
         self.observe("new_member", name)
 

@@ -35,7 +35,18 @@ Offers = dict[bytes, tuple[Revision, ...]]
 
 
 def _size(key: bytes, revisions: tuple[Revision, ...]) -> int:
-    return len(key) + sum([len(each.value) + VERSION_BYTES for each in revisions])
+    size = len(key)
+    for each in revisions:
+        size += len(each.value) + VERSION_BYTES
+    return size
+
+
+def _is_known(known: dict[str, int], revisions: tuple[Revision, ...]) -> bool:
+    """Return whether there are `revisions`, and `known` covers them. It runs for every change."""
+    for each in revisions:
+        if each.version.seq > known.get(each.version.writer, 0):
+            return False
+    return bool(revisions)
 
 
 class Answer:
@@ -73,15 +84,18 @@ class Answer:
             if last[key] != at or not key.startswith(self.scope):
                 continue
             logged = held = blank(edits(row)) if row and row[0] == EDITED else unpack(row)
-            if logged and all(covers(theirs, each.version.dot) for each in logged):
+            if _is_known(theirs, logged):
                 continue
             if not logged or latest.get(key) is not row or not logged[0].value:
                 try:  # it may have been replaced, or collected
                     held = current(records.table, key)
                 except RowsLost:
-                    self.missed = key
+                    (change,) = records.changes(after + at, 1)
+                    has_siblings = records.settings.conflicts_of(key).resolve == "siblings"
+                    if has_siblings or not covers(theirs, change.version.dot):
+                        self.missed = key
                     continue
-                if held and all(covers(theirs, each.version.dot) for each in held):
+                if _is_known(theirs, held):
                     continue
                 if len(held) == len(logged) == 1 and held[0].version != logged[0].version:
                     writer, seq = held[0].version.dot
@@ -122,7 +136,7 @@ class Answer:
             held, other = unpack(found.get(key)), listed.get(key, ())
             if (other and stamped(held) == other) or not key.startswith(self.scope):
                 continue
-            is_new = not all(covers(theirs, each.version.dot) for each in held)
+            is_new = held and not _is_known(theirs, held)
             is_wanted = is_new or any(covers(ours, dot) for dot in other if dot[0])
             if is_wanted and not self.add(key, held):
                 keys, end = keys[:at], key

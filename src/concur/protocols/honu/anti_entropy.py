@@ -176,12 +176,12 @@ class AntiEntropy(Pulling):
         if m.summary.settings.writer == self.records.settings.writer and source != self.id:
             self.fork_writer()  # the sender is a live clone
         if self.admit(source, m.summary):
-            transfer = self.plan_pull(source, m)
+            transfer = self.plan_pull(source, m.summary)
             # Ahead of the pull, which the initiator answers only once it has admitted this replica.
             summary = self.summary_for(source, [m.summary.settings.replica])
             self.send(source, HelloReply(m.exchange, summary, bool(transfer)))
             if transfer:
-                self.advance(source, transfer)
+                self.begin_pull(source, m, transfer)
 
     @on(HelloReply)
     @transaction
@@ -197,8 +197,8 @@ class AntiEntropy(Pulling):
                 pushed=exchange.pushed if m.pulling else 0,
             )
             self.exchanges = self.exchanges.put(m.exchange[1], exchange)
-        if transfer := self.plan_pull(source, m):
-            self.advance(source, transfer)
+        if transfer := self.plan_pull(source, m.summary):
+            self.begin_pull(source, m, transfer)
         else:
             self.end_half(source, m.exchange, 0, pulled=0)
 
@@ -222,7 +222,6 @@ class AntiEntropy(Pulling):
         self.refusals = self.refusals.discard(address)
         self.has_met_peer = True
         name = peer.settings.replica
-        self.save_marks()
         shown, sent = records.own_mark(peer.marks), records.sent(name)
         unknown = shown if shown and records.is_fork(shown, sent) else None
         shares_writer = unknown is not None and unknown.writer == records.settings.writer
@@ -231,8 +230,7 @@ class AntiEntropy(Pulling):
         elif unknown is not None:
             self.observe("went_back", address)
         records.admit(peer.settings, peer.state)
-        if unknown is not None:
-            records.save_sent(name, replace(sent, reported=unknown))
+        records.accept_mark(name, shown)
         transfer = self.transfers.get(address)
         if transfer is not None and transfer.peer.settings.writer != peer.settings.writer:
             self.abandon_pull(address)

@@ -1,6 +1,6 @@
 """The part of the record layer that keeps a cursor into each peer's feed, and detects forks.
 
-Every reply of a pull has a *mark*: the end of the source's feed, with the hash of its chain there.
+Each reply of a pull has a *mark*: a position in the source's feed, with its chain's hash there.
 The puller stores the mark before the versions, and shows it in every greeting and pull. A mark that
 is not on the source's chain comes from another history of it, so the source was restored, copied or
 rolled back. It answers that puller again only after reporting the fork.
@@ -18,6 +18,8 @@ from concur.protocols.honu.versions import ReplicaId, member_of
 
 MARKS_MAX = 256
 """Marks that a store remembers for one peer. It exceeds the requests that a pull has in flight."""
+AHEAD_MAX = 3
+"""An exchange stores a mark, which spares its pull a write, while fewer are unconfirmed."""
 
 CURSOR, SENT = b"mcursor/", b"msent/"
 
@@ -55,9 +57,10 @@ class Sent(msgspec.Struct, frozen=True, array_like=True, gc=False):
     marks: tuple[Mark, ...] = ()
     reported: Mark | None = None
 
-    def since(self, shown: Mark | None) -> tuple[Mark, ...]:
-        """Return the marks without those that precede `shown`."""
-        return self.marks[self.marks.index(shown) :] if shown in self.marks else self.marks
+    def since(self, shown: Mark | None) -> "Sent":
+        """Return the record without the marks that precede `shown`."""
+        first = self.marks.index(shown) if shown in self.marks else 0
+        return Sent(self.marks[first:], self.reported)
 
 
 class Following(Merging):
@@ -85,15 +88,30 @@ class Following(Merging):
             self.save_cursor(peer, Cursor(cursor.mark, None, None))
 
     def sent(self, peer: str) -> Sent:
-        """Return the stored marks that this store has sent to `peer`."""
+        """Return the marks that `peer` may hold."""
         row = self.table.get(SENT + peer.encode())
         found: Sent = Sent() if row is None else decode(row, Sent)
         return found
 
     def save_sent(self, peer: str, sent: Sent) -> None:
-        """Replace the stored marks that this store has sent to `peer`."""
+        """Replace the marks that `peer` may hold."""
         if sent != self.sent(peer):
             self.table.put(SENT + peer.encode(), encode(sent))
+
+    def extended(self, sent: Sent) -> Sent:
+        """Return `sent` with a mark at the end of the feed."""
+        end = Mark(self.settings.writer, self.head, self.chain(self.head) or 0)
+        marks = sent.marks if end in sent.marks else (*sent.marks, end)
+        return Sent(marks[:1] + marks[1:][1 - MARKS_MAX :], sent.reported)
+
+    def accept_mark(self, peer: str, shown: Mark | None) -> None:
+        """Accept what `peer` shows in a greeting, once the caller has reported a fork."""
+        sent = self.sent(peer).since(shown)
+        if shown and self.is_fork(shown, sent):
+            sent = Sent(sent.marks, shown)
+        if len(sent.marks) < AHEAD_MAX and self.chain(self.head) is not None:
+            sent = self.extended(sent)
+        self.save_sent(peer, sent)
 
     def own_mark(self, shown: Sequence[Mark]) -> Mark | None:
         """Return the one of the marks `shown` by a peer that names this replica, if any."""

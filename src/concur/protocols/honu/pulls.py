@@ -97,14 +97,14 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """
 
     peer: Summary
-    exchange: RequestId
-    initiated: bool
     mode: Mode
     pending: tuple[Span, ...]
     settings: Settings
     collectable: Vector
     window: Window = Window()
     scrub: Scrub | None = None
+    exchange: RequestId = (0, 0)
+    initiated: bool = False
     flights: tuple[Flight, ...] = ()
     awaited: tuple[tuple[Parcel, Span], ...] = ()
     batches: tuple[bytes, ...] = ()
@@ -145,16 +145,16 @@ class Pulling(Source):
 
     # --- pulling ----------------------------------------------------------------------------------
 
-    def plan_pull(self, address: str, m: Hello | HelloReply) -> Transfer | None:
-        """Return the pull that follows `m`, or None if none is needed or none can begin."""
+    def plan_pull(self, address: str, peer: Summary) -> Transfer | None:
+        """Return the pull from `peer`, or None if none is needed or none can begin."""
         if address in self.transfers or len(self.transfers) >= PULLS_MAX:
             return None
-        records, peer, name = self.records, m.summary, m.summary.settings.replica
+        records, name = self.records, peer.settings.replica
         mode, spans = plans.plan(records, peer)
         if mode == "check":
             self.learn(address, peer)
             self.on_applied((), [])
-        elif self.defers(address, peer, mode):
+        elif self.defers(address, peer):
             return None
         scrub = None
         if (lost := tuple(records.lost())) != self.damage[0]:
@@ -169,7 +169,11 @@ class Pulling(Source):
             return None
         window = Window(self.windows[address]) if address in self.windows else Window()
         began = records.settings, records.collectable(), window, scrub
-        return Transfer(peer, m.exchange, isinstance(m, HelloReply), mode, tuple(spans), *began)
+        return Transfer(peer, mode, tuple(spans), *began)
+
+    def begin_pull(self, address: str, m: Hello | HelloReply, pending: Transfer) -> None:
+        initiated = isinstance(m, HelloReply)
+        self.advance(address, replace(pending, exchange=m.exchange, initiated=initiated))
 
     def learn(self, address: str, peer: Summary) -> None:
         """Take over what `peer` knew, now that this store has seen all of it."""
@@ -194,7 +198,7 @@ class Pulling(Source):
             self.blocked = self.blocked.put(address, reason)
             self.observe("blocked", address, reason)
 
-    def defers(self, address: str, peer: Summary, mode: Mode) -> bool:
+    def defers(self, address: str, peer: Summary) -> bool:
         """Return whether to put off a pull that another one will make mostly needless.
 
         That is a pull of the same writes from a third replica, or that of a peer which is far
@@ -203,7 +207,8 @@ class Pulling(Source):
         ours, theirs, now_ns = self.records.known(), peer.state.known, self.link_clock()
         others = [each.peer.state.known for at, each in self.transfers.items() if at != address]
         overlaps = any(lag(ours, meet(theirs, each)) > 4 * LAG_MAX for each in others)
-        is_behind = mode == "compare" and address in self.congested and lag(theirs, ours) > LAG_MAX
+        is_behind = address in self.congested and lag(theirs, ours) > LAG_MAX
+        is_behind = is_behind and self.records.cursor(peer.settings.replica).position is None
         if not now_ns or not (overlaps or is_behind):
             return False
         since_ns = self.deferred_ns.get(address, now_ns)
@@ -241,7 +246,7 @@ class Pulling(Source):
             transfer = self.transfers[address]
             asking = sum([flight.probe_bytes for flight in transfer.flights])
             if transfer.complete and transfer.pending and asking < transfer.window.size_bytes // 2:
-                self.send_pull(address, transfer.pending[0])
+                self.send_pull(address, 1)
         self.await_progress(address)
 
     def record_request(self, address: str, flight: Flight) -> None:
@@ -255,10 +260,11 @@ class Pulling(Source):
             (self.incarnation, self.last_request), self.link_clock(), window.delivered_bytes
         )
 
-    def send_pull(self, address: str, span: Span | None) -> None:
-        """Ask about the first pending `span` or its beginning, or about nothing."""
+    def send_pull(self, address: str, nodes_max: int) -> None:
+        """Ask about the first pending span or its beginning, unless `nodes_max` is 0."""
         records, transfer = self.records, self.transfers[address]
         window, flight = transfer.window, self.new_flight(transfer.window)
+        span = transfer.pending[0] if nodes_max else None
         probe = reconcile.probe(self.table, span, window.size_bytes // 64) if span else Probe()
         if span and (asked := probe.span):
             rest = (replace(span, start=asked.stop),) * (asked.stop < span.stop)
@@ -339,7 +345,7 @@ class Pulling(Source):
             return
         transfer = replace(transfer, attempts=transfer.attempts + 1)
         self.transfers = self.transfers.put(address, transfer)
-        self.send_pull(address, None)
+        self.send_pull(address, 0)
         self.await_progress(address)
 
     def repeat_lost(self, address: str, transfer: Transfer, answered: RequestId) -> None:
@@ -426,7 +432,7 @@ class Pulling(Source):
         if m.parcel:
             self.advance(source, replace(transfer, awaited=(*transfer.awaited, (m.parcel, span))))
         else:
-            self.apply_offers(source, transfer, span, m.offers, m.batches, m.edits)
+            self.apply_reply(source, transfer, span, m.offers, m.batches, m.edits)
 
     def restart_pull(self, address: str, transfer: Transfer, cursor: Cursor) -> None:
         """Replace the cursor, and plan `transfer` again from there."""
@@ -436,7 +442,7 @@ class Pulling(Source):
             if at != address and other.peer.settings.replica == name:
                 self.abandon_pull(at)  # it may follow another history
         mode, spans = plans.plan(self.records, transfer.peer)
-        if self.defers(address, transfer.peer, mode):
+        if self.defers(address, transfer.peer):
             mode, spans = "check", []
         fresh = replace(transfer, flights=(), awaited=(), batches=(), missed=None, scrub=None)
         self.advance(address, replace(fresh, mode=mode, pending=tuple(spans)))
@@ -476,9 +482,9 @@ class Pulling(Source):
             else:
                 others = tuple([each for each in transfer.awaited if each[0].checksum != checksum])
                 span = next(span for each, span in transfer.awaited if each.checksum == checksum)
-                self.apply_offers(address, replace(transfer, awaited=others), span, *contents)
+                self.apply_reply(address, replace(transfer, awaited=others), span, *contents)
 
-    def apply_offers(
+    def apply_reply(
         self,
         address: str,
         transfer: Transfer,
@@ -487,7 +493,7 @@ class Pulling(Source):
         batches: tuple[Batch, ...],
         edits: Edits = (),
     ) -> None:
-        """Merge the offers of one reply, in one transaction, and go on with `transfer`."""
+        """Check the answer about `span`, and apply what this store can take of it."""
         records, peer = self.records, transfer.peer
         shared = shared_scope(records.settings.scope, peer.settings.scope)
         is_outdated = records.settings != transfer.settings or self.objection(peer)
@@ -511,6 +517,17 @@ class Pulling(Source):
             offers, failed = fill(records, offers, edits)
             whole = [Span("keys", key, key + b"\0") for key in failed]
             transfer = replace(transfer, pending=(*whole, *transfer.pending))
+        self.apply_offers(address, transfer, offers, batches)
+
+    def apply_offers(
+        self,
+        address: str,
+        transfer: Transfer,
+        offers: tuple[Offer, ...],
+        batches: tuple[Batch, ...],
+    ) -> None:
+        """Merge the offers of one reply, in one transaction, and go on with `transfer`."""
+        records, peer = self.records, transfer.peer
         conflicts = records.state.conflicts
         arrived = records.apply(offers, peer.state.known, self.wall_ns(), batches)
         if records.state.conflicts > conflicts:
@@ -577,6 +594,9 @@ class Pulling(Source):
             self.end_half(address, transfer.exchange, transfer.size_bytes, pulled=transfer.versions)
         else:
             self.send(address, Pulled(transfer.exchange, transfer.versions, transfer.size_bytes))
+
+    def summarise(self) -> None:
+        """Do nothing: digests are computed on demand. Subclasses may still call this."""
 
     @invariant
     def pulls_stay_under_their_limit(self) -> bool:

@@ -1,5 +1,6 @@
 """The source's side of a pull, and what both sides do to spare a link that a pull has filled."""
 
+from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -13,7 +14,7 @@ from concur.parts.engine import EngineNode, transaction
 from concur.parts.swim import Member, Swim
 from concur.protocols.honu import parcels, reconcile
 from concur.protocols.honu.answers import Answer
-from concur.protocols.honu.cursors import MARKS_MAX, Mark, Sent
+from concur.protocols.honu.cursors import Mark, Sent
 from concur.protocols.honu.messages import Hello, RequestId
 from concur.protocols.honu.parcels import BLOCK_BYTES, PIECE_BYTES_MAX
 from concur.protocols.honu.pull_messages import Fetch, LinkEstimate, Piece, Probe, Pull, PullReply
@@ -27,8 +28,6 @@ SERVED_S = 30.0
 """A source keeps a parcel for this long after a request, or for `resend_s` after its last block."""
 CONGESTED_S = 4.0
 """A link counts as congested for this long after a pull has found it so."""
-SAVE_S = 1.0
-"""A source stores the marks that it has sent with its next exchange, or after this long."""
 HELLO_SHARE = 1 / 32
 """The share of a congested link for one replica's `Hello`s."""
 
@@ -38,7 +37,6 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
 
     served: Map[str, bytes] = Map()  # parcels by checksum
     congested: Map[str, tuple[int, int]] = Map()  # by address: the rate, and the last Hello's time
-    unsaved: Map[str, Sent] = Map()  # by peer
 
     records_class: ClassVar[type[Records]] = Records
     compressor: ClassVar[parcels.Compressor | None] = None
@@ -80,40 +78,36 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
             self.observe("pull_ignored")
 
     def may_answer(self, m: Pull) -> bool:
-        records = self.records
-        if m.mark and records.is_fork(m.mark, self.sent_to(m.puller)):
+        records, sent, end = self.records, self.records.sent(m.puller), m.source
+        if m.mark and records.is_fork(m.mark, sent):
             return False  # `admit` reports it first
         # The puller trusts a summary of one history. A store that was wiped, restored or rolled
         # back since then would pass off the keys that it lacks as deleted.
         return (
             m.puller in dict(records.state.members)
-            and m.source.writer == records.settings.writer
-            and m.source.position <= records.head
-            and (not m.source.chain or records.chain(m.source.position) in (None, m.source.chain))
+            and end.writer == records.settings.writer
+            and end.position <= records.head
+            and (
+                end in sent.marks
+                or not end.chain
+                or records.chain(end.position) in (None, end.chain)
+            )
         )
 
     def answer(self, m: Pull) -> PullReply:
-        records, sent = self.records, self.sent_to(m.puller)
+        records, reply = self.records, PullReply(m.request, m.puller)
         if m.probe.span is None:
-            return PullReply(m.request, m.puller)
-        marks = sent.since(m.mark)
-        end = Mark(records.settings.writer, records.head, records.chain(records.head) or 0)
-        if end not in marks:
-            marks = (*marks[:1], *marks[1:][2 - MARKS_MAX :], end)
-            self.note_sent(m.puller, replace(sent, marks=marks))
-        if m.mark and m.mark not in marks:
-            marks = (m.mark, *marks)
-        restart = PullReply(m.request, m.puller, marks, restart=True)
-        if m.mark and not records.is_on_chain(m.mark, sent):
-            return restart
-        answer = Answer(records, m, self.params.chunk_bytes_max)
-        try:
-            rest = tuple(answer.read(m.probe.span))
-        except FeedTruncated:
-            return restart
-        reply = PullReply(m.request, m.puller, marks, rest, missed=answer.missed)
+            return reply
+        answer, rest = Answer(records, m, self.params.chunk_bytes_max), None
+        if not m.mark or records.is_on_chain(m.mark, records.sent(m.puller)):
+            with suppress(FeedTruncated):
+                rest = tuple(answer.read(m.probe.span))
         offers, batches = tuple(sorted(answer.offers.items())), tuple(answer.batches.values())
         edits = tuple(sorted(answer.edits.items()))
+        marks = self.marks_for(m, replace(reply, offers=offers))
+        reply = replace(
+            reply, marks=marks, rest=rest or (), missed=answer.missed, restart=rest is None
+        )
         data = encode((offers, batches, edits))
         if not offers or len(data) <= min(m.inline_bytes_max, PIECE_BYTES_MAX):
             return replace(reply, offers=offers, batches=batches, edits=edits)
@@ -122,33 +116,19 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
         self.keep_parcel(parcel.checksum, data)
         return replace(reply, parcel=parcel)
 
-    def sent_to(self, peer: str) -> Sent:
-        """Return the marks that `peer` may hold."""
-        return self.unsaved.get(peer) or self.records.sent(peer)
+    def marks_for(self, pull: Pull, reply: PullReply) -> tuple[Mark, ...]:
+        """Return the marks for `reply`. The last covers the pull's summary, and all own writes."""
+        records, own = self.records, self.records.settings.replica
+        sent = records.sent(pull.puller).since(pull.mark)
+        seqs = [r.version.seq for _, held in reply.offers for r in held if r.version.replica == own]
+        last, needed = sent.marks[-1:], max([pull.source.position, *seqs])
+        if not last or last[0].position < needed or last[0].writer != pull.source.writer:
+            self.save_sent(pull.puller, sent := records.extended(sent))
+        return sent.marks if not pull.mark or pull.mark in sent.marks else (pull.mark, *sent.marks)
 
-    def note_sent(self, peer: str, sent: Sent) -> None:
-        """Remember `sent`. On an engine it is stored later, so that a pull never holds up a write.
-
-        If a crash loses a mark, and the feed is cleaned before it is shown, it counts as a fork.
-        """
-        if not self.has_engine:
-            self.records.save_sent(peer, sent)
-            return
-        if not self.unsaved:
-            self.set_timer("save_marks", seconds(SAVE_S))
-        self.unsaved = self.unsaved.put(peer, sent)
-
-    @on(Timer("save_marks"))
-    @transaction
-    def handle_save_marks(self) -> None:
-        self.save_marks()
-
-    def save_marks(self) -> None:
-        if self.unsaved:
-            for peer, sent in self.unsaved.items():
-                self.records.save_sent(peer, sent)
-            self.unsaved = Map()
-            self.cancel_timer("save_marks")
+    def save_sent(self, puller: str, sent: Sent) -> None:
+        """Make the marks of `puller` durable before the reply leaves."""
+        self.records.save_sent(puller, sent)
 
     def keep_parcel(self, checksum: str, data: bytes) -> None:
         """Keep a parcel if there is room. Otherwise its pull fails, and a later one asks again."""
