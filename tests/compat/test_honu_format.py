@@ -1,23 +1,128 @@
 """Honu databases of every format keep opening. Never regenerate the archives."""
 
+import json
 import shutil
+import sqlite3
 import tarfile
+from contextlib import closing
 from pathlib import Path
-from zlib import crc32
 
 import pytest
 
-from concur import crdts, honu
+from concur import BadInput, crdts, honu
+from concur.honu import migration
+from concur.honu.engines.built_in import reading
+from concur.honu.engines.sqlite import SQLite
 from concur.honu.replication.network import Network
-from concur.protocols.honu.records import Records
-from tests.honu.helpers import DEADLINE_S, ENGINES
-from tests.honu.sites import until
+from tests.honu.helpers import DEADLINE_S, ENGINES, Flat, contents, flip
+from tests.honu.test_engines import Memory
+
+KINDS = {name: name for name in ENGINES} | {"flat": Flat}
+OLD = ["sqlite", "lmdb", "rocksdb"]
 
 
-@pytest.mark.parametrize("engine", ENGINES)
+def extract(name, folder):
+    with tarfile.open(next(Path(__file__).with_name("data").glob(f"{name}.tar.*"))) as archive:
+        archive.extractall(folder, filter="data")
+    return folder
+
+
+def check_stored(path, engine=None, read_only=False):
+    """Check a crashed store against the position, ticket and id that its program had noted."""
+    noted = json.loads(path.with_suffix(".json").read_text())
+    keys = [f"k/{number}" for number in range(6)]
+    options = {"read_only": read_only, "durable": False, "maintenance_interval_s": None}
+    with honu.open(path, engine=engine or KINDS[path.name], **options) as db:
+        assert (db.replica, db.status().name) == (noted["replica"], "paris")
+        assert list(dict(db.iter())) == ["doc", *keys, "large", "n", "x", "y"]
+        assert (db.get("large"), db.get_crdt("n", crdts.Counter()).value) == (b"a" * 20_000, 1)
+        assert db.get("k/5", ticket=noted["ticket"], timeout_s=0) == b"value 5"
+        assert [each.value for each in db.history("doc")] == [b"3", b"2", b"1"]
+        watch = db.watch(after=noted["position"])
+        assert [each.key for each in iter(watch.poll, None)] == ["gone", "x", "y", *keys]
+        if not read_only:
+            db.put("doc", b"4"), db.maintain()
+            assert watch.poll().key == "doc"
+            assert [each.value for each in db.history("doc")] == [b"4", b"1"]  # it is marked
+
+
+def refuse(path, message):
+    before = contents(path)
+    with pytest.raises(honu.StorageError, match=message):
+        honu.open(path)
+    assert contents(path) == before
+
+
+@pytest.mark.parametrize(
+    ("archive", "engine"),
+    [*[("honu-2-crashed", name) for name in (*OLD, "flat")], *[("honu-3", name) for name in KINDS]],
+)
+def test_a_crashed_store_is_read_unchanged_and_then_written(tmp_path, archive, engine):
+    before = contents(path := extract(archive, tmp_path) / engine)
+    check_stored(path, read_only=True)
+    assert contents(path) == before
+    check_stored(path)
+    assert json.loads((path / "honu.json").read_text())["format"] == 3  # releases refuse over 1
+
+
+def test_an_engine_whose_rows_are_elsewhere_is_converted(tmp_path, monkeypatch, caplog):
+    path = extract("honu-2-crashed", tmp_path) / "flat"
+    Memory.files[path / "engine"] = dict(Flat(path / "engine", True).rows.items())
+    for file in path.glob("engine/*"):
+        file.unlink()
+    monkeypatch.setattr(Memory, "name", "flat"), monkeypatch.setattr(migration, "PROGRESS_S", 0)
+    check_stored(path, Memory, read_only=True), check_stored(path, Memory)
+    assert min(Memory.files[path / "engine"]) == b"\x80"
+    assert "converting: 20 rows" in caplog.text
+
+
+def test_an_engine_that_wraps_sqlite_finds_its_old_rows(tmp_path):
+    folder = extract("honu-2-crashed", tmp_path) / "sqlite/engine"
+    with reading(SQLite, folder) as engine:
+        rows = engine.scan(b"", None, 999)
+    with closing(SQLite(folder, True)) as engine:
+        assert engine.scan(b"", None, 999) == rows != []
+
+
+def test_a_bad_option_converts_nothing(tmp_path):
+    before = contents(path := extract("honu-2-crashed", tmp_path) / "sqlite")
+    with pytest.raises(BadInput, match="reconfigure"):
+        honu.open(path, name="rome")
+    assert contents(path) == before
+
+
+@pytest.mark.parametrize(("engine", "log"), [("sqlite", "*-wal"), ("rocksdb", "*.log")])
+def test_damage_in_an_old_log_is_refused_until_it_is_accepted(tmp_path, engine, log):
+    path = extract("honu-2-crashed", tmp_path) / engine
+    (file,) = path.glob(f"engine/{log}")
+    data = file.read_bytes()
+    for at in (0, 9, 17, 100, data.index(b"value 2")):
+        file.write_bytes(data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :])
+        refuse(path, "is damaged")
+    (path / "salvage").touch()
+    with honu.open(path) as db:
+        assert list(dict(db.iter("k/"))) == ["k/0", "k/1"]
+
+
+@pytest.mark.parametrize("kind", ["d", "f", "i"])
+def test_an_old_copy_that_lacks_a_row_is_refused(tmp_path, kind):
+    path = extract("honu-2", tmp_path) / "a"
+    with closing(sqlite3.connect(path / "engine/data.sqlite")) as file, file:
+        last = "SELECT max(key) FROM pairs WHERE key < ?"
+        file.execute(f"DELETE FROM pairs WHERE key = ({last})", [kind.encode() + b"\xff"])
+    refuse(path, "is damaged")
+
+
+@pytest.mark.parametrize("engine", ["sqlite", "lmdb"])
+def test_an_old_value_that_fails_its_checksum_is_refused(tmp_path, engine):
+    path = extract("honu-2-crashed", tmp_path) / engine
+    flip(min(path.glob("engine/data.*")), b"a" * 3000)
+    refuse(path, "fails its checksum")
+
+
+@pytest.mark.parametrize("engine", OLD)
 def test_a_stored_database_is_still_read_and_written(tmp_path, engine):
-    with tarfile.open(Path(__file__).with_name("data") / "honu-1.tar.gz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract("honu-1", tmp_path)
     policies = {"conflicts": {"hits": "siblings"}, "retention": {"cache/": "one"}}
     with honu.open(tmp_path / engine, maintenance_interval_s=None, **policies) as db:
         status = db.status()
@@ -34,8 +139,7 @@ def test_a_stored_database_is_still_read_and_written(tmp_path, engine):
 
 @pytest.mark.parametrize("archive", ["honu-1-sites", "honu-2"])
 def test_stored_sites_replicate_again_under_one_identity(tmp_path, monkeypatch, archive):
-    with tarfile.open(Path(__file__).with_name("data") / f"{archive}.tar.gz") as stored:
-        stored.extractall(tmp_path, filter="data")
+    extract(archive, tmp_path)
     dial = Network.connect
 
     def connect(self, id, address):  # the stored addresses may belong to other programs now
@@ -62,30 +166,12 @@ def test_stored_sites_replicate_again_under_one_identity(tmp_path, monkeypatch, 
             assert (db.get("deleted"), db.get_crdt("hits", crdts.Counter()).value) == (None, 4)
             assert [peer.state for peer in db.status().peers].count("removed") == 1
             assert db._store.read(lambda records: records.state.is_upgraded)
-        until(lambda: a._store.read(Records.roots) == b._store.read(Records.roots) != ())
-
-
-@pytest.mark.parametrize("site", ["a", "b"], ids=["sqlite", "lmdb"])
-def test_stored_seals_and_hash_trees_are_what_this_release_computes(tmp_path, site):
-    with tarfile.open(Path(__file__).with_name("data") / "honu-2.tar.gz") as archive:
-        archive.extractall(tmp_path, filter="data")
-
-    def check(records):
-        assert records.table.get(b"~d\0large") == crc32(records.table.get(b"d\0large")).to_bytes(4)
-        stored = records.roots()
-        records.rebuild_trees()
-        while records.summarise():
-            pass
-        assert records.roots() == stored != ()
-
-    with honu.open(tmp_path / site) as db:  # the audit checks every seal
-        db._store.write(check)
+        assert dict(a.iter()) == dict(b.iter())
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
 def test_stored_stamps_and_positions_are_still_understood(tmp_path, engine):
-    with tarfile.open(Path(__file__).with_name("data") / "honu-2.tar.gz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract("honu-2", tmp_path)
     for state in ("crashed", "closed"):
         shutil.copytree(tmp_path / engine / state, tmp_path / "mixed", dirs_exist_ok=True)
         with honu.open(tmp_path / engine / state) as db:

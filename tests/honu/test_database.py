@@ -270,7 +270,7 @@ def test_an_unnamed_database_may_take_a_name(open_db):
         {"name": 1},
         {"name": "n" * 65},
         {"name": "\ud800"},
-        {"engine": "leveldb"},
+        {"engine": "pebble"},
         {"engine": honu.Engine},
         {"durable": "no"},
         {"retention": "some"},

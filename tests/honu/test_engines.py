@@ -2,14 +2,12 @@
 
 import re
 import sys
-from contextlib import closing, nullcontext
 
 import pytest
 
 from concur import BadInput, honu
 from concur._internal.extras import install_extra
-from concur.honu.engines import engine_class
-from concur.honu.engines.sqlite import INLINE_BYTES_MAX, SQLite
+from concur.honu.engines.sqlite import SQLite
 from concur.parts.engine import MemoryTable
 from concur.values import Map
 from tests.honu.helpers import ENGINES
@@ -64,12 +62,7 @@ class Forgetful(Memory):
 
 class DirtyReads(SQLite):
     def scan(self, start, stop, limit):
-        return self._journal.scan(start, stop, limit)
-
-
-class LiveSnapshots(Memory):
-    def read_snapshot(self):
-        return nullcontext(self)
+        return self._writer.scan(start, stop, limit)
 
 
 @pytest.mark.parametrize("engine", [*ENGINES, Memory])
@@ -85,31 +78,11 @@ def test_an_engine_conforms(engine):
         (RollbackCommits, "after a transaction"),
         (Forgetful, "commits survive reopening"),
         (DirtyReads, "beside a transaction"),
-        (LiveSnapshots, "snapshot"),
     ],
 )
 def test_a_wrong_engine_is_caught(engine, complaint):
     with pytest.raises(AssertionError, match=complaint):
         honu.check_engine(engine)
-
-
-@pytest.mark.parametrize("engine", ENGINES)
-def test_closing_an_engine_ends_its_snapshots(tmp_path, engine):
-    first = engine_class(engine)(tmp_path, False)
-    with first.read_snapshot() as snapshot:
-        first.close()
-        with pytest.raises(honu.Closed):
-            snapshot.get(b"a")
-        with closing(engine_class(engine)(tmp_path, False)) as second:
-            assert second.get(b"a") is None
-    with pytest.raises(honu.Closed), first.read_snapshot():
-        pass
-
-
-def test_a_subclass_that_changes_reads_does_not_inherit_snapshots(tmp_path):
-    for kind, expected in ((SQLite, True), (DirtyReads, False), (Memory, False)):
-        with closing(kind(tmp_path, False)) as engine:
-            assert engine.has_snapshots == expected
 
 
 def test_a_database_runs_on_the_users_engine_and_needs_it_again(open_db):
@@ -120,7 +93,9 @@ def test_a_database_runs_on_the_users_engine_and_needs_it_again(open_db):
     assert open_db(engine=Memory).get("a") == b"1"
 
 
-@pytest.mark.parametrize(("engine", "module"), [("lmdb", "lmdb"), ("rocksdb", "rocksdict")])
+@pytest.mark.parametrize(
+    ("engine", "module"), [("lmdb", "lmdb"), ("rocksdb", "rocksdict"), ("leveldb", "plyvel")]
+)
 def test_a_missing_extra_gives_the_install_command(engine, module, monkeypatch, tmp_path):
     monkeypatch.setitem(sys.modules, module, None)
     monkeypatch.delitem(sys.modules, f"concur.honu.engines.{engine}", raising=False)
@@ -129,26 +104,17 @@ def test_a_missing_extra_gives_the_install_command(engine, module, monkeypatch, 
     assert not (tmp_path / "data").exists()
 
 
-def test_sqlite_leaves_no_large_value_behind(tmp_path):
-    engine = SQLite(tmp_path, False)
-    table = engine.begin()
-    for key in (b"replaced", b"deleted", b"kept"):
-        table.put(key, bytes(INLINE_BYTES_MAX + 1))
-    table.put(b"replaced", b"small")
-    table.delete(b"deleted")
-    assert engine._writer.execute("SELECT key FROM large").fetchall() == [(b"kept",)]
-    engine.rollback()
-    engine.close()
-
-
 def test_writes_are_synced_unless_the_user_says_otherwise(tmp_path):
     syncs = {
         "sqlite": lambda engine: engine._writer.execute("PRAGMA synchronous").fetchall() == [(2,)],
         "lmdb": lambda engine: all(engine._environment.flags()[f] for f in ("sync", "metasync")),
         "rocksdb": lambda engine: engine._options.sync,
+        "leveldb": lambda engine: engine.durable,
     }
     for engine in ENGINES:
         with honu.open(tmp_path / engine, engine=engine) as db:
             assert syncs[engine](db._store.engine)
+            assert db._store.log.durable
         with honu.open(tmp_path / engine, durable=False) as db:
-            assert not syncs[engine](db._store.engine)
+            assert syncs[engine](db._store.engine)  # the log is cleaned behind it
+            assert not db._store.log.durable

@@ -8,6 +8,7 @@ import threading
 import pytest
 
 from concur import BadInput, honu
+from concur.honu import folding
 from concur.honu.directory import Directory
 from tests.honu.helpers import ENGINES, command, run
 
@@ -41,7 +42,7 @@ def test_a_foreign_directory_or_file_is_left_alone(tmp_path, name):
 @pytest.mark.parametrize(
     ("manifest", "message"),
     [
-        (b'{"format": 2, "engines": []}', "has format 2.*upgrade"),
+        (b'{"format": 4, "engines": []}', "has format 4.*upgrade"),
         (b'{"format": 1, "engine": "lmdb"}', "uses the engine 'lmdb', not 'sqlite'"),
         (b'{"format": 1}', "honu.json is damaged"),
         (b"\xff", "honu.json is damaged"),
@@ -57,10 +58,10 @@ def test_another_format_or_engine_is_left_alone(db, tmp_path, manifest, message)
     assert contents(tmp_path) == before
 
 
-def test_a_newer_record_format_is_refused_before_its_settings_are_read(db, open_db):
-    db._store.write(lambda r: (r.table.put(b"mformat", b"3"), r.table.put(b"msettings", b"?")))
+def test_a_newer_record_format_is_refused(db, open_db):
+    db._store.write(lambda r: r.table.put(b"mformat", b"9"))
     db.close()
-    with pytest.raises(BadInput, match="has format 3"):
+    with pytest.raises(BadInput, match="has format 9"):
         open_db()
 
 
@@ -87,12 +88,13 @@ def test_an_interrupted_creation_starts_again(open_db, monkeypatch):
     assert open_db().status().engine == "sqlite"
 
 
-def test_writing_resumes_when_a_full_sqlite_has_room_again(db):
-    db.put("a", b"1")
+def test_writing_resumes_when_a_full_sqlite_has_room_again(db, monkeypatch):
+    db.put("a", bytes(100_000))
+    db._store.folder.stop(), monkeypatch.setattr(folding, "FOLD_BYTES", 1000)
     db._store.engine._writer.execute("PRAGMA max_page_count = 1").fetchall()
     with pytest.raises(honu.StorageError, match="disk is full"):
         db.batch({"a": b"2", "b": bytes(100_000)})
-    assert list(db.iter()) == [("a", b"1")]
+    assert list(db.iter()) == [("a", bytes(100_000))]
     db._store.engine._writer.execute("PRAGMA max_page_count = 10000").fetchall()
     db.put("b", bytes(100_000))
     assert [change.key for change in iter(db.watch(after=0).poll, None)] == ["a", "b"]
@@ -100,13 +102,13 @@ def test_writing_resumes_when_a_full_sqlite_has_room_again(db):
 
 @pytest.mark.parametrize("engine", ENGINES)
 def test_an_interrupt_before_the_commit_undoes_the_write(open_db, monkeypatch, engine):
-    def interrupt():
+    def interrupt(payload):
         raise KeyboardInterrupt
 
     db = open_db(engine=engine)
     db.put("a", b"1")
     with monkeypatch.context() as patch:
-        patch.setattr(db._store.engine, "commit", interrupt)
+        patch.setattr(db._store.log, "append", interrupt)
         with pytest.raises(KeyboardInterrupt):
             db.batch({"a": b"2", "b": b"2"})
     db.put("c", b"3")

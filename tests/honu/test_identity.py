@@ -16,7 +16,6 @@ from concur.protocols.honu.pull_messages import Pull
 from concur.protocols.honu.records import Settings, State
 from concur.protocols.honu.removals import Removal
 from tests.honu.sites import converge, peer, until
-from tests.honu.test_replication import Metered
 
 SOON = {"timeout_s": 20}
 COUNTS = {"conflicts": {"n": "siblings"}}
@@ -54,13 +53,16 @@ def test_a_copy_that_was_taken_while_open_does_not_continue_the_writer(open_db, 
 
 
 def test_a_crashed_store_on_a_full_disk_is_read_and_gets_its_writer_later(open_db, monkeypatch):
-    with open_db(engine=Metered) as db:
+    def refuse(*arguments):
+        raise OSError("No space left on device")
+
+    with open_db() as db:
         db.put("k", b"1")
     monkeypatch.setattr(identity.host, "consume", lambda name: False)
-    monkeypatch.setattr(Metered, "full", True)
-    db = open_db(engine=Metered)
-    assert db.get("k") == b"1"
-    Metered.full = False
+    with monkeypatch.context() as full:
+        full.setattr("os.pwrite", refuse)
+        db = open_db()
+        assert db.get("k") == b"1"
     db.put("k", b"2")
     assert [bool(each.version.epoch) for each in db.history("k")] == [True, False]
 

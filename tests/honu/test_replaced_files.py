@@ -2,31 +2,16 @@
 
 import itertools
 import os
-import re
 import shutil
 import sys
-from contextlib import closing
 
 import pytest
 
 from concur import honu
-from concur.honu import directory
 from concur.honu.directory import USED
-from concur.honu.engines import engine_class
-from concur.protocols.honu.records import qualify
-from tests.honu.helpers import ENGINES
-from tests.honu.sites import converge, until
-from tests.honu.test_engine_files import write
+from tests.honu.helpers import ENGINES, contents, overlay
 
 linux = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc/self/fd")
-
-
-def contents(path):
-    return {each: each.read_bytes() for each in path.rglob("*") if each.is_file()}
-
-
-def overlay(source, target):
-    shutil.copytree(source, target, dirs_exist_ok=True)
 
 
 @pytest.mark.parametrize("engine", ENGINES)
@@ -49,22 +34,13 @@ def test_a_copy_over_another_state_is_that_copy_or_is_refused(open_db, tmp_path,
     for below, above in itertools.permutations(states, 2):
         path = tmp_path / f"{above}-over-{below}"
         overlay(tmp_path / below, path), overlay(tmp_path / above, path)
-        keeps_a_log = "open" in below and "open" not in above
-        logs = {"sqlite": "data.sqlite-wal", "rocksdb": "*.log", "lmdb": ""}[engine]
         before = contents(path)
         try:
             db = open_db(path)
         except honu.StorageError:
-            with pytest.raises(honu.StorageError, match=re.escape(f"moving {logs} away")):
-                honu.open(path)
             assert contents(path) == before
-            # Two stores can have the same manifest number, so that neither is known to be on top.
-            assert keeps_a_log or (engine == "rocksdb" and "open" in above)
-            if "open" in above:
-                continue
-            for log in (path / "engine").glob(logs):
-                log.unlink()
-            db = open_db(path)
+            assert "open" in below or "open" in above
+            continue
         with db:
             assert dict(db.iter()) == states[above]
     for name, expected in states.items():
@@ -92,28 +68,6 @@ def test_a_copy_that_leaves_out_empty_files_opens(open_db, tmp_path, engine):
     assert open_db("crashed").get("k") == b"1"
 
 
-@pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
-def test_a_release_without_stamps_may_crash_after_a_failed_upgrade(tmp_path, engine):
-    kind, path = engine_class(engine), tmp_path / "data"
-    path.mkdir()
-
-    def connect():
-        module = sys.modules[kind.__module__]
-        return closing(module.connect(path / "data.sqlite" if engine == "sqlite" else path, True))
-
-    with connect():
-        pass
-    kind(path, True).close()
-    with connect() as old:
-        if engine == "sqlite":
-            old.execute("INSERT INTO pairs VALUES (?, ?)", (b"k", b"1"))
-        else:
-            old.put(b"k", b"1")
-        overlay(path, tmp_path / "crashed")
-    with closing(kind(tmp_path / "crashed", True)) as new:
-        assert new.get(b"k") == b"1"
-
-
 @pytest.mark.parametrize("engine", ENGINES)
 def test_housekeeping_does_not_stop_writes(open_db, tmp_path, engine):
     path = tmp_path / "data"
@@ -130,8 +84,7 @@ def test_housekeeping_does_not_stop_writes(open_db, tmp_path, engine):
 
 @pytest.mark.parametrize("copy_out", [shutil.copy, shutil.copy2])
 @pytest.mark.parametrize("copy_back", [shutil.copy, shutil.copy2])
-def test_a_copy_from_the_same_open_stops_writes(db, tmp_path, monkeypatch, copy_out, copy_back):
-    monkeypatch.setattr(directory, "TOKEN_S", 0)
+def test_a_copy_from_the_same_open_stops_writes(db, tmp_path, copy_out, copy_back):
     path, copy = tmp_path / "data", tmp_path / "copy"
     db.put("k", b"1")
     shutil.copytree(path, copy, copy_function=copy_out)
@@ -144,8 +97,8 @@ def test_a_copy_from_the_same_open_stops_writes(db, tmp_path, monkeypatch, copy_
 
 def test_a_copy_that_replaces_files_by_renaming_stops_writes(open_db, tmp_path):
     db = open_db()
-    (tmp_path / USED).touch()
-    (tmp_path / USED).rename(tmp_path / "data" / USED)
+    shutil.copy2(tmp_path / "data/honu.json", tmp_path)
+    (tmp_path / "honu.json").rename(tmp_path / "data/honu.json")
     with pytest.raises(honu.StorageError, match="removed or replaced"):
         db.put("k", b"1")
 
@@ -164,56 +117,6 @@ def test_a_copy_over_another_engine_is_refused(open_db, tmp_path):
     overlay(tmp_path / "other", tmp_path / "data")
     with pytest.raises(honu.StorageError, match="mixes the files"):
         open_db()
-
-
-@pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
-def test_a_copy_without_a_stamp_over_a_crashed_directory_is_refused(open_db, tmp_path, engine):
-    open_db(engine=engine).close()
-    overlay(tmp_path / "data", tmp_path / "old")
-    for marker in (tmp_path / "old/engine").glob("closed-*"):
-        marker.unlink()
-    for file in (tmp_path / "old/engine").glob("data.sqlite"):
-        file.write_bytes(file.read_bytes()[:60] + bytes(4) + file.read_bytes()[64:])
-    open_db().put("k", b"1")
-    (
-        overlay(tmp_path / "data", tmp_path / "crashed"),
-        overlay(tmp_path / "old", tmp_path / "crashed"),
-    )
-    with pytest.raises(honu.StorageError, match="mixes the files"):
-        open_db("crashed")
-    assert open_db("old").get("k") is None
-
-
-def test_rocksdb_does_not_replay_a_later_log_of_the_same_run(tmp_path):
-    kind, path = engine_class("rocksdb"), tmp_path / "data"
-    path.mkdir()
-    with closing(kind(path, True)) as engine:
-        write(engine, b"1", b"")
-        overlay(path, tmp_path / "early")
-        write(engine, b"2", b"")
-        overlay(path, tmp_path / "whole")
-        engine._database.flush()
-        write(engine, b"3", b"")
-        overlay(path, tmp_path / "crashed"), overlay(path, tmp_path / "flushing")
-    overlay(tmp_path / "early", tmp_path / "crashed")
-    with pytest.raises(honu.StorageError, match="does not continue"):
-        kind(tmp_path / "crashed", True)
-    overlay(tmp_path / "whole", tmp_path / "flushing")  # as after a crash during the flush
-    with closing(kind(tmp_path / "flushing", True)) as engine:
-        assert len(engine.scan(b"", None, 9)) == 3
-
-
-def test_a_site_whose_trees_name_missing_data_does_not_pass_it_off_as_deleted(site):
-    a = site("a")
-    b = site("b", a)
-    ticket = a.put("k", b"1")
-    converge(a, b)
-    b.close()
-    a._store.write(lambda records: records.table.delete(b"d" + qualify("k")))
-    c = site("c", a)
-    until(lambda: "is damaged" in (a.status().replication_error or ""))
-    with pytest.raises(honu.TicketTimeout):
-        c.get("k", ticket=ticket, timeout_s=0)
 
 
 @linux
@@ -257,3 +160,24 @@ def test_a_renamed_directory_keeps_its_writes_and_spares_its_successor(open_db, 
         db.backup(tmp_path / "later")
     assert contents(path) == before
     assert [open_db(name).get("k") for name in ("moved", "later", "data")] == [b"1", b"1", None]
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("copy", ["backup", "closed"])
+def test_a_closed_copy_over_later_segments_is_that_copy(open_db, tmp_path, engine, copy):
+    with open_db(engine=engine) as db:
+        db.put("k", b"1"), db.backup(tmp_path / "backup")
+    overlay(tmp_path / "data", tmp_path / "closed")
+    with open_db() as db:
+        db.put("k", b"2"), db._store.purge(), db.put("k", b"3")
+    overlay(tmp_path / copy, tmp_path / "data")
+    assert open_db().get("k") == b"1"
+
+
+@pytest.mark.parametrize("removed", ["log/*.log", "engine/*", "honu.json"])
+def test_a_write_after_files_were_removed_fails(db, tmp_path, removed):
+    db.put("k", b"1")
+    for file in (tmp_path / "data").glob(removed):
+        file.unlink()
+    with pytest.raises(honu.StorageError, match="removed or replaced"):
+        db.put("k", b"2")

@@ -1,7 +1,7 @@
 """Notice that the files of an open database were removed or overwritten. They may be renamed.
 
 A write only compares the status of the manifest and of two folders with what it was, since any
-removal or copy changes one of them. So do `chmod` and a new segment, which a closer look tells apart.
+removal or copy changes one of them. A closer look tells those from `chmod` or a new segment.
 """
 
 import ctypes

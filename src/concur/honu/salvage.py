@@ -1,8 +1,8 @@
 """Build a sound store from what is intact in a damaged one.
 
 The base is the last whole state: the pages, and the log up to its first damage. That is like a
-restored backup, so it becomes a new writer. If pages are lost, the base is empty. All other intact
-versions are then merged like a peer's, and raise no version vector. The store therefore never claims
+restored backup, so it becomes a new writer. If pages are lost, the base is empty. Other intact
+versions are then merged like a peer's, and raise no version vector. So the store never claims
 to have seen a write that it has lost, and its peers return those.
 """
 

@@ -21,7 +21,7 @@ from concur.honu.rebuild import write_store
 from concur.messages import digest
 from concur.parts.engine import Row, Table, walk
 from concur.protocols.honu.records import Change, Records, Revision, Settings, Version, holds_store
-from concur.protocols.honu.versions import Vector, dots, show, unpack
+from concur.protocols.honu.versions import Vector, dots, pack, unpack
 
 PROGRESS_S = 5.0
 
@@ -41,7 +41,8 @@ def migrate(
     with reading(kind, folder) as engine:
         table, checks = cast(Table, engine), not directory.wants_salvage()
         if checks and isinstance(engine, BuiltIn):
-            if problem := log_problem(engine) or engine.structural_problem():
+            problem = log_problem(engine) or engine.structural_problem()
+            if problem:
                 raise torn(folder, problem)
         if not holds_store(table):
             raise directory.damaged("the engine's data is missing")
@@ -51,11 +52,15 @@ def migrate(
         rows = _with_progress(directory.path, walk(table, b""))
         rows = _audited(records, rows, folder) if checks else rows
         try:
-            write_store(
-                target, target_kind, records.head, (r for r in rows if r[0][0] not in b"is~")
-            )
+            write_store(target, target_kind, records.head, _converted(rows))
         except (IndexError, msgspec.DecodeError) as error:
             raise torn(folder, "a row cannot be decoded") from error
+
+
+def _converted(rows: Iterator[Row]) -> Iterator[Row]:
+    for key, row in rows:  # peers compare the bytes of current versions, so encode them alike
+        if not key.startswith((b"i", b"s", b"~", b"gfiles", b"mheld/", b"missued/")):
+            yield key, pack(unpack(row)) if key.startswith(b"d") else row
 
 
 def _with_progress(path: Path, rows: Iterator[Row]) -> Iterator[Row]:

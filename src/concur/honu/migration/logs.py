@@ -47,7 +47,7 @@ def log_problem(engine: Any) -> str | None:
 
 
 def _sqlite_is_foreign(folder: Path, log: mmap.mmap) -> bool:
-    """Compare the main file's stamp with the file `log-STAMP`, and look for a restart of the log."""
+    """Compare the main file's stamp with the file `log-STAMP`, and look for a restarted log."""
     with (folder / "data.sqlite").open("rb") as file:
         stamp, marked = file.read(64)[60:].hex(), [each.name[4:] for each in folder.glob("log-*")]
     page_bytes, _, salt = struct.unpack_from(">III", log, 8)
@@ -64,7 +64,7 @@ def _rocksdb_is_foreign(folder: Path) -> bool:
 
 
 def _rocksdb_is_damaged(data: mmap.mmap, replayed: int) -> bool:
-    """Look for an intact batch beyond the next one. The search ignores lengths, which may be wrong."""
+    """Look for an intact batch beyond the next one. Ignore lengths, which may be damaged."""
     for found in _ROCKSDB_BATCH.finditer(data, _RECORD_HEADER_BYTES - 1):
         if 1 < int.from_bytes(found[1], "little") - replayed <= len(data):
             at = found.end()

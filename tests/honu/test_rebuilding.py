@@ -1,0 +1,160 @@
+"""Migrations and salvages keep what is intact, and survive a kill or a full disk at every step."""
+
+import errno
+import itertools
+import os
+import shutil
+from contextlib import suppress
+
+import pytest
+
+from concur import BadInput, honu
+from concur.crdts import Counter
+from concur.honu.engines.built_in import BuiltIn
+from concur.honu.engines.sqlite import SQLite
+from tests.compat.test_honu_format import KINDS, check_stored, extract
+from tests.honu.helpers import DEADLINE_S, ENGINES, contents, flip, overlay
+from tests.honu.sites import until
+
+CHANGES = [(os, name) for name in ("rename", "mkdir", "unlink", "rmdir", "fsync", "pwrite")]
+long = pytest.mark.long
+REBUILDS = [
+    ("honu-2-crashed", "sqlite"),
+    *[pytest.param("honu-2-crashed", name, marks=long) for name in ("lmdb", "rocksdb", "flat")],
+    *[pytest.param("honu-3", name, marks=long) for name in ("sqlite", "flat")],
+]
+
+
+def open_with_hook(path, engine, hook):
+    """Open and close `path`, and call `hook` before each change to a file."""
+
+    def hooked(call):
+        return lambda *given, **options: (hook(call.__name__), call(*given, **options))[1]
+
+    with pytest.MonkeyPatch.context() as patch:
+        for owner, name in [*CHANGES, (BuiltIn, "commit")]:
+            patch.setattr(owner, name, hooked(getattr(owner, name)))
+        honu.open(path, engine=KINDS[engine], maintenance_interval_s=None).close()
+
+
+def to_rebuild(folder, archive, engine):
+    path = extract(archive, folder) / engine
+    if archive == "honu-3":
+        (path / "salvage").touch()
+    return path
+
+
+@pytest.mark.parametrize(("archive", "engine"), REBUILDS)
+def test_a_kill_at_any_step_loses_nothing(tmp_path, archive, engine):
+    path, images = to_rebuild(tmp_path, archive, engine), []
+
+    def take_image(_):
+        if (
+            image := (sorted(filter(os.path.isdir, path.rglob("*"))), contents(path))
+        ) not in images:
+            images.append(image)
+
+    open_with_hook(path, engine, take_image)
+    assert len(images) > 20
+    for folders, files in images:
+        shutil.rmtree(path)
+        for folder in folders:
+            folder.mkdir(parents=True)
+        for file, data in files.items():
+            file.write_bytes(data)
+        check_stored(path, read_only=True)
+        assert contents(path) == files
+        check_stored(path)
+        assert not {"draft", "next", "salvage"} & {*os.listdir(path)}
+
+
+@pytest.mark.parametrize(("archive", "engine"), REBUILDS)
+def test_a_full_disk_at_any_step_loses_nothing(tmp_path, archive, engine):
+    def fill(call):
+        if call not in ("unlink", "rmdir") and next(room) <= 0:
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    for steps in itertools.count():
+        path = to_rebuild(tmp_path / str(steps), archive, engine)
+        room, before = itertools.count(steps, -1), contents(path)
+        with suppress(honu.StorageError):
+            open_with_hook(path, engine, fill)
+        if b'"format":1' in (path / "honu.json").read_bytes():  # for the earlier release
+            assert before.items() <= contents(path).items()
+        check_stored(path)
+        if next(room) >= 0:
+            break
+    assert steps > 20
+
+
+def damage(path, how):
+    (segment,) = path.glob("log/*.log")
+    match how:
+        case "record":
+            flip(segment, b"replicated late")
+        case "header":
+            flip(segment, b"honu log")
+        case "root":
+            engine = SQLite(path / "engine", True)
+            engine.begin().delete(b"\x80"), engine.begin().delete(b"\xff")
+            engine.commit(), engine.close()
+        case "engine":
+            shutil.rmtree(path / "engine")
+
+
+@pytest.mark.parametrize("how", ["record", "header", "root", "engine"])
+def test_a_salvaged_site_keeps_its_own_writes_and_gets_the_rest_back(site, open_db, tmp_path, how):
+    policy = {"conflicts": {"n": "siblings"}}
+    hub, path = site("hub", **policy), tmp_path / "shop"
+    with site("shop", hub, **policy) as shop:
+        replica = shop.replica
+        shop.batch({"early": b"1", "gone": b"1"}), hub.put("theirs", b"1")
+        shop.update_crdt("n", Counter(), Counter.add)
+        shop.wait_for_peers(timeout_s=DEADLINE_S)
+        shop._store.purge()
+        shop.put("late", b"replicated late")
+        shop.wait_for_peers(timeout_s=DEADLINE_S)
+        hub.close()
+        shop.batch({"own": b"1", "gone": None}, atomic=True)
+        ticket = shop.put("last", b"1")
+        expected = dict(shop.iter())
+        shop._store.read(lambda _: overlay(path, tmp_path / "crashed"))
+    shutil.rmtree(path)
+    damage((tmp_path / "crashed").rename(path), how)
+    with pytest.raises((honu.StorageError, BadInput), match="`salvage`"):
+        open_db("shop")
+    (path / "salvage").touch()
+    hub = site("hub")
+    shop = site("shop", hub, **policy)
+    until(lambda: dict(shop.iter()) == dict(hub.iter()) == expected)
+    assert hub.get("last", ticket=ticket) == b"1"
+    assert (shop.replica == replica) == (how != "engine")
+    assert len([*path.glob("damaged-*/log/*.log")]) == 1
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("lost", ["log", "engine", "contents"])
+def test_the_log_and_the_engine_each_outlive_the_other(open_db, tmp_path, engine, lost):
+    path = tmp_path / "data"
+    with open_db(engine=engine) as db:
+        db.put("k", b"1"), db.put("k", b"2")
+    for file in path.glob("engine/*") if lost == "contents" else ():
+        file.write_bytes(b"damage" * 2000)
+    shutil.rmtree(path / lost, ignore_errors=True)
+    (path / "salvage").touch()
+    assert [each.value for each in open_db().history("k")] == [b"2", b"1"]
+
+
+def test_a_lost_row_stays_lost_in_a_backup_until_it_is_salvaged(open_db, tmp_path, caplog):
+    with open_db() as db:
+        db.put("a", b"0"), db.batch({"a": b"1", "b": b"precious", "c": b"1"})
+        db._store.purge()
+    flip(tmp_path / "data/engine/data.sqlite", b"precious")
+    open_db().backup(tmp_path / "copy")
+    assert "has lost rows" in caplog.text
+    with open_db("copy") as copy, pytest.raises(honu.StorageError, match="is damaged"):
+        copy.get("b")
+    (tmp_path / "copy/salvage").touch()
+    copy = open_db("copy")
+    assert dict(copy.iter()) == {"a": b"1", "c": b"1"}
+    assert [each.value for each in copy.history("a")] == [b"1", b"0"]
