@@ -36,7 +36,7 @@ def check_stored(path, engine=None, read_only=False):
         assert (db.replica, db.status().name) == (noted["replica"], "paris")
         assert list(dict(db.iter())) == ["doc", *keys, "large", "n", "x", "y"]
         assert (db.get("large"), db.get_crdt("n", crdts.Counter()).value) == (b"a" * 20_000, 1)
-        assert db.get("k/5", ticket=noted["ticket"], timeout_s=0) == b"value 5"
+        assert db.get("k/5", ticket=honu.Ticket.decode(noted["ticket"]), timeout_s=0) == b"value 5"
         assert [each.value for each in db.history("doc")] == [b"3", b"2", b"1"]
         watch = db.watch(after=noted["position"])
         assert [each.key for each in iter(watch.poll, None)] == ["gone", "x", "y", *keys]

@@ -12,7 +12,6 @@ its owner may have opened it to others on purpose.
 import fcntl
 import os
 import shutil
-import struct
 from contextlib import suppress
 from pathlib import Path
 
@@ -204,12 +203,13 @@ class Directory:
         return used.exists() and not used.read_bytes().endswith(self.identify()[16:])
 
     def leftovers(self, folded: Cursor) -> list[Path]:
-        """Return the segments that a copy, which was closed at `folded`, did not overwrite."""
-        with suppress(FileNotFoundError):
-            is_closed = (self.path / USED).read_bytes().startswith(CLOSED)
-            if is_closed and struct.pack("<2Q", *folded) in (self.path / LOG / HEAD).read_bytes():
+        """Return the segments that a closed copy did not overwrite. Its engine is at `folded`."""
+        with suppress(FileNotFoundError), (self.path / LOG / HEAD).open("rb") as file:
+            if (head := _unseal(file.fileno(), _HEAD)) and head[0] < folded[0]:
+                raise torn(self.path, "the engine is ahead of the log")
+            if head and head[:2] == folded and (self.path / USED).read_bytes().startswith(CLOSED):
                 segments = (self.path / LOG).glob("[0-9a-f]" * 16 + ".log")
-                return [each for each in segments if int(each.stem, 16) > folded[0]]
+                return [each for each in segments if int(each.stem, 16) > head[3]]
         return []
 
     def damaged(self, problem: str) -> BadInput:

@@ -10,7 +10,7 @@ import threading
 from contextlib import ExitStack, suppress
 
 from concur.honu.directory import CLOSED, ENGINE, LASTING_FILES, LOG, MANIFEST, USED, Directory
-from concur.honu.errors import Cleaned, LogDamaged, StorageError
+from concur.honu.errors import LogDamaged, StorageError
 from concur.honu.log import LIBC, Log
 
 _fstat = getattr(LIBC, "fstat", None)  # keeps the GIL; glibc exports it from 2.33 on
@@ -45,12 +45,18 @@ class Guard:
             self.check_closely()
 
     def check_closely(self) -> None:
-        """Like `check`, before the engine changes. All copies so far become out of date."""
+        """Like `check`, without the shortcut. All copies so far become out of date."""
         if self.is_lost():
             raise StorageError(
                 f"{self._directory.path}: the directory was removed or replaced while the database "
                 "was open, so nothing more is written; close the database, and open it again"
             )
+
+    def before_fold(self) -> None:
+        """Check closely, and sync the log's `head`, so that only a mix has an engine ahead of it."""
+        self.check_closely()
+        with suppress(OSError):
+            os.fsync(self._log._head_file)
 
     def is_lost(self) -> bool:
         with self._lock:
@@ -73,10 +79,8 @@ class Guard:
         head = self._log.head
         try:
             return self._log.segments()[0] > head[0] or self._log._cursor(head[0]) == head
-        except Cleaned:
-            return True
-        except (IndexError, LogDamaged):
-            return False
+        except (IndexError, StorageError) as error:
+            return not isinstance(error, IndexError | LogDamaged)
 
     def release(self) -> None:
         """Record that this process has closed the engine."""
@@ -93,7 +97,9 @@ class Guard:
                 opened.callback(os.close, file)
                 if self.token and os.pread(file, 64, 0) not in (self.token, b""):
                     return False
-                self.token = b""
+                is_first, self.token = not self.token, b""
                 os.pwrite(file, (token or os.urandom(8).hex().encode()) + self._identity, 0)
                 self.token = os.pread(file, 64, 0)
+                if is_first:  # a power loss must not bring `CLOSED` back
+                    os.fsync(file)
         return True

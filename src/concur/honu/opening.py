@@ -226,7 +226,7 @@ class Files:
             guard.token = b""
             guard.check_closely()
             self.directory.give_to_owner()
-            self._store.folder = Folder(self._tail, self._store.engine, guard.check_closely)
+            self._store.folder = Folder(self._tail, self._store.engine, guard.before_fold)
             self._store.folder.start()
 
     def _close_engine(self) -> None:
@@ -270,7 +270,7 @@ def _verify(directory: Directory, kind: type[Engine], read_only: bool) -> None:
         if isinstance(engine, BuiltIn) and (problem := engine.structural_problem()):
             raise torn(path, problem)
         pages = Pages(engine, path)
-        if not read_only and (leftovers := directory.leftovers(pages.root.cursor)):
+        if (leftovers := directory.leftovers(pages.root.cursor)) and not read_only:
             pages.verify()
             for segment in leftovers:
                 segment.unlink()

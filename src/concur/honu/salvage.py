@@ -14,7 +14,8 @@ from typing import Any
 
 import msgspec
 from msgspec.structs import replace
-from xxhash import xxh3_64_intdigest as digest
+from xxhash import xxh3_64_digest as digest
+from xxhash import xxh3_64_intdigest as seed_of
 
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
@@ -105,12 +106,10 @@ def _remains(path: Path, engine: Any, tail: Tail | None) -> Iterator[Rows]:
     for kind in b"bcdhjklmpw" if engine else b"":
         with _despite_damage():
             for _, page in walk(engine, bytes([0x80, kind]), page=1):
-                with suppress(msgspec.DecodeError, IndexError, TypeError):
-                    sums = page[: 1 + 8 * page[0]]
-                    rows = msgspec.msgpack.decode(page[len(sums) :], type=Rows).items()
-                    yield {
-                        k: v for k, v in rows if digest(v, digest(k)).to_bytes(8, "little") in sums
-                    }
+                with suppress(msgspec.DecodeError, TypeError):
+                    sums, keys, values = msgspec.msgpack.decode(page, type=Page)
+                    rows = zip(keys, values, strict=False)
+                    yield {k: v for k, v in rows if digest(v, seed_of(k)) in sums}
         start = bytes([kind])
         with _despite_damage():  # a scan ends at the engine's first error, and lookups do not
             while tail and (found := tail.pages.scan(start, bytes([kind + 1]), 16)):

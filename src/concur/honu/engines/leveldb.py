@@ -45,6 +45,8 @@ class LevelDBEngine(BuiltIn):
         folder = opened.enter_context((scratch if self._read_only else anchored)(self.directory))
         self._database = opened.enter_context(closing(connect(folder)))
         opened.enter_context(lasting_lock(folder / "LOCK", fcntl.F_WRLCK))
+        # This empties the log, which would otherwise be replayed into a copy over these files.
+        opened.callback(self._database.compact_range, start=b"\0", stop=b"\0")
 
     def _get(self, key: bytes) -> bytes | None:
         value: bytes | None = self._database.get(key, verify_checksums=True)

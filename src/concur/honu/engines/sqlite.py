@@ -8,14 +8,14 @@ system call to lock a transaction. Other programs find the file locked.
 """
 
 import fcntl
+import shutil
 import sqlite3
-import sys
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import msgspec
 
-from concur.honu.engines.built_in import Buffer, BuiltIn, Writes, reported
+from concur.honu.engines.built_in import Buffer, BuiltIn, Writes, reported, scratch
 from concur.honu.engines.locks import anchored, lasting_lock
 from concur.parts.engine import Row
 
@@ -79,11 +79,7 @@ class SQLite(BuiltIn):
     def _open(self, opened: ExitStack) -> None:
         file = self.directory / "data.sqlite"
         if self._read_only:
-            has_log = any(log.stat().st_size for log in self.directory.glob("data.sqlite-wal"))
-            self._reader = _connect(opened, file, f"mode=ro&vfs=unix-none&immutable={not has_log}")
-            self._reader.execute("PRAGMA locking_mode = EXCLUSIVE")  # no file for the log's index
-            if sys.version_info >= (3, 12):
-                self._reader.setconfig(sqlite3.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE)
+            self._reader = _connect_to_read(opened, file, _has_logged_commit(file))
             if _load_old_journal(self._reader):
                 self._reader.execute(f"CREATE TEMP VIEW pages AS {_OLD_ROWS}")
             return
@@ -128,6 +124,24 @@ def _connect(opened: ExitStack, file: Path, options: str = "vfs=unix-excl") -> s
     )
     connection.text_factory = bytes  # a flipped bit can turn a blob into text
     return opened.enter_context(closing(connection))
+
+
+def _connect_to_read(opened: ExitStack, file: Path, with_log: bool) -> sqlite3.Connection:
+    connection = _connect(opened, file, f"mode=ro&vfs=unix-none&immutable={not with_log}")
+    connection.execute("PRAGMA locking_mode = EXCLUSIVE")  # keeps the log's index in memory
+    return connection
+
+
+def _has_logged_commit(file: Path) -> bool:
+    """Try a copy of the log, since even a reader deletes one that has no intact commit."""
+    if not (log := file.with_name(f"{file.name}-wal")).exists():
+        return False
+    with scratch() as folder, file.open("rb") as main:
+        (folder / file.name).write_bytes(main.read(4096))
+        shutil.copyfile(log, folder / log.name)
+        with suppress(sqlite3.Error), ExitStack() as opened:
+            _connect_to_read(opened, folder / file.name, True).execute("PRAGMA user_version")
+        return (folder / log.name).exists()
 
 
 def _get(connection: sqlite3.Connection, key: bytes) -> bytes | None:
