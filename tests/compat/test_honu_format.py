@@ -43,7 +43,8 @@ def check_stored(path, engine=None, read_only=False):
         if not read_only:
             db.put("doc", b"4"), db.maintain()
             assert watch.poll().key == "doc"
-            assert [each.value for each in db.history("doc")] == [b"4", b"1"]  # it is marked
+            kept = {each.value for each in db.history("doc")} - {b"3"}  # a landmark by its age
+            assert kept == {b"4", b"1"}  # the first is marked
 
 
 def refuse(path, message):
@@ -111,6 +112,9 @@ def test_an_old_copy_that_lacks_a_row_is_refused(tmp_path, kind):
         last = "SELECT max(key) FROM pairs WHERE key < ?"
         file.execute(f"DELETE FROM pairs WHERE key = ({last})", [kind.encode() + b"\xff"])
     refuse(path, "is damaged")
+    (path / "salvage").touch()
+    with honu.open(path) as db:  # peers would take a missing key for deleted
+        assert db._store.write(lambda records: records.state.known) == ()
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "lmdb"])

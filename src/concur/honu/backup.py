@@ -8,16 +8,14 @@ refuses the copy.
 import os
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 from concur.errors import BadInput
 from concur.honu.directory import CLOSED, PARTIAL, USED, Directory, expand_home
 from concur.honu.engines import Engine
 from concur.honu.engines.base import failure
 from concur.honu.rebuild import rows_of, write_store
-from concur.honu.tail import View
 
 if TYPE_CHECKING:
     from concur.honu.store import Store
@@ -28,14 +26,18 @@ def backup(
 ) -> None:
     """Back up `store` to `path`, a new or empty directory, and sync it.
 
-    Writes go on meanwhile. Raises BadInput if `path` holds
-    anything or is inside the database, StorageError if the copy fails, and Closed. A guest, which
-    cannot hold a snapshot, passes the owner's as `source`: its last position, and then its rows.
+    Raises BadInput if `path` holds anything or is inside the database, StorageError if the copy
+    fails, and Closed. A guest, which cannot hold a snapshot, passes the owner's as `source`: its
+    last position, and then its rows.
     """
     if not isinstance(path, str | os.PathLike) or not str(path) or "\0" in str(path):
         raise BadInput(f"path: {path!r}, expected a directory")
     target = Path(os.path.realpath(expand_home(path)))
     store.view(bool)  # raises Closed before anything is created
+
+    def from_view(view: Any) -> None:
+        _fill(directory, store.files.kind, view.last_position(), rows_of(view))
+
     try:
         if any(each.exists() and each.samefile(store.path) for each in (target, *target.parents)):
             raise BadInput(f"{path}: is inside the database, expected a directory elsewhere")
@@ -44,15 +46,10 @@ def backup(
             if directory.names():
                 raise BadInput(f"{target}: is not empty, expected a new or empty directory")
             try:
-                fill = partial(_fill, directory, store.files.kind)
                 if source:
-                    fill(next(source), source)
+                    _fill(directory, store.files.kind, next(source), source)
                 else:
-                    store.view(
-                        lambda view: fill(
-                            cast(View, view).last_position(), rows_of(cast(View, view))
-                        )
-                    )
+                    store.view(from_view)
             except BaseException:
                 with suppress(OSError):  # what remains is still marked as partial
                     directory.abandon_backup()

@@ -205,7 +205,7 @@ class Directory:
     def leftovers(self, folded: Cursor) -> list[Path]:
         """Return the segments that a closed copy did not overwrite. Its engine is at `folded`."""
         with suppress(FileNotFoundError), (self.path / LOG / HEAD).open("rb") as file:
-            if (head := _unseal(file.fileno(), _HEAD)) and head[0] < folded[0]:
+            if (head := _unseal(file.read(8 + _HEAD.size), _HEAD)) and head[0] < folded[0]:
                 raise torn(self.path, "the engine is ahead of the log")
             if head and head[:2] == folded and (self.path / USED).read_bytes().startswith(CLOSED):
                 segments = (self.path / LOG).glob("[0-9a-f]" * 16 + ".log")

@@ -53,7 +53,7 @@ class Guard:
             )
 
     def before_fold(self) -> None:
-        """Check closely, and sync the log's `head`, so that only a mix has an engine ahead of it."""
+        """Check closely, and sync the log's `head`, which the engine must never pass."""
         self.check_closely()
         with suppress(OSError):
             os.fsync(self._log._head_file)

@@ -35,8 +35,8 @@ Choose = Callable[[Settings, bool], Settings]
 logger = get_logger("concur.honu")
 
 _refused: dict[tuple[int, int], str] = {}
-"""Why this process cannot open an engine's folder, by its device and inode. The libraries keep state
-for each open file, which is stale after a fork, or after the file was overwritten."""
+"""Why this process cannot open an engine's folder, by its device and inode. The libraries keep
+state for each open file, which is stale after a fork, or after the file was overwritten."""
 
 
 def open_store(

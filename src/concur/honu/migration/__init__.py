@@ -5,12 +5,14 @@ formats stored twice: the feed, the hash trees' index (rows `i`) and the checksu
 """
 
 from collections.abc import Callable, Iterator
+from itertools import chain
 from pathlib import Path
 from time import monotonic
 from typing import cast
 from zlib import crc32
 
 import msgspec
+from msgspec.structs import replace
 
 from concur._internal.loggers import get_logger
 from concur.honu.directory import ENGINE, Directory, torn
@@ -18,7 +20,7 @@ from concur.honu.engines import Engine
 from concur.honu.engines.built_in import BuiltIn, reading
 from concur.honu.migration.logs import log_problem
 from concur.honu.rebuild import write_store
-from concur.messages import digest
+from concur.messages import digest, encode
 from concur.parts.engine import Row, Table, walk
 from concur.protocols.honu.records import Change, Records, Revision, Settings, Version, holds_store
 from concur.protocols.honu.versions import Vector, dots, pack, unpack
@@ -50,11 +52,18 @@ def migrate(
         choose(records.settings, False)
         logger.info("%s: converting to the current format", directory.path)
         rows = _with_progress(directory.path, walk(table, b""))
-        rows = _audited(records, rows, folder) if checks else rows
+        rows = _audited(records, rows, folder) if checks else chain(rows, _disclaimer(records))
         try:
             write_store(target, target_kind, records.head, _converted(rows))
         except (IndexError, msgspec.DecodeError) as error:
             raise torn(folder, "a row cannot be decoded") from error
+
+
+def _disclaimer(records: Records) -> Iterator[Row]:
+    """Yield rows by which an unchecked site claims no write, since it may lack any."""
+    if records.state.ids - {records.settings.replica}:
+        yield b"mcursors", encode(replace(records.cursors, began=records.head))
+        yield b"mstate", encode(replace(records.state, known=(), stable=(), signed=(), low=()))
 
 
 def _converted(rows: Iterator[Row]) -> Iterator[Row]:

@@ -1,5 +1,0 @@
-"""An error that no engine raises any longer."""
-
-
-class SnapshotLost(Exception):
-    """Unused."""
