@@ -30,7 +30,7 @@ def midway(monkeypatch):
                 yield row
 
         monkeypatch.setattr(backups, "rows_of", interrupted)
-        monkeypatch.setattr(pages, "CHUNK_BYTES", 2000)
+        monkeypatch.setattr(pages.writer, "CHUNK_BYTES", 2000)
 
     return midway
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 
 from concur import BadInput, honu
-from concur.crdts import Counter
+from concur.crdts import Counter, ORSet
 from concur.honu.engines.built_in import BuiltIn
 from concur.honu.engines.sqlite import SQLite
 from tests.compat.test_honu_format import KINDS, check_stored, extract
@@ -136,13 +136,18 @@ def test_a_salvaged_site_keeps_its_own_writes_and_gets_the_rest_back(site, open_
 @pytest.mark.parametrize("lost", ["log", "engine", "contents"])
 def test_the_log_and_the_engine_each_outlive_the_other(open_db, tmp_path, engine, lost):
     path = tmp_path / "data"
-    with open_db(engine=engine) as db:
+    items = {letter * 400 for letter in "abcd"}  # large enough to be logged as edits
+    with open_db(engine=engine, conflicts="siblings") as db:
         db.put("k", b"1"), db.put("k", b"2")
+        for item in sorted(items):
+            db.update_crdt("set", ORSet(), lambda held, me, item=item: held.add(me, item))
     for file in path.glob("engine/*") if lost == "contents" else ():
         file.write_bytes(b"damage" * 2000)
     shutil.rmtree(path / lost, ignore_errors=True)
     (path / "salvage").touch()
-    assert [each.value for each in open_db().history("k")] == [b"2", b"1"]
+    db = open_db(conflicts="siblings")
+    assert db.get_crdt("set", ORSet()).value == items
+    assert [each.value for each in db.history("k")] == [b"2", b"1"]
 
 
 def test_a_lost_row_stays_lost_in_a_backup_until_it_is_salvaged(open_db, tmp_path, caplog):

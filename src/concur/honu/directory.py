@@ -22,7 +22,7 @@ from concur.honu.engines.base import RECOVERY
 from concur.honu.engines.locks import DESCRIPTORS
 from concur.honu.errors import Locked, StorageError
 from concur.honu.log import HEAD, Cursor
-from concur.honu.segments import give_to_owner
+from concur.honu.segments import PUBLISHED, give_to_owner, unseal
 
 FORMAT = 3
 """The version of the directory's layout. Stores of formats 1 and 2 both record 1."""
@@ -205,7 +205,7 @@ class Directory:
     def leftovers(self, folded: Cursor) -> list[Path]:
         """Return the segments that a closed copy did not overwrite. Its engine is at `folded`."""
         with suppress(FileNotFoundError), (self.path / LOG / HEAD).open("rb") as file:
-            if (head := _unseal(file.read(8 + _HEAD.size), _HEAD)) and head[0] < folded[0]:
+            if (head := unseal(file.read(8 + PUBLISHED.size), PUBLISHED)) and head[0] < folded[0]:
                 raise torn(self.path, "the engine is ahead of the log")
             if head and head[:2] == folded and (self.path / USED).read_bytes().startswith(CLOSED):
                 segments = (self.path / LOG).glob("[0-9a-f]" * 16 + ".log")

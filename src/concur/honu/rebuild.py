@@ -24,8 +24,8 @@ from concur.honu.engines.built_in import BuiltIn, reading
 from concur.honu.log import Log
 from concur.honu.tail import View
 from concur.messages import encode
-from concur.parts.engine import PAGE_ROWS, Row, Table, walk
-from concur.protocols.honu.feed import LOST, Feed, FeedTruncated, Ring
+from concur.parts.engine import LOST, PAGE_ROWS, Row, Table, walk
+from concur.protocols.honu.feed import Feed, FeedTruncated, Ring
 
 Builder = Callable[[Path, type[Engine]], object]
 """Writes a store into an empty folder, with the given engine."""

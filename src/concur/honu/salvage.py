@@ -28,14 +28,15 @@ from concur.honu.errors import StorageError
 from concur.honu.folding import Folder
 from concur.honu.log import Log
 from concur.honu.pages import Pages, Rows
+from concur.honu.pages.layout import Page
 from concur.honu.rebuild import rows_of, write_store
 from concur.honu.segments import HEADER_BYTES, MARKERS, parse, search
 from concur.honu.store import Store
 from concur.honu.tail import Tail, View
 from concur.messages import decode, encode
-from concur.parts.engine import MemoryTable, walk
+from concur.parts.engine import LOST, MemoryTable, walk
 from concur.protocols.honu.batches import Batch
-from concur.protocols.honu.feed import LOST
+from concur.protocols.honu.deltas import EDITED, restore
 from concur.protocols.honu.history import Past
 from concur.protocols.honu.records import Records, Settings, State, configure
 from concur.protocols.honu.versions import unpack
@@ -144,7 +145,12 @@ def _blank(remains: Iterator[Rows], choose: Callable[[Settings, bool], Settings]
 
 
 def _merge(rows: Rows, records: Records) -> None:
-    offers = [(key[1:], unpack(row)) for key, row in rows.items() if key.startswith(b"d")]
+    offers = [
+        (key[1:], unpack(whole))
+        for key, row in rows.items()
+        if key.startswith(b"d")
+        and (whole := restore(records.table.get(key), row) if row[0] == EDITED else row)
+    ]
     batches = [decode(row, Batch) for key, row in rows.items() if key.startswith(b"b")]
     for key, row in rows.items():  # a past value that is a delta may have lost its base
         if key[0] in b"kl" or (key.startswith(b"h") and not decode(row, Past).link):
