@@ -10,6 +10,7 @@ from concur.errors import BadInput, between
 from concur.honu.directory import expand_home
 from concur.honu.engines import Engine
 from concur.honu.errors import PeerTimeout
+from concur.honu.maintenance import Maintenance
 from concur.honu.namespace import Namespace
 from concur.honu.policies import ByPrefix, Merge, Policies, Prefix
 from concur.honu.services import Services, Wanted
@@ -47,10 +48,19 @@ class _PeerWait:
 class Database(Namespace):
     """An open database, and its default namespace. `open` creates it, and has an example."""
 
-    def __init__(self, site: Services | Handle) -> None:
-        store = site.store if isinstance(site, Services) else cast(Store, site)
-        super().__init__(store, site.wanted.policies, "")
-        self._site = site
+    def __init__(
+        self,
+        store: Store | Services | Handle,
+        policies: Policies,
+        maintenance: Maintenance | None = None,
+        driver: "Driver | None" = None,
+    ) -> None:
+        if isinstance(store, Store):
+            store = Services(store, Wanted(store.path, policies, {}), maintenance, driver)
+        self._site = site = store
+        super().__init__(
+            site.store if isinstance(site, Services) else cast(Store, site), policies, ""
+        )
 
     @property
     def _driver(self) -> "Driver | None":
@@ -363,7 +373,7 @@ def open(
     path, sweep_s = expand_home(path).absolute(), maintenance_interval_s
     wanted = Wanted(path, policies, given, engine, durable, sweep_s, options, reconfigure)
     if read_only:
-        return Database(Handle(wanted, Rank.READER))
+        return Database(Handle(wanted, Rank.READER), policies)
     if shared:
-        return Database(Handle(wanted, Rank.REPLICATING if replicates else Rank.SHARED))
-    return Database(open_exclusively(wanted))
+        return Database(Handle(wanted, Rank.REPLICATING if replicates else Rank.SHARED), policies)
+    return Database(open_exclusively(wanted), policies)

@@ -129,10 +129,15 @@ class Services:
     CHANGES = "remove_member", "accept_peer", "rejoin", "maintain"
     CALLS = *CHANGES, "address", "status", "catch_up", "fetch"
 
-    def __init__(self, store: Store, wanted: Wanted) -> None:
+    def __init__(
+        self,
+        store: Store,
+        wanted: Wanted,
+        maintenance: Maintenance | None = None,
+        driver: "Driver | None" = None,
+    ) -> None:
         self.store, self.wanted = store, wanted
-        self.driver: Driver | None = None
-        self._maintenance: Maintenance | None = None
+        self.driver, self._maintenance = driver, maintenance
         self._catch_ups: dict[bytes, CatchUp] = {}
         self._start_error: str | None = None
         self._start_at, self._retry_s = 0.0, RETRY_S[0]

@@ -24,7 +24,8 @@ def opened(path: Path, writes: bool, creates: bool) -> Iterator[Database]:
         if is_new and not creates:
             raise BadInput(f"{path}: holds no Honu database; `put` and `serve` create one")
         wanted = Wanted(path.absolute(), Policies(None, None, None, None, False), {})
-        with Database(Handle(wanted, Rank.COMMAND if writes else Rank.READER)) as db:
+        handle = Handle(wanted, Rank.COMMAND if writes else Rank.READER)
+        with Database(handle, wanted.policies) as db:
             yield db
         if is_new:
             print(f"concur: created a new database in {str(path)!r}", file=sys.stderr)
