@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from concur import crdts, honu
-from concur.honu import store
+from concur.honu import opening
 from tests.honu.helpers import DEADLINE_S, replicate
 
 
@@ -63,7 +63,7 @@ def test_a_watch_resumes_after_a_restart(open_db):
 
 
 def test_a_watch_that_falls_behind_the_feed_says_so(open_db, monkeypatch):
-    monkeypatch.setattr(store, "Settings", partial(store.Settings, feed_max=8))
+    monkeypatch.setattr(opening, "Settings", partial(opening.Settings, feed_max=8))
     db = open_db()
     watch = db.watch()
     db.batch(dict.fromkeys("abcdefghi", b""))
