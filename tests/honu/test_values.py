@@ -1,12 +1,12 @@
 """Writes with tickets, lost writes, and CRDTs in an open database."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
 from concur import BadInput, honu
 from concur.crdts import Counter, Crdt, ORSet, Text
-from concur.honu import pages
 from concur.messages import size
 from concur.protocols.honu import hybrid, pulls
 from concur.protocols.honu.source import Source
@@ -194,11 +194,12 @@ def test_a_replay_of_edits_that_the_pages_already_have_ends_at_the_last(open_db)
 
 def test_an_edit_of_a_destroyed_value_reads_as_damage(open_db, monkeypatch):
     db = open_db(conflicts="siblings")
-    tail, fetch = db._store.table, pages._fetch
+    tail, fetch = db._store.table, db._store.table.pages.engine.get
     type_into(db, "x" * 300)
     db._store.folder.fold(purge=True)
     type_into(db, "a")
-    monkeypatch.setattr(pages, "_fetch", lambda e, at: b"" if at[1:2] == b"d" else fetch(e, at))
+    engine = SimpleNamespace(get=lambda at: None if at[1:2] == b"d" else fetch(at))
+    monkeypatch.setattr(tail.pages, "engine", engine)
     with tail.lock:
         tail.pages._leaves.clear()
         tail.restart()

@@ -10,9 +10,8 @@ from itertools import islice
 
 import msgspec
 from msgspec.structs import replace
-from xxhash import xxh3_128_digest
 
-from concur.messages import COUNT_MAX, encode
+from concur.messages import COUNT_MAX, digest, encode
 from concur.parts.engine import Table, prefix_end, walk
 from concur.protocols.honu.deltas import diff, patch
 
@@ -54,7 +53,7 @@ def append(table: Table, key: bytes, value: bytes) -> Link:
         chain, base = Chain(chain.number + 1), b""
     elif base is None:
         (base,) = read(table, key, [(chain.number, chain.length - 1)]).values()
-    address, delta, last = _address(key, chain.number), diff(base, value), xxh3_128_digest(value)
+    address, delta, last = _address(key, chain.number), diff(base, value), digest(value)
     table.put(address + chain.length.to_bytes(2), delta)
     size = chain.size + len(delta)
     table.put(
@@ -71,11 +70,12 @@ def read(table: Table, key: bytes, links: Iterable[Link]) -> dict[Link, bytes]:
     """Return the values at `links`, replaying each chain once."""
     found = dict.fromkeys(sorted(links), b"")
     for number, last in dict(list(found)).items():
-        value = b""
+        value, deltas = b"", []
         for index, (_, delta) in enumerate(islice(walk(table, _address(key, number)), 1, last + 2)):
-            value = patch(value, delta)
+            deltas.append(delta)
             if (number, index) in found:
-                found[number, index] = value
+                found[number, index] = value = patch(value, *deltas)
+                deltas = []
     return found
 
 

@@ -8,14 +8,13 @@ Examples
 >>> base = bytes(range(256))
 >>> delta = diff(base, base[:99] + b"new" + base[99:])
 >>> len(delta), patch(base, delta)[99:102]
-(23, b'new')
+(24, b'new')
 """
 
 import msgspec
-from xxhash import xxh3_64_intdigest as checksum
 
 from concur.errors import ConcurError
-from concur.messages import Count, encode
+from concur.messages import Count, digest, encode
 from concur.protocols.honu.versions import (
     VALUE_BYTES_MAX,
     Revision,
@@ -49,7 +48,7 @@ class Edit(msgspec.Struct, frozen=True, array_like=True, gc=False):
 Edits = tuple[tuple[bytes, tuple[Edit, ...]], ...]
 """The edits of some keys."""
 
-_delta = msgspec.msgpack.Decoder(tuple[int, list[bytes | tuple[Count, Count]]]).decode
+_delta = msgspec.msgpack.Decoder(tuple[bytes, list[bytes | tuple[Count, Count]]]).decode
 _edits = msgspec.msgpack.Decoder(tuple[Edit, ...]).decode
 
 
@@ -76,7 +75,7 @@ def diff(base: bytes, value: bytes) -> bytes:
         parts += value[done:at], (start, length)
         done = at = at + length
         copied = start + length
-    return encode((checksum(value), [part for part in (*parts, value[done:]) if part]))
+    return encode((digest(value)[:8], [part for part in (*parts, value[done:]) if part]))
 
 
 def _match_length(base: bytes, start: int, rest: memoryview) -> int:
@@ -91,15 +90,20 @@ def _match_length(base: bytes, start: int, rest: memoryview) -> int:
     return low
 
 
-def patch(base: bytes, delta: bytes) -> bytes:
-    """Return the value from which `diff` made `delta`, or raise BadDelta."""
-    try:
-        expected, parts = _delta(delta)
-    except msgspec.DecodeError as error:
-        raise BadDelta(f"malformed delta: {error}") from None
-    view = memoryview(base)
-    pieces = [p if isinstance(p, bytes) else view[p[0] : p[0] + p[1]] for p in parts]
-    if sum(map(len, pieces)) > VALUE_BYTES_MAX or checksum(value := b"".join(pieces)) != expected:
+def patch(value: bytes, *deltas: bytes) -> bytes:
+    """Apply one or more `deltas` to `value` in turn, and verify the result. Raises BadDelta."""
+    expected = b""
+    for delta in deltas:
+        try:
+            expected, parts = _delta(delta)
+        except msgspec.DecodeError as error:
+            raise BadDelta(f"malformed delta: {error}") from None
+        view = memoryview(value)
+        pieces = [p if isinstance(p, bytes) else view[p[0] : p[0] + p[1]] for p in parts]
+        if sum(map(len, pieces)) > VALUE_BYTES_MAX:
+            raise BadDelta(f"the delta yields more than {VALUE_BYTES_MAX} bytes")
+        value = b"".join(pieces)
+    if digest(value)[:8] != expected:
         raise BadDelta("the delta was made from another value")
     return value
 

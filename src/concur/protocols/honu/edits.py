@@ -70,6 +70,4 @@ def _rebuild(table: Table, key: bytes, version: VersionId, path: Sequence[Edit])
             raise BadDelta("the base of the edits is not held")
         deltas.append(edit.delta)
         value = value_of(table, key, version := edit.base)
-    for delta in reversed(deltas):
-        value = patch(value, delta)
-    return value
+    return patch(value, *reversed(deltas))

@@ -1,6 +1,5 @@
 """Past versions: keeping, reading, marking and pruning them. The history is local to a replica."""
 
-from contextlib import suppress
 from itertools import chain, islice
 
 import msgspec
@@ -139,8 +138,10 @@ def prune(table: Table, settings: Settings, start: bytes, now_ns: int, limit: in
     for address, _ in table.scan(LOST + b"f", LOST + b"i", limit):
         table.delete(address)  # no peer has this history, so what is lost counts as pruned
     if any(policy.keep != "all" for _, policy in settings.retention):
-        with suppress(RowsLost):
+        try:
             return _prune(table, settings, start, now_ns, limit)
+        except RowsLost:
+            return b""
     return b""
 
 
