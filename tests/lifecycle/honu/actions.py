@@ -3,10 +3,18 @@
 import functools
 from operator import methodcaller
 
-from concur.crdts import Counter
+from concur.crdts import Counter, Text
 from concur.node import SECOND
 from tests.lifecycle.honu.cluster import SITES_MAX
-from tests.lifecycle.honu.oracle import BASE, COUNTERS, INCREMENTS_MAX, LATEST, SIBLINGS, Oracle
+from tests.lifecycle.honu.oracle import (
+    BASE,
+    COUNTERS,
+    INCREMENTS_MAX,
+    LATEST,
+    SIBLINGS,
+    TEXTS,
+    Oracle,
+)
 from tests.lifecycle.oracle import Violation
 
 ACTIONS = {}
@@ -41,9 +49,13 @@ def _put(cluster, rng, site, size=0):
     return cluster.write(site, {key: value}, lambda db: db.put(key, value))
 
 
+def _is_live(site, key):
+    return any(write.value for write in site.disk.shown.get(key, ()))
+
+
 def _delete(cluster, rng, site):
     keys = _keys(site, LATEST + SIBLINGS)
-    key = rng.choice([key for key in keys if site.db.get(key)] or keys)
+    key = rng.choice([key for key in keys if _is_live(site, key)] or keys)
     return cluster.write(site, {key: None}, lambda db: db.delete(key))
 
 
@@ -56,6 +68,16 @@ def _increment(cluster, rng, site):
         return counter.add(writer, BASE**count)
 
     return cluster.write(site, {key: BASE**count}, lambda db: db.update_crdt(key, Counter(), add))
+
+
+def _edit(cluster, rng, site, key):
+    word, words = f"{len(site.oracle.writes)}-{rng.randbytes(8).hex()}", []
+
+    def insert(text, writer):
+        words[:] = *text.value.split(), word
+        return text.insert(writer, rng.choice((0, len(text.value))), f"{word} ")
+
+    return cluster.write(site, {key: words}, lambda db: db.update_crdt(key, Text(), insert))
 
 
 def _use(cluster, rng, site):
@@ -76,6 +98,19 @@ def delete(cluster, rng, site):
 @at_a_running_site
 def increment(cluster, rng, site):
     return _increment(cluster, rng, site)
+
+
+@at_a_running_site
+def edit_text(cluster, rng, site):
+    """Edit, delete and create one text again, at several sites at once."""
+    key, made = _keys(site, TEXTS)[0], False
+    for each in rng.choices([s for s in cluster.running if s.disk.holds(key)], k=rng.randint(1, 6)):
+        if deletes := rng.random() < 0.25:
+            cluster.write(each, {key: None}, methodcaller("delete", key))
+        for _ in range(rng.randint(not deletes, 2)):
+            made |= _edit(cluster, rng, each, key)
+        cluster.wait(rng.choice((0, 0, 0.3, 1)))
+    return made
 
 
 @at_a_running_site
@@ -127,7 +162,9 @@ def wait_for_peers(cluster, rng, site):
 @at_a_running_site
 def read_with_ticket(cluster, rng, site):
     _use(cluster, rng, rng.choice(cluster.running))
-    writes = [write for write in cluster.oracle.writes if site.disk.holds(write.key)]
+    writes = [
+        write for write in cluster.oracle.writes if write.ticket and site.disk.holds(write.key)
+    ]
     for write in writes[-1:] + rng.sample(writes, min(2, len(writes))):
         cluster.read_with_ticket(site, write, rng.choice((0, 1)))
     return bool(writes)
@@ -173,8 +210,17 @@ def reopen(cluster, rng):
 @action
 def reboot(cluster, rng):
     _end(cluster, rng, site := rng.choice(cluster.sites))
-    site.machine.tokens.clear()
+    site.machine.reboot()
     return _start(cluster, rng, site)
+
+
+@at_a_running_site
+def set_clock(cluster, rng, site):
+    error_s = rng.choice((0, 1, 4, 60, 86_400, 10**8)) * rng.choice((-1, 1))
+    site.machine.clock_error_ns, cluster.oracle.has_wrong_clocks = error_s * SECOND, True
+    cluster.note(f"the clock of {site} is off by {error_s} s")
+    _use(cluster, rng, site)
+    return True
 
 
 @action
@@ -188,7 +234,7 @@ def add_site(cluster, rng):
 
 @action
 def correct_policy(cluster, rng):
-    """Add a site with the wrong conflict policy, use it while it is refused, and correct it."""
+    """Add a site with the wrong conflict policy, use it, and correct it."""
     if len(cluster.sites) >= SITES_MAX:
         return False
     site = cluster.new_site(listens=rng.random() < 0.6)
@@ -406,7 +452,7 @@ def stranger(cluster, rng, site):
         if invites and not cluster.wait_for_peers(each, site.address, timeout_s=3):
             return False
     _end(cluster, rng, site)
-    oracle = Oracle()
+    oracle = Oracle(cluster.counts)
     strangers = [cluster.new_site(oracle=oracle) for _ in range(rng.choice((1, 2)))]
     strangers[0].machine.ip = site.machine.ip
     strangers[-1].peers = (site.address,) * (len(strangers) - 1)

@@ -2,19 +2,21 @@
 
 import itertools
 import shutil
-from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
 from concur import honu
+from concur.honu.tail import Damaged
 from tests.lifecycle.files import read_image, write_image
 from tests.lifecycle.honu.oracle import SIBLING_PREFIXES, Disk, Oracle
+from tests.lifecycle.honu.sharing import Broken, Process
 from tests.lifecycle.honu.simulation import Machine
 from tests.lifecycle.oracle import Violation
 
 SITES_MAX = 6
+HEAD = Path("log/head")
 
 
 @dataclass(eq=False)
@@ -26,7 +28,13 @@ class Site:
     oracle: Oracle
     listens: bool = True
     peers: tuple[str, ...] = ()
-    db: honu.Database | None = None
+    db: Process | None = None
+    """The one of `processes` that the application uses now."""
+    processes: list = field(default_factory=list)
+    shared: bool = False
+    folded: float = 0
+    """The offset up to which the log was folded when the site stopped."""
+    synced_head: bytes = b""
     named: set = field(default_factory=set)
     """The addresses that it has passed to `wait_for_peers`."""
 
@@ -52,7 +60,7 @@ class Cluster:
 
     def __init__(self, schedule, system, root, log):
         self.system, self.root, self.engine = system, root, schedule.engine
-        self.oracle, self.counts = Oracle(), Counter()
+        self.oracle, self.counts = Oracle(system.counts), system.counts
         self.sites, self.images, self.vacated = [], [], []
         self.disks = {}
         """Every disk that a site has had, with the writes that it showed at first."""
@@ -65,9 +73,11 @@ class Cluster:
             "retention": rng.choice(("one", "all")),
             "merge": dict.fromkeys(SIBLING_PREFIXES, max),
         }
+        self.oracle.by_clock = rng.random() < 0.5
+        self.conflicts = dict.fromkeys(("a/", "b/"), "clock") if self.oracle.by_clock else {}
 
     def note(self, text):
-        self._log(f"{self.system.now:8.2f} {text}")
+        self._log(f"{self.system.now:8.2f} {text}".replace(f"{self.root}/", ""))
 
     @property
     def running(self):
@@ -84,6 +94,8 @@ class Cluster:
         disk = Disk(name, prefixes)
         site = Site(name, self.root / name, machine, disk, oracle or self.oracle, listens)
         self.disks[disk] = set()
+        machine.on_pull = lambda: self._observe_in_loop(site)
+        machine.processes = site.processes
         self._all.append(site)
         if oracle is None:
             self.sites.append(site)
@@ -93,41 +105,100 @@ class Cluster:
         others = [each.address for each in self.sites if each.listens and each is not site]
         site.peers = tuple(rng.sample(others, min(len(others), rng.choice((1, 1, 2)))))
 
-    def open(self, site, replicates=True, **options):
-        options |= self._options
+    def open(self, site, replicates=True, unread_s=0, **options):
+        """Start a site, and salvage it if it says so. Read nothing for the first `unread_s`."""
+        try:
+            site.db = self.start_process(site, replicates, **options)
+        except Broken as error:
+            self.salvage(site, "it does not open", error)
+            site.db = self.start_process(site, replicates, **options)
+        site.synced_head = (site.directory / HEAD).read_bytes()
+        where = f"at {site.address}" if site.listens else "to dial"
+        self.note(f"{site} opens {where} as {site.db.replica}, with peers {list(site.peers)}")
+        if unread_s:
+            self.system.sleep(unread_s)
+        self.observe(site)
+
+    def start_process(self, site, replicates=True, read_only=False, **options):
+        options |= self._options | {"shared": site.shared, "read_only": read_only}
+        options["conflicts"] = self.conflicts | options.get("conflicts", {})
         if not replicates:
             options |= {"interval_s": None, "maintenance_interval_s": None}
         else:
             options |= {"listen": site.address if site.listens else None, "peers": site.peers}
+            site.disk.addresses.add(site.address)
         if site.disk.prefixes != ("",):
             options["prefixes"] = list(site.disk.prefixes)
-        with self.system.on(site.machine):
-            site.db = honu.open(site.directory, engine=self.engine, **options)
-        if replicates:
-            site.db._driver.on_pull = lambda: self._observe_in_loop(site)
-            site.disk.addresses.add(site.address)
-        where = f"at {site.address}" if site.listens else "to dial"
-        self.note(f"{site} opens {where} as {site.db.replica}, with peers {list(site.peers)}")
-        self.observe(site)
+        site.machine.is_damaged = bool(site.disk.flips)
+        db = Process(self.system, site, honu).open(site.directory, engine=self.engine, **options)
+        site.processes.append(Process(self.system, site, db, replicates, read_only))
+        return site.processes[-1]
+
+    def owner(self, site):
+        return self.system.owners.get(site.directory)
+
+    def folded(self, site):
+        owner = self.owner(site)
+        return owner.store.table.pages.root.cursor[0] if owner else site.folded
+
+    def fold(self, site):
+        Process(self.system, site, self.owner(site).store.folder).fold()
 
     def close(self, site):
-        if site.db:
-            with self.system.on(site.machine):
-                site.db.close()
-            site.db = None
+        if site.processes:
+            for process in site.processes[::-1]:
+                self.close_process(site, process)
+            site.db, site.folded = None, float("inf")
             self.note(f"{site} closes")
 
-    def kill(self, site):
-        """End the program of `site` between two transactions. It leaves no token."""
-        if site.db:
-            files, tokens = read_image(site.directory), set(site.machine.tokens)
-            if site.db._driver:
-                site.db._driver.loop.kill()
-            with self.system.on(site.machine):
-                site.db.close()
-            site.db, site.machine.tokens = None, tokens
-            write_image(site.directory, files)
+    def close_process(self, site, process):
+        site.processes.remove(process)
+        process.close()
+
+    def kill(self, site, files=None):
+        """End all processes of `site`. They leave `files`, or else the files as they are now."""
+        if site.processes:
+            self.kill_processes(site, site.processes[::-1], files)
+            site.db = None
             self.note(f"{site} is killed")
+
+    def kill_processes(self, site, processes, files=None):
+        files, tokens = files or read_image(site.directory), set(site.machine.tokens)
+        owner, site.folded = self.owner(site), self.folded(site)
+        if owner and owner.store in [each.store for each in processes]:
+            owner.store.folder = None
+            owner._writers.clear()
+            if owner.services.driver:
+                owner.services.driver.loop.kill()
+            for process in processes:
+                self.close_process(site, process)
+            write_image(site.directory, files)
+        else:  # the owner recovers the log as soon as its last guest has gone
+            write_image(site.directory, files)
+            for process in processes:
+                self.close_process(site, process)
+        site.machine.tokens = tokens
+
+    def salvage(self, site, reason, error=""):
+        """Salvage `site`, and leave it closed. It must keep each key that no flip has hit."""
+        self.note(f"{site} is salvaged, because {reason}. {error}")
+        if error and "`salvage`" not in str(error):
+            raise Violation("wrong advice", str(error))
+        self.counts[f"damage: sites salvaged, because {reason}"] += 1
+        self.close(site)
+        (site.directory / "salvage").touch()
+        old, self.system.restores = site.disk, True
+        site.db = self.start_process(site, replicates=False, reconfigure=True)
+        site.disk = self.oracle.salvaged(old, site.db)
+        self.disks[site.disk] = site.disk.current
+        self.close(site)
+        for folder in site.directory.glob("damaged-*"):
+            shutil.rmtree(folder)
+
+    def close_strangers(self):
+        for site in self._all:
+            if site not in self.sites:
+                self.close(site)
 
     def kill_all(self):
         for site in self._all:
@@ -151,24 +222,30 @@ class Cluster:
         self.note(f"{site} gets " + (f"an image of {image.site}" if image else "an empty disk"))
 
     def write(self, site, values, call, atomic=False):
-        """Make the writes `values` by `call(db)`. Return False if the site was removed."""
+        """Make the writes `values` by `call(db)`. Return False if the site refuses them."""
         self.observe(site)
         try:
             ticket = call(site.db)
         except honu.Removed:
             self.counts["writes refused by a removed site"] += 1
             return False
-        self.note(
-            f"{site}: {site.oracle.record(site.disk, site.db, values, ticket, atomic)!s:.200}"
-        )
+        except Damaged:
+            if not site.disk.flips:
+                raise
+            self.counts["damage: writes refused"] += 1
+            return False
+        with self.system.on(site.machine):
+            now_us = self.system.wall_ns() // 1000
+        made = site.oracle.record(site.disk, site.db, values, ticket, now_us, atomic)
+        self.note(f"{site}: {made!s:.200}")
+        self.counts["processes: writes by a guest"] += not site.db.store.folder
         return True
 
     def rejoin(self, site):
         """Return whether `site` said that it was removed, and has rejoined."""
         if "removed" not in (site.db.status().replication_error or ""):
             return False
-        with self.system.on(site.machine):
-            site.db.rejoin()
+        site.db.rejoin()
         self.note(f"{site} rejoins as {site.db.replica}")
         return True
 
@@ -176,9 +253,19 @@ class Cluster:
         for site in sites or self.running:
             site.oracle.observe(site.disk, site.db)
 
+    def audit(self, *sites):
+        """Check every kind of read, in every process."""
+        for site in sites or self.running:
+            for process in site.processes:
+                site.oracle.audit(site.disk, process)
+
     def _observe_in_loop(self, site):
         try:
-            self.observe(site)
+            if owner := self.owner(site):
+                db = Process(self.system, site, honu.Database(owner.services))
+                site.oracle.observe(site.disk, db)
+        except Broken:
+            pass  # the application's next read meets it too
         except Violation as violation:
             self.system.violation = self.system.violation or violation
 
@@ -196,7 +283,7 @@ class Cluster:
         try:
             db.wait_for_peers(*addresses, timeout_s=timeout_s)
         except (honu.PeerTimeout, honu.Closed) as error:
-            self.note(f"{site} waits in vain: {error}".replace(f"{self.root}/", ""))
+            self.note(f"{site} waits in vain: {error}")
             self.counts["waits that timed out"] += 1
             return False
         self.note(f"{site} has waited for {list(addresses) or 'all'}")
@@ -217,7 +304,7 @@ class Cluster:
         return True
 
     def read_with_ticket(self, site, write, timeout_s):
-        with suppress(honu.TicketTimeout):
+        with suppress(honu.TicketTimeout, *[Damaged] * bool(site.disk.flips)):
             site.db.get(write.key, ticket=write.ticket, timeout_s=timeout_s)
             self.observe(site)
             self.oracle.require(site.disk, [write], "early return", "after a read with its ticket")

@@ -6,18 +6,24 @@ has shown, and an image takes that memory along. The oracle reads no vector, fee
 """
 
 from collections import defaultdict
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from concur.crdts import Counter
+from concur.crdts import Counter, Text
+from concur.honu.tail import Damaged
 from tests.lifecycle.oracle import Violation
 
 LATEST = ("a/1", "a/2", "a/3", "b/1", "b/2")
 SIBLINGS = ("a/s/1", "b/s/1")
 COUNTERS = ("a/s/n", "b/s/n")
+TEXTS = ("a/s/t", "b/s/t")
 SIBLING_PREFIXES = ("a/s/", "b/s/")
 BASE = 4
 """Increment n adds BASE**n, so a digit above 1 shows that it was counted twice."""
 INCREMENTS_MAX = 31
+SKEW_US_MAX = 5_000_000
+TICKS_MAX = 1_000
+"""How far writes at one instant may move a hybrid clock, in microseconds."""
 
 
 @dataclass(eq=False)
@@ -33,6 +39,10 @@ class Write:
     author: str = ""
     batch: tuple = ()
     """The writes of its atomic batch."""
+    words: frozenset = frozenset()
+    """The words of a text after this edit, which added one."""
+    buried: frozenset = frozenset()
+    """The words that had been deleted when its text was created."""
 
     def __hash__(self):
         return self.number
@@ -53,9 +63,16 @@ class Disk:
     """The writes that it has shown, with their pasts."""
     replicas: set = field(default_factory=set)
     addresses: set = field(default_factory=set)
+    flips: tuple = ()
+    """For each flipped bit, what it hit, and the bytes that it may destroy or None for all."""
+    unreadable: set = field(default_factory=set)
+    """The keys whose last read reported damage."""
 
     def copy(self, name):
-        return Disk(name, self.prefixes, dict(self.shown), set(self.seen))
+        return Disk(name, self.prefixes, dict(self.shown), set(self.seen), flips=self.flips)
+
+    def is_hit(self, key):
+        return any(data is None or key.encode() in data for _, data in self.flips)
 
     def holds(self, key):
         return key.startswith(self.prefixes)
@@ -71,17 +88,31 @@ def _is_orphan(db, write):
     return any(peer.replica == write.author and peer.state == "removed" for peer in peers)
 
 
+def _value(revision):
+    return None if revision.version.tombstone else revision.value
+
+
+def _words(db, key):
+    return db.get_crdt(key, Text()).value.split()
+
+
 class Oracle:
     """The writes of one cluster. Those of another are foreign to it."""
 
-    def __init__(self):
-        self.writes = []
+    def __init__(self, counts):
+        self.counts, self.writes = counts, []
+        self.by_clock = False
+        """Whether keys without siblings have the "clock" policy."""
+        self.has_wrong_clocks = False
+        self.reuses_versions = False
+        """Whether the site that writes was rolled back with its memory, and cannot know yet."""
+        self._reissued = {}
         self.keys = dict.fromkeys((*LATEST, *SIBLINGS, *COUNTERS))
         self._by_version = {}
         self._deletes = defaultdict(list)
         self.increments = defaultdict(list)
 
-    def record(self, disk, db, values, ticket, atomic=False):
+    def record(self, disk, db, values, ticket, now_us, atomic=False):
         """Note that `db` has acknowledged `values`. `observe` must have run just before that."""
         made = []
         for key, value in values.items():
@@ -93,28 +124,70 @@ class Oracle:
                 self.increments[key].append(write)
                 continue
             held = db.siblings(key)
-            if [None if each.version.tombstone else each.value for each in held] != [value]:
+            write.past = frozenset(each for each in disk.seen if each.key == key)
+            if key in TEXTS and value:
+                self._record_edit(disk, write, held)
+            if list(map(_value, held)) != [write.value]:
                 raise Violation("lost write", f"{disk.name} does not show its own {write}")
             version = held[0].version
-            if other := self._by_version.get((key, version.id)):
+            if self.reuses_versions:  # it will move to another writer, which voids its ticket
+                self._reissued[key, version.time_ns, version.seq], write.ticket = write, None
+            elif (other := self._by_version.setdefault((key, version.id), write)) is not write:
                 raise Violation("reused version", f"{write} and {other} are both {version.id}")
-            self._by_version[key, version.id] = write
             write.counter = version.counter
-            write.past = frozenset(each for each in disk.seen if each.key == key)
             if value is None:
                 self._deletes[key].append(write)
         for write in made if atomic else ():
             write.batch = tuple(made)
+        for write in made if self.by_clock else ():
+            if write.key in LATEST:
+                self._check_time(write, now_us)
         self.observe(disk, db)
         self.require(disk, made, "lost write", "after acknowledging it")
         return made
 
+    def _record_edit(self, disk, write, held):
+        """Take the `value` of `write` as its words, and replace it with the stored state."""
+        write.words, write.value = frozenset(write.value), held[0].value
+        if len(write.words) == 1:
+            write.buried = frozenset().union(*[each.words for each in write.past])
+            self.counts["texts: created again"] += bool(write.buried)
+        else:
+            merged = [each for each in disk.shown[write.key] if each.words <= write.words]
+            write.buried = frozenset().union(*[each.buried for each in merged]) - write.words
+
+    def _check_time(self, write, now_us):
+        """Require the writer's time as the counter, unless a wrong clock has touched the key."""
+        limit = now_us + TICKS_MAX + SKEW_US_MAX * self.has_wrong_clocks
+        past = [old for each in write.batch or [write] for old in each.past]
+        is_ahead = any(old.counter > now_us + SKEW_US_MAX for old in past)
+        if write.counter < now_us or (write.counter > limit and not is_ahead):
+            raise Violation("wrong time", f"{write} is {write.counter - now_us} us from its clock")
+        self.counts[f"clock policy: writes {'beyond' if is_ahead else 'within'} the skew"] += 1
+
+    @contextmanager
+    def _unless_damaged(self, disk):
+        try:
+            yield
+        except Damaged as error:
+            self._note_damage(disk, error)
+
+    def _note_damage(self, disk, error):
+        if not disk.flips:
+            raise Violation("false alarm", f"{disk.name}: {error}")
+        self.counts["damage: reads refused"] += 1
+
     def observe(self, disk, db):
         """Read every key, and check that nothing is foreign, has returned or is half a batch."""
         disk.replicas.add(db.replica)
-        arrived = []
+        arrived, left, disk.unreadable = [], [], set()
         for key in self.keys:
-            before, now = disk.shown.get(key, frozenset()), frozenset(self._read(disk, db, key))
+            try:
+                before, now = disk.shown.get(key, frozenset()), frozenset(self._read(disk, db, key))
+            except Damaged as error:
+                self._note_damage(disk, error)
+                disk.unreadable.add(key)
+                continue
             if now == before:
                 continue
             if not disk.holds(key):
@@ -125,11 +198,60 @@ class Oracle:
                 if write in disk.seen and write.value is not None:
                     raise Violation("revival", f"{disk.name} shows {write}, which it saw replaced")
                 arrived.append(write)
+            if key in TEXTS:
+                self._check_text(disk, key, _words(db, key), [each for each in now if each.value])
+            left += before - now
             disk.shown[key] = now
             disk.seen.update(now, *[write.past for write in now])
         for write in arrived:
             if all(disk.holds(each.key) for each in write.batch) and not _is_orphan(db, write):
                 self.require(disk, write.batch, "partial batch", f"but shows {write}")
+        self.require(disk, left, "lost write", "after showing it")
+        for write in left:
+            if write.value and not any(write in each.past for each in self.writes[write.number :]):
+                self._require_listed(disk, db, write)
+
+    def _require_listed(self, disk, db, write):
+        """Require `lost_writes` to list a write that has gone, although no writer had seen it."""
+        if write not in [self._find(each.key, each.version) for each in db.lost_writes(write.key)]:
+            raise Violation("silent loss", f"{disk.name} has dropped {write}, and does not list it")
+        self.counts["lost conflicts that were listed"] += 1
+
+    def _check_text(self, disk, key, words, live):
+        """Require the words of whole siblings, and never a deleted text within a new one."""
+        merged = [each for each in live if each.words <= set(words)]
+        if (
+            sorted(words) != sorted(set().union(*[each.words for each in merged]))
+            or any(new.buried & old.words for new in merged for old in merged)
+            or (merged != live and not (merged and self._deletes[key]))
+        ):
+            raise Violation("wrong text", f"{disk.name} merges {live} into {words}")
+        self.counts["texts: merges"] += len(merged) > 1
+        self.counts["texts: deleted ones kept out of a merge"] += merged != live
+
+    def audit(self, disk, db):
+        """Like `observe`, and check that `get`, `iter` and `history` agree with it."""
+        self.observe(disk, db)
+        expected = {}
+        for key in [key for key in self.keys if key not in COUNTERS]:
+            values = [each.value for each in disk.shown.get(key, ()) if each.value]
+            expected |= {key: max(values)} if values and key not in TEXTS else {}
+            with self._unless_damaged(disk):
+                if key not in TEXTS and db.get(key) != expected.get(key):
+                    raise Violation("wrong read", f"{disk.name}: get and siblings differ at {key}")
+                for revision in db.history(key):
+                    self._identify(disk, key, revision)
+        with self._unless_damaged(disk):
+            if {k: v for k, v in db.iter() if k not in COUNTERS + TEXTS} != expected:
+                raise Violation("wrong read", f"{disk.name}: iter and siblings differ")
+
+    def salvaged(self, old, db):
+        """Return the disk that salvaging `old` has made. Only keys that were hit may go back."""
+        disk = Disk(old.name, old.prefixes)
+        self.observe(disk, db)
+        spared = [write for write in old.current if not old.is_hit(write.key)]
+        self.require(disk, spared, "lost write", "after a salvage, although no flip hit it")
+        return disk
 
     def _read(self, disk, db, key):
         if key in COUNTERS:
@@ -138,13 +260,17 @@ class Oracle:
             if sum(each.value for each in found) != total:
                 raise Violation("wrong count", f"{disk.name} has {key} = {total:#x}")
             return found
-        found = []
-        for each in db.siblings(key):
-            write = self._by_version.get((key, each.version.id))
-            if write is None or write.value != (None if each.version.tombstone else each.value):
-                raise Violation("mixed", f"{disk.name} shows {key} = {each.value!r:.30}")
-            found.append(write)
-        return found
+        return [self._identify(disk, key, each) for each in db.siblings(key)]
+
+    def _find(self, key, version):
+        reissued = self._reissued.get((key, version.time_ns, version.seq))
+        return reissued or self._by_version.get((key, version.id))
+
+    def _identify(self, disk, key, revision):
+        write = self._find(key, revision.version)
+        if write is None or write.value != _value(revision):
+            raise Violation("mixed", f"{disk.name} shows {key} = {revision.value!r:.30}")
+        return write
 
     def reflects(self, disk, write):
         """Return whether `disk` shows `write`, or something that may replace it."""
@@ -156,14 +282,16 @@ class Oracle:
         if write.value is None:
             return True  # its tombstone may have been collected
         rivals = (*shown, *self._deletes[write.key])
-        if write.key in SIBLINGS:
-            return any(write in each.past for each in rivals)
+        if any(write in each.past for each in rivals):
+            return True
+        if write.key in SIBLINGS + TEXTS:
+            return False
         return any(each.counter >= write.counter and each not in write.past for each in rivals)
 
     def missing(self, disk, writes):
         """Return those of `writes` that `disk` should hold and does not reflect."""
         found = [w for w in writes if disk.holds(w.key) and not self.reflects(disk, w)]
-        return sorted(found, key=hash)
+        return sorted([w for w in found if w.key not in disk.unreadable], key=hash)
 
     def require(self, disk, writes, kind, when):
         for write in self.missing(disk, writes):
@@ -173,6 +301,9 @@ class Oracle:
 
     def difference(self, disks):
         """Describe a key in whose values two of `disks` differ, or return ""."""
+        for disk in disks:
+            if disk.unreadable:
+                return f"{disk.name} cannot read {min(disk.unreadable)}"
         for key in self.keys:
             values = {
                 disk.name: sorted(w.number for w in disk.shown.get(key, ()) if w.value is not None)

@@ -1,21 +1,29 @@
 """Run real Honu databases in one thread and on virtual time.
 
 `honu.open` gets a driver whose event loop belongs to the in-memory network, and a call that would
-block runs the simulation instead. The files are real. Tokens and inodes belong to a `Machine`.
+block runs the simulation instead. The files are real. Tokens, inodes and the wall clock belong
+to a `Machine`. Nothing folds in the background: writers and actions do.
 """
 
 import logging
+from collections import Counter
+from collections.abc import Callable
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
 from unittest.mock import patch
 
-from concur.honu import identity, maintenance, namespace
+from concur.honu import identity, log, maintenance, namespace, services
+from concur.honu.folding import Folder
 from concur.honu.replication import driver
+from concur.honu.sharing import channel, handle
 from concur.honu.store import Store
 from concur.node import SECOND
 from concur.protocols.honu.pull_messages import Piece, PullReply
 from concur.serve.system.environment import env
+from tests.lifecycle.honu import sharing
+from tests.lifecycle.honu.paths import WARNINGS
 from tests.lifecycle.network import Clock, Network, NetworkLoop
 from tests.lifecycle.oracle import Violation
 from tests.lifecycle.simulation import EPOCH_NS
@@ -29,6 +37,16 @@ class Machine:
     inode: int
     path: str
     tokens: set = field(default_factory=set)
+    boot: int = 1
+    clock_error_ns: int = 0
+    is_damaged: bool = False
+    on_pull: Callable = bool
+    """Called after each step of its driver that may merge."""
+    processes: list = field(default_factory=list)
+
+    def reboot(self):
+        self.tokens.clear()
+        self.boot += 1
 
 
 class Loop(NetworkLoop):
@@ -47,12 +65,11 @@ class Loop(NetworkLoop):
 
 
 class Driver(driver.Core):
-    """Takes the place of the driver's thread. `on_pull` runs after each step that may merge."""
+    """Takes the place of the driver's thread."""
 
     def __init__(self, simulation, store, *arguments):
         super().__init__(store, *arguments)
         self.loop = Loop(simulation, simulation.machine)
-        self.on_pull = lambda: None
         store.services.callback(self._stop)
         self._complete(self.start())
 
@@ -70,7 +87,7 @@ class Driver(driver.Core):
     def _deliver(self, source, message):
         super()._deliver(source, message)
         if isinstance(message, PullReply | Piece):
-            self.on_pull()
+            self.loop.machine.on_pull()
 
 
 class Simulation(ExitStack):
@@ -88,6 +105,9 @@ class Simulation(ExitStack):
         """Whether a machine is rolled back with its memory. If not, no site may report that."""
         self.restores = False
         """Whether a directory was restored or copied. If not, no site may report a later state."""
+        self.counts = Counter()
+        self.owners = {}
+        """The `Owner` of each open directory."""
         self._rng = Random(f"system {seed}")
         self._log = log
 
@@ -107,6 +127,13 @@ class Simulation(ExitStack):
             (maintenance, {"time_ns": self.wall_ns}),
             (driver, {"Driver": lambda *arguments: Driver(self, *arguments)}),
             (Store, {"wait": lambda *arguments: self._wait(*arguments)}),
+            (Folder, {"start": lambda folder: None}),
+            (log, {"BOOT": 1, "sleep": lambda seconds: None}),
+            (services, {"monotonic": lambda: self.now}),
+            (handle, {"monotonic": lambda: self.now, "sleep": self._give_way}),
+            (handle, {"Owner": partial(sharing.Owner, self.owners), "Guest": sharing.Guest}),
+            (handle.Handle, {"is_tended": False}),
+            (channel, {"connect": partial(sharing.Connection, self.owners)}),
             (logger, {"handlers": [handler], "propagate": False}),
         ):
             self.enter_context(patch.multiple(target, **values))
@@ -116,13 +143,23 @@ class Simulation(ExitStack):
 
     def _emit(self, record):
         text = f"{self.machine.ip}: {logging.Formatter().format(record)}"
-        if record.levelno >= logging.ERROR:
+        self.counts.update(label for phrase, label in WARNINGS.items() if phrase in text)
+        reports_damage = "is damaged" in text or "are damaged" in text
+        if reports_damage and not self.machine.is_damaged:
+            self.violation = self.violation or Violation("false alarm", text)
+        if record.levelno >= logging.ERROR and (record.exc_info or not reports_damage):
             self.violation = self.violation or Violation("crash", text)
         went_back = "a later state" in text and not self.restores
         if (went_back or "was rolled back" in text) and not self.rolls_back:
             self.violation = self.violation or Violation("false alarm", text)
         if self._log:
             self._log(f"{self.now:8.2f}     {text}")
+
+    def _give_way(self, seconds):
+        """Let the other processes of this machine run, while one waits to open the database."""
+        for process in self.machine.processes:
+            process.give_way()
+        self.sleep(seconds)
 
     def _wait(self, store, attempt, timeout_s):
         end_s, changes = self.now + timeout_s, []
@@ -134,7 +171,8 @@ class Simulation(ExitStack):
         try:
             while not (result := attempt()) and self.now < end_s - 1e-6:
                 changes.clear()
-                self.sleep(end_s - self.now, lambda: changes)
+                step_s = 0.1 if isinstance(store, handle.Handle) else timeout_s  # a guest polls
+                self.sleep(min(end_s - self.now, step_s), lambda: changes)
             return result
         finally:
             store.listeners.discard(listener)
@@ -151,11 +189,17 @@ class Simulation(ExitStack):
     @contextmanager
     def on(self, machine):
         """Run the block as a program on `machine`."""
-        outer, self.machine = self.machine, machine
+        outer = self.switch(machine)
         try:
             yield
         finally:
-            self.machine = outer
+            self.switch(outer)
+
+    def switch(self, machine):
+        """Go on as a program on `machine`, and return the machine before."""
+        outer, self.machine = self.machine, machine
+        log.BOOT = machine.boot if machine else 1
+        return outer
 
     # --- `identity.Host` --------------------------------------------------------------------------
 
@@ -163,7 +207,7 @@ class Simulation(ExitStack):
         return self._rng.randbytes(size).hex()
 
     def wall_ns(self):
-        return EPOCH_NS + self.clock.now
+        return EPOCH_NS + self.clock.now + (self.machine.clock_error_ns if self.machine else 0)
 
     def place(self, path):
         return identity.Place(self.machine.inode, self.machine.path.encode())
