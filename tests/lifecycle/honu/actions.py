@@ -218,6 +218,7 @@ def reboot(cluster, rng):
 def set_clock(cluster, rng, site):
     error_s = rng.choice((0, 1, 4, 60, 86_400, 10**8)) * rng.choice((-1, 1))
     site.machine.clock_error_ns, cluster.oracle.has_wrong_clocks = error_s * SECOND, True
+    site.disk.lead_ns_max = max(site.disk.lead_ns_max, error_s * SECOND)
     cluster.note(f"the clock of {site} is off by {error_s} s")
     _use(cluster, rng, site)
     return True

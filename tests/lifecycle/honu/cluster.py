@@ -10,10 +10,11 @@ from random import Random
 from concur import honu
 from concur.honu.tail import Damaged
 from tests.lifecycle.files import read_image, write_image
-from tests.lifecycle.honu.oracle import SIBLING_PREFIXES, Disk, Oracle
+from tests.lifecycle.honu.oracle import LATEST, SIBLING_PREFIXES, Disk, Oracle
 from tests.lifecycle.honu.sharing import Broken, Process
 from tests.lifecycle.honu.simulation import Machine
 from tests.lifecycle.oracle import Violation
+from tests.lifecycle.simulation import EPOCH_NS
 
 SITES_MAX = 6
 HEAD = Path("log/head")
@@ -129,6 +130,7 @@ class Cluster:
             site.disk.addresses.add(site.address)
         if site.disk.prefixes != ("",):
             options["prefixes"] = list(site.disk.prefixes)
+        site.disk.lead_ns_max = max(site.disk.lead_ns_max, site.machine.clock_error_ns)
         site.machine.is_damaged = bool(site.disk.flips)
         db = Process(self.system, site, honu).open(site.directory, engine=self.engine, **options)
         site.processes.append(Process(self.system, site, db, replicates, read_only))
@@ -234,9 +236,11 @@ class Cluster:
                 raise
             self.counts["damage: writes refused"] += 1
             return False
-        with self.system.on(site.machine):
-            now_us = self.system.wall_ns() // 1000
-        made = site.oracle.record(site.disk, site.db, values, ticket, now_us, atomic)
+        made = site.oracle.record(site.disk, site.db, values, ticket, atomic)
+        true_ns = EPOCH_NS + self.system.clock.now
+        for write in made:
+            if site.oracle.by_clock and write.key in LATEST:
+                site.oracle.check_time(site.disk, write, true_ns, site.machine.clock_error_ns)
         self.note(f"{site}: {made!s:.200}")
         self.counts["processes: writes by a guest"] += not site.db.store.folder
         return True
@@ -261,9 +265,9 @@ class Cluster:
 
     def _observe_in_loop(self, site):
         try:
-            if owner := self.owner(site):
-                db = Process(self.system, site, honu.Database(owner.services))
-                site.oracle.observe(site.disk, db)
+            for process in site.processes:  # a guest might take over, which runs the clock
+                if process.store and process.store.folder and not process.store.closed:
+                    site.oracle.observe(site.disk, process)
         except Broken:
             pass  # the application's next read meets it too
         except Violation as violation:

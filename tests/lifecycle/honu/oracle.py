@@ -67,9 +67,12 @@ class Disk:
     """For each flipped bit, what it hit, and the bytes that it may destroy or None for all."""
     unreadable: set = field(default_factory=set)
     """The keys whose last read reported damage."""
+    lead_ns_max: int = 0
+    """The most that the clock of its machine has been ahead."""
 
     def copy(self, name):
-        return Disk(name, self.prefixes, dict(self.shown), set(self.seen), flips=self.flips)
+        kept = {"flips": self.flips, "lead_ns_max": self.lead_ns_max}
+        return Disk(name, self.prefixes, dict(self.shown), set(self.seen), **kept)
 
     def is_hit(self, key):
         return any(data is None or key.encode() in data for _, data in self.flips)
@@ -112,7 +115,7 @@ class Oracle:
         self._deletes = defaultdict(list)
         self.increments = defaultdict(list)
 
-    def record(self, disk, db, values, ticket, now_us, atomic=False):
+    def record(self, disk, db, values, ticket, atomic=False):
         """Note that `db` has acknowledged `values`. `observe` must have run just before that."""
         made = []
         for key, value in values.items():
@@ -139,9 +142,6 @@ class Oracle:
                 self._deletes[key].append(write)
         for write in made if atomic else ():
             write.batch = tuple(made)
-        for write in made if self.by_clock else ():
-            if write.key in LATEST:
-                self._check_time(write, now_us)
         self.observe(disk, db)
         self.require(disk, made, "lost write", "after acknowledging it")
         return made
@@ -156,12 +156,16 @@ class Oracle:
             merged = [each for each in disk.shown[write.key] if each.words <= write.words]
             write.buried = frozenset().union(*[each.buried for each in merged]) - write.words
 
-    def _check_time(self, write, now_us):
-        """Require the writer's time as the counter, unless a wrong clock has touched the key."""
-        limit = now_us + TICKS_MAX + SKEW_US_MAX * self.has_wrong_clocks
+    def check_time(self, disk, write, true_ns, error_ns):
+        """Require the writer's time as the counter, unless a wrong clock has touched the key.
+
+        A clock that has stepped back may still count on from the highest time that it has shown.
+        """
+        now_us = (true_ns + error_ns) // 1000
+        limit = (true_ns + disk.lead_ns_max) // 1000 + SKEW_US_MAX * self.has_wrong_clocks
         past = [old for each in write.batch or [write] for old in each.past]
         is_ahead = any(old.counter > now_us + SKEW_US_MAX for old in past)
-        if write.counter < now_us or (write.counter > limit and not is_ahead):
+        if write.counter < now_us or (write.counter > limit + TICKS_MAX and not is_ahead):
             raise Violation("wrong time", f"{write} is {write.counter - now_us} us from its clock")
         self.counts[f"clock policy: writes {'beyond' if is_ahead else 'within'} the skew"] += 1
 
@@ -247,7 +251,7 @@ class Oracle:
 
     def salvaged(self, old, db):
         """Return the disk that salvaging `old` has made. Only keys that were hit may go back."""
-        disk = Disk(old.name, old.prefixes)
+        disk = Disk(old.name, old.prefixes, lead_ns_max=old.lead_ns_max)
         self.observe(disk, db)
         spared = [write for write in old.current if not old.is_hit(write.key)]
         self.require(disk, spared, "lost write", "after a salvage, although no flip hit it")

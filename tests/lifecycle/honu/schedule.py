@@ -19,6 +19,7 @@ from tests.lifecycle.oracle import Violation
 from tests.lifecycle.schedule import Result, cpu_limit
 
 WRITES = ("put", "delete", "increment", "atomic-batch")
+DAMAGE = ("flip", "flip", "flip", "flip-replicated", "churn")
 FREQUENT = ("flip", "churn", "torn-write", "add-process", "end-process", "edit-text", "set-clock")
 
 
@@ -37,6 +38,7 @@ class Schedule:
         rng = Random(f"honu {seed}")
         enabled = [*WRITES, *rng.sample(sorted(ACTIONS.keys() - set(WRITES)), rng.randint(3, 8))]
         enabled += rng.sample(FREQUENT, rng.randint(0, 3))
+        enabled += DAMAGE * (rng.random() < 0.35)
         if {"remove", "remove-each-other"} & set(enabled):
             enabled.append("rejoin")
         steps = [(rng.choice(enabled), rng.randrange(1000)) for _ in range(rng.randint(5, 24))]

@@ -48,7 +48,7 @@ class Process:
 
     def give_way(self):
         """Leave the engine to a higher rank that waits for it. The next call attaches again."""
-        if self.store and getattr(handle := self.database._site, "_must_give_way", False):
+        if self.store and getattr(handle := self.database._store, "_must_give_way", False):
             self._call(handle._detach, self.store)
 
     @property

@@ -270,6 +270,8 @@ def end_process(cluster, rng, site):
             site.db = process
             Process(cluster.system, site, process._store).write(bool)  # adopts a whole record
             _use(cluster, rng, site)
+    for process in rng.sample(site.processes, len(site.processes)):
+        Process(cluster.system, site, process._store).tend()
     if not any(process.replicates for process in site.processes):
         site.db = cluster.start_process(site)
     cluster.audit(site)
