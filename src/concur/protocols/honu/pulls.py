@@ -276,9 +276,12 @@ class Pulling(Source):
         self.record_request(address, replace(flight, span=span, probe_bytes=len(packed or data)))
         own, peer = records.settings, transfer.peer
         question = own.replica, peer.mark, records.known(), probe, packed
-        held = records.cursor(peer.settings.replica).mark, own.conflicts, transfer.batches
+        mark = records.cursor(peer.settings.replica).mark
         limits = window.size_bytes // 2, window.path
-        self.send(address, Pull(flight.request, *question, *limits, *held))
+        pull = Pull(flight.request, *question, *limits)
+        self.send(
+            address, replace(pull, mark=mark, conflicts=own.conflicts, batches=transfer.batches)
+        )
 
     def fetch_pieces(self, address: str) -> None:
         """Fill the window with blocks that no pull of this replica has asked for."""
