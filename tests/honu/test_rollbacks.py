@@ -25,7 +25,7 @@ class Fork:
         self.system = system
         self.cluster = Cluster(Schedule("sqlite", 3, 0, ()), system, root, lambda line: None)
         self.cluster._options |= {"interval_s": 0.125, "retention": "one"}
-        self.cluster.observe = lambda *sites: None
+        self.cluster.observe = lambda *sites, process=None: None
         system.callback(self.cluster.kill_all)
         self.a, self.b, self.c = self.sites = [self.cluster.new_site() for _ in range(3)]
         for site in self.sites:

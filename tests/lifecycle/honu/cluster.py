@@ -253,9 +253,9 @@ class Cluster:
         self.note(f"{site} rejoins as {site.db.replica}")
         return True
 
-    def observe(self, *sites):
+    def observe(self, *sites, process=None):
         for site in sites or self.running:
-            site.oracle.observe(site.disk, site.db)
+            site.oracle.observe(site.disk, process or site.db)
 
     def audit(self, *sites):
         """Check every kind of read, in every process."""
@@ -267,7 +267,7 @@ class Cluster:
         try:
             for process in site.processes:  # a guest might take over, which runs the clock
                 if process.store and process.store.folder and not process.store.closed:
-                    site.oracle.observe(site.disk, process)
+                    self.observe(site, process=process)
         except Broken:
             pass  # the application's next read meets it too
         except Violation as violation:
