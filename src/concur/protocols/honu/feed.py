@@ -2,7 +2,6 @@
 
 from abc import ABC, abstractmethod
 from bisect import bisect_left
-from contextlib import suppress
 from functools import cached_property
 from typing import Any
 
@@ -129,9 +128,11 @@ class Ring(ChangeLog):
     def updates(self, after: int, bytes_max: int) -> list[Update]:
         found: list[Update] = []
         while bytes_max >= 0 and (changes := self.changes(after + len(found), 1)):
-            key, row = changes[0].key, None
-            with suppress(RowsLost):
+            key = changes[0].key
+            try:
                 row = self._table.get(b"d" + key)
+            except RowsLost:
+                row = None
             is_held = any(each.version == changes[0].version for each in unpack(row))
             found.append((key, row if is_held else None))
             bytes_max -= len(key) + len(row or b"")
