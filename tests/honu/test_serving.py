@@ -3,6 +3,7 @@
 from concur import honu
 from concur.honu.replication.site import Site
 from concur.parts.engine import walk
+from concur.protocols.honu.records import qualify
 from tests.honu.helpers import DEADLINE_S
 
 
@@ -19,6 +20,19 @@ def test_a_write_need_not_wait_for_the_answer_to_a_pull(site, monkeypatch):
     for _ in range(2):
         b.wait_for_peers(timeout_s=DEADLINE_S)
     assert dict(b.iter()) == {"x": b"1", "during": b"2"}
+
+
+def test_an_update_counts_as_current_only_until_its_key_is_written_or_collected(db):
+    def latest():
+        entries = list(enumerate(map(qualify, "abcbd"), 1))
+        return db._store.read(lambda r: [at for at, key in entries if r.is_latest(key, at)])
+
+    db.put("a", b"before the first pull")
+    latest()
+    db.batch({"b": b"1", "c": b"1"}), db.put("b", b"2"), db.delete("d")
+    assert latest() == [3, 4, 5]
+    db.maintain()
+    assert latest() == [3, 4]
 
 
 def test_removing_a_member_deletes_what_it_had_announced(tmp_path):

@@ -2,11 +2,13 @@
 
 import sys
 import threading
+from array import array
 from bisect import bisect_left, insort
 from collections import defaultdict
 from collections.abc import Callable
 from itertools import islice
 from typing import Any
+from zlib import crc32
 
 from concur.honu import entries
 from concur.honu.engines.base import RECOVERY
@@ -20,6 +22,8 @@ from concur.protocols.honu.deltas import EDITED, VALUE_BYTES_MIN, restore, shrin
 from concur.protocols.honu.feed import Change, ChangeLog, Update
 from concur.protocols.honu.versions import Version, show, unpack
 
+SLOTS = 1 << 19
+"""Entries in `Tail.written`. Keys that share one only cost a lookup."""
 ROW_BYTES = 150
 """The memory that a row of the tail takes, beyond its key and value."""
 INSERTION_RATIO = 16
@@ -166,6 +170,8 @@ class Tail(Layer):
         self.applied, self.head, self.chain = root.cursor, root.head, root.chain
         self.replace_writes({})
         self.size_bytes = 0
+        self.written: array[int] | None = None
+        """By the hash of a row's key, a position after which no record that writes it begins."""
         self._begins = root.cursor
         self._asked = root.cursor[0]
 
@@ -220,6 +226,9 @@ class Tail(Layer):
                     writes[key] = held.get(key) or past_row(old, row)
             for view in self.views:
                 view.writes |= {key: self.find(key) for key in writes if key not in view.writes}
+            if (written := self.written) is not None:
+                for key in writes:
+                    written[crc32(key) % SLOTS] = self.head
             if self.recent is not None:
                 self.recent |= writes
             held |= writes
@@ -305,6 +314,12 @@ class View(Layer, ChangeLog):
         if after >= self._head:
             return [(key, row) for key, _, row in self._changed[after - self._head :]]
         return self.tail.entries.updates(self.pages.root, after, self._head, bytes_max)
+
+    def is_latest(self, key: bytes, position: int) -> bool:
+        if (written := self.tail.written) is None:  # only a store that answers pulls keeps it
+            with self.lock:
+                written = self.tail.written = array("q", [self.tail.head]) * SLOTS
+        return written[crc32(CURRENT + key) % SLOTS] < position
 
     def chain(self, position: int) -> int | None:
         if position >= self._head:

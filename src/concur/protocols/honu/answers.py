@@ -75,7 +75,6 @@ class Answer:
         """Offer the keys that changed between two positions, unless the puller knows the change."""
         records, theirs, until = self.records, self.theirs, self.pull.source
         updates = records.updates(after, self.room)
-        latest = dict(updates) if after + len(updates) == records.head else {}
         edited = by_key(updates)
         del updates[upto - after :]
         last = {key: at for at, (key, _) in enumerate(updates)}
@@ -86,7 +85,7 @@ class Answer:
             logged = held = blank(edits(row)) if row and row[0] == EDITED else unpack(row)
             if _is_known(theirs, logged):
                 continue
-            if not logged or latest.get(key) is not row or not logged[0].value:
+            if not (logged and logged[0].value and records.is_latest(key, after + at + 1)):
                 try:  # it may have been replaced, or collected
                     held = current(records.table, key)
                 except RowsLost:

@@ -85,6 +85,10 @@ class ChangeLog(ABC):
     def updates(self, after: int, bytes_max: int) -> list[Update]:
         """Return the rows of the entries that follow `after`, until they exceed `bytes_max`."""
 
+    def is_latest(self, key: bytes, position: int) -> bool:
+        """Return True only if no commit after that of the entry at `position` has written `key`."""
+        return False
+
     def chain(self, position: int) -> int | None:
         """Return the hash of the feed up to `position`, if the entry is there."""
         return next((each.chain for each in self.changes(position - 1, 1)), None)
@@ -242,6 +246,10 @@ class Feed:
         if found := self._log.updates(after, bytes_max) or ring.updates(after, bytes_max):
             return found
         raise self._truncated(after)
+
+    def is_latest(self, key: bytes, position: int) -> bool:
+        """Return whether the update at `position` is known to be current, without reading `key`."""
+        return self._log.is_latest(key, position)
 
     def chain(self, position: int) -> int | None:
         """Return a hash of the feed up to a committed `position`, or None if that is not known."""
