@@ -274,6 +274,21 @@ def test_a_lost_value_costs_no_other_key_and_is_listed_until_it_is_found(site):
     assert site.rows() == expected
 
 
+def test_the_owner_repairs_from_its_cache_what_another_process_finds_damaged(site, monkeypatch):
+    monkeypatch.setattr(pages.cache, "CACHE_BYTES", 1 << 20)
+    value = get(site.store, KEYS[5])
+    site.store.purge()
+    site.engine.rows = {k: v.replace(value, value.upper()) for k, v in site.engine.rows.items()}
+    site.store.log.unlock()
+    guest = site.attach()
+    site.store.services.callback(guest.close)
+    guest.shared = True
+    guest.table.pages.on_damage = site.store.repair
+    with pytest.raises(Damaged):
+        get(guest, KEYS[5])
+    assert get(guest, KEYS[5]) == value
+
+
 def test_a_lost_past_version_raises_until_a_sweep_counts_it_as_pruned(site):
     destroy(site, b"old" + KEYS[5])
     with pytest.raises(Damaged):

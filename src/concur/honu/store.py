@@ -123,10 +123,12 @@ class Store:
         """Apply what other processes have committed, and forget what another one has folded."""
         with self.read_lock:
             tail = self.table
+            if tail.pages.repaired and not self.folder:
+                tail.pages.refresh()  # the owner repairs pages without a record
             if (head := tail.log.follow()) == self._followed:
                 return
             if not self.folder and not self._in_transaction:
-                is_due = tail.size_bytes >= folding.FOLD_BYTES or tail.pages.repaired
+                is_due = tail.size_bytes >= folding.FOLD_BYTES
                 tail.skip_folded(0 if is_due else folding.FOLD_BYTES // 16)
             tail.replay()
             self._load_settings()
@@ -266,6 +268,14 @@ class Store:
                 self._in_transaction = False
                 if self.shared:
                     log.unlock()
+
+    def repair(self, key: bytes) -> None:
+        """Replace the pages on the way to the row `key` that another process has found damaged."""
+        if self.folder:
+            with self.folder.lock:
+                with self.read_lock:
+                    self.table.pages.recheck(key)
+                self.folder.fold()
 
     def purge(self) -> None:
         """Fold the whole log and delete it, so that it keeps no value that retention has pruned."""

@@ -24,6 +24,7 @@ from concur.honu.pages.layout import (
     addresses,
     checksum,
     decode,
+    encode,
 )
 from concur.honu.pages.repair import Repaired, repair_leaf
 from concur.parts.engine import LOST, Row
@@ -123,6 +124,20 @@ class Pages:
             self._page(0, first, hash)
             if hash in self.repaired and self.repaired[hash].gaps:
                 raise self._damaged(f"the page at {first!r:.60} does not match its hash")
+
+    def recheck(self, key: bytes) -> None:
+        """Verify the engine's pages on the way to `key`, even cached ones, while nothing folds."""
+        self.refresh()
+        if (top := self.root.trees.get(key[0])) is None:
+            return
+        first, hash = top.first, top.hash
+        for level in range(top.level, -1, -1):
+            _, keys, hashes = page = self._page(level, first, hash)
+            if not hash.startswith(checksum(_fetch(self.engine, addresses(level, first)[0]))):
+                self.repaired.setdefault(hash, Repaired(first, encode(page), []))
+            if level:
+                at = bisect_right(keys, key, 1) - 1
+                first, hash = keys[at], hashes[at]
 
     def _walk(self, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield the first key and the hash of each leaf that may have rows in a range."""

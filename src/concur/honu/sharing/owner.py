@@ -126,7 +126,7 @@ class Owner:
             case "status":  # a path need not be UTF-8
                 return replace(self._services.status(), path="")
             case "repair":
-                store.get(*arguments)
+                store.repair(*arguments)
             case "rows":
                 store.view(lambda view: _send_rows(guest, view))
             case "backup":
