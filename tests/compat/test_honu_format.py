@@ -12,7 +12,7 @@ import pytest
 from concur import BadInput, crdts, honu
 from concur.honu import migration
 from concur.honu.engines.built_in import reading
-from concur.honu.engines.sqlite import SQLite
+from concur.honu.engines.sqlite import _OLD_SCAN, SQLite
 from concur.honu.replication.network import Network
 from tests.honu.helpers import DEADLINE_S, ENGINES, Flat, contents, flip
 from tests.honu.test_engines import Memory
@@ -83,6 +83,12 @@ def test_an_engine_that_wraps_sqlite_finds_its_old_rows(tmp_path):
         rows = engine.scan(b"", None, 999)
     with closing(SQLite(folder, True)) as engine:
         assert engine.scan(b"", None, 999) == rows != []
+
+
+def test_a_scan_of_old_sqlite_tables_does_not_sort_them(tmp_path):
+    with reading(SQLite, extract("honu-2-crashed", tmp_path) / "sqlite/engine") as engine:
+        plan = engine._reader.execute(f"EXPLAIN QUERY PLAN {_OLD_SCAN}", (b"", b"z", 1)).fetchall()
+    assert not [step for *_, step in plan if b"SCAN" in step or b"TEMP B-TREE" in step]
 
 
 def test_a_bad_option_converts_nothing(tmp_path):

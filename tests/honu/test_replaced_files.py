@@ -10,7 +10,7 @@ import pytest
 
 from concur import honu
 from concur.honu.directory import USED
-from tests.honu.helpers import ENGINES, contents, overlay
+from tests.honu.helpers import ENGINES, contents, flip, overlay
 
 linux = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc/self/fd")
 
@@ -183,5 +183,13 @@ def test_a_write_after_files_were_removed_fails(db, tmp_path, removed):
     db.put("k", b"1")
     for file in (tmp_path / "data").glob(removed):
         file.unlink()
-    with pytest.raises(honu.StorageError, match="removed or replaced"):
+    with pytest.raises(honu.StorageError, match=r"removed or replaced|log is missing"):
         db.put("k", b"2")
+
+
+def test_a_damaged_end_of_the_log_is_not_taken_for_a_copy(db, open_db, tmp_path):
+    db.put("k", b"1")
+    flip(next(tmp_path.glob("data/log/*.log")), db._store.log.head[1].to_bytes(8, "little"))
+    db.close()
+    (tmp_path / "data/salvage").touch()
+    assert open_db().get("k") == b"1"

@@ -9,7 +9,16 @@ import os
 import threading
 from contextlib import ExitStack, suppress
 
-from concur.honu.directory import CLOSED, ENGINE, LASTING_FILES, LOG, MANIFEST, USED, Directory
+from concur.honu.directory import (
+    CLOSED,
+    ENGINE,
+    LASTING_FILES,
+    LOG,
+    MANIFEST,
+    USED,
+    Directory,
+    torn,
+)
 from concur.honu.errors import LogDamaged, StorageError
 from concur.honu.log import LIBC, Log
 
@@ -32,7 +41,7 @@ class Guard:
         self._status = ctypes.create_string_buffer(3 * 256)
         self._calls = [(self._watched[n], ctypes.byref(self._status, 256 * n)) for n in range(3)]
         self._seen = b""
-        self.lost = False
+        self.lost, self._is_intact = False, True
         self.token: bytes | None = None
         """What this process last wrote to `honu.used`, while it may write to the engine."""
 
@@ -43,9 +52,11 @@ class Guard:
                 _fstat(descriptor, status)
         if self._status.raw != self._seen:
             self.check_closely()
+            if not self._is_intact:  # folding goes on, and saves what is in memory
+                raise torn(self._directory.path, "the end of the log is missing or changed")
 
     def check_closely(self) -> None:
-        """Like `check`, without the shortcut. All copies so far become out of date."""
+        """Raise StorageError if the files were replaced. All copies so far become out of date."""
         if self.is_lost():
             raise StorageError(
                 f"{self._directory.path}: the directory was removed or replaced while the database "
@@ -63,15 +74,16 @@ class Guard:
             status, found, first = self._status.raw, os.fstat(self.manifest), self._manifest
             # `touch` also sets the time of the last access, and a write does not.
             is_written = first.st_mtime_ns != found.st_mtime_ns > found.st_atime_ns
+            is_touched, self._is_intact = found.st_ctime_ns != first.st_ctime_ns, self._has_log()
             self.lost = (
                 self.lost
                 or is_written
                 or not all(os.fstat(each).st_nlink for each in self._watched)
-                or not self._has_log()
+                or (is_touched and not self._is_intact)
                 or not self._renew_token()
             )
             # Once the manifest has been touched, a copy may still be under way.
-            is_quiet = _fstat and not self.lost and found.st_ctime_ns == first.st_ctime_ns
+            is_quiet = _fstat and self._is_intact and not (self.lost or is_touched)
             self._seen = status if is_quiet else b""
             return self.lost
 

@@ -30,9 +30,10 @@ _TABLE = "TABLE IF NOT EXISTS pages (key BLOB UNIQUE, value BLOB)"
 _GET = "SELECT value FROM pages WHERE key = ?"
 _SCAN = "SELECT key, value FROM pages WHERE key >= ? AND key < ? ORDER BY key LIMIT ?"
 _PUT = "INSERT INTO pages VALUES {} ON CONFLICT (key) DO UPDATE SET value = excluded.value"
-_OLD_ROWS = """SELECT key, value FROM recent WHERE value NOT NULL UNION ALL
-SELECT key, coalesce(value, (SELECT value FROM large WHERE large.key = pairs.key))
-FROM pairs WHERE key NOT IN (SELECT key FROM recent)"""
+_OLD_SCAN = """SELECT key, value FROM recent WHERE key >= ?1 AND key < ?2 AND value NOT NULL
+UNION ALL SELECT key, coalesce(value, (SELECT value FROM large WHERE large.key = pairs.key))
+FROM pairs WHERE key >= ?1 AND key < ?2 AND key NOT IN (SELECT key FROM recent)
+ORDER BY key LIMIT ?3"""
 
 
 class _Writer(Buffer):
@@ -75,13 +76,13 @@ class SQLite(BuiltIn):
     """The `sqlite` engine. See `Engine` for the parameters."""
 
     name = "sqlite"
+    _is_old = False
 
     def _open(self, opened: ExitStack) -> None:
         file = self.directory / "data.sqlite"
         if self._read_only:
             self._reader = _connect_to_read(opened, file, _has_logged_commit(file))
-            if _load_old_journal(self._reader):
-                self._reader.execute(f"CREATE TEMP VIEW pages AS {_OLD_ROWS}")
+            self._is_old = _load_old_journal(self._reader)
             return
         opened.enter_context(lasting_lock(file, fcntl.F_WRLCK, _PENDING_BYTE, 1))
         file = opened.enter_context(anchored(self.directory)) / file.name
@@ -92,7 +93,10 @@ class SQLite(BuiltIn):
             f"CREATE {_TABLE}"
         )
         if _load_old_journal(writer):  # a user's engine may wrap this one
-            writer.executescript(f"BEGIN; INSERT INTO pages {_OLD_ROWS}; DROP TABLE pairs; COMMIT")
+            with writer:
+                writer.execute("BEGIN")
+                writer.execute(f"INSERT INTO pages {_OLD_SCAN}", (b"", b"\xff", -1))
+                writer.execute("DROP TABLE pairs")
         self._buffer = self._writer = _Writer(self, writer)
         self._reader = _connect(opened, file)
 
@@ -102,10 +106,14 @@ class SQLite(BuiltIn):
         return None if problem == b"ok" else problem.decode(errors="replace")
 
     def _get(self, key: bytes) -> bytes | None:
+        if self._is_old:
+            return dict(self._scan(key, key + b"\0", 1)).get(key)
         return _get(self._reader, key)
 
     def _scan(self, start: bytes, stop: bytes, limit: int) -> list[Row]:
-        return self._reader.execute(_SCAN, (start, stop, limit)).fetchall()
+        return self._reader.execute(
+            _OLD_SCAN if self._is_old else _SCAN, (start, stop, limit)
+        ).fetchall()
 
     def _commit(self, writes: Writes) -> None:
         self._writer.apply()
@@ -150,7 +158,7 @@ def _get(connection: sqlite3.Connection, key: bytes) -> bytes | None:
 
 
 def _load_old_journal(connection: sqlite3.Connection) -> bool:
-    """Return whether the file has the tables of format 1 or 2, and if so prepare `_OLD_ROWS`."""
+    """Return whether the file has the tables of format 1 or 2, and if so prepare `_OLD_SCAN`."""
     names = {name for (name,) in connection.execute("SELECT name FROM sqlite_master")}
     if b"pairs" in names:
         connection.executescript(
