@@ -158,7 +158,7 @@ class Files:
         guarded.callback(lambda: log.abandon() if self._guard and self._guard.lost else log.close())
         self._store = store = Store(self._path, log, pages)
         self._tail = store.table
-        store.files, store.engine, store.engine_name = self, pages.engine, name
+        store.files, store.engine, store.engine_name = self, cast(Engine, pages.engine), name
         store.place, store.on_fork = identity.host.place(self._path), self._disown
         if not self.read_only:
             self._guard = guard = Guard(directory, log, guarded)
