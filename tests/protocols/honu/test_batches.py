@@ -11,7 +11,7 @@ from concur.node import seconds
 from concur.parts.engine import walk
 from concur.protocols.honu.cursors import Cursor, Mark
 from concur.protocols.honu.messages import Hello, HelloReply
-from concur.protocols.honu.pull_messages import Pull
+from concur.protocols.honu.pull_messages import Piece, Pull
 from concur.protocols.honu.records import Conflicts, Records, current, get, qualify
 from tests.protocols.honu.test_transfer import Line, Quiet, Sites
 
@@ -175,6 +175,14 @@ def test_a_rollback_is_reported_if_only_a_running_pull_has_met_the_other_history
     pause(line, 10)
     assert node.records.settings.writer != writer
     assert {len(each.value) for each in current(node.table, qualify("cart"))} == {2, 3}
+
+
+def test_a_batch_that_spans_many_answers_travels_once():
+    line = Line(10e6, 0.02)
+    write(line, "r1", {f"p/{number}": line.rng.randbytes(20_000) for number in range(50)})
+    line.wait(line.agree)
+    pause(line, 2)
+    assert line.carried[Piece] < 2_100_000  # its writes, and the offers of its keys
 
 
 def test_a_new_id_claims_no_pull_from_a_member_whose_removal_may_be_void():

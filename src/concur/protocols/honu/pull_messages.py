@@ -55,6 +55,7 @@ class Parcel(msgspec.Struct, frozen=True, array_like=True, gc=False):
     checksum: Checksum
     size_bytes: Annotated[int, msgspec.Meta(ge=1, le=COUNT_MAX)]
     compressed: bool
+    has_large_batch: bool = False
 
 
 class LinkEstimate(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -242,6 +242,8 @@ class Pulling(Source):
             expected += partial.arrived.count(0) * BLOCK_BYTES if partial else parcel.size_bytes
         room = LOOKAHEAD * transfer.window.size_bytes - expected
         wanted = min(REQUESTS_MAX, -(-room // transfer.reply_bytes))
+        if any(parcel.has_large_batch for parcel, _ in transfer.awaited):
+            wanted = 0  # until it has arrived, the answers would repeat it
         for _ in range(sum([bool(flight.span) for flight in transfer.flights]), wanted):
             transfer = self.transfers[address]
             asking = sum([flight.probe_bytes for flight in transfer.flights])
@@ -505,7 +507,7 @@ class Pulling(Source):
             return
         if span.kind == "repair" and self.repair(address, span, offers):
             transfer = replace(transfer, mode="check", pending=(), flights=(), awaited=())
-        large = [name_of(b.writes[0][1].version) for b in batches if len(b.writes) > LAG_MAX]
+        large = reconcile.large_batches(batches)
         transfer = replace(transfer, batches=(*transfer.batches, *large)[-PULLS_MAX:])
         if lacking := records.lacking(batches):
             batches = tuple([b for b in batches if name_of(b.writes[0][1].version) not in lacking])

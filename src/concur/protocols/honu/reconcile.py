@@ -70,6 +70,12 @@ def is_valid(asked: Probe, head: int) -> bool:
     return max(len(asked.digests), len(asked.held)) <= ROWS_MAX
 
 
+def large_batches(batches: Sequence[Batch]) -> list[bytes]:
+    """Return the names of the batches that are likely to reach into further spans."""
+    large = [each for each in batches if each.writes and len(encode(each)) > SLICE_BYTES // 2]
+    return [name_of(each.writes[0][1].version) for each in large]
+
+
 def fits(rest: tuple[Span, ...], span: Span) -> bool:
     """Return whether `rest` can be what remains of `span`."""
     kinds = span.kind, GRAINS.get(span.kind, (0, span.kind))[1]

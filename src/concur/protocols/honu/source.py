@@ -1,6 +1,5 @@
 """The source's side of a pull, and what both sides do to spare a link that a pull has filled."""
 
-from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -18,6 +17,7 @@ from concur.protocols.honu.cursors import Mark, Sent
 from concur.protocols.honu.messages import Hello, RequestId
 from concur.protocols.honu.parcels import BLOCK_BYTES, PIECE_BYTES_MAX
 from concur.protocols.honu.pull_messages import Fetch, LinkEstimate, Piece, Probe, Pull, PullReply
+from concur.protocols.honu.reconcile import large_batches
 from concur.protocols.honu.records import FeedTruncated, Records
 from concur.values import Map
 
@@ -100,8 +100,10 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
             return reply
         answer, rest = Answer(records, m, self.params.chunk_bytes_max), None
         if not m.mark or records.is_on_chain(m.mark, records.sent(m.puller)):
-            with suppress(FeedTruncated):
+            try:
                 rest = tuple(answer.read(m.probe.span))
+            except FeedTruncated:
+                self.observe("cursor_too_old")
         offers, batches = tuple(sorted(answer.offers.items())), tuple(answer.batches.values())
         edits = tuple(sorted(answer.edits.items()))
         marks = self.marks_for(m, replace(reply, offers=offers))
@@ -114,7 +116,7 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
         writes = sum([len(batch.writes) for batch in batches])
         parcel, data = parcels.wrap(self.compressor, data, len(offers) + writes)
         self.keep_parcel(parcel.checksum, data)
-        return replace(reply, parcel=parcel)
+        return replace(reply, parcel=replace(parcel, has_large_batch=bool(large_batches(batches))))
 
     def marks_for(self, pull: Pull, reply: PullReply) -> tuple[Mark, ...]:
         """Return the marks for `reply`. The last covers the pull's summary, and all own writes."""
