@@ -153,3 +153,13 @@ def test_sites_may_differ_in_their_bounds_on_skew():
 def test_an_option_that_cannot_apply_is_refused(given):
     with pytest.raises(BadInput, match=r"precedence|skew_s_max"):
         Conflicts(*given)
+
+
+def test_busy_keys_that_a_fast_clock_moved_ahead_return_to_the_time():
+    a, new = sites("an")
+    a.write(X, b"an hour fast", NOW + 3600 * SECOND)
+    for minute in range(62):
+        a.write_atomic([(X, b"corrected"), (Y, b"corrected")], NOW + minute * 60 * SECOND)
+    new.write_batch([(X, b"new"), (Y, b"new")], NOW + 3661 * SECOND)
+    settle(a, new)
+    assert values([a, new], X) == values([a, new], Y) == [b"new"] * 2

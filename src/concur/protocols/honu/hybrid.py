@@ -3,6 +3,10 @@
 A counter is the clock's time in microseconds plus its logical count. It exceeds the counter of the
 version that it replaces, whatever the wall clock says. The clock is stored nowhere else, so a
 restart cannot lose it, and a wrong wall clock affects only the keys that its site writes.
+
+A counter that is further ahead than the bound on skew is not taken as the time. It cannot go back,
+since every replica must rank a write above its ancestors. It advances slowly instead, until the
+wall clocks have caught up with it.
 """
 
 from collections.abc import Iterable
@@ -12,8 +16,8 @@ from concur.node import seconds
 from concur.protocols.honu.settings import Conflicts, Settings
 from concur.protocols.honu.versions import TIME_US_MAX, TIME_US_MIN, Version
 
-ELAPSED_US_MAX = 30 * 86_400 * 10**6
-"""The most that one write adds to a counter that is too far ahead."""
+SLOW_TICK_NS = 100_000
+"""A counter that is too far ahead gains one microsecond in this time."""
 DELAY_S_MAX = 3600
 """The time in a peer's summary may be this old when a pull ends."""
 
@@ -48,8 +52,9 @@ def next_counter(policy: Conflicts, held: Iterable[Version], floor: int, now_ns:
     """
     counters = [follow(policy, floor, now_ns) or floor + 1]
     for old in held:
-        # Either clock may be the wrong one, but both can measure an interval. Adding it keeps later
-        # writes in the order of time, where adding 1 would let the busiest site win.
-        elapsed = min((now_ns - old.time_ns) // 1000, ELAPSED_US_MAX, TIME_US_MAX - old.counter)
-        counters.append(follow(policy, old.counter, now_ns) or old.counter + max(1, elapsed))
+        # Either clock may be the wrong one, but both can measure an interval. Counting time keeps
+        # later writes in order, where adding 1 would let the busiest site win.
+        ticks = now_ns // SLOW_TICK_NS - old.time_ns // SLOW_TICK_NS
+        slowed = old.counter + max(1, min(ticks, TIME_US_MAX - old.counter))
+        counters.append(follow(policy, old.counter, now_ns) or slowed)
     return max(counters)
