@@ -36,10 +36,10 @@ from concur.honu.tail import Tail, View
 from concur.messages import decode, encode
 from concur.parts.engine import LOST, MemoryTable, walk
 from concur.protocols.honu.batches import Batch
-from concur.protocols.honu.deltas import EDITED, restore
-from concur.protocols.honu.history import Past
+from concur.protocols.honu.deltas import EDITED, BadDelta, restore
+from concur.protocols.honu.history import Past, archive, archived
 from concur.protocols.honu.records import Records, Settings, State, configure
-from concur.protocols.honu.versions import unpack
+from concur.protocols.honu.versions import Revision, unpack
 
 _IDENTITY = (b"c", b"j", b"msettings", b"mstate", b"p", b"w")
 """The rows that say who a site is, and whom it knows."""
@@ -75,6 +75,9 @@ def salvage(
         store.write(identity.begin_writer)
         for part in remains:
             store.write(partial(_merge, part))
+        if tail and not is_whole:
+            for key, past in _chained(View(tail)):
+                store.write(partial(_keep, key, past))
         store.folder.fold()
     get_logger("concur.honu").warning(
         "%s: was salvaged; writes that damage has destroyed are lost unless a peer has them", path
@@ -142,6 +145,24 @@ def _blank(remains: Iterator[Rows], choose: Callable[[Settings, bool], Settings]
         )
     table.delete(b"mexposed")  # any key may have been replicated
     return sorted((dict(walk(table, b"")) | kept).items())
+
+
+def _chained(old: View) -> Iterator[tuple[bytes, Revision]]:
+    """Yield the past versions of CRDTs whose chains of deltas are intact, with their keys."""
+    start = b"h"
+    with _despite_damage():
+        while rows := old.range(start, b"i", 16):
+            for address, row in rows:
+                start = address + b"\0"
+                key = entries.current_address(address)[1:]
+                past = decode(row, Past)
+                with suppress(BadDelta):
+                    if past.link and (whole := archived(old, key, past.version.id)):
+                        yield key, whole
+
+
+def _keep(key: bytes, past: Revision, records: Records) -> None:
+    archive(records.table, key, past, past.superseded_ns or 0, past.lost)
 
 
 def _merge(rows: Rows, records: Records) -> None:

@@ -12,7 +12,7 @@ from concur.messages import encode
 from concur.parts.engine import RowsLost
 from concur.protocols.honu.batches import Batch, load, name_of
 from concur.protocols.honu.deltas import EDITED, Edit, edits
-from concur.protocols.honu.edits import blank, by_key, leading_to
+from concur.protocols.honu.edits import FILLED_BYTES_MAX, blank, by_key, leading_to
 from concur.protocols.honu.pull_messages import Pull, Span
 from concur.protocols.honu.ranges import intersect, scan, slices, subtract
 from concur.protocols.honu.reconcile import GRAINS, ROWS_MAX, digest_of, stamped
@@ -60,6 +60,7 @@ class Answer:
         self.offers: Offers = {}
         self.batches: dict[bytes, Batch] = {}
         self.edits: dict[bytes, tuple[Edit, ...]] = {}
+        self.filled_bytes = 0
         self.missed: bytes | None = None
 
     def read(self, span: Span) -> list[Span]:
@@ -101,7 +102,10 @@ class Answer:
                     if is_idle or (writer == until.writer and upto < seq <= until.position):
                         continue  # this pull will come to the later change
             path = leading_to(held, edited[key], theirs) if key in edited else ()
-            if not self.add(key, blank(held) if path else held):
+            if path:
+                self.filled_bytes += sum([len(each.value) for each in held])
+                held = blank(held)
+            if self.filled_bytes > FILLED_BYTES_MAX or not self.add(key, held):
                 count = at
                 break
             if path and key in self.offers:

@@ -1,12 +1,12 @@
 """The past values of a CRDT, as chains of deltas.
 
-A chain begins with a whole value, and each further link is a delta against the one before. A new
-chain begins once the deltas outweigh the value, so a chain takes about twice the space of one
+A chain begins with a whole value, and each further link is a delta against the one before. Every
+`STRIDE`th link is a delta against the previous such link, so a read skips most of a long chain.
+A new chain begins once the deltas outweigh the value, so a chain takes about twice the space of one
 value. It depends on no other row, and is deleted with the last past version that refers to it.
 """
 
 from collections.abc import Iterable
-from itertools import islice
 
 import msgspec
 from msgspec.structs import replace
@@ -15,8 +15,9 @@ from concur.messages import COUNT_MAX, digest, encode
 from concur.parts.engine import Table, prefix_end, walk
 from concur.protocols.honu.deltas import diff, patch
 
-LINKS_MAX = 512
-"""Links in a chain. It bounds the time to read a past version."""
+STRIDE = 128
+LINKS_MAX = STRIDE**2
+"""Links in a chain. Reading a past version applies fewer than twice `STRIDE` deltas."""
 CACHE_BYTES_MAX = 8 << 20
 CACHE_VALUES_MAX = 256
 
@@ -43,6 +44,11 @@ def _address(key: bytes, number: int) -> bytes:
     return b"v%b\0%b" % (key, (COUNT_MAX - number).to_bytes(8))
 
 
+def _base_of(index: int) -> int:
+    """Return the link against which the link `index` is a delta. It is negative for the first."""
+    return index - (1 if index % STRIDE else STRIDE)
+
+
 def append(table: Table, key: bytes, value: bytes) -> Link:
     """Store a past `value` of `key`, and return its place."""
     prefix = b"v%b\0" % key
@@ -51,9 +57,11 @@ def append(table: Table, key: bytes, value: bytes) -> Link:
     base = _last_values.pop(chain.last, None)
     if not newest or chain.length == LINKS_MAX or chain.size > 2 * len(value):
         chain, base = Chain(chain.number + 1), b""
-    elif base is None:
-        (base,) = read(table, key, [(chain.number, chain.length - 1)]).values()
-    address, delta, last = _address(key, chain.number), diff(base, value), digest(value)
+    elif base is None or chain.length % STRIDE == 0:
+        (base,) = read(table, key, [(chain.number, _base_of(chain.length))]).values()
+    address = _address(key, chain.number)
+    delta = diff(base, value)
+    last = digest(value)
     table.put(address + chain.length.to_bytes(2), delta)
     size = chain.size + len(delta)
     table.put(
@@ -67,15 +75,15 @@ def append(table: Table, key: bytes, value: bytes) -> Link:
 
 
 def read(table: Table, key: bytes, links: Iterable[Link]) -> dict[Link, bytes]:
-    """Return the values at `links`, replaying each chain once."""
-    found = dict.fromkeys(sorted(links), b"")
-    for number, last in dict(list(found)).items():
-        value, deltas = b"", []
-        for index, (_, delta) in enumerate(islice(walk(table, _address(key, number)), 1, last + 2)):
-            deltas.append(delta)
-            if (number, index) in found:
-                found[number, index] = value = patch(value, *deltas)
-                deltas = []
+    """Return the values at `links`. Raises BadDelta if a row of a chain is missing."""
+    found: dict[Link, bytes] = {}
+    for number, wanted in sorted(set(links)):
+        deltas = []
+        index = wanted
+        while index >= 0 and (number, index) not in found:
+            deltas.append(table.get(_address(key, number) + index.to_bytes(2)) or b"")
+            index = _base_of(index)
+        found[number, wanted] = patch(found.get((number, index), b""), *reversed(deltas))
     return found
 
 

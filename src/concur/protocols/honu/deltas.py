@@ -11,6 +11,8 @@ Examples
 (24, b'new')
 """
 
+from typing import Annotated
+
 import msgspec
 
 from concur.errors import ConcurError
@@ -29,6 +31,7 @@ EDITED = 1
 VALUE_BYTES_MIN = 256
 """A smaller value stays whole."""
 ANCHOR_BYTES = 64
+CHECKSUM_BYTES = 8
 SEARCHES_MAX = 512
 """Searches of the base in one `diff`, so that its time is linear in the size of the values."""
 
@@ -48,7 +51,10 @@ class Edit(msgspec.Struct, frozen=True, array_like=True, gc=False):
 Edits = tuple[tuple[bytes, tuple[Edit, ...]], ...]
 """The edits of some keys."""
 
-_delta = msgspec.msgpack.Decoder(tuple[bytes, list[bytes | tuple[Count, Count]]]).decode
+Parts = Annotated[list[bytes | tuple[Count, Count]], msgspec.Meta(max_length=2 * SEARCHES_MAX + 1)]
+"""Bytes to insert, and the start and length of each range to copy."""
+
+_delta = msgspec.msgpack.Decoder(tuple[bytes, Parts]).decode
 _edits = msgspec.msgpack.Decoder(tuple[Edit, ...]).decode
 
 
@@ -60,13 +66,18 @@ def suits(revision: Revision) -> bool:
 def diff(base: bytes, value: bytes) -> bytes:
     """Return a delta from which `patch` rebuilds `value`."""
     parts: list[bytes | tuple[int, int]] = []
-    done = at = copied = 0
+    done = 0  # `parts` yield `value[:done]`
+    at = 0  # where the next anchor begins in `value`
+    copied = 0  # where the last copy ended in `base`
     for _ in range(SEARCHES_MAX):
         if at >= len(value):
             break
         anchor = value[at : at + ANCHOR_BYTES]
         # Trying what follows the last copy first keeps repetitive values aligned.
-        if (start := base.find(anchor, copied)) < 0 and (start := base.find(anchor)) < 0:
+        start = base.find(anchor, copied)
+        if start < 0:
+            start = base.find(anchor, 0, copied + ANCHOR_BYTES)
+        if start < 0:  # growing steps cross a long insertion in few searches
             at += 8 + (at - done) // 2
             continue
         while at > done and start and value[at - 1] == base[start - 1]:
@@ -75,7 +86,8 @@ def diff(base: bytes, value: bytes) -> bytes:
         parts += value[done:at], (start, length)
         done = at = at + length
         copied = start + length
-    return encode((digest(value)[:8], [part for part in (*parts, value[done:]) if part]))
+    parts.append(value[done:])
+    return encode((digest(value)[:CHECKSUM_BYTES], [part for part in parts if part]))
 
 
 def _match_length(base: bytes, start: int, rest: memoryview) -> int:
@@ -103,7 +115,7 @@ def patch(value: bytes, *deltas: bytes) -> bytes:
         if sum(map(len, pieces)) > VALUE_BYTES_MAX:
             raise BadDelta(f"the delta yields more than {VALUE_BYTES_MAX} bytes")
         value = b"".join(pieces)
-    if digest(value)[:8] != expected:
+    if digest(value)[:CHECKSUM_BYTES] != expected:
         raise BadDelta("the delta was made from another value")
     return value
 

@@ -9,6 +9,9 @@ from concur.protocols.honu.history import value_of
 from concur.protocols.honu.messages import Offer
 from concur.protocols.honu.versions import Revision, VersionId, covers, current, dots, unpack
 
+FILLED_BYTES_MAX = 8 << 20
+"""Bytes of values that the edits of one reply may yield, since one transaction stores them."""
+
 
 def blank(revisions: Iterable[Revision | Edit]) -> tuple[Revision, ...]:
     """Return `revisions` without their values."""
@@ -35,25 +38,36 @@ def leading_to(
         for edit in edits(row) if row[0] == EDITED else ():
             found.setdefault(edit.version.id, edit)
     size = sum([len(row) for row in rows if row[0] == EDITED])
-    is_smaller = size < sum([len(each.value) for each in held])
-    return tuple(found.values()) if is_smaller and all(r.version.id in found for r in held) else ()
+    is_smaller = size < sum([len(each.value) for each in held]) <= FILLED_BYTES_MAX
+    is_complete = all(each.version.id in found for each in held)
+    return tuple(found.values()) if is_smaller and is_complete else ()
 
 
 def fill(
     records: Feed, offers: tuple[Offer, ...], edited: Edits
 ) -> tuple[tuple[Offer, ...], list[bytes]]:
-    """Return `offers` with their values, but for the keys that lack a base, and those keys."""
-    filled, failed, known = dict(offers), [], dict(records.known())
-    for key, path in [each for each in edited if each[0] in filled]:
+    """Return the `offers` whose values could be rebuilt, and the keys to fetch whole instead."""
+    filled = dict(offers)
+    failed = []
+    known = dict(records.known())
+    room = FILLED_BYTES_MAX
+    for key, path in dict(edited).items():
+        if key not in filled:
+            continue
         try:
-            held, whole = {r.version.dot: r for r in current(records.table, key)}, []
+            held = {each.version.dot: each for each in current(records.table, key)}
+            whole = []
             for each in filled[key]:
-                version, own = each.version, held.get(each.version.dot)
+                version = each.version
+                own = held.get(version.dot)
                 if own and own.version == version:
                     each = own
                 # Merging needs no value of a version that this store has seen replaced.
                 elif not version.tombstone and (own or not covers(known, version.dot)):
+                    if room <= 0:
+                        raise BadDelta("the edits of the reply yield too much")
                     each = Revision(version, _rebuild(records.table, key, version.id, path))
+                    room -= len(each.value)
                 whole.append(each)
             filled[key] = tuple(whole)
         except (BadDelta, RowsLost):
@@ -64,10 +78,11 @@ def fill(
 
 def _rebuild(table: Table, key: bytes, version: VersionId, path: Sequence[Edit]) -> bytes:
     """Return the value of `version`, from the nearest base that `table` holds."""
-    unused, deltas, value = {edit.version.id: edit for edit in path}, [], None
-    while value is None:
-        if (edit := unused.pop(version, None)) is None:
-            raise BadDelta("the base of the edits is not held")
+    unused = {edit.version.id: edit for edit in path}
+    deltas = []
+    while edit := unused.pop(version, None):
         deltas.append(edit.delta)
-        value = value_of(table, key, version := edit.base)
-    return patch(value, *reversed(deltas))
+        version = edit.base
+        if (base := value_of(table, key, version)) is not None:
+            return patch(base, *reversed(deltas))
+    raise BadDelta("the base of the edits is not held")
