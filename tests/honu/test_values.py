@@ -1,6 +1,8 @@
 """Writes with tickets, lost writes, and CRDTs in an open database."""
 
 import asyncio
+import random
+import shutil
 from types import SimpleNamespace
 
 import pytest
@@ -8,7 +10,7 @@ import pytest
 from concur import BadInput, honu
 from concur.crdts import Counter, Crdt, ORSet, Text
 from concur.messages import size
-from concur.protocols.honu import hybrid, pulls
+from concur.protocols.honu import answers, edits, hybrid, plans, pulls
 from concur.protocols.honu.source import Source
 from tests.honu.helpers import DEADLINE_S
 from tests.honu.sites import converge, peer, until
@@ -92,6 +94,46 @@ def test_a_state_that_would_not_read_back_is_refused(open_db, numbers):
     assert db.history("most") == []
 
 
+class Scores(Crdt, frozen=True):
+    players: dict[str, Counter]
+
+    def merge(self, other):
+        both = self.players.keys() & other.players.keys()
+        merged = {name: self.players[name].merge(other.players[name]) for name in both}
+        return Scores(dict(sorted((self.players | other.players | merged).items())))
+
+
+def test_crdts_inside_a_map_read_back_and_merge(site, open_db):
+    for name in "ab":
+        with open_db(name, conflicts="siblings") as db:
+            db.update_crdt("game", Scores({}), lambda old, me: Scores({"ann": Counter().add(me)}))
+    a = site("a")
+    converge(site("b", a), a)
+    assert a.get_crdt("game", Scores({})).players["ann"].value == 2
+
+
+@pytest.mark.parametrize(
+    ("change", "expected", "losses"),
+    [
+        (lambda note, me: Text().insert(me, 0, "call Bob now"), "call Bob now", 1),
+        (lambda note, me: note.delete(0, 4), "!Ann", 0),
+    ],
+)
+def test_only_an_update_that_starts_over_ends_the_old_text(site, switch, change, expected, losses):
+    a = site("a", conflicts="siblings")
+    b = site("b", a, conflicts="siblings")
+    type_into(a, "pay Ann")
+    converge(a, b)
+    switch.isolate(b.address)
+    type_into(b, "!")
+    a.update_crdt("note", Text(), change)
+    switch.isolate()
+    converge(a, b)
+    for db in (a, b):
+        assert db.get_crdt("note", Text()).value == expected
+        assert len(db.lost_writes()) == sum(each.lost for each in db.siblings("note")) == losses
+
+
 def type_into(db, text):
     return db.update_crdt("note", Text(), lambda note, me: note.insert(me, 0, text))
 
@@ -128,6 +170,9 @@ def replies(monkeypatch):
         return reply
 
     monkeypatch.setattr(Source, "answer", measured)
+    # A scrub that overtakes the feed sends whole values.
+    for name in ("SCRUB_BYTES", "BUSY_SCRUB_BYTES"):
+        monkeypatch.setattr(plans, name, 0)
     return sizes
 
 
@@ -144,6 +189,53 @@ def test_traffic_grows_with_the_edits_also_across_folds(site, replies, retention
         converge(a, b)
     assert b.get_crdt("note", Text()).value == "yyyy" + "x" * 3000
     assert max(replies) < 1500
+
+
+@pytest.mark.parametrize("source_cuts", [True, False])
+def test_the_edits_of_one_reply_yield_a_bounded_size(
+    site, switch, replies, monkeypatch, source_cuts
+):
+    def measured(*arguments):
+        offers, failed = edits.fill(*arguments)
+        counts.append(len(offers))
+        return offers, failed
+
+    def add_to_all(member):
+        for key in "pqrstu":
+            a.update_crdt(key, ORSet(), lambda members, me: members.add(me, member))
+
+    counts = []
+    monkeypatch.setattr(pulls, "fill", measured)
+    for module in (edits, answers) if source_cuts else (edits,):
+        monkeypatch.setattr(module, "FILLED_BYTES_MAX", 15_000)
+    a = site("a", conflicts="siblings")
+    b = site("b", a, conflicts="siblings")
+    add_to_all(random.Random(0).randbytes(5000).hex())
+    converge(a, b)
+    switch.isolate(b.address)
+    add_to_all("tea")
+    replies.clear()
+    switch.isolate()
+    converge(a, b)
+    assert dict(a.iter()) == dict(b.iter())
+    assert max(counts) <= 2
+    assert (max(replies) < 5000) == source_cuts
+
+
+def test_salvage_keeps_the_past_versions_of_a_crdt(open_db, tmp_path):
+    with open_db(conflicts="siblings") as db:
+        for text in ("x" * 300, "y", "z"):
+            type_into(db, text)
+        db.put("other", b"<doomed>" * 1000)
+        expected = db.history("note")
+        db._store.purge()
+    path = tmp_path / "data"
+    for file in path.glob("engine/*"):
+        file.write_bytes(file.read_bytes().replace(b"<doomed>", b"<damage>"))
+    shutil.rmtree(path / "log")
+    (path / "salvage").touch()
+    db = open_db()
+    assert (db.get("other"), db.history("note")) == (None, expected)
 
 
 def test_a_peer_without_the_base_gets_the_whole_value(site, switch):

@@ -33,6 +33,13 @@ class Crdt(msgspec.Struct, frozen=True, array_like=True, tag=True):
         """Return the state that includes the updates of both this one and `other`."""
         raise NotImplementedError
 
+    def undoes(self, earlier: Self) -> bool:
+        """Return whether this state lacks updates of `earlier`, and could reuse their numbers.
+
+        Honu treats a write of such a state as a delete and a new CRDT. The default is False.
+        """
+        return False
+
     def encode(self) -> bytes:
         """Return the state as bytes, which `concur.crdts.decode` reads."""
         return bytes((FORMAT,)) + msgspec.msgpack.encode(self)
@@ -50,6 +57,11 @@ def count_of(counts: Counts, replica: str) -> int:
 def maximum(*counts: Iterable[tuple[str, int]]) -> Counts:
     """Return the greatest number of each replica."""
     return tuple(dict(sorted(pair for each in counts for pair in each if pair[1])).items())
+
+
+def is_behind(counts: Counts, other: Counts) -> bool:
+    """Return whether `other` has a greater number for some replica."""
+    return maximum(counts, other) != maximum(counts)
 
 
 def check_replica(replica: str) -> None:

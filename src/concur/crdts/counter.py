@@ -4,7 +4,7 @@ from typing import Self
 
 from msgspec.structs import replace
 
-from concur.crdts.base import Counts, Crdt, check_replica, count_of, maximum
+from concur.crdts.base import Counts, Crdt, check_replica, count_of, is_behind, maximum
 from concur.errors import BadInput
 
 TOTAL_MAX = 2**63 - 1
@@ -39,6 +39,10 @@ class Counter(Crdt, frozen=True):
         if amount > 0:
             return replace(self, added=maximum(self.added, own))
         return replace(self, subtracted=maximum(self.subtracted, own))
+
+    def undoes(self, earlier: Self) -> bool:
+        lacks_additions = is_behind(self.added, earlier.added)
+        return lacks_additions or is_behind(self.subtracted, earlier.subtracted)
 
     def merge(self, other: Self) -> Self:
         self.require_same_type(other)

@@ -4,7 +4,7 @@ from typing import Self
 
 from msgspec.structs import replace
 
-from concur.crdts.base import Counts, Crdt, check_replica, count_of, maximum
+from concur.crdts.base import Counts, Crdt, check_replica, count_of, is_behind, maximum
 from concur.errors import BadInput
 
 Entry = tuple[str, str, int]
@@ -43,6 +43,12 @@ class ORSet(Crdt, frozen=True):
         if not isinstance(element, str):
             raise BadInput(f"element of type {type(element).__name__}: expected str")
         return replace(self, entries=tuple(entry for entry in self.entries if entry[0] != element))
+
+    def undoes(self, earlier: Self) -> bool:
+        seen = dict(earlier.seen)
+        added = set(self.entries).difference(earlier.entries)
+        is_reused = any(number <= seen.get(replica, 0) for _, replica, number in added)
+        return is_reused or is_behind(self.seen, earlier.seen)
 
     def merge(self, other: Self) -> Self:
         self.require_same_type(other)

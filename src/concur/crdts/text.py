@@ -62,6 +62,12 @@ class Text(Crdt, frozen=True):
             characters=tuple((i, after, "" if i in gone else c) for i, after, c in self.characters),
         )
 
+    def undoes(self, earlier: Self) -> bool:
+        if self.characters[: len(earlier.characters)] == earlier.characters:  # an insertion
+            return False
+        own = set(self.characters)
+        return any((id, after, "") not in own for id, after, _ in set(earlier.characters) - own)
+
     def merge(self, other: Self) -> Self:
         self.require_same_type(other)
         # In descending order a tombstone comes last, and so replaces its character.

@@ -5,13 +5,15 @@ from itertools import chain
 from time import time_ns
 from typing import Any, TypeAlias, TypeVar
 
+from msgspec.structs import replace
+
 from concur import crdts
 from concur.errors import BadInput, between, whole
 from concur.honu.errors import TicketTimeout
 from concur.honu.policies import Policies, qualified
 from concur.honu.store import Store
 from concur.honu.watch import TIMEOUT_S_MAX, Watch
-from concur.protocols.honu.incarnations import actor
+from concur.protocols.honu.incarnations import actor, stale
 from concur.protocols.honu.losses import LostWrite, losses
 from concur.protocols.honu.records import (
     KEY_BYTES_MAX,
@@ -215,8 +217,9 @@ class Namespace:
             The key to update.
         function : callable
             Takes what `get` would return, and returns the new value, or None to delete the key. It
-            runs once, while other writers wait, and may call only `get` and `iter` on the database.
-            If it raises an exception, nothing is written.
+            runs while other writers wait, and may call only `get` and `iter` on the database. If it
+            raises an exception, nothing is written. It runs once, except that with `shared=True` a
+            takeover can discard its result and run it again.
         ticket, timeout_s
             As for `put`.
         """
@@ -267,8 +270,8 @@ class Namespace:
     ) -> Ticket:
         """Update the CRDT under `key` atomically. Concurrent updates on other replicas merge.
 
-        After a delete, an update creates a new CRDT. Concurrent updates of the deleted one do not
-        merge into it, and `lost_writes` lists them.
+        An update that follows a delete, or that resets the state, creates a new CRDT. Concurrent
+        updates of the old one do not merge into it, and `lost_writes` lists them.
 
         Parameters
         ----------
@@ -295,10 +298,12 @@ class Namespace:
         def work(records: Records) -> Version:
             data = get(records.table, name, _merger(empty))
             me = actor(records.settings.writer, current(records.table, name))
-            state = function(_decode(key, data, empty), me)
+            old = _decode(key, data, empty)
+            state = function(old, me)
             if type(state) is not type(empty):
                 raise BadInput(f"function: returned {state!r:.40}, expected {type(empty).__name__}")
-            return records.write_crdt(name, crdts.encode_checked(state), time_ns())
+            value = crdts.encode_checked(state)
+            return records.write_crdt(name, value, time_ns(), state.undoes(old))
 
         return Ticket.of(name, self._store.write(work))
 
@@ -318,10 +323,15 @@ class Namespace:
         return self._store.read(lambda records: history(records.table, name, limit))
 
     def siblings(self, key: str) -> list[Revision]:
-        """Return the current revisions of `key`, unmerged and with tombstones."""
+        """Return the current revisions of `key`, unmerged and with tombstones.
+
+        An update of a CRDT that was since recreated has `lost` set, and must not be merged.
+        """
         name, store = qualify(key, self._name), self._store
         with store.read_lock:
-            return list(current(store, name))
+            held = current(store, name)
+        skipped = stale([each.version for each in held])
+        return [replace(each, lost=each.version in skipped) for each in held]
 
     def lost_writes(self, prefix: str = "") -> list[LostWrite]:
         """Return the writes that lost a conflict at this replica, the latest conflict first.

@@ -7,14 +7,17 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from concur import crdts
 from concur.crdts import Counter, HandoffCounter, LWWRegister, ORSet, Text
+from concur.messages import encode
 from concur.parts.engine import walk
 from concur.protocols.honu import chains, deltas
 from concur.protocols.honu.incarnations import actor
 from concur.protocols.honu.losses import losses
 from concur.protocols.honu.records import Conflicts, Retention, current, get, get_at, history, mark
+from concur.protocols.honu.versions import Revision, pack
 from tests.protocols.honu.stores import X, data, pull, settle, store
 
 EDITS = {
@@ -39,6 +42,10 @@ def read(records):
 def edit(records, word, empty=SET, write="write_crdt"):
     me = actor(records.settings.writer, current(records.table, X))
     state = EDITS[empty](read(records) or empty, me, word)
+    if write == "released":  # Earlier releases stored no incarnations.
+        version = replace(records.write(X, state.encode(), 0), incarnation=None)
+        records.table.put(b"d" + X, pack([Revision(version, state.encode())]))
+        return version
     return getattr(records, write)(X, state.encode(), 0)
 
 
@@ -48,7 +55,7 @@ def lost(records):
 
 @pytest.mark.parametrize("empty", EDITS, ids=repr)
 @pytest.mark.parametrize("collected", [False, True])
-@pytest.mark.parametrize("first_write", ["write_crdt", "write"])
+@pytest.mark.parametrize("first_write", ["write_crdt", "write", "released"])
 def test_a_recreated_crdt_does_not_merge_with_the_deleted_one(empty, collected, first_write):
     a, b = sites("ab", retention=((b"", Retention("one")),))
     edit(a, "pay Ann 100", empty, first_write)
@@ -107,7 +114,7 @@ def test_every_update_survives_unless_it_was_deleted_or_is_listed(seed):
             added.add(str(step))
         elif choice < 0.38:
             gone |= (read(one) or SET).value
-            one.write(X, None, 0)
+            one.write(X, rng.choice([None, SET.encode()]), 0)
         else:
             pull(one, other)
             one.maintain(0)
@@ -175,3 +182,69 @@ def test_stored_chains_losses_and_edits_still_read():
     assert states == [{"x" * 300, *more} for more in ("yz", "y", "")]
     assert [version.id for version in lost(a)] == [(2, "b")]
     assert deltas.restore(*(bytes.fromhex(stored[k]) for k in ("before", "edits"))) == data(a)[X]
+
+
+def test_the_history_grows_with_the_edits_and_not_with_their_square():
+    (a,), rng = sites("a"), random.Random(0)
+    text = rng.randbytes(60_000)
+    lengths = range(57_000, 60_000, 2)
+    links = [chains.append(a.table, X, text[:length]) for length in lengths]
+    assert sum(len(row) for _, row in walk(a.table, b"v")) < 2 * len(text)
+    for at in (0, 127, 128, 129, 256, 1499):
+        assert chains.read(a.table, X, [links[at]]) == {links[at]: text[: lengths[at]]}
+
+
+def test_a_chain_with_a_missing_link_yields_no_value():
+    (a,) = sites("a")
+    link = chains.append(a.table, X, b"x" * 300)
+    a.table.delete(max(walk(a.table, b"v"))[0])
+    with pytest.raises(deltas.BadDelta):
+        chains.read(a.table, X, [link])
+
+
+@pytest.mark.parametrize("parts", [[(0, 1)] * 2000, [(0, 1 << 20)] * 5])
+def test_an_oversized_delta_is_refused_before_it_is_applied(parts):
+    with pytest.raises(deltas.BadDelta, match=r"length <=|yields more"):
+        deltas.patch(bytes(1 << 20), encode((b"checksum", parts)))
+
+
+@pytest.mark.parametrize("empty", [Text(), ORSet(), Counter()], ids=repr)
+@pytest.mark.parametrize("how", ["delete", "reset", "roll back"])
+@pytest.mark.parametrize("write", ["write_crdt", "write"])
+def test_a_put_that_starts_over_does_not_merge_with_the_old_state(empty, how, write):
+    a, b = sites("ab")
+    edit(a, "To do: ", empty, write)
+    past = get(a.table, X)
+    edit(a, "pay Ann 100", empty, write)
+    settle(a, b)
+    late = edit(b, "!", empty, write)
+    a.write(X, {"delete": None, "reset": empty.encode(), "roll back": past}[how], 0)
+    edit(a, "call Bob", empty, write)
+    expected = read(a)
+    settle(a, b)
+    assert read(a) == read(b) == expected
+    assert lost(a) == lost(b) == [late]
+
+
+def test_a_put_that_missed_one_sibling_still_merges_with_its_later_updates():
+    a, b = sites("ab")
+    edit(a, "1")
+    edit(b, "2")
+    state = read(a)
+    pull(a, b)
+    a.write(X, state.add("a", "3").encode(), 0)
+    edit(b, "4")
+    settle(a, b)
+    assert read(a).value == set("1234")
+
+
+def test_plain_values_under_a_former_crdt_key_stay_siblings():
+    a, b = sites("ab")
+    edit(a, "old")
+    a.write(X, b"plain", 0)
+    settle(a, b)
+    b.write(X, b"b", 0)
+    a.write(X, None, 0)
+    a.write(X, b"a", 0)
+    settle(a, b)
+    assert get(a.table, X, lambda key, values: b"".join(sorted(values))) == b"ab"

@@ -4,13 +4,19 @@ A new CRDT numbers its updates from the start again, so such a merge would confu
 version therefore names the creations that its state stems from, and the writes that its creators
 knew to be deleted. A sibling is *stale* if another knows one of its creations to be deleted. Reads
 skip it, and the next write replaces it. Concurrent creations know nothing of each other, and merge.
+A write that resets a CRDT, or restores a past state, counts as a delete and a creation.
 
 The rule reads only the siblings, so it gives the same result everywhere, and needs no tombstone.
 """
 
 from collections.abc import Sequence
 
+from concur import crdts
+from concur.crdts.base import FORMAT
+from concur.errors import BadInput
 from concur.protocols.honu.versions import Dot, Incarnation, Revision, Vector, Version, covers, join
+
+CRDT_START = bytes([FORMAT])
 
 
 def _of(version: Version) -> Incarnation:
@@ -37,26 +43,62 @@ def outlived(held: Sequence[Revision], winners: Sequence[Revision]) -> list[Vers
     ended = [dot for each in versions if each.incarnation for dot in each.incarnation.ended]
     if not ended:
         return []
-    seen, before = dict(join((), ended)), [each.version for each in held]
-    gone = [v for v in before if v not in versions and not covers(seen, v.dot)]
-    ignored = [v for v in gone if not v.tombstone and any(_ends(_of(w), _of(v)) for w in versions)]
+    before = [each.version for each in held]
+    deleted = dict(join((), ended))
+    # A peer may already have replaced a stale update, which then never becomes a sibling here.
+    replaced = [
+        old
+        for old in before
+        if not (old in versions or old.tombstone or covers(deleted, old.dot))
+        and any(_ends(_of(new), _of(old)) for new in versions)
+    ]
     counted = stale(before)
-    return [v for v in stale(versions) + ignored if v not in counted]
+    return [each for each in stale(versions) + replaced if each not in counted]
 
 
-def successor(seen: Sequence[Version], dot: Dot, deleted: Vector) -> Incarnation:
+def built_in(value: bytes | None) -> crdts.Crdt | None:
+    """Return the built-in CRDT that `value` encodes, or None."""
+    try:
+        return crdts.decode(value) if value and value.startswith(CRDT_START) else None
+    except BadInput:
+        return None
+
+
+def undone_by(state: crdts.Crdt, held: Sequence[Revision]) -> list[Version]:
+    """Return the versions among `held` that are built-in CRDTs with updates that `state` lacks."""
+    return [
+        each.version
+        for each in held
+        if (old := built_in(each.value)) and (type(old) is not type(state) or state.undoes(old))
+    ]
+
+
+def successor(
+    seen: Sequence[Version], dot: Dot, deleted: Vector, undone: Sequence[Version] = ()
+) -> Incarnation:
     """Return the incarnation of the write `dot`, which replaces the versions `seen`.
 
-    If none of them is live, the write creates the CRDT, and ends those that `deleted` covers.
+    If each of them is a tombstone, stale or `undone`, the write creates the CRDT. It then ends
+    theirs, and those that `deleted` covers.
     """
     skipped = stale(seen)
-    merged = [_of(each) for each in seen if not each.tombstone and each not in skipped]
-    if not merged:
-        return Incarnation((dot,), join(deleted, [d for v in seen for d in (*v.context, v.dot)]))
-    ended = [d for each in merged for d in each.ended] + [d for v in skipped for d in _of(v).born]
-    born = tuple(sorted({d for each in merged for d in each.born}))
-    survived = [each.counter for each in seen if each.tombstone or each in skipped]
-    return Incarnation(born, join((), ended), max(survived + [each.revived for each in merged]))
+    unmerged = [each for each in seen if each.tombstone or each in skipped or each in undone]
+    if len(unmerged) == len(seen):
+        for each in seen:
+            deleted = join(deleted, (*each.context, each.dot, *_of(each).born, *_of(each).ended))
+        return Incarnation((dot,), deleted)
+    born: set[Dot] = set()
+    ended: Vector = ()
+    revived = max([each.counter for each in unmerged], default=0)
+    for each in seen:
+        old = _of(each)
+        if each in skipped:
+            ended = join(ended, old.born)
+        elif not each.tombstone:
+            born.update(old.born)
+            ended = join(ended, old.ended)
+            revived = max(revived, old.revived)
+    return Incarnation(tuple(sorted(born)), ended, revived)
 
 
 def actor(writer: str, held: Sequence[Revision]) -> str:

@@ -37,7 +37,7 @@ from concur.protocols.honu.history import (
     mark,
 )
 from concur.protocols.honu.hybrid import next_counter
-from concur.protocols.honu.incarnations import stale, successor
+from concur.protocols.honu.incarnations import CRDT_START, built_in, stale, successor, undone_by
 from concur.protocols.honu.members import Members
 from concur.protocols.honu.removals import Removal
 from concur.protocols.honu.settings import (
@@ -245,8 +245,12 @@ class Records(Members):
                 context = join(old.context, context)
             if old.counter >= counter or writer == settings.writer:
                 counter = old.counter + 1
-        if settings.conflicts and (policy := settings.conflicts_of(key)).resolve == "clock":
-            counter = next_counter(policy, (old,) if old else (), state.clock_floor, now_ns)
+        if settings.conflicts:
+            policy = settings.conflicts_of(key)
+            if policy.resolve == "clock":
+                counter = next_counter(policy, (old,) if old else (), state.clock_floor, now_ns)
+            elif policy.resolve == "siblings" and value.startswith(CRDT_START):
+                return self._write(key, value, now_ns)
         replica, region, seq = settings.replica, settings.region, self.head + 1
         made = Version(
             counter, replica, region, parent, False, now_ns, seq, context, settings.epoch
@@ -254,10 +258,11 @@ class Records(Members):
         self.replace_row(key, pack((Revision(made, value),)), now_ns, old)
         return made
 
-    def write_crdt(self, key: bytes, value: bytes, now_ns: int) -> Version:
-        """Like `write`, for an encoded CRDT. The key's versions have incarnations from now on."""
+    def write_crdt(self, key: bytes, value: bytes, now_ns: int, is_reset: bool = False) -> Version:
+        """Like `write`, for an encoded CRDT of any class. A reset undoes the current versions."""
         self.check(key, value)
-        return self._write(key, value, now_ns, is_crdt=True)
+        undone = [each.version for each in current(self.table, key)] if is_reset else []
+        return self._write(key, value, now_ns, undone=undone)
 
     def _write(
         self,
@@ -267,8 +272,9 @@ class Records(Members):
         seen: Sequence[Version] | None = None,
         counter: int = 0,
         batch: int = 0,
-        is_crdt: bool = False,
+        undone: Sequence[Version] | None = None,
     ) -> Version:
+        """Make any kind of write. `undone` is given if the caller knows `value` to be a CRDT."""
         self.require_member()
         settings = self.settings
         held = current(self.table, key)
@@ -296,11 +302,16 @@ class Records(Members):
             counter = max(held[0].version.counter if held else 0, (parent or (0,))[0]) + 1
             if not held or held[0].version.writer != settings.writer:
                 counter = max(counter, floor + 1)
+        if undone is None and policy.resolve == "siblings" and (crdt := built_in(value)):
+            undone = undone_by(crdt, held)
+        was_crdt = any(version.incarnation for version in seen)
         incarnation = None
-        if is_crdt or (seen and any(version.incarnation for version in seen)):
+        if value is None:
+            incarnation = Incarnation() if was_crdt else None
+        elif undone is not None or (was_crdt and value.startswith(CRDT_START)):
             was_deleted = all(each.version.tombstone for each in held) and (held or floor)
-            dot, deleted = (settings.writer, self.head + 1), self.known() if was_deleted else ()
-            incarnation = Incarnation() if value is None else successor(seen, dot, deleted)
+            deleted = self.known() if was_deleted else ()
+            incarnation = successor(seen, (settings.writer, self.head + 1), deleted, undone or ())
         version = Version(
             counter,
             settings.replica,
@@ -323,7 +334,7 @@ class Records(Members):
                 f"key {show(key)} would have {len(kept)} siblings of over "
                 f"{SIBLINGS_BYTES_MAX >> 20} MiB together: write a value that replaces them"
             )
-        skipped = stale(seen) if incarnation else ()
+        skipped = stale(seen) if was_crdt else ()
         for each in replaced:
             if each.version in skipped:
                 keep_discarded(self.table, key, each, now_ns)
