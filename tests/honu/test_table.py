@@ -7,6 +7,7 @@ from contextlib import suppress
 import pytest
 
 from concur import honu
+from concur.errors import ConcurError
 from concur.honu import entries, folding, pages
 from concur.honu.errors import LogDamaged
 from concur.honu.log import Log
@@ -19,6 +20,7 @@ from concur.protocols.honu.records import (
     Settings,
     configure,
     get,
+    get_at,
     history,
     mark,
 )
@@ -244,9 +246,13 @@ def test_a_stale_page_is_not_returned(site):
     assert get(site.store, KEYS[0]) == b"newest"
 
 
+def flip(site, value):
+    site.engine.rows = {k: v.replace(value, value.upper()) for k, v in site.engine.rows.items()}
+
+
 def destroy(site, value):
     site.store.purge()
-    site.engine.rows = {k: v.replace(value, value.upper()) for k, v in site.engine.rows.items()}
+    flip(site, value)
     site.restart()
 
 
@@ -289,13 +295,100 @@ def test_the_owner_repairs_from_its_cache_what_another_process_finds_damaged(sit
     assert get(guest, KEYS[5]) == value
 
 
-def test_a_lost_past_version_raises_until_a_sweep_counts_it_as_pruned(site):
+@pytest.mark.parametrize("keep", ["all", "landmarks"])
+def test_a_lost_past_version_never_looks_pruned_and_retention_goes_on(site, keep):
+    settings = Settings("a", retention=((b"", Retention(keep)),))
+    site.store.step(lambda table: (configure(table, settings), mark(table, KEYS[5], (1, "a"))))
     destroy(site, b"old" + KEYS[5])
-    with pytest.raises(Damaged):
+    site.put(KEYS[5], b"newest")
+    for _ in range(2):
+        site.store.folder.fold()
+        site.store.write(lambda records: records.maintain(2))
+    with pytest.raises(Damaged, match="past versions are lost"):
         history(site.store, KEYS[5])
+    with pytest.raises(Damaged):
+        get_at(site.store, KEYS[5], (1, "a"))
+    assert len(site.store.table.range(b"h", b"i", 99)) == (40 if keep == "all" else 0)
+
+
+def test_a_version_destroyed_between_its_replacement_and_the_fold_is_reported(site):
+    site.store.purge()
+    site.put(KEYS[5], b"newest")
+    flip(site, b"new" + KEYS[5])
+    site.restart()
     site.store.folder.fold()
-    site.store.write(lambda records: records.maintain(2))
-    assert [len(history(site.store, key)) for key in KEYS[4:7]] == [2, 1, 2]
+    with pytest.raises(Damaged):
+        get_at(site.store, KEYS[5], (2, "a"))
+
+
+def test_scrubbing_repairs_pages_and_second_copies_that_no_read_reaches(site):
+    intact = {k: v for k, v in site.engine.rows.items() if k not in pages.layout.ROOT_KEYS}
+    for address in intact:
+        del site.engine.rows[address]
+        site.store.folder.scrub(60)
+        assert site.engine.rows.items() >= intact.items()
+
+
+def test_scrubbing_resumes_after_a_restart(site):
+    flip(site, b"new" + KEYS[9])
+    for _ in range(10):
+        site.restart()
+        site.store.folder.scrub(0)
+        site.put(KEYS[-1], b"")
+        site.store.folder.fold()
+    assert not any(b"NEW" in page for page in site.engine.rows.values())
+
+
+@pytest.mark.parametrize("call", ["put", "purge", "close"])
+def test_a_signal_handler_cannot_fold_during_a_fold(site, monkeypatch, call):
+    def commit():
+        patch.undo()
+        with pytest.raises(ConcurError, match="signal handler"):
+            site.put(KEYS[1], b"nested") if call == "put" else getattr(site.store, call)()
+        site.engine.commit()
+
+    monkeypatch.setattr(folding, "FOLD_BYTES", 1)
+    site.put(KEYS[0], b"newest")
+    with monkeypatch.context() as patch:
+        patch.setattr(site.engine, "commit", commit)
+        site.store.folder.fold()
+    assert get(site.store, KEYS[0]) == b"newest"
+
+
+def test_a_signal_handler_can_close_during_a_read_while_a_fold_waits(site):
+    def read():
+        with site.store.read_lock:
+            folding_thread.start()
+            has_begun.wait()
+            site.store.close()
+
+    def fold():
+        with site.store.folder.lock:
+            has_begun.set()
+            site.store.folder.fold()
+
+    has_begun = threading.Event()
+    folding_thread, reader = (threading.Thread(target=run, daemon=True) for run in (fold, read))
+    reader.start()
+    reader.join(20)
+    assert not reader.is_alive()
+
+
+def test_a_small_write_counts_the_large_value_that_the_fold_will_copy(site):
+    site.put(KEYS[0], bytes(100_000))
+    site.store.folder.fold()
+    site.put(KEYS[0], b"")
+    assert 100_000 < site.store.table.size_bytes < 101_000
+
+
+def test_the_longest_keys_and_large_values_fill_and_empty_a_tree(open_db):
+    db = open_db(retention="one", durable=False)
+    data = {f"{number:0400}": bytes(9000 * (number % 3 == 0)) for number in range(150)}
+    for writes, expected in [(data, data), (dict.fromkeys(data), {}), (data, data)]:
+        db.batch(writes)
+        db.maintain()
+        assert dict(db.iter()) == expected
+        assert (ord("d") in db._store.table.pages.root.trees) == bool(expected)
 
 
 def test_the_feed_stops_at_a_damaged_record_and_goes_on_after_it(site):

@@ -5,18 +5,23 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from itertools import pairwise
+from time import monotonic, sleep
 from typing import Any, cast
 
 from concur.honu.engines import Engine
 from concur.honu.entries import derive, encode
 from concur.honu.pages import Checkpoint, PageWriter, Root
-from concur.honu.pages.layout import HISTORY
-from concur.honu.tail import Tail
+from concur.honu.pages.layout import FEED, HISTORY
+from concur.honu.tail import Tail, released
 from concur.parts.engine import LOST, Table
 from concur.protocols.honu.feed import Feed, Ring
 
-FOLD_BYTES = 12 << 20
-"""The tail's memory at which a fold begins. At twice as much, writers wait for it."""
+FOLD_BYTES = 20 << 20
+"""The tail's memory at which a fold begins."""
+FULL_RATIO = 1.5
+"""Writers wait for the fold once the tail is this many times as large."""
+TURN_S = 60e-6
+"""How long a fold keeps the GIL while a writer syncs. Python itself would let it have 5 ms."""
 FOLD_INTERVAL_S = 30.0
 KEPT_BYTES_MAX = 64 << 20
 """The most folded log that is kept for peers and repairs."""
@@ -37,6 +42,12 @@ class Folder:
         """While it is held, neither the engine nor the start of the log changes."""
         self.error: str | None = None
         """Why the last fold in the background failed, if it did."""
+        self.busy_thread: int | None = None
+        """The thread that has the engine's transaction."""
+        self.upkeep: Callable[[], object] = lambda: None
+        """Called by the folding thread, once in each `FOLD_INTERVAL_S`."""
+        self._scrubbed = tail.pages.root.scrubbed
+        self._turn_ends_s = 0.0
         self._tail = tail
         self._engine = engine
         self._check = check
@@ -63,28 +74,54 @@ class Folder:
             self.fold()
 
     def _run(self) -> None:
-        while True:
-            self._due.wait(FOLD_INTERVAL_S)
+        upkeep_s = monotonic() + FOLD_INTERVAL_S
+        while self._thread:
+            self._due.wait(upkeep_s - monotonic())
             if not self._thread:
                 return
+            if is_upkeep_due := monotonic() >= upkeep_s:
+                upkeep_s = monotonic() + FOLD_INTERVAL_S
             try:
                 self.fold()
+                if is_upkeep_due:
+                    self.upkeep()
+                self.error = None
             except Exception as error:  # a user's engine may raise anything
                 self.error = str(error)
             self._due.clear()
-            if not self._thread:
-                return
 
     def make_room(self) -> None:
         """Have the tail folded. If it is full, wait for that, and raise what folding raises."""
         if not self._thread:
             self.fold()
-        elif self._tail.size_bytes >= 2 * FOLD_BYTES:
-            with self.lock:
-                if self._tail.size_bytes >= 2 * FOLD_BYTES:
+        elif self._tail.size_bytes >= FULL_RATIO * FOLD_BYTES:
+            with released(self._tail.lock), self.lock:
+                if self._tail.size_bytes >= FULL_RATIO * FOLD_BYTES:
                     self.fold()
         elif not self._due.is_set() and not self.error:
             self._due.set()
+
+    def scrub(self, duration_s: float) -> None:
+        """Verify further pages in the engine, at most up to the last, and replace damaged ones."""
+        pages = self._tail.pages
+        with self.lock:
+            self._check()
+            deadline_s = monotonic() + duration_s
+            while True:
+                with self._tail.lock:
+                    self._scrubbed = pages.next_leaf(self._scrubbed)
+                    if self._scrubbed:
+                        pages.recheck(self._scrubbed)
+                if not self._scrubbed or monotonic() >= deadline_s:
+                    break
+                sleep(0)  # locks are not fair
+            if pages.repaired:
+                self.fold()
+
+    def _give_way(self) -> None:
+        if self._tail.is_syncing and monotonic() > self._turn_ends_s:
+            sleep(0)
+            self._turn_ends_s = monotonic() + TURN_S
 
     def fold(self, purge: bool = False) -> None:
         """Move the tail into the engine in one commit, replace damaged pages, and clean the log.
@@ -92,22 +129,27 @@ class Folder:
         With `purge`, keep none of the folded log.
         """
         tail, pages = self._tail, self._tail.pages
-        with self.lock:
+        with released(tail.lock), self.lock:
             tail.replay()
             if not (tail.size_bytes or pages.repaired or purge):
                 return
             self._check()
-            with tail.lock:
-                pages.refresh()  # a commit that raised may have been applied
-                writes, size = tail.writes.copy(), tail.size_bytes
-                now, chain = Checkpoint(tail.head, tail.applied), tail.chain
-                tail.recent = {}
-            root = self._commit(writes, now, chain, purge)
-            with tail.lock:
-                pages.adopt(root)
-                tail.replace_writes(tail.recent)
-                tail.recent = None
-                tail.size_bytes -= size
+            try:
+                self.busy_thread = threading.get_ident()
+                with tail.lock:
+                    pages.refresh()  # a commit that raised may have been applied
+                    tail.recent = {}
+                    now, chain = Checkpoint(tail.head, tail.applied), tail.chain
+                    writes, size = tail.writes.copy(), tail.size_bytes
+                root = self._commit(writes, now, chain, purge)
+                with tail.lock:
+                    pages.adopt(root)
+                    tail.replace_writes(tail.recent)
+                    tail.size_bytes -= size
+            finally:
+                self.busy_thread = None
+                with tail.lock:
+                    tail.recent = None
             tail.log.drop_before(root.checkpoints[0].offset)
             self.error = None
 
@@ -115,11 +157,16 @@ class Folder:
         self._tail.log.sync()  # the engine must never be ahead of the log
         try:
             writer = PageWriter(self._tail.pages, self._engine.begin())
+            writer.give_way = self._give_way
             _write(writer, writes)
             kept = self._clean(writer, now, purge)
             _replace_damaged(writer)
             root = writer.finish(
-                cursor=now.cursor, head=now.position, chain=chain, checkpoints=kept
+                cursor=now.cursor,
+                head=now.position,
+                chain=chain,
+                checkpoints=kept,
+                scrubbed=self._scrubbed,
             )
             self._check()
             self._engine.commit()
@@ -153,14 +200,22 @@ class Folder:
 
 
 def _write(writer: PageWriter, writes: dict[bytes, Any]) -> None:
+    lost = []
+
     def rows(keys: list[bytes]) -> Iterator[tuple[bytes, bytes | None]]:
         for key in keys:
             row = writes[key]
-            yield key, derive(key, row, writer.get) if type(row) is int else row
+            if type(row) is int:
+                writer.give_way()
+                row = derive(key, row, writer.get)
+                if row is None:  # damage has destroyed the version since it was replaced
+                    lost.append((LOST + key, key + b"\xff"))
+            yield key, row
 
     keys = sorted(writes)
     history = bisect_left(keys, HISTORY)  # first, while the pages have the replaced versions
     writer.update(rows(keys[history:] + keys[:history]))
+    writer.update(lost)
 
 
 def _replace_damaged(writer: PageWriter) -> None:
@@ -170,5 +225,7 @@ def _replace_damaged(writer: PageWriter) -> None:
         first, _, gaps = writer.repaired[pending[0]]
         done.add(pending[0])
         writer.update([(first, writer.get(first))])
+        if first.startswith(FEED):  # positions show what the feed lacks
+            continue
         for start, stop in gaps:
             writer.update([(LOST + start, max(stop, writer.get(LOST + start) or b""))])

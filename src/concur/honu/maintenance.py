@@ -1,10 +1,11 @@
-"""The thread that applies retention and collects tombstones in a store that does not replicate."""
+"""Background work: sweeps of a store that does not replicate, and the upkeep of every store."""
 
 import threading
 from collections.abc import Callable
 from time import monotonic, time_ns
 
 from concur.honu.store import Store
+from concur.protocols.honu.history import prunes
 from concur.protocols.honu.versions import Vector
 
 FIRST_SWEEP_S = 1.0
@@ -14,12 +15,33 @@ PAUSE_FACTOR = 19
 """Each slice of a sweep is followed by a pause this many times as long, which leaves writers 95 %
 of the lock's time."""
 
+SCRUB_S = 0.15
+"""The time in each round of upkeep for verifying pages that no read may reach."""
+PURGE_INTERVAL_S = 600.0
+"""The longest that the log keeps a pruned value. Until then, it serves peers and repairs."""
+
+
+class Upkeep:
+    """Empties the log of `store` if its retention prunes, and looks for damage, when called."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._purge_at_s = monotonic()
+
+    def __call__(self) -> None:
+        store = self._store
+        if prunes(store.settings) and monotonic() >= self._purge_at_s:
+            store.purge()
+            self._purge_at_s = monotonic() + PURGE_INTERVAL_S
+        if store.folder:
+            store.folder.scrub(SCRUB_S)
+
 
 def sweep_slice(store: Store, bounds: Callable[[], list[Vector]] = list) -> bool:
     """Do a bounded part of a sweep, within `bounds()`. Return whether the sweep is unfinished."""
     if store.write(lambda records: records.maintain(time_ns(), bounds=bounds())):
         return True
-    if any(policy.keep != "all" for _, policy in store.settings.retention):
+    if prunes(store.settings):
         store.purge()
     return False
 

@@ -19,7 +19,7 @@ from concur.honu import folding
 from concur.honu.errors import Closed
 from concur.honu.log import Log
 from concur.honu.pages import Pages
-from concur.honu.tail import Tail, View
+from concur.honu.tail import Tail, View, released
 from concur.messages import decode
 from concur.parts.engine import Row, Table
 from concur.protocols.honu.records import Records, Settings, Ticket
@@ -173,6 +173,7 @@ class Store:
         return result
 
     def _relieve(self) -> None:
+        self._require_no_fold()
         self.make_room()
         if not self.folder:
             self.follow()
@@ -240,7 +241,7 @@ class Store:
     def _transact(self, work: Callable[[Records], T]) -> T:
         with self._write_lock:
             if self._in_transaction:
-                self._require_no_transaction()
+                raise self._reentered()
             tail, records = self.table, self._records
             log = tail.log
             self._records = None  # the caches are valid again only after a commit
@@ -284,16 +285,25 @@ class Store:
             self.check()
             self.log.roll()
 
-        if self.folder and self.table.head > self.table.pages.root.checkpoints[0].position:
-            self.write(roll)
+        self._require_no_fold()
+        if self.folder and self.table.log.head[0] > self.log.segments()[0]:
+            self._transact(roll)
             self.folder.fold(purge=True)
 
     def _require_no_transaction(self) -> None:
         if self._in_transaction:
-            raise ConcurError(
-                f"{self.path}: called during a transaction on the same thread; an update function "
-                "or a signal handler may use only `get` and `iter`"
-            )
+            raise self._reentered()
+
+    def _require_no_fold(self) -> None:
+        """A nested fold would take the half-written pages of the outer one for damaged."""
+        if self.folder and self.folder.busy_thread == threading.get_ident():
+            raise self._reentered()
+
+    def _reentered(self) -> ConcurError:
+        return ConcurError(
+            f"{self.path}: called during a transaction on the same thread; an update function "
+            "or a signal handler may use only `get` and `iter`"
+        )
 
     def notify(self) -> None:
         for listener in self.listeners.copy():
@@ -320,9 +330,10 @@ class Store:
 
     def close(self) -> None:
         """Stop the services, wait for the operations in progress, and release the directory."""
-        with self._write_lock:
+        self._require_no_fold()
+        with released(self.read_lock), self._write_lock:
             self._require_no_transaction()
-        with self._close_lock:
+        with released(self.read_lock), self._close_lock:
             if self.closed:
                 return
             try:

@@ -5,7 +5,8 @@ import threading
 from array import array
 from bisect import bisect_left, insort
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice
 from typing import Any
 from zlib import crc32
@@ -16,7 +17,7 @@ from concur.honu.entries import HEADER, Entries, chain_at, current_address, deri
 from concur.honu.errors import Cleaned, StorageError
 from concur.honu.log import Cursor, Log
 from concur.honu.pages import END, Pages
-from concur.honu.pages.layout import CURRENT
+from concur.honu.pages.layout import CURRENT, PAGE_BYTES
 from concur.parts.engine import LOST, PAGE_ROWS, Row, RowsLost
 from concur.protocols.honu.deltas import EDITED, VALUE_BYTES_MIN, restore, shrink
 from concur.protocols.honu.feed import Change, ChangeLog, Update
@@ -32,6 +33,17 @@ INSERTION_RATIO = 16
 
 class Damaged(StorageError, RowsLost):
     """A read needs rows that damage has destroyed, and that no peer has replaced yet."""
+
+
+@contextmanager
+def released(lock: "threading.RLock") -> Iterator[None]:
+    """Let others take `lock`, even if this thread is a signal handler that interrupts a read."""
+    with ExitStack() as afterwards:
+        with suppress(RuntimeError):  # the thread no longer holds it
+            while True:
+                lock.release()
+                afterwards.callback(lock.acquire)
+        yield
 
 
 class _SortedKeys:
@@ -94,30 +106,36 @@ class Layer:
     def confirm(self, key: bytes, row: bytes | None) -> bytes | None:
         """Return the empty result of `find`, unless `key` may be a lost current value."""
         if self.pages.had_losses and key.startswith(CURRENT):
-            self._require_whole(key, key + b"\0")
+            self._require_whole(key, key + b"\0", [])
         return row
 
     def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
         with self.lock:
             root = self.pages.root
-            rows = self.range(start, stop := END if stop is None else stop, limit)
+            stop = END if stop is None else stop
+            rows = self.range(start, stop, limit)
+            if self.pages.root is not root:  # the gaps that the scan has met may be forgotten
+                return self.scan(start, stop, limit)
             if self.pages.had_losses:
-                if self.pages.root is not root:  # the gaps that the scan has met may be forgotten
-                    return self.scan(start, stop, limit)
-                self._require_whole(start, rows[-1][0] if rows and len(rows) == limit else stop)
+                end = rows[-1][0] if rows and len(rows) == limit else stop
+                self._require_whole(start, end, rows)
             return rows
 
-    def _require_whole(self, start: bytes, stop: bytes) -> None:
+    def _require_whole(self, start: bytes, stop: bytes, intact: list[Row]) -> None:
         gaps = [gap for each in self.pages.repaired.values() for gap in each.gaps]
         gaps += [(low[1:], high) for low, high in self.range(LOST, LOST + stop, sys.maxsize)]
         for low, high in gaps:
             if low < stop and start < high:
                 near = current_address(max(low, start) + b"\0\0")[1:]
-                raise Damaged(
-                    f"{self.pages.path}: is damaged at or after key {show(near)}; a site that "
-                    "replicates gets current values back from a peer, so try again, or else "
-                    f"{RECOVERY}"
+                remedy = "a site that replicates gets current values back from a peer, so try again"
+                if not low.startswith(CURRENT):
+                    remedy = "past versions are lost, so read them at another site"
+                error = Damaged(
+                    f"{self.pages.path}: is damaged at or after key {show(near)}; {remedy}, or "
+                    f"else {RECOVERY}"
                 )
+                error.intact = intact
+                raise error
 
     def find(self, key: bytes) -> bytes | None:
         if key not in self.writes:
@@ -162,6 +180,8 @@ class Tail(Layer):
         self.views: list[View] = []
         self.recent: dict[bytes, Any] | None = None
         """During a fold, the writes that it does not include."""
+        self.is_syncing = False
+        """Whether a writer is in a durable append, after which it needs the GIL at once."""
         self.restart()
 
     def restart(self) -> None:
@@ -251,6 +271,8 @@ class View(Layer, ChangeLog):
         self.lock = tail.lock
         self._head, self._chain = tail.head, tail.chain
         self._changed: list[tuple[bytes, Version | None, bytes | None]] = []
+        self._read_bytes = 0
+        """Large rows count towards the tail's size, since a fold may copy them to the history."""
 
     def get(self, key: bytes) -> bytes | None:
         with self.lock:  # `Layer.get`, with fewer calls
@@ -258,6 +280,8 @@ class View(Layer, ChangeLog):
                 row = self.writes.get(key, self.tail.writes.get(key))
                 return row if type(row) is bytes else super().get(key)
             row = self.pages.get(key)
+            if row and len(row) > PAGE_BYTES and key.startswith(CURRENT):
+                self._read_bytes += len(row)
             return row or self.confirm(key, row)
 
     def put(self, key: bytes, value: bytes) -> None:
@@ -271,21 +295,29 @@ class View(Layer, ChangeLog):
         """Append the transaction to the log, apply it, and begin the next."""
         tail, writes = self.tail, self.writes
         changed: entries.Changed = []
-        edited, size = {}, 0
+        edited = {}
+        size = self._read_bytes
         for key, version, row in self._changed:
             if version and version.incarnation:
                 changed.append((key, version))
                 if row and writes[address := CURRENT + key] is row and len(row) >= VALUE_BYTES_MIN:
                     with self.lock:
                         old = tail.find(address)
-                    edited[address], size = shrink(old, row), size + len(row)
+                    edited[address] = shrink(old, row)
+                    size += len(row)
             elif row and writes[CURRENT + key] is row and (row[0] or not version):
                 changed.append((key, None))
             else:
                 changed.append((key, version or unpack(row)[0].version))
         logged = writes | edited if edited else writes
         payload = HEADER.pack(self._head, len(changed)) + entries.encode((logged, changed))
-        tail.apply(writes, self._head + len(changed), size + len(payload), tail.log.append(payload))
+        try:
+            tail.is_syncing = tail.log.durable
+            end = tail.log.append(payload)
+        finally:
+            tail.is_syncing = False
+        tail.apply(writes, self._head + len(changed), size + len(payload), end)
+        self._read_bytes = 0
         self.replace_writes({})
         self._changed = []
         self._head, self._chain = tail.head, tail.chain

@@ -28,6 +28,9 @@ LOST = b"!"
 class RowsLost(ConcurError):
     """A `Table` cannot answer a read, because damage has destroyed rows in its range."""
 
+    intact: typing.Sequence[Row] = ()
+    """The result of the scan, without the lost rows."""
+
 
 class Reader(typing.Protocol):
     """The reading half of a `Table`."""

@@ -60,7 +60,7 @@ class Root(msgspec.Struct, frozen=True, array_like=True):
     """The state at `cursor`, where the feed ended at `head` with the hash `chain`.
 
     The log is kept from the first of `checkpoints` on. `trees` is sorted by kind. `data_bytes` is
-    the size of the current versions.
+    the size of the current versions. `scrubbed` is the first key of the leaf last verified.
     """
 
     cursor: Cursor
@@ -70,6 +70,7 @@ class Root(msgspec.Struct, frozen=True, array_like=True):
     chain: int = 0
     data_bytes: int = 0
     generation: int = 0
+    scrubbed: bytes = b""
 
 
 def addresses(level: int, first: bytes) -> tuple[bytes, ...]:

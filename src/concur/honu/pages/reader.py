@@ -133,11 +133,17 @@ class Pages:
         first, hash = top.first, top.hash
         for level in range(top.level, -1, -1):
             _, keys, hashes = page = self._page(level, first, hash)
-            if not hash.startswith(checksum(_fetch(self.engine, addresses(level, first)[0]))):
-                self.repaired.setdefault(hash, Repaired(first, encode(page), []))
+            for address in addresses(level, first):
+                is_intact = hash.startswith(checksum(_fetch(self.engine, address)))
+                if not is_intact and hash not in self.repaired:
+                    self._report(hash, Repaired(first, encode(page), []))
             if level:
                 at = bisect_right(keys, key, 1) - 1
                 first, hash = keys[at], hashes[at]
+
+    def next_leaf(self, after: bytes) -> bytes:
+        """Return the first key of the leaf that begins next after a key, or b"" at the end."""
+        return next((first for first, _ in self._walk(after, END) if first > after), b"")
 
     def _walk(self, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield the first key and the hash of each leaf that may have rows in a range."""
@@ -176,13 +182,15 @@ class Pages:
         if self.refresh():
             raise _Outdated
         if hash not in self.repaired:
-            repaired = self._repair(level, first, hash, data)
-            self.had_losses |= bool(repaired.gaps)
-            self.repaired[hash] = repaired
-            result = "rows are lost" if repaired.gaps else "it was restored"
-            log.warning("%s: the page at %r is damaged, and %s", self.path, first, result)
-            self.on_damage(first)
+            self._report(hash, self._repair(level, first, hash, data))
         return self.repaired[hash].data
+
+    def _report(self, hash: bytes, repaired: Repaired) -> None:
+        self.had_losses |= bool(repaired.gaps)
+        self.repaired[hash] = repaired
+        result = "rows are lost" if repaired.gaps else "it was restored"
+        log.warning("%s: the page at %r is damaged, and %s", self.path, repaired.first, result)
+        self.on_damage(repaired.first)
 
     def _repair(self, level: int, first: bytes, hash: bytes, data: bytes) -> Repaired:
         """Restore a page from its copy, or else from its intact rows and the log."""

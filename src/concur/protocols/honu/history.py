@@ -1,5 +1,6 @@
 """Past versions: keeping, reading, marking and pruning them. The history is local to a replica."""
 
+from collections.abc import Iterator
 from itertools import chain, islice
 
 import msgspec
@@ -7,7 +8,7 @@ import msgspec
 from concur.errors import ConcurError
 from concur.messages import COUNT_MAX, encode
 from concur.node import seconds
-from concur.parts.engine import LOST, RowsLost, Table, walk
+from concur.parts.engine import PAGE_ROWS, Row, RowsLost, Table, walk
 from concur.protocols.honu import chains
 from concur.protocols.honu.deltas import suits
 from concur.protocols.honu.settings import Settings
@@ -133,21 +134,30 @@ def is_marked(table: Table, key: bytes, version: VersionId) -> bool:
     return table.get(b"l" + _address(key, version)) is not None
 
 
+def prunes(settings: Settings) -> bool:
+    """Return whether retention prunes the history of any key."""
+    return any(policy.keep != "all" for _, policy in settings.retention)
+
+
+def _intact_rows(table: Table, start: bytes) -> Iterator[Row]:
+    """Yield the history's rows from `start` on, so that damage does not suspend retention."""
+    while True:
+        try:
+            rows = table.scan(start, b"i", PAGE_ROWS)
+        except RowsLost as error:
+            rows = list(error.intact)
+        if not rows:
+            return
+        yield from rows
+        start = rows[-1][0] + b"\0"
+
+
 def prune(table: Table, settings: Settings, start: bytes, now_ns: int, limit: int) -> bytes:
     """Apply retention to `limit` rows from `start` on. Return where to go on, or b"" at the end."""
-    for address, _ in table.scan(LOST + b"f", LOST + b"i", limit):
-        table.delete(address)  # no peer has this history, so what is lost counts as pruned
-    if any(policy.keep != "all" for _, policy in settings.retention):
-        try:
-            return _prune(table, settings, start, now_ns, limit)
-        except RowsLost:
-            return b""
-    return b""
-
-
-def _prune(table: Table, settings: Settings, start: bytes, now_ns: int, limit: int) -> bytes:
+    if not prunes(settings):
+        return b""
     size = 0
-    for count, (address, row) in enumerate(walk(table, b"h", start)):
+    for count, (address, row) in enumerate(_intact_rows(table, start or b"h")):
         if count == limit or size > VALUE_BYTES_MAX:
             return address
         size += len(row)
