@@ -11,16 +11,16 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from typing import Any, Self
 
 from concur.errors import between
+from concur.honu.access import Access
 from concur.honu.database import PEER_TIMEOUT_S, Database, Status, _PeerWait, open
 from concur.honu.errors import Closed
 from concur.honu.namespace import TICKET_TIMEOUT_S, C, Namespace, VersionId, ticket_timeout
-from concur.honu.store import Store
 from concur.honu.watch import TIMEOUT_S_MAX, Change, Watch
 from concur.protocols.honu.losses import LostWrite
 from concur.protocols.honu.records import Revision, Ticket, Version, qualify
 
 
-async def _wait(store: Store, attempt: Callable[[], bool], timeout_s: float | None) -> bool:
+async def _wait(store: Access, attempt: Callable[[], bool], timeout_s: float | None) -> bool:
     """Call `attempt` now and after each write, until it returns True or the time is up."""
     loop, changed = asyncio.get_running_loop(), asyncio.Event()
     deadline = None if timeout_s is None else loop.time() + timeout_s

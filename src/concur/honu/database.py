@@ -33,7 +33,8 @@ class _PeerWait:
 
     def __init__(self, site: Services | Handle, addresses: Sequence[str], timeout_s: float) -> None:
         between("timeout_s", timeout_s, 0, TIMEOUT_S_MAX)
-        self._site, self._arguments = site, (os.urandom(8), addresses, timeout_s)
+        self._site = site
+        self._arguments = (os.urandom(8), addresses, timeout_s)
         if isinstance(site, Handle):
             site.catch_ups.add(self)
 
@@ -57,10 +58,8 @@ class Database(Namespace):
     ) -> None:
         if isinstance(store, Store):
             store = Services(store, Wanted(store.path, policies, {}), maintenance, driver)
-        self._site = site = store
-        super().__init__(
-            site.store if isinstance(site, Services) else cast(Store, site), policies, ""
-        )
+        self._site = store
+        super().__init__(store.store if isinstance(store, Services) else store, policies, "")
 
     @property
     def _driver(self) -> "Driver | None":
@@ -82,7 +81,8 @@ class Database(Namespace):
 
     def status(self) -> Status:
         """Return the database's identity, its counters, and what it knows of its peers."""
-        site, found = self._site, self._site.call("status")
+        site = self._site
+        found = site.call("status")
         return msgspec.structs.replace(
             found if isinstance(found, Status) else msgspec.convert(found, Status),
             path=str(site.wanted.path),
@@ -159,7 +159,7 @@ class Database(Namespace):
         BadInput
             If this replica was not removed, or has not heard of it.
         """
-        self._site.call("rejoin")
+        self._site.call("rejoin", self.replica)
 
     def maintain(self) -> None:
         """Apply retention and collect tombstones now. Other writers proceed in between."""
@@ -370,8 +370,10 @@ def open(
     given = {option: repr(value) for option, value in replication.items() if value}
     if maintenance_interval_s != SWEEP_S:
         given["maintenance_interval_s"] = repr(maintenance_interval_s)
-    path, sweep_s = expand_home(path).absolute(), maintenance_interval_s
-    wanted = Wanted(path, policies, given, engine, durable, sweep_s, options, reconfigure)
+    path = expand_home(path).absolute()
+    wanted = Wanted(
+        path, policies, given, engine, durable, maintenance_interval_s, options, reconfigure
+    )
     if read_only:
         return Database(Handle(wanted, Rank.READER), policies)
     if shared:

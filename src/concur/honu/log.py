@@ -27,7 +27,6 @@ from itertools import pairwise
 from pathlib import Path
 from threading import RLock
 from time import monotonic, sleep
-from typing import Any
 
 from xxhash import xxh3_64_intdigest as digest
 
@@ -40,6 +39,7 @@ from concur.honu.segments import (
     FRAME_BYTES,
     FULL_SYNC,
     HASH,
+    HASH_BYTES,
     HEADER,
     HEADER_BYTES,
     MAGIC,
@@ -49,6 +49,7 @@ from concur.honu.segments import (
     PUBLISHED,
     SYNCED,
     UNSYNCED,
+    Published,
     Record,
     Segment,
     flush,
@@ -59,6 +60,7 @@ from concur.honu.segments import (
     pack_header,
     parse,
     precedes_synced,
+    record_bytes,
     seal,
     search,
     unseal,
@@ -71,6 +73,7 @@ logger = get_logger("concur.honu")
 HEAD = "head"
 SEGMENT_BYTES = 4 << 20
 FILL_BYTES_MAX = 256 << 10
+BLOCK_BYTES = 4096
 OPEN_SEGMENTS_MAX = 16
 LOCK_TIMEOUT_S = 30.0
 """How long a process waits for another, which may have been stopped."""
@@ -85,7 +88,8 @@ BOOT = 0
 with suppress(OSError):
     BOOT = digest(Path("/proc/sys/kernel/random/boot_id").read_bytes())
 
-_HEAD_BYTES, _ZERO = ctypes.c_size_t(HASH.size + PUBLISHED.size), ctypes.c_long(0)
+_HEAD_BYTES = ctypes.c_size_t(HASH.size + PUBLISHED.size)
+_ZERO = ctypes.c_long(0)
 _HeadBuffer = ctypes.c_char * _HEAD_BYTES.value
 
 
@@ -110,7 +114,7 @@ class Log:
         joins: Cursor | None = None,
     ) -> None:
         self.directory, self.durable, self.read_only = directory, durable, read_only
-        self.waiting: Callable[[], object] = bool
+        self.waiting: Callable[[], object] = lambda: None
         """Called repeatedly while another process holds the lock."""
         self.segment_bytes = SEGMENT_BYTES
         self.id = b""
@@ -127,7 +131,7 @@ class Log:
         try:
             with suppress(FileNotFoundError):
                 self._folder = os.open(directory, os.O_RDONLY)
-                flags = os.O_RDONLY if read_only else os.O_RDWR | os.O_CREAT * (not joins)
+                flags = os.O_RDONLY if read_only else os.O_RDWR | (0 if joins else os.O_CREAT)
                 self._head_file = open_in(self._folder, HEAD, flags)
             if self._folder < 0 or not self.segments():
                 raise self._damaged(0, "it has no segments")
@@ -156,7 +160,8 @@ class Log:
 
     def append(self, payload: bytes) -> Cursor:
         """Commit a record, and return the new head. After an exception, `head` tells if it did."""
-        last, (offset, chain) = self._last, self.head
+        last = self._last
+        offset, chain = self.head
         if last is None or offset - last.start >= self.segment_bytes:
             last = self._prepare()
             offset, chain = self.head
@@ -175,8 +180,9 @@ class Log:
                 write_all(last.descriptor, data[written:size], offset - last.base + written)
             elif written > size and hasattr(os, "posix_fadvise"):
                 # A large write is cached in large folios, which each small one would dirty whole.
+                block = (offset - last.base) // BLOCK_BYTES * BLOCK_BYTES
                 for advice in (os.POSIX_FADV_DONTNEED, os.POSIX_FADV_WILLNEED):
-                    os.posix_fadvise(last.descriptor, (offset - last.base) & -4096, 0, advice)
+                    os.posix_fadvise(last.descriptor, block, 0, advice)
             if FULL_SYNC and self.durable:
                 flush(last.descriptor)
             self.head = head = end, chain
@@ -199,7 +205,7 @@ class Log:
         if end <= self._filled:
             return b""
         room = last.start + self.segment_bytes - end
-        self._filled = end + max(min(end + 4096, FILL_BYTES_MAX, room), 0)
+        self._filled = end + max(min(end + BLOCK_BYTES, FILL_BYTES_MAX, room), 0)
         return bytes(self._filled - end)
 
     @reporting(OSError)
@@ -225,7 +231,8 @@ class Log:
             self._begin_segment()
 
     def _begin_segment(self) -> None:
-        self._last, self._filled = None, 0
+        self._last = None
+        self._filled = 0
         install(".", name_of(self.head[0]), pack_header(self.id, self.head), self._folder)
         self._open = {}
         self.segments()
@@ -256,7 +263,8 @@ class Log:
             flush(segment.descriptor)
         except OSError as error:
             if self._synced < self.head[0]:  # the kernel drops the pages, so a retry would lie
-                self._sync_error, self._last = error, None
+                self._sync_error = error
+                self._last = None
             raise
 
     @reporting(OSError)
@@ -277,7 +285,8 @@ class Log:
             names = [name for name in os.listdir(self._folder) if NAME.fullmatch(name)]
             starts = sorted([int(name[:16], 16) for name in names])
             if starts and starts != self._starts:
-                self._starts, self._open = starts, {}
+                self._starts = starts
+                self._open = {}
             return starts
 
     @property
@@ -288,13 +297,14 @@ class Log:
     @reporting(OSError)
     def read(self, after: Cursor, bytes_max: int = 1 << 20) -> list[Record]:
         """Return the next records: about `bytes_max` at most, and none only at the head."""
-        head, offset = self.head, after[0]
+        head = self.head
+        offset = after[0]
         if after == head:
             return []
         if offset >= head[0]:
             raise self._damaged(offset, "it ends too early, or belongs to another copy")
         data = self._fetch(offset, min(bytes_max, head[0] - offset))
-        if records := list(parse(HASH.pack(after[1]) + data[8:], offset)):
+        if records := list(parse(HASH.pack(after[1]) + data[HASH_BYTES:], offset)):
             return records
         raise self._damaged(offset, "a record is missing, or does not match its hash")
 
@@ -312,7 +322,7 @@ class Log:
         """Like `Segment.read`, but extend `size` to the end of the first record."""
         segment = self._segment(offset)
         data = segment.read(offset, max(size, FRAME_BYTES))
-        needed = int.from_bytes(data[12:16], "little") + FRAME_BYTES
+        needed = record_bytes(data)
         return data if needed <= size else segment.read(offset, needed)
 
     @reporting(OSError)
@@ -326,7 +336,7 @@ class Log:
         start = starts[bisect_right(starts, offset) - 1]
         if segment := self._open.get(start):
             return segment
-        flags = os.O_RDONLY if self.read_only else os.O_RDWR | os.O_DSYNC * self.durable
+        flags = os.O_RDONLY if self.read_only else os.O_RDWR | (os.O_DSYNC if self.durable else 0)
         try:
             segment = Segment(open_in(self._folder, name_of(start), flags), start)
         except FileNotFoundError:
@@ -334,16 +344,18 @@ class Log:
                 return self._segment(offset)
             raise self._damaged(offset, f"{name_of(start)} is missing") from None
         header = unseal(os.pread(segment.descriptor, HEADER_BYTES, 0), HEADER)
-        if header and header[1] > FORMAT:
+        magic, format, id, first, _ = header or (b"", 0, b"", 0, 0)
+        if format > FORMAT:
             raise BadInput(
-                f"{self.directory}: has format {header[1]}, but this version of Concur reads up to "
+                f"{self.directory}: has format {format}, but this version of Concur reads up to "
                 f"{FORMAT}; upgrade concur-consensus"
             )
-        if not header or header[:4] != (MAGIC, FORMAT, self.id or header[2], start):
+        if (magic, format, id, first) != (MAGIC, FORMAT, self.id or id, start):
             raise self._damaged(offset, f"{name_of(start)} has a broken header, or another log's")
         if len(self._open) >= OPEN_SEGMENTS_MAX:
             self._open = {}
-        self.id, self._open[start] = header[2], segment
+        self.id = id
+        self._open[start] = segment
         return segment
 
     def _damaged(self, offset: int, evidence: str) -> LogDamaged:
@@ -363,27 +375,28 @@ class Log:
                 return self.head
             if not (found := self._published()):
                 self._follow_records()
-            elif found[0] >= self.head[0]:
-                if found[3] != self._starts[-1]:
+            elif found.offset >= self.head[0]:
+                if found.last_segment != self._starts[-1]:
                     self.segments()
-                self.head, self._synced = found[:2], max(found[2], self._synced)
+                self.head = found.cursor
+                self._synced = max(found.synced, self._synced)
             return self.head
 
     def _follow_records(self) -> None:
         """Advance without the file `head`, until the next append repairs that."""
         self.segments()
         self.head = max(self.head, self.start)
-        while records := [*parse(self._fetch(self.head[0], 4096), self.head[0])]:
-            self.head = records[-1][2]
+        while records := [*parse(self._fetch(self.head[0], BLOCK_BYTES), self.head[0])]:
+            _, _, self.head = records[-1]
 
-    def _published(self) -> tuple[Any, ...] | None:
+    def _published(self) -> Published | None:
         """Return the fields of `head`, unless they are damaged or a reboot has voided them."""
         buffer = _HeadBuffer()
         for attempt in range(5 if self._head_file >= 0 else 0):
-            if LIBC.pread(self._head_file, buffer, _HEAD_BYTES, _ZERO) > 0 and (
-                found := unseal(buffer.raw, PUBLISHED)
-            ):
-                return found if found[0] == found[2] or found[4] == BOOT else None
+            LIBC.pread(self._head_file, buffer, _HEAD_BYTES, _ZERO)
+            if fields := unseal(buffer.raw, PUBLISHED):
+                found = Published._make(fields)
+                return found if found.offset == found.synced or found.boot == BOOT else None
             sleep(attempt**3 / 1000)  # a read can overlap a write
         return None
 
@@ -396,9 +409,10 @@ class Log:
             self._acquire()
             offset, chain = self.follow()
             last = self._segment(offset)
-            is_clean = last.read(offset, 8).ljust(16, b"\0") == HASH.pack(chain) + bytes(8)
+            clean = HASH.pack(chain) + bytes(PREFIX.size)
+            is_clean = last.read(offset, PREFIX.size).ljust(len(clean), b"\0") == clean
             if is_clean and not os.access(name_of(offset), os.F_OK, dir_fd=self._folder):
-                self._last = self._last and last
+                self._last = last if self._last else None
             else:
                 self._recover(self.head)
             self.held = True
@@ -413,7 +427,8 @@ class Log:
 
     def _acquire(self) -> None:
         # File locks are not fair and have no timeout. The next in line holds a lock on `head`.
-        started, flags = monotonic(), fcntl.LOCK_EX | fcntl.LOCK_NB
+        started = monotonic()
+        flags = fcntl.LOCK_EX | fcntl.LOCK_NB
         try:
             while (waited_s := monotonic() - started) < LOCK_TIMEOUT_S:
                 is_next = not LIBC.flock(self._head_file, flags)
@@ -430,22 +445,25 @@ class Log:
         )
 
     def _find_end(self, known: Cursor | None, salvage: bool) -> None:
-        found, last = self._published(), self.segments()[-1]
-        self._synced = found[2] if found else 0
-        bounds = [each for each in (known, found and found[:2]) if each]
+        found = self._published()
+        last = self.segments()[-1]
+        self._synced = found.synced if found else 0
+        bounds = [each for each in (known, found and found.cursor) if each]
         try:
             start = max(bounds if found else [*bounds, self._cursor(last)])
             self._recover(start if start[0] >= self._starts[0] else self.start)
         except LogDamaged:
             if not salvage:
                 raise
-            self.id, self._open = b"", {}
+            self.id = b""
+            self._open = {}
             for offset in self._starts:
                 with suppress(LogDamaged):
                     self._segment(offset)  # the oldest intact header has the id
             end = last + os.stat(name_of(last), dir_fd=self._folder).st_size
             self._synced = max([end, *[offset for offset, _ in bounds]]) + 1
-            self.id, self.head = self.id or os.urandom(16), (self._synced, digest(os.urandom(8)))
+            self.id = self.id or os.urandom(16)
+            self.head = (self._synced, digest(os.urandom(HASH_BYTES)))
             if not self.read_only:
                 self._begin_segment()
                 self._publish()
@@ -454,21 +472,23 @@ class Log:
         """Find the end of the log, which is at `cursor` or beyond. See the table above."""
         self.segments()
         while True:
-            last, offset = self._segment(cursor[0]), cursor[0]
+            last = self._segment(cursor[0])
+            offset = cursor[0]
             data = last.read(offset)
-            if data[:8] != HASH.pack(cursor[1]):
+            if data[:HASH_BYTES] != HASH.pack(cursor[1]):
                 raise self._damaged(offset, "the last acknowledged record is missing or changed")
             cursor = max([cursor, *[after for _, _, after in parse(data, offset)]])
             if cursor[0] == offset:
                 break
             if not self.read_only:  # after a failed sync, only a new write reaches the disk
-                write_all(last.descriptor, data[8 : 8 + cursor[0] - offset], offset - last.base)
+                records = data[HASH_BYTES : HASH_BYTES + cursor[0] - offset]
+                write_all(last.descriptor, records, offset - last.base)
         if last.start != self._starts[-1] or precedes_synced(data, offset):
             raise self._damaged(offset, "the chain breaks before later records")
         with self._following:
             self.head = cursor
         if not self.read_only:
-            if data.count(0, 8) != len(data) - 8:
+            if data.count(0, HASH_BYTES) != len(data) - HASH_BYTES:
                 if [*search(data, offset, MARKERS)]:
                     logger.warning("%s: was not synced; its last writes are lost", self.directory)
                 self._cut(last)
@@ -485,7 +505,7 @@ class Log:
             if not self.read_only and self._folder >= 0:
                 self.sync()
                 found = self._published()
-                if self.held and found and found[:2] == self.head:
+                if self.held and found and found.cursor == self.head:
                     self._publish()
                 flush(self._head_file)
         self.unlock()  # a child being forked may share the descriptor
@@ -495,7 +515,9 @@ class Log:
         """Release the files without a write. In a forked child, the parent keeps its lock."""
         descriptors = self._folder, self._head_file
         self._folder = self._head_file = -1
-        self._last, self._open, self.held = None, {}, False
+        self._last = None
+        self._open = {}
+        self.held = False
         for descriptor in descriptors:
             if descriptor >= 0:
                 os.close(descriptor)

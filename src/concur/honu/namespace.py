@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from concur import crdts
 from concur.errors import BadInput, between, whole
+from concur.honu.access import Access
 from concur.honu.errors import TicketTimeout
 from concur.honu.policies import Policies, qualified
-from concur.honu.store import Store
 from concur.honu.watch import TIMEOUT_S_MAX, Watch
 from concur.protocols.honu.incarnations import actor, stale
 from concur.protocols.honu.losses import LostWrite, losses
@@ -58,7 +58,7 @@ class Namespace:
     (b'admin', None, [('bob', b'guest')])
     """
 
-    def __init__(self, store: Store, policies: Policies, name: str) -> None:
+    def __init__(self, store: Access, policies: Policies, name: str) -> None:
         self._store = store
         self._policies = policies
         self._merge = policies.merge

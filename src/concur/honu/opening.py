@@ -258,6 +258,7 @@ class Files:
                 )
         os.close(self.directory.descriptor)
         if self._guard:
+            self._guard.lost = True  # under gevent, the folding thread goes on in the child
             os.close(self._guard.manifest)
 
 

@@ -12,7 +12,7 @@ import struct
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest as digest
 
@@ -26,7 +26,7 @@ FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
 """On macOS, other syncs stop at the drive's cache."""
 
 HEADER = struct.Struct("<8sI16sQQ")  # magic, format, log id, offset, hash; after their checksum
-PUBLISHED = struct.Struct("<5Q")  # offset, hash, synced offset, last segment, boot; likewise
+PUBLISHED = struct.Struct("<5Q")  # the fields of `Published`; likewise
 PREFIX = struct.Struct("<4sI")  # marker, length
 HASH = struct.Struct("<Q")
 _LINK = struct.Struct("<Q4sI")  # a hash, and the prefix of the next record
@@ -34,48 +34,76 @@ NAME = re.compile(r"[0-9a-f]{16}\.log")
 MAGIC = b"honu log"
 SYNCED, UNSYNCED = MARKERS = b"\xf5SYN", b"\xf6uns"
 """A record's marker says whether all earlier records were on disk when it was written."""
-HEADER_BYTES = HASH.size + HEADER.size
-FRAME_BYTES = PREFIX.size + HASH.size
+HASH_BYTES = HASH.size
+HEADER_BYTES = HASH_BYTES + HEADER.size
+FRAME_BYTES = PREFIX.size + HASH_BYTES
+TRUSTED_LENGTH_MAX = 4 << 20
+"""A longer read is first limited to the file, since a damaged length could exhaust the memory."""
+
+
+class Published(NamedTuple):
+    """The contents of the file `head`."""
+
+    offset: int
+    chain: int
+    synced: int
+    last_segment: int
+    boot: int
+
+    @property
+    def cursor(self) -> Cursor:
+        return self.offset, self.chain
 
 
 class Segment:
     """An open segment. It closes with its last reference, so readers need no lock."""
 
     def __init__(self, descriptor: int, start: int) -> None:
-        self.descriptor, self.start, self.base = descriptor, start, start - HEADER_BYTES
+        self.descriptor = descriptor
+        self.start = start
+        self.base = start - HEADER_BYTES
 
     def read(self, offset: int, size: int | None = None) -> bytes:
         """Return the hash before `offset`, and the `size` bytes from there, or all."""
-        if size is None or size > 1 << 22:  # a damaged length must not exhaust the memory
+        if size is None or size > TRUSTED_LENGTH_MAX:
             rest = max(os.fstat(self.descriptor).st_size + self.base - offset, 0)
             size = min(size or rest, rest)
-        return os.pread(self.descriptor, size + 8, offset - self.base - 8)
+        return os.pread(self.descriptor, size + HASH_BYTES, offset - self.base - HASH_BYTES)
 
     def __del__(self, close: Callable[[int], None] = os.close) -> None:
         close(self.descriptor)
 
 
-def parse(data: bytes, offset: int, at: int = 8) -> Iterator[Record]:
+def parse(data: bytes, offset: int, at: int = HASH_BYTES) -> Iterator[Record]:
     """Yield the intact records from `data[at]` on, which is at `offset` and follows a hash."""
     size = len(data)
     while at + FRAME_BYTES <= size:
-        chain, marker, length = _LINK.unpack_from(data, at - 8)
+        chain, marker, length = _LINK.unpack_from(data, at - HASH_BYTES)
         end = at + length + FRAME_BYTES
         if end > size or marker not in MARKERS:
             return
-        payload = data[at + 8 : end - 8]
+        payload = data[at + PREFIX.size : end - HASH_BYTES]
         chain = digest(payload, chain ^ offset)
-        if (chain,) != HASH.unpack_from(data, end - 8):
+        if (chain,) != HASH.unpack_from(data, end - HASH_BYTES):
             return
-        yield offset, payload, (offset := offset + end - at, chain)
+        after = offset + end - at
+        yield offset, payload, (after, chain)
+        offset = after
         at = end
 
 
 def search(data: bytes, offset: int, markers: tuple[bytes, ...]) -> Iterator[int]:
     """Yield the offsets of the intact records anywhere in `data`, from `Segment.read(offset)`."""
-    for match in re.compile(b"|".join(markers)).finditer(data, 8):
-        if record := next(parse(data, offset + match.start() - 8, match.start()), None):
-            yield record[0]
+    for match in re.compile(b"|".join(markers)).finditer(data, HASH_BYTES):
+        found = offset + match.start() - HASH_BYTES
+        if any(parse(data, found, match.start())):
+            yield found
+
+
+def record_bytes(data: bytes) -> int:
+    """Return the size that the first record in `data`, from `Segment.read`, claims to have."""
+    _, _, length = _LINK.unpack(data[: _LINK.size].ljust(_LINK.size, b"\0"))
+    return int(length) + FRAME_BYTES
 
 
 def precedes_synced(data: bytes, offset: int) -> bool:
@@ -83,8 +111,10 @@ def precedes_synced(data: bytes, offset: int) -> bool:
     chain, _, length = _LINK.unpack(data[: _LINK.size].ljust(_LINK.size, b"\0"))
     if length < len(data):  # the damage may be in its hash, on which the next record depends
         end = _LINK.size + length
-        repaired = HASH.pack(digest(data[_LINK.size : end], chain ^ offset)) + data[end + 8 :]
-        if repaired.startswith(SYNCED, 8) and any(parse(repaired, offset + end)):
+        repaired = (
+            HASH.pack(digest(data[_LINK.size : end], chain ^ offset)) + data[end + HASH_BYTES :]
+        )
+        if repaired.startswith(SYNCED, HASH_BYTES) and any(parse(repaired, offset + end)):
             return True
     return bool([*search(data, offset, (SYNCED,))])
 
@@ -109,13 +139,14 @@ def seal(fields: bytes) -> bytes:
 
 
 def unseal(data: bytes, layout: struct.Struct) -> tuple[Any, ...] | None:
-    return layout.unpack(data[8:]) if data == seal(data[8:]) else None
+    return layout.unpack(data[HASH_BYTES:]) if data == seal(data[HASH_BYTES:]) else None
 
 
 def write_all(descriptor: int, data: bytes, position: int) -> None:
     while data:
         written = os.pwrite(descriptor, data, position)
-        data, position = data[written:], position + written
+        data = data[written:]
+        position += written
 
 
 def open_in(folder: int, name: str, flags: int) -> int:

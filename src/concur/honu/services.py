@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 logger = get_logger("concur.honu")
 
-RETRY_S = 0.1, 10.0
+RETRY_S_MIN, RETRY_S_MAX = 0.1, 10.0
 """The first and the longest pause before a new owner tries to replicate again."""
 CATCH_UPS_MAX = 1024
 
@@ -140,7 +140,8 @@ class Services:
         self.driver, self._maintenance = driver, maintenance
         self._catch_ups: dict[bytes, CatchUp] = {}
         self._start_error: str | None = None
-        self._start_at, self._retry_s = 0.0, RETRY_S[0]
+        self._start_at = 0.0
+        self._retry_s = RETRY_S_MIN
 
     def start(self) -> None:
         """Begin to replicate, or else to sweep. Raises BadInput, as for an address in use."""
@@ -152,7 +153,8 @@ class Services:
             self.driver = Driver(store, wanted.options, cluster, wanted.sweep_s, wanted.reconfigure)
         elif wanted.sweep_s:
             self._maintenance = Maintenance(store, wanted.sweep_s)
-        self._start_at, self._start_error = float("inf"), None
+        self._start_at = float("inf")
+        self._start_error = None
 
     def keep_trying(self) -> None:
         """Call `start` if that is due. After a takeover, its failure must not stop the store."""
@@ -162,8 +164,9 @@ class Services:
             except ConcurError as error:
                 if self._start_error != str(error):
                     logger.error("%s: cannot replicate yet: %s", self.store.path, error)
-                self._start_error, self._start_at = str(error), monotonic() + self._retry_s
-                self._retry_s = min(2 * self._retry_s, RETRY_S[1])
+                self._start_error = str(error)
+                self._start_at = monotonic() + self._retry_s
+                self._retry_s = min(2 * self._retry_s, RETRY_S_MAX)
 
     def call(self, operation: str, *arguments: Any) -> Any:
         """Run the method `operation`, for this process or another."""
@@ -230,8 +233,10 @@ class Services:
         if self.driver is not None:
             self.driver.hurry(forgotten)
 
-    def rejoin(self) -> None:
+    def rejoin(self, replica: str) -> None:
         def work(records: Records) -> None:
+            if records.settings.replica != replica:  # a takeover has made the caller ask again
+                return
             if not records.is_removed():
                 raise BadInput(
                     f"replica {records.settings.replica}: is a member, expected a removed one; if "

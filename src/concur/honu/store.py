@@ -7,7 +7,6 @@ lock, so they do not wait for a commit. A thread that needs both takes the write
 import atexit
 import os
 import threading
-import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -16,13 +15,14 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
 from concur._internal.loggers import get_logger
 from concur.errors import ConcurError
 from concur.honu import folding
+from concur.honu.access import Access
 from concur.honu.errors import Closed
 from concur.honu.log import Log
 from concur.honu.pages import Pages
 from concur.honu.tail import Tail, View, released
 from concur.messages import decode
 from concur.parts.engine import Row, Table
-from concur.protocols.honu.records import Records, Settings, Ticket
+from concur.protocols.honu.records import Records, Settings
 
 if TYPE_CHECKING:
     from concur.honu.engines import Engine
@@ -48,7 +48,7 @@ class _Unusable:
         raise Closed(self.reason)
 
 
-class Store:
+class Store(Access):
     """The table that `log` and `pages` hold together. All methods are thread-safe.
 
     Opening replays the unfolded records, and writes nothing. Raises LogDamaged.
@@ -56,7 +56,6 @@ class Store:
 
     engine: "Engine"
     files: Any
-    engine_name: str
     place: "Place"
 
     def __init__(self, path: Path, log: Log, pages: Pages) -> None:
@@ -81,12 +80,10 @@ class Store:
         self.on_fork: Callable[[], object] = lambda: None
         self.resources = ExitStack()
         """Unwound last by `close`."""
-        self.listeners: set[Callable[[], object]] = set()
-        """Called after each write and on closing, from any thread. They must not block."""
+        self.listeners = set()
         self.services = ExitStack()
         """Unwound by `close`, while the store still works."""
-        self.fetch: Callable[[Ticket], object] = lambda ticket: None
-        """Called when a read has to wait for a ticket. It must not block."""
+        self.fetch = lambda ticket: None
         self._turnstile = threading.Lock()
         """Held by a step. Locks are not fair, so a loop of writes could otherwise starve steps."""
         self._write_lock = threading.RLock()
@@ -99,9 +96,13 @@ class Store:
         _open_stores.add(self)
         self.resources.callback(_open_stores.discard, self)
 
+    @property
+    def settings(self) -> Settings:
+        return self._settings
+
     def _load_settings(self) -> None:
         if row := self.table.get(b"msettings"):
-            self.settings: Settings = decode(row, Settings)
+            self._settings: Settings = decode(row, Settings)
 
     def get(self, key: bytes) -> bytes | None:
         """Return the committed row `key`, or None. Raises Damaged."""
@@ -221,7 +222,7 @@ class Store:
             self.follow()
             self.check()
             tail = self.table
-            while not self.folder:  # another process may fold past the tail, or clean the log
+            while self.shared and not self.folder:  # the owner may fold past the tail, or clean
                 root = tail.pages.root
                 try:
                     result = work(View(tail))
@@ -304,29 +305,6 @@ class Store:
             f"{self.path}: called during a transaction on the same thread; an update function "
             "or a signal handler may use only `get` and `iter`"
         )
-
-    def notify(self) -> None:
-        for listener in self.listeners.copy():
-            listener()
-
-    def wait(self, attempt: Callable[[], T], timeout_s: float | None) -> T:
-        """Call `attempt` now and after each write, until its result is true or the time is up."""
-        result = attempt()
-        if result or timeout_s == 0:
-            return result
-        deadline = None if timeout_s is None else time.monotonic() + timeout_s
-        changed = threading.Event()
-        self.listeners.add(changed.set)
-        try:
-            while not (result := attempt()):
-                left_s = None if deadline is None else deadline - time.monotonic()
-                if left_s is not None and left_s <= 0:
-                    break
-                changed.wait(left_s)
-                changed.clear()
-            return result
-        finally:
-            self.listeners.discard(changed.set)
 
     def close(self) -> None:
         """Stop the services, wait for the operations in progress, and release the directory."""

@@ -11,9 +11,9 @@ from typing import Self
 import msgspec
 
 from concur.errors import between, whole
+from concur.honu.access import Access
 from concur.honu.errors import Closed
 from concur.honu.positions import Positions
-from concur.honu.store import Store
 from concur.protocols.honu import feed
 from concur.protocols.honu.records import FeedTruncated, Records, Version, unqualify
 
@@ -52,7 +52,7 @@ class Watch:
         The position up to which changes have been returned, or skipped for their prefix.
     """
 
-    def __init__(self, store: Store, prefix: bytes, after: int | None) -> None:
+    def __init__(self, store: Access, prefix: bytes, after: int | None) -> None:
         def start(records: Records) -> tuple[int, int]:
             positions = Positions(records)
             number = records.head if after is None else positions.number(after)

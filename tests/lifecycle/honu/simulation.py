@@ -15,10 +15,10 @@ from random import Random
 from unittest.mock import patch
 
 from concur.honu import identity, log, maintenance, namespace, services
+from concur.honu.access import Access
 from concur.honu.folding import Folder
 from concur.honu.replication import driver
 from concur.honu.sharing import channel, handle
-from concur.honu.store import Store
 from concur.node import SECOND
 from concur.protocols.honu.pull_messages import Piece, PullReply
 from concur.serve.system.environment import env
@@ -126,7 +126,7 @@ class Simulation(ExitStack):
             (namespace, {"time_ns": self.wall_ns}),
             (maintenance, {"time_ns": self.wall_ns}),
             (driver, {"Driver": lambda *arguments: Driver(self, *arguments)}),
-            (Store, {"wait": lambda *arguments: self._wait(*arguments)}),
+            (Access, {"wait": lambda *arguments: self._wait(*arguments)}),
             (Folder, {"start": lambda folder: None}),
             (log, {"BOOT": 1, "sleep": lambda seconds: None}),
             (services, {"monotonic": lambda: self.now}),

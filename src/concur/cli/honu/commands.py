@@ -3,8 +3,8 @@
 import base64
 import os
 import sys
-from collections.abc import Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from collections.abc import Iterable
+from contextlib import AbstractContextManager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -81,10 +81,9 @@ concur honu backup data backups/monday
 
 concur honu get backups/monday users/ann
 
-Exit status: 0 once the backup is on disk, 2 if it failed."""
+Exit status: 0 once the backup is on disk, 2 if it failed, 3 if the application did not answer."""
 
 ORIGIN = "counter", "replica", "region", "written (UTC)"
-UNDECIDED = 3
 SHOWN_BYTES_MAX = 60
 
 Directory = Annotated[Path, typer.Argument(help="The database's directory.")]
@@ -108,7 +107,8 @@ def get(
     from concur.cli.terminal import print_json
     from concur.honu import Unmerged
 
-    with _open(directory) as db, _waiting(ticket, timeout) as after:
+    after = _parse_ticket(ticket, timeout)
+    with _open(directory) as db:
         try:
             value = db.namespace(namespace).get(key, ticket=after, timeout_s=timeout)
         except Unmerged:
@@ -141,7 +141,8 @@ def put(
     if (value is None) == (file is None):
         raise BadInput("expected either a value or --file")
     data = os.fsencode(value or "") if file is None else _read_value(file)
-    with _open(directory, writes=True, creates=True) as db, _waiting(ticket, timeout) as after:
+    after = _parse_ticket(ticket, timeout)
+    with _open(directory, writes=True, creates=True) as db:
         keys = db.namespace(namespace)
         if any(_is_crdt(each.value) for each in keys.siblings(key)) and not _is_crdt(data):
             raise BadInput(
@@ -161,7 +162,8 @@ def delete(
     json: Json = False,
 ) -> None:
     """Delete a key, and print the write's ticket."""
-    with _open(directory, writes=True) as db, _waiting(ticket, timeout) as after:
+    after = _parse_ticket(ticket, timeout)
+    with _open(directory, writes=True) as db:
         written = db.namespace(namespace).delete(key, ticket=after, timeout_s=timeout)
     _print_ticket(written.encode(), json)
 
@@ -272,7 +274,8 @@ def rejoin(directory: Directory) -> None:
     """Make a removed site a new member, which hands over its unreplicated writes."""
     with _open(directory, writes=True) as db:
         db.rejoin()
-        print(f"rejoined as replica {db.replica}")
+        replica = db.replica
+    print(f"rejoined as replica {replica}")
 
 
 def backup(
@@ -300,17 +303,11 @@ def _open(
     return opened(directory, writes, creates)
 
 
-@contextmanager
-def _waiting(ticket: str | None, timeout_s: float) -> Iterator["Ticket | None"]:
-    """Yield the decoded ticket, and end the command if the wait for it times out."""
-    from concur.honu import Ticket, TicketTimeout
+def _parse_ticket(ticket: str | None, timeout_s: float) -> "Ticket | None":
+    from concur.honu import Ticket
 
     between("--timeout", timeout_s, 0, 86_400)
-    try:
-        yield None if ticket is None else Ticket.decode(ticket)
-    except TicketTimeout as error:
-        print(f"concur: {error}; they arrive only while the site replicates", file=sys.stderr)
-        raise typer.Exit(UNDECIDED) from None
+    return None if ticket is None else Ticket.decode(ticket)
 
 
 def _is_crdt(value: bytes) -> bool:

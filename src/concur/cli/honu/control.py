@@ -1,35 +1,61 @@
 """Open a database for one command, beside any process that has it open."""
 
+import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import typer
+
 from concur.errors import BadInput, ConcurError
-from concur.honu import Database
+from concur.honu import Database, TicketTimeout
+from concur.honu.access import T
 from concur.honu.directory import MANIFEST, expand_home
 from concur.honu.policies import Policies
 from concur.honu.services import Wanted
 from concur.honu.sharing.channel import FOLDER as FOLDER
 from concur.honu.sharing.channel import Rank
+from concur.honu.sharing.guest import Unanswered
 from concur.honu.sharing.handle import Handle
+
+UNDECIDED = 3
 
 
 @contextmanager
-def opened(path: Path, writes: bool, creates: bool) -> Iterator[Database]:
-    """Yield the database at `path`. Its errors become BadInput."""
+def opened(path: Path, writes: bool = False, creates: bool = False) -> Iterator[Database]:
+    """Yield the database at `path`. A timeout ends the command; other errors become BadInput."""
+    # Ctrl-Z waits for the close, since a command that stops with a lock stalls the application.
+    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTSTP})
     try:
         path = expand_home(path)
         is_new = not (path / MANIFEST).exists()
         if is_new and not creates:
             raise BadInput(f"{path}: holds no Honu database; `put` and `serve` create one")
         wanted = Wanted(path.absolute(), Policies(None, None, None, None, False), {})
-        handle = Handle(wanted, Rank.COMMAND if writes else Rank.READER)
+        handle = _Command(wanted, Rank.COMMAND if writes else Rank.READER)
         with Database(handle, wanted.policies) as db:
             yield db
         if is_new:
             print(f"concur: created a new database in {str(path)!r}", file=sys.stderr)
+    except (TicketTimeout, Unanswered) as error:
+        print(f"concur: {error}", file=sys.stderr)
+        raise typer.Exit(UNDECIDED) from None
     except ConcurError as error:
         raise BadInput(str(error)) from None
     except OSError as error:
         raise BadInput(f"{path}: {error.strerror or error}") from None
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
+
+
+class _Command(Handle):
+    """A handle that does not wait for a ticket at a site that no application has open."""
+
+    def wait(self, attempt: Callable[[], T], timeout_s: float | None) -> T:
+        if self.is_owner and not attempt():
+            raise TicketTimeout(
+                f"{self.path}: lacks the ticket's writes, and gets none until concur honu "
+                "serve runs"
+            )
+        return super().wait(attempt, timeout_s)

@@ -73,7 +73,7 @@ def serve(
         _option("The site's name, or its region.", "NAME", "--name", panel=STORE),
     ] = None,
     engine: Annotated[
-        str | None, _option("sqlite (the default), lmdb or rocksdb.", "NAME", panel=STORE)
+        str | None, _option("sqlite (the default), lmdb, rocksdb or leveldb.", "NAME", panel=STORE)
     ] = None,
     prefix: Annotated[
         list[str] | None,

@@ -65,6 +65,9 @@ class Engine(ABC):
 
     name: ClassVar[str]
     """Recorded in the database's directory, so that no other engine opens it."""
+    fork_safe: ClassVar[bool] = False
+    """Whether a forked child can open the engine after its parent has used and closed it. A library
+    that keeps background threads cannot. Only such a child takes over a shared database."""
 
     def __init__(self, directory: FilePath, durable: bool) -> None:
         self.directory = Path(directory)

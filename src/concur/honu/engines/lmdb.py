@@ -91,6 +91,7 @@ class LMDB(BuiltIn):
     """The `lmdb` engine. See `Engine` for the parameters."""
 
     name = "lmdb"
+    fork_safe = True
 
     def _open(self, opened: ExitStack) -> None:
         directory = self.directory

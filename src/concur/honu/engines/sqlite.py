@@ -77,6 +77,7 @@ class SQLite(BuiltIn):
 
     name = "sqlite"
     _is_old = False
+    fork_safe = True
 
     def _open(self, opened: ExitStack) -> None:
         file = self.directory / "data.sqlite"

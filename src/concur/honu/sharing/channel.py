@@ -6,6 +6,7 @@ owner then also listens there. Each end accepts only root, its own user and the 
 """
 
 import os
+import selectors
 import socket
 import struct
 import sys
@@ -30,6 +31,8 @@ FOLDER = "control"
 FOLLOW_S = 0.01
 """How often a process looks for the writes of others, while something waits for them."""
 FRAME_BYTES_MAX = 1 << 30
+LENGTH_BYTES = 4
+CREDENTIALS = struct.Struct("3I")
 
 _sockets: WeakSet[socket.socket] = WeakSet()
 
@@ -45,7 +48,11 @@ class Rank(IntEnum):
 
     def displaces(self, owner: "Rank") -> bool:
         """Return whether `owner` must yield. An exclusive `open` displaces no application."""
-        return self > owner and (self != Rank.EXCLUSIVE or owner < Rank.SHARED)
+        return self > owner and not self.excludes(owner)
+
+    def excludes(self, other: "Rank") -> bool:
+        """Return whether both are applications, and one of them does not share."""
+        return min(self, other) >= Rank.SHARED and Rank.EXCLUSIVE in (self, other)
 
 
 class Welcome(msgspec.Struct, frozen=True):
@@ -69,7 +76,8 @@ ERRORS: dict[str, type[ConcurError]] = {
 
 def own(connection: socket.socket | None = None) -> socket.socket:
     """Return `connection` or a new socket, which a forked child closes."""
-    _sockets.add(connection := connection or socket.socket(socket.AF_UNIX))
+    connection = connection or socket.socket(socket.AF_UNIX)
+    _sockets.add(connection)
     return connection
 
 
@@ -97,8 +105,9 @@ def peer_user(connection: socket.socket) -> int:
     """Return the user at the other end. Without Linux, only the folder's mode restricts it."""
     if sys.platform != "linux":
         return os.geteuid()
-    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
-    return int(struct.unpack("3I", credentials)[1])
+    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, CREDENTIALS.size)
+    _pid, user, _group = CREDENTIALS.unpack(credentials)
+    return int(user)
 
 
 def is_trusted(connection: socket.socket, path: Path) -> bool:
@@ -119,20 +128,29 @@ def connect(path: Path, timeout_s: float) -> socket.socket:
     raise OwnerGone(f"{path}: no process answers for it")
 
 
+def readable(sockets: list[socket.socket], timeout_s: float) -> list[socket.socket]:
+    """Wait for input or a hang-up on `sockets`, and return those that have it."""
+    # `select` fails on high descriptors, and eventlet removes `poll`.
+    with getattr(selectors, "PollSelector", selectors.SelectSelector)() as selector:
+        for each in sockets:
+            selector.register(each, selectors.EVENT_READ, each)
+        return [key.data for key, _ in selector.select(timeout_s)]
+
+
 def send(connection: socket.socket, *message: object) -> None:
     """Send one frame."""
     data = msgspec.msgpack.encode(message)
-    connection.sendall(len(data).to_bytes(4) + data, getattr(socket, "MSG_NOSIGNAL", 0))
+    connection.sendall(len(data).to_bytes(LENGTH_BYTES) + data, getattr(socket, "MSG_NOSIGNAL", 0))
 
 
 def receive(connection: socket.socket) -> list[Any]:
     """Return the next frame. The ends take turns, so no other follows it. Raises OSError."""
     data = bytearray()
-    while len(data) < (size := 4 + int.from_bytes(data[:4])):
+    while len(data) < (size := LENGTH_BYTES + int.from_bytes(data[:LENGTH_BYTES])):
         if size > FRAME_BYTES_MAX or not (more := connection.recv(1 << 16)):
             raise ConnectionResetError
         data += more
-    return msgspec.msgpack.decode(memoryview(data)[4:], type=list)
+    return msgspec.msgpack.decode(memoryview(data)[LENGTH_BYTES:], type=list)
 
 
 def _close_inherited() -> None:

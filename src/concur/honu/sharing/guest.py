@@ -1,7 +1,6 @@
 """A guest's end of the socket."""
 
 import os
-import select
 import socket
 from collections.abc import Iterator
 from contextlib import suppress
@@ -21,7 +20,8 @@ class Guest:
     """Connections to one owner of `path`. Any thread may call. Raises OwnerGone."""
 
     def __init__(self, path: Path, rank: Rank, timeout_s: float) -> None:
-        self._path, self._process = path, "the process"
+        self._path = path
+        self._process = "the process"
         self._idle: list[socket.socket] = []
         self._presence = channel.connect(path, timeout_s)  # its end tells of the other side's
         self.welcome = msgspec.convert(self._ask(self._presence, "hello", VERSION, rank), Welcome)
@@ -34,8 +34,7 @@ class Guest:
     def require_owner(self) -> None:
         """Raise OwnerGone if the owner has left."""
         with suppress(ValueError):  # closed
-            (poller := select.poll()).register(self._presence, select.POLLIN)
-            if not poller.poll(0):
+            if not channel.readable([self._presence], 0):
                 return
         raise self._gone()
 
@@ -69,14 +68,14 @@ class Guest:
         self.require_owner()
         return channel.connect(self._path, log.LOCK_TIMEOUT_S)
 
-    def _ask(self, connection: socket.socket, *request: object) -> Any:
+    def _ask(self, connection: socket.socket, operation: str, *arguments: object) -> Any:
         try:
-            channel.send(connection, *request)
-            while request[0] in ("maintain", "backup"):  # these take as long as the owner lives
+            channel.send(connection, operation, *arguments)
+            while operation in ("maintain", "backup"):  # these take as long as the owner lives
                 with suppress(TimeoutError):
                     connection.recv(1, socket.MSG_PEEK)
                     break
-                self.get(b"\0")
+                self.call("ping")
             kind, result = channel.receive(connection)
             if kind:
                 raise channel.ERRORS[kind](os.fsdecode(result))
@@ -89,7 +88,7 @@ class Guest:
                     f"not answered for {connection.gettimeout():g} s; resume or end it"
                 ) from None
             if isinstance(error, TypeError | OverflowError | UnicodeError):
-                raise BadInput(f"{request[0]}: {request[1:]!r:.80}, expected UTF-8 text") from None
+                raise BadInput(f"{operation}: {arguments!r:.80}, expected UTF-8 text") from None
             if isinstance(error, OSError):
                 raise self._gone() from None
             raise

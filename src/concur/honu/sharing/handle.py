@@ -11,135 +11,172 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing, nullcontext, suppress
 from pathlib import Path
 from time import monotonic, sleep
-from typing import Any, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar
 from weakref import WeakSet
 
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput, ConcurError
 from concur.honu import log
+from concur.honu.access import Access
 from concur.honu.backup import backup
-from concur.honu.directory import LOG, MANIFEST, NEXT, expand_home
+from concur.honu.directory import ENGINE, LOG, MANIFEST, NEXT, expand_home
 from concur.honu.engines import BUILT_IN
+from concur.honu.engines.base import failure
 from concur.honu.errors import Closed, Locked, StorageError
-from concur.honu.opening import Choose, open_store
+from concur.honu.opening import open_store
 from concur.honu.services import Services, Wanted
 from concur.honu.sharing.channel import FOLLOW_S, OwnerGone, Rank, request_folder
 from concur.honu.sharing.guest import Guest, Unanswered
 from concur.honu.sharing.owner import Owner
 from concur.honu.store import Store
-from concur.parts.engine import Row
-from concur.protocols.honu.records import Settings, Ticket
+from concur.parts.engine import Row, Table
+from concur.protocols.honu.records import Records, Settings
 
 T = TypeVar("T")
 
 logger = get_logger("concur.honu")
 
+NEVER = float("inf")
 IDLE_S = 0.1
 GIVE_WAY_S = 1.0
 """How long a process leaves the directory to one of a higher rank."""
-EXCLUSIVE_S = 2.0
-"""How long an exclusive `open` waits for an owner that does not answer."""
-FORK_SAFE_ENGINES = "sqlite", "lmdb"
-"""The others may keep background threads after closing, which a forked child lacks."""
+LOCKED_S = 3.0
+"""How long `open` waits for a directory that it does not expect to share."""
 
 _handles: set["Handle"] = set()
 _forking = threading.local()
 
 
+class Attachment(NamedTuple):
+    """An open store, with the services of this process, or the way to those of the owner."""
+
+    store: Store
+    services: Services | Guest
+
+
 def open_exclusively(wanted: Wanted) -> Services:
     """Open the store as its owner for good. Only readers and commands may be its guests."""
     try:
-        store, _ = attach(wanted, Rank.EXCLUSIVE)
+        store, services = attach(wanted, Rank.EXCLUSIVE)
     except Unanswered as error:
         raise Locked(str(error)) from None
-    try:
-        (services := Services(store, wanted)).start()
-        Owner(services, Rank.EXCLUSIVE)
-    except BaseException:
-        store.close()
-        raise
+    assert isinstance(services, Services)
+    with ExitStack() as opened:
+        opened.callback(store.close)
+        services.start()
+        try:
+            Owner(services, Rank.EXCLUSIVE)
+        except Exception as error:  # a sandbox or a test suite may forbid sockets
+            logger.info("%s: commands cannot reach this process: %s", store.path, error)
+        opened.pop_all()
     return services
 
 
-def attach(
-    wanted: Wanted, rank: Rank, is_first: bool = True, own_at: float = 0.0
-) -> tuple[Store, Guest | None]:
+def attach(wanted: Wanted, rank: Rank, is_first: bool = True, own_at: float = 0.0) -> Attachment:
     """Open the store as its owner, from the time `own_at` on, or else as a guest.
 
     Only the first time applies the policies, which another process may change later.
     """
-    choose: Choose = wanted.policies.settings_for if is_first else lambda stored, _: stored
-    path, read_only = wanted.path, rank == Rank.READER
-    timeout_s = EXCLUSIVE_S if rank == Rank.EXCLUSIVE else log.LOCK_TIMEOUT_S
-    started, refusal = monotonic(), None
+    path = wanted.path
+    is_brief = rank == Rank.EXCLUSIVE or (rank < Rank.SHARED and not os.path.exists(path / LOG))
+    timeout_s = LOCKED_S if is_brief else log.LOCK_TIMEOUT_S
+    started = monotonic()
+    refusal = None
     while monotonic() < started + timeout_s:
         try:
             if monotonic() >= own_at:
-                return open_store(path, wanted.engine, wanted.durable, choose, read_only), None
+                store = _open(wanted, rank, is_first)
+                return Attachment(store, Services(store, wanted))
         except Locked as error:
             refusal = error
+        has_log = os.path.exists(path / LOG)  # earlier versions speak another protocol
         with suppress(OwnerGone), ExitStack() as opened:
-            guest = opened.enter_context(closing(Guest(path, rank, timeout_s)))
-            lower, higher = sorted((rank, guest.welcome.rank))
-            if rank.displaces(guest.welcome.rank):
-                timeout_s = log.LOCK_TIMEOUT_S
-            elif is_first and refusal and lower >= Rank.SHARED and higher == Rank.EXCLUSIVE:
-                raise refusal
-            else:
-                store = _join(wanted, guest, choose, read_only)
-                store.resources.push(opened.pop_all())
-                return store, guest
-        if rank != Rank.EXCLUSIVE and monotonic() > started + GIVE_WAY_S:
-            if any((path / name).exists() for name in ("draft", NEXT)):
+            if has_log:
+                reply_s = timeout_s if rank == Rank.EXCLUSIVE else log.LOCK_TIMEOUT_S
+                guest = opened.enter_context(closing(Guest(path, rank, reply_s)))
+                if rank.displaces(guest.welcome.rank):
+                    timeout_s = log.LOCK_TIMEOUT_S
+                elif is_first and refusal and rank.excludes(guest.welcome.rank):
+                    raise refusal
+                else:
+                    store = _open(wanted, rank, is_first, guest)
+                    store.resources.push(opened.pop_all())
+                    return Attachment(store, guest)
+        if monotonic() > started + GIVE_WAY_S:
+            if rank != Rank.EXCLUSIVE and any((path / name).exists() for name in ("draft", NEXT)):
                 started = monotonic()  # a migration takes as long as the data needs
-            elif _inode(path) and (path / LOG).exists():
+            elif has_log and refusal:
                 request_folder(path)
         sleep(FOLLOW_S)
-    if refusal and rank == Rank.EXCLUSIVE:
+    if refusal is None:
+        raise Locked(
+            f"{path}: the process that had its engine has ended, and a forked child cannot open "
+            "this engine; restart, and open the database only after the fork"
+        )
+    if rank == Rank.EXCLUSIVE:
         raise refusal
     raise Locked(
         f"{refusal}. No process answers for it, and earlier versions of Concur cannot share"
-        if refusal
-        else f"{path}: this engine needs the process that had it before the fork; open it after"
     )
 
 
-def _join(wanted: Wanted, guest: Guest, choose: Choose, read_only: bool) -> Store:
-    if not read_only:
-        if not wanted.durable and {"listen", "peers"} & guest.welcome.options.keys():
-            raise BadInput("durable: False, but another process replicates the database")
+def _open(wanted: Wanted, rank: Rank, is_first: bool, guest: Guest | None = None) -> Store:
+    durable = wanted.durable
+    if guest and rank != Rank.READER:
+        if not durable and {"listen", "peers"} & guest.welcome.options.keys():
+            if is_first:
+                raise BadInput("durable: False, but another process replicates the database")
+            logger.warning("%s: syncs its writes while another process replicates", wanted.path)
+            durable = True
         guest.begin_writing()
-    return open_store(wanted.path, wanted.engine, wanted.durable, choose, read_only, guest)
+    choose = wanted.policies.settings_for if is_first else lambda stored, is_new: stored
+    return open_store(wanted.path, wanted.engine, durable, choose, rank == Rank.READER, guest)
 
 
-class Handle:
+class _Call(threading.local):
+    """The call that this thread is making on a handle."""
+
+    attached: Attachment | None = None
+
+
+class Handle(Access):
     """Stands for a `Store` and its `Services`, whichever process is the owner.
 
     A thread calls `tend`, unless `is_tended` is false, as in a simulation.
     """
 
     is_tended = True
-    read_lock = nullcontext()
 
     def __init__(self, wanted: Wanted, rank: Rank) -> None:
-        self.path, self.closed = wanted.path, False
-        self.wanted, self._rank = wanted, rank
-        self.listeners: set[Callable[[], object]] = set()
+        self.path = wanted.path
+        self.wanted = wanted
+        self.closed = False
+        self.read_lock = nullcontext()
+        self.fetch = lambda ticket: self.call("fetch", ticket.encode())
         self.differences: tuple[str, ...] = ()
         """The options of this process that another process overrides."""
         self.catch_ups: WeakSet[object] = WeakSet()
         """Waits for the owner's peers, whose progress does not show in the log."""
-        self._attached: tuple[Store, Services | Guest] | None = None
-        self._lock, self._calls = threading.RLock(), threading.local()
-        self._thread: threading.Thread | None = None
-        self._closing = threading.Event()
-        self._own_at, self._must_give_way, self._has_owned = 0.0, False, False
+        self._rank = rank
+        self._own_at = 0.0
+        self._children_may_own = True
+        self._takes_over = rank >= Rank.SHARED  # even while idle
         self._inode: int | None = None
         self._compared: object = None
+        self._reset()
         self._attach()
         _handles.add(self)
 
-    def _attach(self) -> tuple[Store, Services | Guest]:
+    def _reset(self) -> None:
+        """Create the state that a forked child must not inherit."""
+        self.listeners = set()
+        self._attached: Attachment | None = None
+        self._lock = threading.RLock()
+        self._call = _Call()
+        self._thread: threading.Thread | None = None
+        self._closing = threading.Event()
+
+    def _attach(self) -> Attachment:
         with self._lock, ExitStack() as opened:
             if self.closed:
                 raise Closed(f"{self.path}: the database is closed")
@@ -151,44 +188,56 @@ class Handle:
                     f"{self.path}: the directory was moved, removed or replaced while the database "
                     "was open; close the database, and open it again"
                 )
-            store, guest = attach(self.wanted, self._rank, is_first, self._own_at)
+            self._watched = _watch(self.path) if self._rank == Rank.READER else {}
+            self._must_give_way = False
+            store, services = attached = attach(self.wanted, self._rank, is_first, self._own_at)
             opened.callback(store.close)
             needs_class = self._rank >= Rank.SHARED  # to take over; `kind` raises without it
             self.engine_name = store.files.kind.name if needs_class else store.engine_name
-            self._must_give_way = False
-            services = guest or Services(store, self.wanted)
             if is_first and self.wanted.options:
                 store.read(self.wanted.cluster)
             if isinstance(services, Services):
-                self._has_owned = True
-                services.start() if is_first else services.keep_trying()
+                self._children_may_own = store.files.kind.fork_safe
+                if is_first:
+                    services.start()
+                else:
+                    services.keep_trying()
                 if not store.files.is_private:
-                    Owner(services, self._rank, lambda: setattr(self, "_must_give_way", True))
+                    try:
+                        Owner(services, self._rank, self._give_way)
+                    except OSError as error:
+                        raise failure(self.path, error) from error
             store.listeners.add(self.notify)
-            self._inode, self._attached = _inode(self.path), (store, services)
+            self._inode = _inode(self.path)
+            self._attached = attached
             opened.pop_all()
             self._compare(store, services)
             if self.is_tended and not self._thread:
                 self._thread = threading.Thread(target=self._run, name="honu-sharing", daemon=True)
                 self._thread.start()
             self.notify()
-            return store, services
+            return attached
+
+    def _give_way(self) -> None:
+        self._must_give_way = True
 
     def _detach(self, store: Store) -> None:
         with self._lock:
-            if self._attached and self._attached[0] is store:
+            if self._attached and self._attached.store is store:
                 self._attached = None
+                store.close()
                 if self._must_give_way:
                     self._own_at = monotonic() + GIVE_WAY_S
-                store.close()
 
     def _compare(self, store: Store, services: Services | Guest) -> None:
         """Report the options of this process that are not in force."""
         if self._rank < Rank.SHARED or self._compared == (store.settings, services):
             return
-        self._compared, found = (store.settings, services), []
+        self._compared = (store.settings, services)
+        found = []
         if isinstance(services, Guest):
-            ours, theirs = self.wanted.given, services.welcome.options
+            ours = self.wanted.given
+            theirs = services.welcome.options
             found = [
                 f"{name}: {ours.get(name, 'the default')}, but process {services.welcome.pid} has "
                 f"{theirs.get(name, 'the default')}, which applies until it closes the database"
@@ -196,8 +245,12 @@ class Handle:
                 if ours.get(name) != theirs.get(name)
             ]
         chosen = self.wanted.policies.settings_for(store.settings, True)
-        for field, name in (("region", "name"), ("retention",) * 2, ("conflicts",) * 2):
-            if getattr(chosen, field) != getattr(store.settings, field):
+        for name, differs in (
+            ("name", chosen.region != store.settings.region),
+            ("retention", chosen.retention != store.settings.retention),
+            ("conflicts", chosen.conflicts != store.settings.conflicts),
+        ):
+            if differs:
                 found.append(f"{name}: another process has reconfigured it")
         for difference in found:
             if difference not in self.differences:
@@ -207,8 +260,8 @@ class Handle:
     def tend(self) -> None:
         """Give way, take over or follow, as far as no call of the application does."""
         if (attached := self._attached) and self._must_give_way:
-            self._detach(attached[0])
-        if self._rank >= Rank.SHARED or self.listeners:  # an idle reader takes nothing over
+            self._detach(attached.store)
+        if self._takes_over or self.listeners:
             self.run(self._tend)
 
     def _tend(self, store: Store, services: Services | Guest) -> None:
@@ -236,52 +289,50 @@ class Handle:
                 problem = str(error)
                 self.notify()
 
-    def run(self, work: Callable[[Store, Any], T]) -> T:
+    def run(self, work: Callable[[Store, Services | Guest], T]) -> T:
         """Return `work(store, services)`. Repeat it if a change of owner has cut it short."""
-        calls = self._calls.__dict__
-        if outer := calls.get("attached"):  # only the outermost call holds no lock of the store
-            return work(*outer)
+        call = self._call
+        if call.attached:  # only the outermost call holds no lock of the store
+            return work(*call.attached)
+        attached = self._attached
+        if attached and self._watched and _has_changed(self._watched):
+            self._detach(attached.store)
         while True:
             attached = self._attached or self._attach()
             try:
-                calls["attached"] = attached
+                call.attached = attached
                 return work(*attached)
             except Closed as error:
-                if not (attached[0].closed or isinstance(error, OwnerGone)):
+                if not (attached.store.closed or isinstance(error, OwnerGone)):
                     raise
             finally:
-                calls.clear()
-            self._detach(attached[0])
+                call.attached = None
+            self._detach(attached.store)
 
-    # The part of `Store` that the API uses
+    # `Access`
 
     @property
     def settings(self) -> Settings:
-        return self.read(lambda records: cast(Settings, records.settings))
+        def work(store: Store, services: object) -> Settings:
+            store.follow()
+            return store.settings
+
+        return self.run(work)
 
     def get(self, key: bytes) -> bytes | None:
         return self.run(lambda store, _: store.get(key))
 
     def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
-        return self.view(lambda table: cast(list[Row], table.scan(start, stop, limit)))
+        return self.view(lambda table: table.scan(start, stop, limit))
 
-    def read(self, work: Callable[[Any], T]) -> T:
+    def read(self, work: Callable[[Records], T]) -> T:
         return self.run(lambda store, _: store.read(work))
 
-    def view(self, work: Callable[[Any], T]) -> T:
+    def view(self, work: Callable[[Table], T]) -> T:
         return self.run(lambda store, _: store.view(work))
 
-    def write(self, work: Callable[[Any], T]) -> T:
+    def write(self, work: Callable[[Records], T]) -> T:
         return self.run(lambda store, _: store.write(work))
-
-    def fetch(self, ticket: Ticket) -> None:
-        self.call("fetch", ticket.encode())
-
-    def notify(self) -> None:
-        Store.notify(cast(Store, self))
-
-    def wait(self, attempt: Callable[[], T], timeout_s: float | None) -> T:
-        return Store.wait(cast(Store, self), attempt, timeout_s)
 
     def close(self) -> None:
         self._require_no_call()
@@ -290,16 +341,20 @@ class Handle:
         with self._lock:
             _handles.discard(self)
             if self._attached:
-                self._detach(self._attached[0])
+                self._detach(self._attached.store)
         self.notify()
         if self._thread:
             self._thread.join()
 
     def _require_no_call(self) -> None:
-        if self._calls.__dict__:
+        if self._call.attached:
             raise ConcurError(f"{self.path}: called during a transaction on the same thread")
 
     # The part of `Services` that the API uses
+
+    @property
+    def is_owner(self) -> bool:
+        return self.run(lambda _, services: isinstance(services, Services))
 
     @property
     def driver(self) -> Any:
@@ -309,7 +364,7 @@ class Handle:
         if operation != "address":
             self._require_no_call()
         if self._rank == Rank.READER and operation in Services.CHANGES:
-            self.write(bool)  # raises the error for a write
+            self.write(lambda records: None)  # raises the error for a write
         return self.run(lambda _, services: services.call(operation, *arguments))
 
     def backup(self, path: str | os.PathLike[str]) -> None:
@@ -330,23 +385,51 @@ def _inode(path: Path) -> int:
     return 0
 
 
+def _watch(path: Path) -> dict[str, object]:
+    """Return the stamps of the files whose change outdates a reader without showing in its log.
+
+    A migration, a salvage and a restore replace the manifest. An earlier format has no log.
+    """
+    files = [path / MANIFEST]
+    with suppress(OSError):
+        if not (path / LOG).exists():
+            files += [path / ENGINE, *(path / ENGINE).rglob("*")]
+    return {file: _stamp(file) for file in map(str, files)}
+
+
+def _has_changed(watched: dict[str, object]) -> bool:
+    return any(_stamp(file) != stamp for file, stamp in watched.items())
+
+
+def _stamp(file: str) -> object:
+    try:
+        found = os.stat(file)
+    except OSError:
+        return None
+    # A copy may keep the manifest's mtime, and SQLite changes a ctime even to read.
+    return found.st_ino, found.st_ctime_ns if file.endswith(MANIFEST) else found.st_mtime_ns
+
+
 def _before_fork() -> None:
-    """Close each owner's store, since a child cannot share an engine. Both sides attach again."""
+    """Close each owner's store. Both sides attach again.
+
+    Closing only the engine is not enough: a child would inherit the locks that the replication
+    thread holds, and under gevent the thread itself.
+    """
     _forking.locks = locks = ExitStack()
     for handle in sorted(_handles, key=id):
-        if not handle._calls.__dict__:
+        if not handle._call.attached:
             locks.enter_context(handle._lock)
-            if handle._attached and isinstance(handle._attached[1], Services):
-                handle._detach(handle._attached[0])
+            handle._takes_over |= not handle._children_may_own
+            if handle._attached and isinstance(handle._attached.services, Services):
+                handle._detach(handle._attached.store)
 
 
 def _in_child() -> None:
     for handle in _handles:
-        handle._lock, handle._calls = threading.RLock(), threading.local()
-        handle._attached, handle._thread, handle.listeners = None, None, set()
-        handle._closing = threading.Event()
-        if handle._has_owned and handle.engine_name not in FORK_SAFE_ENGINES:
-            handle._own_at = float("inf")
+        handle._reset()
+        if not handle._children_may_own:
+            handle._own_at = NEVER
 
 
 def _close_all() -> None:

@@ -1,11 +1,11 @@
 """The owner's end of the socket: a thread that accepts guests, and one for each connection."""
 
 import os
-import select
 import socket
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from time import sleep
 from typing import Any
@@ -23,21 +23,24 @@ from concur.honu.sharing import channel
 from concur.honu.sharing.channel import FOLDER, FOLLOW_S, VERSION, Rank, Welcome
 
 IDLE_S = 1.0
+BACKUP_STALL_S = 120.0
+"""How long a snapshot waits for a guest. It keeps all rows that are replaced meanwhile."""
 
 
 class Owner:
     """Answers guests until the store closes. `give_way` is called when a higher rank arrives."""
 
     def __init__(
-        self, services: Services, rank: Rank, give_way: Callable[[], object] = bool
+        self, services: Services, rank: Rank, give_way: Callable[[], object] = lambda: None
     ) -> None:
         self._services, self._store = services, services.store
         self._rank, self._give_way = rank, give_way
-        self._listeners: dict[bool, socket.socket] = {}
+        self._listeners: dict[bool, socket.socket] = {}  # by whether it is in the folder
         self._guests: dict[socket.socket, threading.Thread] = {}
         self._writers: set[socket.socket] = set()
         self._woken, self._wake = map(channel.own, socket.socketpair())
-        self._is_stopping, self._control = False, self._folder() / FOLDER
+        self._is_stopping = False
+        self._control = self._folder() / FOLDER
         self._listen()
         self._thread = threading.Thread(target=self._run, name="honu-owner", daemon=True)
         self._thread.start()
@@ -64,17 +67,15 @@ class Owner:
         return link if link.exists() else self._store.path
 
     def _run(self) -> None:
-        while True:
-            listeners, poller = [*self._listeners.values()], select.poll()
-            for each in (self._woken, *listeners):
-                poller.register(each, select.POLLIN)
-            ready = dict(poller.poll(1000 * (FOLLOW_S if self._writers else IDLE_S)))
-            if self._woken.fileno() in ready and not self._woken.recv(4096):
-                return
+        while not self._is_stopping:
             try:
-                for listener in listeners:
-                    if listener.fileno() in ready:
-                        self._accept(channel.own(listener.accept()[0]))
+                sockets = [self._woken, *self._listeners.values()]
+                for ready in channel.readable(sockets, FOLLOW_S if self._writers else IDLE_S):
+                    if ready is not self._woken:
+                        guest, _ = ready.accept()
+                        self._accept(channel.own(guest))
+                    else:
+                        ready.recv(4096)
                 if self._writers:
                     self._store.follow()
                 if True not in self._listeners and os.access(self._control, os.F_OK):
@@ -100,7 +101,7 @@ class Owner:
                     raise
                 except Exception as error:  # a user's engine may raise anything
                     kinds = [k for k, kind in channel.ERRORS.items() if isinstance(error, kind)]
-                    reply = [*kinds, "StorageError"][0], os.fsencode(str(error))
+                    reply = kinds[0] if kinds else "StorageError", os.fsencode(str(error))
                 channel.send(guest, *reply)
         if guest in self._writers:
             self._writers.remove(guest)
@@ -113,6 +114,8 @@ class Owner:
             case "page":
                 with store.read_lock:
                     return store.engine.get(*arguments)
+            case "ping":
+                pass
             case "hello":
                 return self._welcome(*arguments)
             case "write":
@@ -163,8 +166,10 @@ class Owner:
 
 def _send_rows(guest: socket.socket, view: Any) -> None:
     """Send the last position of `view`, and then its rows in pieces, each when the guest asks."""
-    channel.send(guest, None, view.last_position())
-    channel.receive(guest)
-    for piece in pages.chunks(rows_of(view)):
-        channel.send(guest, None, piece)
-        channel.receive(guest)
+    guest.settimeout(BACKUP_STALL_S)
+    try:
+        for piece in chain([view.last_position()], pages.chunks(rows_of(view))):
+            channel.send(guest, None, piece)
+            channel.receive(guest)
+    except TimeoutError:
+        raise Closed from None  # hanging up makes the guest begin again, if it resumes

@@ -1,0 +1,75 @@
+"""The interface through which the API reaches its rows."""
+
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import TypeVar
+
+from concur.parts.engine import Row, Table
+from concur.protocols.honu.records import Records, Settings, Ticket
+
+T = TypeVar("T")
+
+
+class Access(ABC):
+    """A `Store`, or a `Handle`, which opens another store whenever the owner changes.
+
+    All methods are thread-safe. A `work` function may run more than once, and commits at most once.
+    """
+
+    path: Path
+    closed: bool
+    engine_name: str
+    read_lock: AbstractContextManager[object]
+    listeners: set[Callable[[], object]]
+    """Called after each write and on closing, from any thread. They must not block."""
+    fetch: Callable[[Ticket], object]
+    """Called when a read has to wait for a ticket, to hurry replication."""
+
+    @property
+    @abstractmethod
+    def settings(self) -> Settings: ...
+
+    @abstractmethod
+    def get(self, key: bytes) -> bytes | None: ...
+
+    @abstractmethod
+    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]: ...
+
+    @abstractmethod
+    def read(self, work: Callable[[Records], T]) -> T: ...
+
+    @abstractmethod
+    def view(self, work: Callable[[Table], T]) -> T: ...
+
+    @abstractmethod
+    def write(self, work: Callable[[Records], T]) -> T: ...
+
+    @abstractmethod
+    def close(self) -> None: ...
+
+    def notify(self) -> None:
+        for listener in self.listeners.copy():
+            listener()
+
+    def wait(self, attempt: Callable[[], T], timeout_s: float | None) -> T:
+        """Call `attempt` now and after each write, until its result is true or the time is up."""
+        result = attempt()
+        if result or timeout_s == 0:
+            return result
+        deadline = None if timeout_s is None else time.monotonic() + timeout_s
+        changed = threading.Event()
+        self.listeners.add(changed.set)
+        try:
+            while not (result := attempt()):
+                left_s = None if deadline is None else deadline - time.monotonic()
+                if left_s is not None and left_s <= 0:
+                    break
+                changed.wait(left_s)
+                changed.clear()
+            return result
+        finally:
+            self.listeners.discard(changed.set)
