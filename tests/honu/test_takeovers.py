@@ -87,6 +87,18 @@ def test_a_child_inherits_no_lock_from_a_thread_that_is_reading(tmp_path):
     assert run(FORKING + script, tmp_path) == ["0"]
 
 
+def test_a_fork_keeps_a_port_that_the_system_has_picked(tmp_path):
+    script = """
+        db = honu.open(sys.argv[1], shared=True, listen="127.0.0.1:0")
+        address = db.address
+        if not os.fork():
+            os._exit(0)
+        os.wait()
+        print(db.address == address)
+    """
+    assert run(FORKING + script, tmp_path) == ["True"]
+
+
 def test_a_folder_that_survives_a_fork_writes_nothing(tmp_path):
     script = """
         db = honu.open(sys.argv[1])

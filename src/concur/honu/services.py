@@ -151,6 +151,10 @@ class Services:
 
             cluster = store.read(wanted.cluster)
             self.driver = Driver(store, wanted.options, cluster, wanted.sweep_s, wanted.reconfigure)
+            listen = wanted.options.listen
+            if listen and listen.endswith(":0"):  # keep the port when a fork reopens the store
+                _, port = self.driver.network.bound.rsplit(":", 1)
+                wanted.options.listen = listen.removesuffix("0") + port
         elif wanted.sweep_s:
             self._maintenance = Maintenance(store, wanted.sweep_s)
         self._start_at = float("inf")

@@ -2,7 +2,6 @@
 
 from abc import ABC, abstractmethod
 from bisect import bisect_left
-from functools import cached_property
 from typing import Any
 
 import msgspec
@@ -11,6 +10,7 @@ from msgspec.structs import replace
 from concur.errors import ConcurError
 from concur.messages import decode, digest, encode
 from concur.parts.engine import LOST, RowsLost, Table, walk
+from concur.protocols.honu.cached import cached_property
 from concur.protocols.honu.history import archive, is_marked, past_address
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.stability import State

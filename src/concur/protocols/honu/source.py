@@ -1,6 +1,5 @@
 """The source's side of a pull, and what both sides do to spare a link that a pull has filled."""
 
-from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from msgspec.structs import replace
@@ -13,6 +12,7 @@ from concur.parts.engine import EngineNode, transaction
 from concur.parts.swim import Member, Swim
 from concur.protocols.honu import parcels, reconcile
 from concur.protocols.honu.answers import Answer
+from concur.protocols.honu.cached import cached_property
 from concur.protocols.honu.cursors import Mark, Sent
 from concur.protocols.honu.messages import Hello, RequestId
 from concur.protocols.honu.parcels import BLOCK_BYTES, PIECE_BYTES_MAX
