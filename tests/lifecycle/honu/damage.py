@@ -7,9 +7,9 @@ that this may destroy, where None stands for all. If it finds nothing to hit, it
 import re
 from contextlib import closing, contextmanager
 
-from concur.honu.pages.cache import Cache
 from concur.honu.engines import engine_class
-from concur.honu.segments import MARKERS, HEADER_BYTES
+from concur.honu.pages.cache import Cache
+from concur.honu.segments import HEADER_BYTES, MARKERS
 
 SECTOR_BYTES = 32
 """Smaller than a disk's, so that a short record tears as one that crosses a boundary does."""

@@ -1,14 +1,20 @@
 """Safeguards of Honu, switched off by patching, to show that the campaign notices."""
 
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from unittest.mock import patch
 
 from msgspec.structs import replace
 
+from concur.honu import log
+from concur.honu.pages import Pages, layout
+from concur.honu.pages.repair import Repaired
 from concur.honu.peers import CatchUp
 from concur.honu.replication.site import Site
-from concur.protocols.honu import merge, reconcile
-from concur.protocols.honu.records import Records
+from concur.honu.store import Store
+from concur.honu.tail import Layer
+from concur.protocols.honu import answers, merge, plans, records
+from concur.protocols.honu.answers import Answer
+from concur.protocols.honu.records import FeedTruncated, Records
 from tests.lifecycle.honu.simulation import Simulation
 
 FAULTS = {}
@@ -33,7 +39,7 @@ def merge_forgets():
     def never(vector, dot):
         return False
 
-    with patch.object(merge, "covers", never), patch.object(reconcile, "covers", never):
+    with patch.object(merge, "covers", never), patch.object(answers, "covers", never):
         yield
 
 
@@ -73,4 +79,98 @@ def old_answer_confirms():
         waiting._greetings = -1
 
     with patch.object(CatchUp, "__init__", trusting):
+        yield
+
+
+@fault
+def pages_unverified():
+    """A read trusts a page that differs from its hash, and takes a missing one for empty."""
+
+    def trusting(pages, level, first, hash, data):
+        return Repaired(first, data or layout.encode(layout.page_of([])), [])
+
+    with patch.object(Pages, "_repair", trusting):
+        yield
+
+
+@fault
+def lost_keys_look_absent():
+    """A read of a key that damage has destroyed finds nothing, and raises no error."""
+    with patch.object(Layer, "_require_whole", lambda *arguments: None):
+        yield
+
+
+@fault
+def no_repair():
+    """A damaged site never asks a peer for what it has lost."""
+    with patch.object(plans, "plan_repair", lambda *arguments: []):
+        yield
+
+
+@fault
+def recovery_trusts_head():
+    """Recovery cuts off the records beyond `head`, although that file is not synced."""
+    recover = log.Log._recover
+
+    def cutting(*arguments):
+        with patch.multiple(log, parse=lambda *_: (), search=lambda *_: ()):
+            recover(*arguments)
+
+    with patch.object(log.Log, "_recover", cutting):
+        yield
+
+
+@fault
+def cleaned_changes_skipped():
+    """A source answers a cursor that is too old as if nothing had changed."""
+    read_feed = Answer.read_feed
+
+    def skipping(*arguments):
+        with suppress(FeedTruncated):
+            return read_feed(*arguments)
+        return []
+
+    with patch.object(Answer, "read_feed", skipping):
+        yield
+
+
+@fault
+def guest_reads_stale():
+    """A process reads without following what the others have appended."""
+    with patch.object(Store, "get", lambda store, key: store.table.get(key)):
+        yield
+
+
+@fault
+def fork_keeps_numbers():
+    """A site that finds a fork leaves its new writes under the numbers that both branches used."""
+    with patch.object(Records, "fork_writer", Records.begin_writer):
+        yield
+
+
+@fault
+def deleted_text_merges():
+    """A CRDT that was deleted merges into the one that was created after it."""
+    with patch.object(records, "stale", lambda versions: []):
+        yield
+
+
+@fault
+def wall_clock_decides():
+    """The clock policy ranks a write by its wall clock alone."""
+    with patch.object(records, "next_counter", lambda policy, held, floor, now_ns: now_ns // 1000):
+        yield
+
+
+@fault
+def losses_unlisted():
+    """A write that loses a conflict is missing from `lost_writes`."""
+    with patch.object(merge, "note_loss", lambda *arguments: None):
+        yield
+
+
+@fault
+def dispute_spreads():
+    """A dispute about one prefix withholds all keys."""
+    with patch.object(Answer, "is_disputed", lambda *arguments: True):
         yield

@@ -57,18 +57,18 @@ def _salvage_one(cluster):
         status = site.db.status()
         advice = [status.replication_error, *[peer.problem for peer in status.peers]]
         if site.disk.flips and any("salvage" in (each or "") for each in advice):
-            cluster.salvage(site, _why_unrepaired(cluster, site.disk))
+            _require_no_donor(cluster, site.disk)
+            cluster.salvage(site, "no whole site has the lost values")
             cluster.open(site)
             return True
     return False
 
 
-def _why_unrepaired(cluster, disk):
+def _require_no_donor(cluster, disk):
     lost = {write for write in disk.current if write.key in disk.unreadable}
     whole = [s.disk for s in cluster.sites if s.disk.prefixes == ("",) and not s.disk.unreadable]
-    if any(lost <= each.seen for each in whole if each is not disk):
-        return "no peer could prove that it had the lost values"
-    return "no whole site had the lost values"
+    if disk.unreadable and any(lost <= each.seen for each in whole if each is not disk):
+        raise Violation("no repair", f"{disk.name} has lost {lost}, which a whole site has")
 
 
 def _drop_unused_addresses(cluster, site):
