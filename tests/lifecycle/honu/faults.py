@@ -1,5 +1,6 @@
 """Safeguards of Honu, switched off by patching, to show that the campaign notices."""
 
+import itertools
 from contextlib import contextmanager, suppress
 from unittest.mock import patch
 
@@ -158,7 +159,12 @@ def deleted_text_merges():
 @fault
 def wall_clock_decides():
     """The clock policy ranks a write by its wall clock alone."""
-    with patch.object(records, "next_counter", lambda policy, held, floor, now_ns: now_ns // 1000):
+    ticks = itertools.count()
+
+    def wall_clock(policy, held, floor, now_ns):
+        return now_ns // 1000 + next(ticks) % 1000
+
+    with patch.object(records, "next_counter", wall_clock):
         yield
 
 

@@ -183,7 +183,6 @@ class Oracle:
 
     def observe(self, disk, db):
         """Read every key, and check that nothing is foreign, has returned or is half a batch."""
-        disk.replicas.add(db.replica)
         arrived, left, disk.unreadable = [], [], set()
         for key in self.keys:
             try:
@@ -207,6 +206,7 @@ class Oracle:
             left += before - now
             disk.shown[key] = now
             disk.seen.update(now, *[write.past for write in now])
+        disk.replicas.add(db.replica)  # after the reads, since it makes a stale process catch up
         for write in arrived:
             if all(disk.holds(each.key) for each in write.batch) and not _is_orphan(db, write):
                 self.require(disk, write.batch, "partial batch", f"but shows {write}")

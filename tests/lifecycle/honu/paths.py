@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from concur.honu import folding, log, opening
 from concur.honu.pages import cache, writer
-from concur.protocols.honu import deltas
+from concur.protocols.honu import deltas, reconcile
 from concur.protocols.honu.answers import Answer
 from concur.protocols.honu.records import Settings
 
@@ -45,6 +45,8 @@ def shrink_sizes(seed):
         (writer, "PAGE_BYTES", choose((400, 1_000, writer.PAGE_BYTES))),
         (cache, "CACHE_BYTES", choose((16_000, 1 << 20, 1 << 20))),
         (opening, "Settings", partial(Settings, feed_max=choose((4, 4, 32, 1 << 16)))),
+        (reconcile, "HELD_MAX", choose((2, reconcile.HELD_MAX))),
+        (deltas, "VALUE_BYTES_MIN", choose((1, deltas.VALUE_BYTES_MIN))),
     )
     for size in sizes if seed % 5 else ():
         stack.enter_context(patch.object(*size))
@@ -61,9 +63,7 @@ def count_paths(counts):
         counts["log: segments cleaned"] += before - len(self.segments())
 
     stack.enter_context(patch.object(log.Log, "drop_before", dropping))
-    counts.update(dict.fromkeys(WARNINGS.values(), 0))
     for target, name, labels in CALLS:
-        counts.update(dict.fromkeys(labels.values(), 0))
         counted = _counted(getattr(target, name), labels, counts)
         stack.enter_context(patch.object(target, name, counted))
     return stack

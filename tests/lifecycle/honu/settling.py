@@ -54,21 +54,39 @@ def converge(cluster):
 def _salvage_one(cluster):
     """Salvage a damaged site whose status advises it. Return whether there was one."""
     for site in cluster.sites:
-        status = site.db.status()
-        advice = [status.replication_error, *[peer.problem for peer in status.peers]]
-        if site.disk.flips and any("salvage" in (each or "") for each in advice):
-            _require_no_donor(cluster, site.disk)
-            cluster.salvage(site, "no whole site has the lost values")
+        if _advises_salvage(site):
+            cluster.salvage(site, _why_unrepaired(cluster, site))
             cluster.open(site)
             return True
     return False
 
 
-def _require_no_donor(cluster, disk):
+def _why_unrepaired(cluster, site):
+    """Return why no peer can repair `site`, or raise a Violation if one can.
+
+    Only the feed tells which keys a site has changed since a peer's last pull. If that part of it
+    is gone too, the lost range may have held a newer write, which a repair would undo silently.
+    """
+    disk, replica = site.disk, site.db.replica
+    if site.db.status().replication_error:
+        return "its driver keeps failing"
     lost = {write for write in disk.current if write.key in disk.unreadable}
-    whole = [s.disk for s in cluster.sites if s.disk.prefixes == ("",) and not s.disk.unreadable]
-    if disk.unreadable and any(lost <= each.seen for each in whole if each is not disk):
-        raise Violation("no repair", f"{disk.name} has lost {lost}, which a whole site has")
+    donors = [
+        each
+        for each in cluster.sites
+        if each is not site and each.disk.prefixes == ("",) and (each.listens or site.listens)
+        if lost <= each.disk.seen and not _advises_salvage(each)
+    ]
+    for each in donors:
+        if each.db._store.read(lambda records: records.cursor(replica)).complete is not None:
+            raise Violation("no repair", f"{site} has lost {lost}, which {each} has")
+    return "the peers' cursors are too old" if donors else "no whole site has the lost values"
+
+
+def _advises_salvage(site):
+    status = site.db.status()
+    advice = [status.replication_error, *[peer.problem for peer in status.peers]]
+    return site.disk.flips and any("salvage" in (each or "") for each in advice)
 
 
 def _drop_unused_addresses(cluster, site):
