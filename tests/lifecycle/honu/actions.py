@@ -71,7 +71,7 @@ def _increment(cluster, rng, site):
 
 
 def _edit(cluster, rng, site, key):
-    word, words = f"{len(site.oracle.writes)}-{rng.randbytes(8).hex()}", []
+    word, words = f"{len(site.oracle.writes)}-{rng.randbytes(8).hex() * 4}", []
 
     def insert(text, writer):
         words[:] = *text.value.split(), word

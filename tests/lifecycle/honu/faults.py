@@ -49,8 +49,8 @@ def partial_site_vouches():
     """A site trusts a peer that holds one prefix to have passed on the writes to all."""
     learn = Records.learn
 
-    def trusting(records, peer, state):
-        learn(records, replace(peer, scope=(b"",)), state)
+    def trusting(records, peer, *arguments):
+        learn(records, replace(peer, scope=(b"",)), *arguments)
 
     with patch.object(Records, "learn", trusting):
         yield
@@ -113,9 +113,9 @@ def recovery_trusts_head():
     """Recovery cuts off the records beyond `head`, although that file is not synced."""
     recover = log.Log._recover
 
-    def cutting(*arguments):
-        with patch.multiple(log, parse=lambda *_: (), search=lambda *_: ()):
-            recover(*arguments)
+    def cutting(*arguments, **options):
+        with patch.multiple(log, parse=lambda *_: (), precedes_synced=lambda *_: False):
+            recover(*arguments, **options)
 
     with patch.object(log.Log, "_recover", cutting):
         yield

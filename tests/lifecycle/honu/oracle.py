@@ -138,6 +138,8 @@ class Oracle:
             elif (other := self._by_version.setdefault((key, version.id), write)) is not write:
                 raise Violation("reused version", f"{write} and {other} are both {version.id}")
             write.counter = version.counter
+            if any(old.counter >= write.counter for old in disk.shown.get(key, ())):
+                raise Violation("wrong rank", f"{write} does not outrank what it replaces")
             if value is None:
                 self._deletes[key].append(write)
         for write in made if atomic else ():

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from concur.honu import folding, log, opening
 from concur.honu.pages import cache, writer
-from concur.protocols.honu import deltas, reconcile
+from concur.protocols.honu import answers, deltas, edits, reconcile
 from concur.protocols.honu.answers import Answer
 from concur.protocols.honu.records import Settings
 
@@ -31,7 +31,8 @@ CALLS = (
     (Answer, "read_feed", {None: "pulls: by cursor", "FeedTruncated": "pulls: cursor too old"}),
     (Answer, "compare", {None: "pulls: by digests"}),
     (Answer, "read_keys", {None: "pulls: by a list of keys"}),
-    (deltas, "patch", {None: "texts: deltas applied", "BadDelta": "texts: deltas without a base"}),
+    (deltas, "patch", {None: "texts: deltas replayed from the log"}),
+    (edits, "_rebuild", {None: "texts: deltas pulled", "BadDelta": "texts: deltas lacking a base"}),
 )
 """What to count when a function returns, or raises an exception."""
 
@@ -47,6 +48,7 @@ def shrink_sizes(seed):
         (opening, "Settings", partial(Settings, feed_max=choose((4, 4, 32, 1 << 16)))),
         (reconcile, "HELD_MAX", choose((2, reconcile.HELD_MAX))),
         (deltas, "VALUE_BYTES_MIN", choose((1, deltas.VALUE_BYTES_MIN))),
+        (answers, "ALONE_BYTES", choose((100, 10_000, answers.ALONE_BYTES))),
     )
     for size in sizes if seed % 5 else ():
         stack.enter_context(patch.object(*size))

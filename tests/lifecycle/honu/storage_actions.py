@@ -10,6 +10,7 @@ from tests.lifecycle.files import read_image, write_image
 from tests.lifecycle.honu import damage
 from tests.lifecycle.honu.actions import (
     _delete,
+    _edit,
     _end,
     _keys,
     _put,
@@ -20,7 +21,7 @@ from tests.lifecycle.honu.actions import (
     at_a_running_site,
 )
 from tests.lifecycle.honu.cluster import HEAD
-from tests.lifecycle.honu.oracle import LATEST
+from tests.lifecycle.honu.oracle import LATEST, TEXTS
 from tests.lifecycle.honu.settling import converge
 from tests.lifecycle.honu.sharing import Process
 from tests.lifecycle.oracle import Violation
@@ -104,6 +105,8 @@ def _flip(cluster, rng, site, target):
 @at_a_running_site
 def flip(cluster, rng, site):
     """Flip a bit anywhere, perhaps in the only copy of a write."""
+    for _ in range(rng.choice((0, 0, 2))):  # a delta depends on the records before it
+        _edit(cluster, rng, site, _keys(site, TEXTS)[0])
     _use(cluster, rng, site)
     if rng.random() < 0.4:
         cluster.fold(site)
