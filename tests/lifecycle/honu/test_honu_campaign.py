@@ -5,10 +5,12 @@ from collections import Counter
 
 import pytest
 
+from tests.lifecycle.honu import processes
 from tests.lifecycle.honu.actions import ACTIONS
 from tests.lifecycle.honu.faults import FAULTS
 from tests.lifecycle.honu.schedule import HONU, Schedule, run
 from tests.processes import under_hash_seeds
+from tests.scale import scaled
 
 SHORT_RUN = (
     "sqlite 3 1 put:1 batch:1 back-up:1 delete:1 restore-after-collection:1 increment:1 stranger:1",
@@ -17,6 +19,9 @@ SHORT_RUN = (
     "sqlite 2 4 add-site:1 slow-link:1 put-large:1 partition:1 read-with-ticket:1 heal:1 retire:1 "
     "atomic-batch:1 move:1 stop:1 reopen:1",
     "sqlite 2 5 correct-policy:1 toggle-listening:1",
+    "sqlite 2 2 flip-replicated:2 churn:2 edit-text:11 edit-text:1 edit-text:2 set-clock:2 fold:1",
+    "sqlite 2 6 roll-back:1 dispute:1 lose-unsynced:1 torn-write:2 torn-fold:1 add-process:1 "
+    "end-process:1 flip:1",
     "sqlite 2 31949 restore:698 remove-each-other:741 restore:474 atomic-batch:986 "
     "atomic-batch:448",
 )
@@ -24,10 +29,24 @@ SHORT_RUN = (
 FOUND = {
     "writer-continues": ("reused version", "sqlite 2 1 put:4 restore:4"),
     "merge-forgets": ("divergence", "sqlite 2 1 put:2 put:1 restore-after-collection:2"),
-    "partial-site-vouches": ("lost write", "sqlite 4 1000 batch:1 batch:2 batch:3"),
-    "batch-splits": ("partial batch", "sqlite 2 1 atomic-batch:1"),
     "strangers-join": ("mixed", "sqlite 2 1 stranger:1"),
     "old-answer-confirms": ("early return", "sqlite 2 1 wait-for-peers:4"),
+    "pages-unverified": ("mixed", "sqlite 2 2 flip-replicated:2"),
+    "lost-keys-look-absent": ("lost write", "sqlite 2 2 flip-replicated:2"),
+    "no-repair": ("no repair", "sqlite 2 2 flip-replicated:2"),
+    "cleaned-changes-skipped": ("lost write", "sqlite 2 2 churn:2"),
+    "guest-reads-stale": ("lost write", "sqlite 2 1 add-process:1 put:1"),
+    "fork-keeps-numbers": ("lost write", "sqlite 2 1 roll-back:1"),
+    "deleted-text-merges": ("wrong text", "sqlite 2 11 edit-text:11 edit-text:1"),
+    "losses-unlisted": ("silent loss", "sqlite 2 9 wait-for-peers:9"),
+    "dispute-spreads": ("dispute spreads", "sqlite 2 1 dispute:1"),
+    "partial-site-vouches": (
+        "lost write",
+        "sqlite 2 7 add-site:7 add-site:1 batch:1 batch:2 batch:3",
+    ),
+    "wall-clock-decides": ("wrong rank", "sqlite 2 15 batch:1 set-clock:15 batch:1"),
+    "batch-splits": ("partial batch", "sqlite 2 2 atomic-batch:2 atomic-batch:1"),
+    "recovery-trusts-head": ("lost write", "sqlite 2 5 put:1 torn-write:1"),
 }
 """For each fault, the kind of violation and a schedule that shows it."""
 
@@ -68,6 +87,9 @@ REGRESSIONS = {
     "a batch stays whole although a key that it deleted was collected and written again":
         "sqlite 4 22941 read-with-ticket:430 delete:940 restore:709 put:896 atomic-batch:795 "
         "put:206 restore:355 put:515 restore:511",
+    "a page that a guest finds damaged is repaired although the owner has it cached":
+        "sqlite 3 29 add-process:406 add-process:423 increment:672 wait-for-peers:423 "
+        "flip-replicated:393",
 }  # fmt: skip
 
 
@@ -83,6 +105,16 @@ def test_a_short_run_with_every_action_breaks_no_property():
     assert counts["waits that were checked"]
     assert counts["tickets that were checked"]
     assert counts["tombstones collected"]
+    assert counts["damage: ranges repaired from a peer"]
+    assert counts["forks: found with a shared writer"]
+    assert counts["log: segments cleaned"]
+    assert counts["log: torn tails cut off"]
+    assert counts["pulls: cursor too old"]
+    assert counts["texts: deltas pulled"]
+
+
+def test_real_processes_lose_nothing_when_they_are_killed():
+    assert processes.run("sqlite", 0, turns=scaled(4, 40))["rounds"]
 
 
 @pytest.mark.parametrize("fault", FAULTS)
