@@ -110,7 +110,8 @@ def write_tests(root: Path, known: set[frozenset[Statement]]) -> tuple[int, int]
     """Copy the public tests that are not `known` from each test_x.py to released_x.py, with only
     the statements that they need. Add them to `known`, and return how many are new and public."""
     needed: dict[Path, set[Statement]] = {}
-    public = list(Tree(root).public_tests())
+    tree = Tree(root)
+    public = list(tree.public_tests())
     new = [(path, program) for path, program in public if program not in known]
     for path, program in new:
         needed.setdefault(path, set()).update(program)
@@ -119,4 +120,20 @@ def write_tests(root: Path, known: set[frozenset[Statement]]) -> tuple[int, int]
         body = statements(path.read_text("utf-8"))
         text = "\n".join(each.text for each in body if each in kept or each.module == "__future__")
         path.with_name(path.name.replace("test_", "released_", 1)).write_text(text + "\n", "utf-8")
+    sources = [path.read_text("utf-8") for path in tree.paths.values()]
+    imported = {each.module for source in sources for each in statements(source)}
+    for module in imported & tree.paths.keys():
+        if ".test_" in module:
+            _tolerate_private_imports(tree.paths[module])
     return len(new), len(public)
+
+
+def _tolerate_private_imports(path: Path) -> None:
+    """Let a test file lend its public helpers, although its other tests import removed names."""
+    body = [
+        f"try: {each.text}\nexcept ImportError: pass"
+        if each.module and not is_public(each)
+        else each.text
+        for each in statements(path.read_text("utf-8"))
+    ]
+    path.write_text("\n".join(body) + "\n", "utf-8")
