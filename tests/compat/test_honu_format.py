@@ -12,6 +12,7 @@ import pytest
 from concur import BadInput, crdts, honu
 from concur.honu import migration
 from concur.honu.engines.built_in import reading
+from concur.honu.engines.rocksdb import RocksDB
 from concur.honu.engines.sqlite import _OLD_SCAN, SQLite
 from concur.honu.replication.network import Network
 from tests.honu.helpers import DEADLINE_S, ENGINES, Flat, contents, flip
@@ -83,6 +84,34 @@ def test_an_engine_that_wraps_sqlite_finds_its_old_rows(tmp_path):
         rows = engine.scan(b"", None, 999)
     with closing(SQLite(folder, True)) as engine:
         assert engine.scan(b"", None, 999) == rows != []
+        assert engine._is_old
+        assert engine.begin().scan(b"", None, 999) == engine.scan(b"", None, 999) == rows
+
+
+@pytest.mark.parametrize("engine", OLD)
+def test_an_engine_on_another_disk_stays_there(tmp_path, engine):
+    path = extract("honu-2-crashed", tmp_path) / engine
+    (path / "engine").symlink_to((path / "engine").rename(tmp_path / "disk"))
+    check_stored(path)
+    assert (path / "engine").is_symlink()
+
+
+@pytest.mark.parametrize("block", [None, 0, 1])
+def test_a_zeroed_block_in_an_old_rocksdb_log_is_reported(tmp_path, block):
+    size = 32 << 10
+    (tmp_path / "open").mkdir()
+    with closing(RocksDB(tmp_path / "open", True)) as engine:
+        for key in (b"1", b"2", b"3"):
+            engine.begin().put(key, b"v" * (size - 25))  # its record fills a block
+            engine.commit()
+        (log,) = shutil.copytree(tmp_path / "open", tmp_path / "crashed").glob("*.log")
+    assert log.stat().st_size == 3 * size
+    if block is not None:
+        with log.open("r+b") as file:
+            file.seek(block * size)
+            file.write(bytes(size))
+    with reading(RocksDB, log.parent) as engine:
+        assert (migration.log_problem(engine) is None) == (block is None)
 
 
 def test_a_scan_of_old_sqlite_tables_does_not_sort_them(tmp_path):

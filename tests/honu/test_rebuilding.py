@@ -65,7 +65,7 @@ def test_a_kill_at_any_step_loses_nothing(tmp_path, archive, engine):
         check_stored(path, read_only=True)
         assert contents(path) == files
         check_stored(path)
-        assert not {"draft", "next", "salvage"} & {*os.listdir(path)}
+        assert not {"honu.draft", "honu.next", "salvage"} & {*os.listdir(path)}
 
 
 @pytest.mark.parametrize(("archive", "engine"), REBUILDS)
@@ -77,6 +77,7 @@ def test_a_full_disk_at_any_step_loses_nothing(tmp_path, archive, engine):
     for steps in itertools.count():
         path = to_rebuild(tmp_path / str(steps), archive, engine)
         room, before = itertools.count(steps, -1), contents(path)
+        before.pop(path / "engine/closed", None)  # `Flat` rewrites it
         with suppress(honu.StorageError):
             open_with_hook(path, engine, fill)
         if b'"format":1' in (path / "honu.json").read_bytes():  # for the earlier release
@@ -150,16 +151,25 @@ def test_the_log_and_the_engine_each_outlive_the_other(open_db, tmp_path, engine
     assert [each.value for each in db.history("k")] == [b"2", b"1"]
 
 
-def test_a_lost_row_stays_lost_in_a_backup_until_it_is_salvaged(open_db, tmp_path, caplog):
+def test_a_lost_row_stays_lost_in_a_backup_until_it_is_salvaged(open_db, tmp_path):
     with open_db() as db:
         db.put("a", b"0"), db.batch({"a": b"1", "b": b"precious", "c": b"1"})
         db._store.purge()
     flip(tmp_path / "data/engine/data.sqlite", b"precious")
-    open_db().backup(tmp_path / "copy")
-    assert "has lost rows" in caplog.text
+    with pytest.raises(honu.StorageError, match="lacks keys"):
+        open_db().backup(tmp_path / "copy")
     with open_db("copy") as copy, pytest.raises(honu.StorageError, match="is damaged"):
         copy.get("b")
     (tmp_path / "copy/salvage").touch()
     copy = open_db("copy")
     assert dict(copy.iter()) == {"a": b"1", "c": b"1"}
     assert [each.value for each in copy.history("a")] == [b"1", b"0"]
+
+
+@pytest.mark.parametrize("name", ["log", "log/app.log", "draft/a", "next/a", "salvage/a"])
+def test_a_conversion_deletes_no_file_of_the_user(tmp_path, name):
+    path = to_rebuild(tmp_path, "honu-2-crashed", "sqlite")
+    (path / name).parent.mkdir(exist_ok=True)
+    (path / name).write_bytes(b"mine")
+    check_stored(path)
+    assert b"mine" in contents(path).values()

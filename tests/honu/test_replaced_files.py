@@ -176,6 +176,7 @@ def test_a_closed_copy_over_later_segments_is_that_copy(open_db, tmp_path, engin
         assert open_db(overlay(tmp_path / copy, tmp_path / "crashed")).get("k") == b"1"
     overlay(tmp_path / copy, tmp_path / "data")
     assert open_db().get("k") == b"1"
+    assert len([*tmp_path.glob("data/replaced-*/*.log")]) == 1
 
 
 @pytest.mark.parametrize("removed", ["log/*.log", "engine/*", "honu.json"])

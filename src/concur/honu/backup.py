@@ -15,7 +15,9 @@ from concur.errors import BadInput
 from concur.honu.directory import CLOSED, PARTIAL, USED, Directory, expand_home
 from concur.honu.engines import Engine
 from concur.honu.engines.base import failure
+from concur.honu.errors import StorageError
 from concur.honu.rebuild import rows_of, write_store
+from concur.parts.engine import LOST, Row
 
 if TYPE_CHECKING:
     from concur.honu.store import Store
@@ -27,16 +29,16 @@ def backup(
     """Back up `store` to `path`, a new or empty directory, and sync it.
 
     Raises BadInput if `path` holds anything or is inside the database, StorageError if the copy
-    fails, and Closed. A guest, which cannot hold a snapshot, passes the owner's as `source`: its
-    last position, and then its rows.
+    fails or lacks keys, and Closed. A guest, which cannot hold a snapshot, passes the owner's as
+    `source`: its last position, and then its rows.
     """
     if not isinstance(path, str | os.PathLike) or not str(path) or "\0" in str(path):
         raise BadInput(f"path: {path!r}, expected a directory")
     target = Path(os.path.realpath(expand_home(path)))
-    store.view(bool)  # raises Closed before anything is created
+    store.view(lambda _: None)  # raises Closed before anything is created
 
-    def from_view(view: Any) -> None:
-        _fill(directory, store.files.kind, view.last_position(), rows_of(view))
+    def from_view(view: Any) -> bool:
+        return _fill(directory, store.files.kind, view.last_position(), rows_of(view))
 
     try:
         if any(each.exists() and each.samefile(store.path) for each in (target, *target.parents)):
@@ -47,21 +49,36 @@ def backup(
                 raise BadInput(f"{target}: is not empty, expected a new or empty directory")
             try:
                 if source:
-                    _fill(directory, store.files.kind, next(source), source)
+                    is_whole = _fill(directory, store.files.kind, next(source), source)
                 else:
-                    store.view(from_view)
+                    is_whole = store.view(from_view)
             except BaseException:
                 with suppress(OSError):  # what remains is still marked as partial
                     directory.abandon_backup()
                 raise
     except OSError as error:
         raise failure(target, error) from error
+    if not is_whole:
+        raise StorageError(
+            f"{target}: was written, but lacks keys that damage has destroyed in {store.path}; "
+            "keep your earlier backups, and back up again once the site is repaired or salvaged"
+        )
 
 
-def _fill(directory: Directory, kind: type[Engine], head: int, rows: Iterator[Any]) -> None:
+def _fill(directory: Directory, kind: type[Engine], head: int, rows: Iterator[Any]) -> bool:
+    """Write the backup, and return whether it has all current values."""
+    lost = []
+
+    def noting_losses() -> Iterator[Row]:
+        for key, row in rows:
+            if key.startswith(LOST + b"d"):
+                lost.append(key)
+            yield key, row
+
     directory.start_creation(kind.name, PARTIAL)
-    write_store(directory.path, kind, head, rows)
+    write_store(directory.path, kind, head, noting_losses())
     directory.mark_backup()
     (directory.path / USED).touch(0o600)
     (directory.path / USED).write_bytes(CLOSED)
     directory.finish_creation(PARTIAL)
+    return not lost

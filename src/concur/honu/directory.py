@@ -12,13 +12,16 @@ its owner may have opened it to others on purpose.
 import fcntl
 import os
 import shutil
+import time
 from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
+from concur._internal.loggers import get_logger
 from concur.errors import BadInput
-from concur.honu.engines.base import RECOVERY
+from concur.honu.engines import is_built_in
+from concur.honu.engines.base import RECOVERY, Engine
 from concur.honu.engines.locks import DESCRIPTORS
 from concur.honu.errors import Locked, StorageError
 from concur.honu.log import HEAD, Cursor
@@ -30,7 +33,11 @@ FORMAT = 3
 MANIFEST = "honu.json"
 DRAFT = "honu.json.new"
 PARTIAL = "honu.json.partial"
-ENGINE, LOG, NEXT = "engine", "log", "next"
+ENGINE = "engine"
+LOG = "log"
+BUILDING = "honu.draft"
+NEXT = "honu.next"
+"""A rebuilt store passes through these two folders; see `rebuild.py`."""
 USED = "honu.used"
 """A random token that each fold replaces, then the identity of the files that were last opened."""
 CLOSED = b"closed".ljust(16)
@@ -52,12 +59,14 @@ LASTING_FILES = {"sqlite": "data.sqlite", "lmdb": "data.mdb", "rocksdb": "LOCK",
 class Directory:
     """An open directory. After `read`, `engine` is the recorded name, or empty if it is new."""
 
-    def __init__(self, path: Path, create: bool = True) -> None:
-        self.path, self.engine, self.format = path, "", FORMAT
+    def __init__(self, path: Path, read_only: bool = False) -> None:
+        self.path, self.read_only = path, read_only
+        self.engine = ""
+        self.format = FORMAT
         self._existed = path.exists()
         if self._existed and not path.is_dir():
             raise BadInput(f"{path}: is a file, expected a directory")
-        if not (self._existed or create):
+        if read_only and not self._existed:
             raise BadInput(f"{path}: does not exist, expected a Honu database to read")
         for folder in reversed((path, *path.parents)):
             if not folder.exists():
@@ -105,9 +114,9 @@ class Directory:
         except ValueError:
             manifest = None
         match manifest:
-            case {"format": int(version)} if version > FORMAT:
+            case {"format": int(version)} if version > 1 and version != FORMAT:
                 raise BadInput(
-                    f"{self.path}: has format {version}, but this version of Concur reads up to "
+                    f"{self.path}: has format {version}, but this version of Concur reads 1 and "
                     f"{FORMAT}; upgrade concur-consensus"
                 )
             case {"format": 1 | 3 as version, "engine": str(engine)} if engine:
@@ -115,14 +124,14 @@ class Directory:
             case _:
                 raise BadInput(f"{self.path}: {MANIFEST} is damaged; copy it from a backup")
 
-    def require_engine(self) -> None:
+    def require_engine(self, kind: type[Engine]) -> None:
         """Raise an error if the engine's files are gone, or mixed with another engine's."""
         if not (self.path / ENGINE).is_dir():
             raise self.damaged(f"the directory {ENGINE!r} is missing")
         files = sorted({"data.sqlite", "data.mdb", "CURRENT"} & {*os.listdir(self.path / ENGINE)})
-        if self.engine in LASTING_FILES and not files:
+        if is_built_in(kind) and not files:
             raise self.damaged("the engine's data is missing")
-        if self.engine in LASTING_FILES and len(files) > 1:
+        if is_built_in(kind) and len(files) > 1:
             raise torn(self.path, f"it has both {files[0]} and {files[1]}")
 
     def write_manifest(self, engine: str, file: Path) -> None:
@@ -170,7 +179,7 @@ class Directory:
                             os.chown(name, owner.st_uid, -1, dir_fd=at, follow_symlinks=False)
 
     def wants_salvage(self) -> bool:
-        return any((self.path / name).exists() for name in (SALVAGE, f"{ENGINE}/unchecked"))
+        return any((self.path / name).is_file() for name in (SALVAGE, f"{ENGINE}/unchecked"))
 
     def is_installing(self) -> bool:
         """Return whether a rebuilt store is committed, and not yet in place (`rebuild.py`)."""
@@ -200,7 +209,8 @@ class Directory:
     def is_copy(self) -> bool:
         """Return True if the store was last opened in other files. A `chmod` does not count."""
         used = self.path / USED
-        return used.exists() and not used.read_bytes().endswith(self.identify()[16:])
+        inode = self.identify()[16:]
+        return used.exists() and not used.read_bytes().endswith(inode)
 
     def leftovers(self, folded: Cursor) -> list[Path]:
         """Return the segments that a closed copy did not overwrite. Its engine is at `folded`."""
@@ -211,6 +221,15 @@ class Directory:
                 segments = (self.path / LOG).glob("[0-9a-f]" * 16 + ".log")
                 return [each for each in segments if int(each.stem, 16) > head[3]]
         return []
+
+    def set_aside(self, files: list[Path], reason: str) -> None:
+        """Move `files` into a new folder `replaced-*`, for the operator to inspect or delete."""
+        folder = self.path / f"replaced-{time.time_ns()}"
+        folder.mkdir(0o700)
+        for file in files:
+            file.rename(folder / file.name)
+        sync(folder, files[0].parent, self.path)
+        get_logger("concur.honu").warning("%s: moved %s to %s", self.path, reason, folder.name)
 
     def damaged(self, problem: str) -> BadInput:
         return BadInput(f"{self.path}: {problem}; {RECOVERY}")
@@ -226,7 +245,7 @@ def torn(path: Path, evidence: str) -> StorageError:
     """Return the error for files whose contents do not fit together."""
     return StorageError(
         f"{path}: is damaged, mixes the files of two copies, or was copied while it was being "
-        f"written ({' '.join(evidence.split())}); {RECOVERY}"
+        f"written instead of with `concur honu backup` ({' '.join(evidence.split())}); {RECOVERY}"
     )
 
 

@@ -29,7 +29,8 @@ class Guard:
     """Watches the files of `directory`, until `opened` is unwound."""
 
     def __init__(self, directory: Directory, log: Log, opened: ExitStack) -> None:
-        self._directory, self._log, self._lock = directory, log, threading.RLock()
+        self._directory, self._log = directory, log
+        self._lock = threading.RLock()
         self._identity = directory.identify()
         self._watched: list[int] = []
         for name in (MANIFEST, ENGINE, LOG, f"{ENGINE}/{LASTING_FILES.get(directory.engine, '')}"):
@@ -41,7 +42,8 @@ class Guard:
         self._status = ctypes.create_string_buffer(3 * 256)
         self._calls = [(self._watched[n], ctypes.byref(self._status, 256 * n)) for n in range(3)]
         self._seen = b""
-        self.lost, self._is_intact = False, True
+        self.lost = False
+        self._is_intact = True
         self.token: bytes | None = None
         """What this process last wrote to `honu.used`, while it may write to the engine."""
 
@@ -71,10 +73,12 @@ class Guard:
 
     def is_lost(self) -> bool:
         with self._lock:
-            status, found, first = self._status.raw, os.fstat(self.manifest), self._manifest
+            status = self._status.raw
+            found, first = os.fstat(self.manifest), self._manifest
             # `touch` also sets the time of the last access, and a write does not.
             is_written = first.st_mtime_ns != found.st_mtime_ns > found.st_atime_ns
-            is_touched, self._is_intact = found.st_ctime_ns != first.st_ctime_ns, self._has_log()
+            is_touched = found.st_ctime_ns != first.st_ctime_ns
+            self._is_intact = self._has_log()
             self.lost = (
                 self.lost
                 or is_written
@@ -109,7 +113,8 @@ class Guard:
                 opened.callback(os.close, file)
                 if self.token and os.pread(file, 64, 0) not in (self.token, b""):
                     return False
-                is_first, self.token = not self.token, b""
+                is_first = not self.token
+                self.token = b""
                 os.pwrite(file, (token or os.urandom(8).hex().encode()) + self._identity, 0)
                 self.token = os.pread(file, 64, 0)
                 if is_first:  # a power loss must not bring `CLOSED` back

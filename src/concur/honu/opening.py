@@ -12,7 +12,7 @@ from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.honu import identity, rebuild
 from concur.honu.directory import BACKUP, ENGINE, FORMAT, LOG, MANIFEST, Directory, torn
-from concur.honu.engines import BUILT_IN, Engine, Snapshot, engine_class
+from concur.honu.engines import BUILT_IN, Engine, Snapshot, engine_class, is_built_in
 from concur.honu.engines.base import failure
 from concur.honu.engines.built_in import BuiltIn, reading, scratch
 from concur.honu.engines.locks import DESCRIPTORS
@@ -20,7 +20,7 @@ from concur.honu.errors import Cleaned, Locked, StorageError
 from concur.honu.folding import Folder
 from concur.honu.guard import Guard
 from concur.honu.log import Log
-from concur.honu.migration import migrate
+from concur.honu.migration import OLD_ENGINES, migrate
 from concur.honu.pages import Pages
 from concur.honu.salvage import salvage
 from concur.honu.sharing.guest import Guest
@@ -57,7 +57,7 @@ def open_store(
             if not remote and (reason := _refused.get(_inode(path / ENGINE))):
                 raise Locked(f"{path}: {reason}")
         with ExitStack() as opened:
-            directory = opened.enter_context(closing(Directory(path, create=not read_only)))
+            directory = opened.enter_context(closing(Directory(path, read_only)))
             files = Files(directory, kind, read_only, opened)
             if remote is None:
                 directory.lock()
@@ -95,7 +95,8 @@ class Files:
     def kind(self) -> type[Engine]:
         """The class of the directory's engine. Raises BadInput if the caller has named another."""
         kind, recorded = self._kind, self.directory.engine
-        if kind is None and recorded not in ("", *BUILT_IN):
+        known = BUILT_IN if self.directory.format == FORMAT else OLD_ENGINES
+        if kind is None and recorded not in ("", *known):
             raise BadInput(
                 f"{self._path}: uses the engine {recorded!r}; pass its class as `engine`"
             )
@@ -107,6 +108,14 @@ class Files:
         """Bring the locked directory to the current format. Return whether it is new."""
         directory, path = self.directory, self._path
         kind = self.kind
+        if not (is_built_in(kind) or kind.accepts_local_log):
+            logger.warning(
+                "%s: values are also kept outside the engine %s, unencrypted: recent ones in log/, "
+                "and all in a temporary copy during a conversion. Keep the directory on a lasting "
+                "disk, encrypted if need be, and set `accepts_local_log = True` in the class",
+                path,
+                kind.__name__,
+            )
         if not directory.engine:
             if self.read_only:
                 raise BadInput(f"{path}: has no {MANIFEST}, expected a Honu database to read")
@@ -116,18 +125,19 @@ class Files:
             directory.finish_creation()
             return True
         self._may_be_copy = directory.may_be_copy()
-        is_copy, is_old = directory.is_copy(), directory.format < FORMAT
-        if not directory.is_installing() and (is_old or directory.wants_salvage()):
+        is_copy = directory.is_copy()
+        is_old = directory.format < FORMAT
+        if not directory.is_installing():
             if not directory.wants_salvage():
-                directory.require_engine()
-            build = partial(migrate if is_old else salvage, directory, kind, choose)
-            if self.read_only:
-                return self._convert_privately(build)
-            rebuild.commit(directory, kind, build)
-        elif not directory.is_installing():
-            directory.require_engine()
-            if self._may_be_copy:
-                _verify(directory, kind, self.read_only)
+                directory.require_engine(kind)
+            if is_old or directory.wants_salvage():
+                build = partial(migrate if is_old else salvage, directory, kind, choose)
+                if self.read_only:
+                    self._convert_privately(build)
+                    return False
+                rebuild.commit(directory, kind, build)
+            elif self._may_be_copy:
+                _verify(directory, kind)
         if is_copy and not self.read_only:
             with suppress(OSError):
                 directory.mark_backup()
@@ -135,16 +145,18 @@ class Files:
             rebuild.install(directory, kind)
         return False
 
-    def _convert_privately(self, build: rebuild.Builder) -> bool:
-        folder, kind = Path(self._opened.enter_context(scratch())), self.kind
-        build(folder, staging := rebuild.staging_engine(kind))
+    def _convert_privately(self, build: rebuild.Builder) -> None:
+        kind = self.kind
+        staging = rebuild.staging_engine(kind)
+        folder = self._opened.enter_context(scratch())
+        build(folder, staging)
         self.directory.unlock()
         self.directory = self._opened.enter_context(closing(Directory(folder)))
         self.directory.write_manifest(staging.name, folder / MANIFEST)
         self.directory.mark_backup()
         open_store(folder, staging, False, lambda settings, _: settings).close()
-        self.directory.engine, self.is_private = kind.name, True
-        return False
+        self.directory.engine = kind.name
+        self.is_private = True
 
     def open(self, durable: bool, remote: Guest | None) -> Store:
         """Open the log, and the engine unless it is `remote`."""
@@ -158,8 +170,10 @@ class Files:
         guarded.callback(lambda: log.abandon() if self._guard and self._guard.lost else log.close())
         self._store = store = Store(self._path, log, pages)
         self._tail = store.table
-        store.files, store.engine, store.engine_name = self, cast(Engine, pages.engine), name
-        store.place, store.on_fork = identity.host.place(self._path), self._disown
+        store.files = self
+        store.engine, store.engine_name = cast(Engine, pages.engine), name
+        store.place = identity.host.place(self._path)
+        store.on_fork = self._disown
         if not self.read_only:
             self._guard = guard = Guard(directory, log, guarded)
             self._writer = identity.Writer(store, guard.manifest)
@@ -168,14 +182,17 @@ class Files:
         if remote is None:
             self._start_folding()
         else:
-            store.shared, log.waiting, pages.on_damage = True, remote.require_owner, remote.repair
+            store.shared = True
+            log.waiting = remote.require_owner
+            pages.on_damage = remote.repair
             store.make_room = partial(remote.call, "make_room")
         return store
 
     def configure(self, choose: Choose, is_new: bool) -> None:
         """Apply the chosen settings. Settle the writer, or in a backup leave that to a write."""
         store = self._store
-        name, settings = store.settings.region, choose(store.settings, is_new)
+        name = store.settings.region
+        settings = choose(store.settings, is_new)
         if self.read_only:
             store.before_write = self._refuse_write
             if store.view(lambda table: configure(table, settings)) != store.settings:
@@ -191,7 +208,7 @@ class Files:
         store.before_write = partial(self._begin_writing, is_new)
         if not self.is_backup():
             with suppress(StorageError):  # a store on a full disk can still be read
-                store.write(bool)
+                store.write(lambda _: None)
         store.step(reconfigure)
 
     def is_backup(self) -> bool:
@@ -206,8 +223,8 @@ class Files:
         with suppress(OSError):
             os.unlink(BACKUP, dir_fd=self.directory.descriptor)
             logger.warning(
-                "%s: was a backup or a copy, and is now restored as a live database; to inspect "
-                "one without changing it, pass read_only=True",
+                "%s: was a backup, a copy or moved from another disk, and is now restored as a "
+                "live database; to inspect one without changing it, pass read_only=True",
                 self._path,
             )
 
@@ -231,7 +248,8 @@ class Files:
 
     def _close_engine(self) -> None:
         """Close the engine, unless that would write to files which have replaced its own."""
-        engine, guard, self._engine = self._engine, self._guard, None
+        engine, guard = self._engine, self._guard
+        self._engine = None
         if engine and guard and guard.is_lost():
             if os.listdir(guard.engine_folder):
                 _refused[_inode(os.dup(guard.engine_folder))] = (  # the inode stays in use
@@ -262,19 +280,16 @@ class Files:
             os.close(self._guard.manifest)
 
 
-def _verify(directory: Directory, kind: type[Engine], read_only: bool) -> None:
+def _verify(directory: Directory, kind: type[Engine]) -> None:
     """Raise StorageError, and change nothing, unless the files of a copy hold one state."""
-    path, is_direct = directory.path, not (read_only or issubclass(kind, BuiltIn))
-    with (
-        closing(kind(path / ENGINE, True)) if is_direct else reading(kind, path / ENGINE) as engine
-    ):
+    path = directory.path
+    with reading(kind, path / ENGINE, directory.read_only) as engine:
         if isinstance(engine, BuiltIn) and (problem := engine.structural_problem()):
             raise torn(path, problem)
         pages = Pages(engine, path)
-        if (leftovers := directory.leftovers(pages.root.cursor)) and not read_only:
+        if (leftovers := directory.leftovers(pages.root.cursor)) and not directory.read_only:
             pages.verify()
-            for segment in leftovers:
-                segment.unlink()
+            directory.set_aside(leftovers, "the later log that a restored copy did not overwrite")
             return
         with closing(Log(path / LOG, False, True, pages.root.cursor)) as log:
             Tail(log, pages).replay()

@@ -2,11 +2,11 @@
 
 The last two replace a directory's contents, and only read the old files until they commit:
 
-| the directory has              | the store is       | the next `open`                    |
-| ------------------------------ | ------------------ | ---------------------------------- |
-| `draft`                        | the old one        | deletes `draft`, and starts again  |
-| `next`, with a manifest in it  | the old one        | deletes `next`, and starts again   |
-| `next`, without one            | the new one        | moves what is left in `next` up    |
+| the directory has                  | the store is | the next `open`              |
+| ---------------------------------- | ------------ | ---------------------------- |
+| `honu.draft`                       | the old one  | deletes it, and starts again |
+| `honu.next`, with a manifest in it | the old one  | deletes it, and starts again |
+| `honu.next`, without one           | the new one  | moves what is left in it up  |
 """
 
 import shutil
@@ -18,9 +18,19 @@ from typing import cast
 
 from concur._internal.loggers import get_logger
 from concur.honu import identity, pages
-from concur.honu.directory import ENGINE, LOG, MANIFEST, NEXT, SALVAGE, USED, Directory, sync
-from concur.honu.engines import Engine, engine_class
-from concur.honu.engines.built_in import BuiltIn, reading
+from concur.honu.directory import (
+    BUILDING,
+    ENGINE,
+    LOG,
+    MANIFEST,
+    NEXT,
+    SALVAGE,
+    USED,
+    Directory,
+    sync,
+)
+from concur.honu.engines import Engine, engine_class, is_built_in
+from concur.honu.engines.built_in import reading
 from concur.honu.log import Log
 from concur.honu.tail import View
 from concur.messages import encode
@@ -42,11 +52,10 @@ def write_store(folder: Path, kind: type[Engine], head: int = 0, rows: Iterable[
 
 def rows_of(view: View) -> Iterator[Row]:
     """Yield the rows of `view` in order, with its whole feed as rows. Lost ranges stay marked."""
-    feed, ring = Feed(view), dict[bytes, bytes]()
-    slot, after = (
-        Ring(view, feed.settings.feed_max).slot,
-        max(0, feed.head - feed.settings.feed_max),
-    )
+    feed = Feed(view)
+    slot = Ring(view, feed.settings.feed_max).slot
+    ring: dict[bytes, bytes] = {}
+    after = max(0, feed.head - feed.settings.feed_max)
     step = 1
     while after < feed.head:
         try:
@@ -78,12 +87,12 @@ def rows_of(view: View) -> Iterator[Row]:
 
 def staging_engine(kind: type[Engine]) -> type[Engine]:
     """Return the engine in which to build a store for `kind`. A user's may not be movable."""
-    return kind if issubclass(kind, BuiltIn) else engine_class("sqlite")
+    return kind if is_built_in(kind) else engine_class("sqlite")
 
 
 def commit(directory: Directory, kind: type[Engine], build: Builder) -> None:
     """Build a store, and make it the one of `directory`. `install` must follow."""
-    draft, ready = directory.path / "draft", directory.path / NEXT
+    draft, ready = directory.path / BUILDING, directory.path / NEXT
     try:
         for each in filter(Path.exists, (draft, ready)):
             shutil.rmtree(each.rename(draft))
@@ -100,7 +109,7 @@ def commit(directory: Directory, kind: type[Engine], build: Builder) -> None:
 
 
 def install(directory: Directory, kind: type[Engine]) -> None:
-    """Move a committed store from `next` into its place. It can be repeated after a crash."""
+    """Move a committed store from `honu.next` into its place. It can be repeated after a crash."""
     path, ready = directory.path, directory.path / NEXT
     (path / USED).unlink(missing_ok=True)
     sync(path)
@@ -108,24 +117,36 @@ def install(directory: Directory, kind: type[Engine]) -> None:
     old.mkdir(0o700, exist_ok=True)
     if directory.wants_salvage():
         (old / SALVAGE).touch()
-    for name in (LOG, ENGINE):
-        if (ready / name).exists():
-            if (path / name).exists() and not (old / name).exists():
-                (path / name).rename(old / name)
-            if name == ENGINE and staging_engine(kind) is not kind:
-                _refill(kind, path / name, ready / name)
-                (ready / name).rename(ready / "copied")
-            else:
-                (ready / name).rename(path / name)
-    (path / SALVAGE).unlink(missing_ok=True)
-    if (old / SALVAGE).exists():
+    is_salvage = (old / SALVAGE).exists()
+
+    def retire(name: str) -> None:
+        if (path / name).exists() and not (old / name).exists():
+            (path / name).rename(old / name)
+
+    if (ready / LOG).exists():
+        if (path / LOG).exists() and not is_salvage:  # the old formats did not use this name
+            directory.set_aside([path / LOG], f"the existing {LOG!r}")
+        retire(LOG)
+        (ready / LOG).rename(path / LOG)
+    if (ready / ENGINE).exists():
+        if is_salvage:
+            retire(ENGINE)
+        engine = path / ENGINE
+        if is_built_in(kind) and not (engine.is_symlink() or engine.is_mount()):
+            retire(ENGINE)
+            (ready / ENGINE).rename(engine)
+        else:
+            _refill(kind, engine, ready / ENGINE)
+            (ready / ENGINE).rename(ready / "copied")
+    if is_salvage:
+        (path / SALVAGE).unlink(missing_ok=True)
         old.rename(path / f"damaged-{time.time_ns()}")
     sync(ready, path)
     shutil.rmtree(ready)
 
 
 def _refill(kind: type[Engine], folder: Path, staged: Path) -> None:
-    """Replace all rows of a user's engine, which may be kept elsewhere, by the staged ones."""
+    """Replace all rows of an engine, which may keep them elsewhere, by the staged ones."""
     folder.mkdir(0o700, exist_ok=True)
     with closing(kind(folder, True)) as engine, reading(staging_engine(kind), staged) as new:
         try:
@@ -133,7 +154,10 @@ def _refill(kind: type[Engine], folder: Path, staged: Path) -> None:
                 for chunk in pages.chunks(walk(cast(Table, source), b"")):
                     table = engine.begin()
                     for key, value in chunk.items():
-                        table.put(key, value) if value and source is new else table.delete(key)
+                        if value and source is new:
+                            table.put(key, value)
+                        else:
+                            table.delete(key)
                     engine.commit()
         except BaseException:
             engine.rollback()

@@ -22,13 +22,13 @@ from concur.errors import BadInput
 from concur.honu import entries, identity
 from concur.honu.directory import ENGINE, LOG, Directory
 from concur.honu.engines import Engine
-from concur.honu.engines.base import is_damage
+from concur.honu.engines.base import RECOVERY
 from concur.honu.engines.built_in import reading, scratch
-from concur.honu.errors import StorageError
+from concur.honu.errors import Cleaned, StorageError
 from concur.honu.folding import Folder
 from concur.honu.log import Log
 from concur.honu.pages import Pages, Rows
-from concur.honu.pages.layout import Page
+from concur.honu.pages.layout import Page, addresses
 from concur.honu.rebuild import rows_of, write_store
 from concur.honu.segments import HEADER_BYTES, MARKERS, parse, search
 from concur.honu.store import Store
@@ -41,6 +41,8 @@ from concur.protocols.honu.history import Past, archive, archived
 from concur.protocols.honu.records import Records, Settings, State, configure
 from concur.protocols.honu.versions import Revision, unpack
 
+_KINDS = b"bcdhjklmpw"
+"""The first bytes of the rows that `_blank` and `_merge` use."""
 _IDENTITY = (b"c", b"j", b"msettings", b"mstate", b"p", b"w")
 """The rows that say who a site is, and whom it knows."""
 
@@ -53,11 +55,13 @@ def salvage(
     target_kind: type[Engine],
 ) -> None:
     """Write what is intact in `directory` into `target`."""
-    path, engine, tail, is_whole = directory.path, None, None, False
+    path = directory.path
+    engine = tail = None
+    is_whole = False
     with ExitStack() as opened:
-        with _despite_damage(), suppress(BadInput):
-            directory.require_engine()
-            engine = opened.enter_context(reading(kind, path / ENGINE))
+        with _despite_damage():
+            directory.require_engine(kind)
+            engine = opened.enter_context(reading(kind, path / ENGINE, directory.read_only))
             tail = _last_state(Pages(engine, path), opened)
             tail.pages.verify()
             is_whole = not tail.range(LOST + b"d", LOST + b"e", 1)
@@ -86,11 +90,11 @@ def salvage(
 
 @contextmanager
 def _despite_damage() -> Iterator[None]:
-    """Suppress an error that is due to damage, and not to a lack of access or resources."""
+    """Suppress the errors that advise a salvage. After any other, the data may be intact."""
     try:
         yield
-    except StorageError as error:
-        if error.__cause__ and not is_damage(error.__cause__):
+    except (BadInput, StorageError) as error:
+        if RECOVERY not in str(error) and not isinstance(error, Cleaned):
             raise
 
 
@@ -99,7 +103,8 @@ def _last_state(pages: Pages, opened: ExitStack) -> Tail:
     folder, cursor = pages.path / LOG, pages.root.cursor
     if not any(folder.glob("*.log")):
         Log.create(folder := opened.enter_context(scratch()) / LOG, cursor)
-    tail = Tail(opened.enter_context(closing(Log(folder, False, True, cursor, True))), pages)
+    log = Log(folder, durable=False, read_only=True, known=cursor, salvage=True)
+    tail = Tail(opened.enter_context(closing(log)), pages)
     with _despite_damage():
         tail.replay()
     return tail
@@ -107,9 +112,9 @@ def _last_state(pages: Pages, opened: ExitStack) -> Tail:
 
 def _remains(path: Path, engine: Any, tail: Tail | None) -> Iterator[Rows]:
     """Yield intact rows, the later ones last: by scanning leaves, from the root, and in the log."""
-    for kind in b"bcdhjklmpw" if engine else b"":
+    for kind in _KINDS if engine else b"":
         with _despite_damage():
-            for _, page in walk(engine, bytes([0x80, kind]), page=1):
+            for _, page in walk(engine, addresses(0, bytes([kind]))[0], page=1):
                 with suppress(msgspec.DecodeError, TypeError):
                     sums, keys, values = msgspec.msgpack.decode(page, type=Page)
                     rows = zip(keys, values, strict=False)

@@ -209,7 +209,11 @@ class Cluster:
     def take_image(self, site, by_backup=False):
         directory = site.directory
         if by_backup:
-            site.db.backup(directory := self.root / f"backup{next(self.numbers)}")
+            try:
+                site.db.backup(directory := self.root / f"backup{next(self.numbers)}")
+            except honu.StorageError as error:
+                if "lacks keys" not in str(error):  # such a backup is kept
+                    raise
         self.note(f"{site} is {'backed up' if by_backup else 'copied'}")
         self.images.append(Image(site, read_image(directory), site.disk.copy(site.name)))
         return self.images[-1]

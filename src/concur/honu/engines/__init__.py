@@ -6,7 +6,7 @@ from concur._internal.extras import install_extra
 from concur.errors import BadInput
 from concur.honu.engines.base import Engine, Snapshot
 
-__all__ = ["BUILT_IN", "Engine", "Snapshot", "engine_class"]
+__all__ = ["BUILT_IN", "Engine", "Snapshot", "engine_class", "is_built_in"]
 
 BUILT_IN = {
     "sqlite": ("concur.honu.engines.sqlite", "SQLite"),
@@ -14,6 +14,11 @@ BUILT_IN = {
     "rocksdb": ("concur.honu.engines.rocksdb", "RocksDB"),
     "leveldb": ("concur.honu.engines.leveldb", "LevelDBEngine"),
 }
+
+
+def is_built_in(kind: type[Engine]) -> bool:
+    """Return whether `kind` is one of `BUILT_IN`. A subclass of one is a user's engine."""
+    return (kind.__module__, kind.__name__) in BUILT_IN.values()
 
 
 def engine_class(engine: str | type[Engine]) -> type[Engine]:

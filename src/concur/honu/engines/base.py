@@ -16,8 +16,8 @@ from concur.parts.engine import Table
 Method = TypeVar("Method", bound=Callable[..., Any])
 
 RECOVERY = (
-    "restore a backup to a new directory, or create the file `salvage` beside honu.json and open "
-    "it again, which keeps what is intact and gets the rest from peers"
+    "restore a backup to a new directory; or, to keep what is intact and get the rest from peers, "
+    "stop the site, create an empty file `salvage` beside its honu.json, and start it as usual"
 )
 _DAMAGE = re.compile(
     r"malformed|not a database|Corruption:|MDB_(CORRUPTED|INVALID|PAGE_NOTFOUND)|was truncated"
@@ -68,6 +68,10 @@ class Engine(ABC):
     fork_safe: ClassVar[bool] = False
     """Whether a forked child can open the engine after its parent has used and closed it. A library
     that keeps background threads cannot. Only such a child takes over a shared database."""
+
+    accepts_local_log: ClassVar[bool] = False
+    """Set it to True to silence the warning that the database keeps values outside the engine,
+    unencrypted: recent ones in its log, and all of them during a conversion or a salvage."""
 
     def __init__(self, directory: FilePath, durable: bool) -> None:
         self.directory = Path(directory)

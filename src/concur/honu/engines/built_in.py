@@ -110,8 +110,12 @@ def scratch(original: Path | None = None) -> Iterator[Path]:
 
 
 @contextmanager
-def reading(kind: type[Engine], directory: Path) -> Iterator[Engine]:
-    """Open an engine so that it changes no file in `directory`. A user's gets a copy of them."""
+def reading(kind: type[Engine], directory: Path, read_only: bool = True) -> Iterator[Engine]:
+    """Open an engine only to read its rows.
+
+    A user's engine has no such mode, so with `read_only` it gets a copy of its files. Otherwise it
+    opens in place, since it may find its data or its keys by the path.
+    """
     with ExitStack() as opened:
         if issubclass(kind, BuiltIn):
             engine = kind.__new__(kind)
@@ -119,6 +123,6 @@ def reading(kind: type[Engine], directory: Path) -> Iterator[Engine]:
             kind.__init__(engine, directory, True)
             yield opened.enter_context(closing(engine))
         else:
-            if any(directory.iterdir()):  # or it keeps its data elsewhere
+            if read_only and any(directory.iterdir()):  # or it keeps its data elsewhere
                 directory = opened.enter_context(scratch(directory))
             yield opened.enter_context(closing(kind(directory, True)))

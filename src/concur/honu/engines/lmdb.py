@@ -120,14 +120,17 @@ class LMDB(BuiltIn):
 
     def _scan(self, start: bytes, stop: bytes, limit: int) -> list[Row]:
         with self._map_lock, self._environment.begin() as reader, reader.cursor() as cursor:
-            rows = takewhile((stop,).__gt__, islice(cursor, limit))
+            rows = takewhile(lambda row: row[0] < stop, islice(cursor, limit))
             return list(rows) if cursor.set_range(start) else []
 
     def _commit(self, writes: Writes) -> None:
         while True:
             with suppress(lmdb.MapFullError), self._environment.begin(write=True) as writer:
                 for key, value in writes.items():
-                    writer.delete(key) if value is None else writer.put(key, value)
+                    if value is None:
+                        writer.delete(key)
+                    else:
+                        writer.put(key, value)
                 return
             self._grow()
 

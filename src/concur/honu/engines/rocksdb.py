@@ -39,7 +39,8 @@ class RocksDB(BuiltIn):
     def _open(self, opened: ExitStack) -> None:
         anchor = opened.enter_context(anchored(self.directory))  # RocksDB creates files by path
         if self._read_only:  # rocksdict writes its own settings even so
-            files, anchor = anchor.absolute().iterdir(), opened.enter_context(scratch())
+            files = anchor.absolute().iterdir()
+            anchor = opened.enter_context(scratch())
             for file in files:
                 if file.suffix in (".sst", ".log") or file.name.startswith(("CURRENT", "MANIFEST")):
                     (anchor / file.name).symlink_to(file)

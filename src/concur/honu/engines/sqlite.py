@@ -17,7 +17,7 @@ import msgspec
 
 from concur.honu.engines.built_in import Buffer, BuiltIn, Writes, reported, scratch
 from concur.honu.engines.locks import anchored, lasting_lock
-from concur.parts.engine import Row
+from concur.parts.engine import Row, Table
 
 STATEMENT_ROWS = 256
 """Each statement releases the GIL, which can take 5 ms to get back."""
@@ -93,13 +93,20 @@ class SQLite(BuiltIn):
             f"PRAGMA journal_mode = WAL; PRAGMA journal_size_limit = {IDLE_LOG_BYTES_MAX};"
             f"CREATE {_TABLE}"
         )
-        if _load_old_journal(writer):  # a user's engine may wrap this one
-            with writer:
-                writer.execute("BEGIN")
-                writer.execute(f"INSERT INTO pages {_OLD_SCAN}", (b"", b"\xff", -1))
-                writer.execute("DROP TABLE pairs")
         self._buffer = self._writer = _Writer(self, writer)
         self._reader = _connect(opened, file)
+        self._is_old = _load_old_journal(self._reader)
+
+    @reported
+    def begin(self) -> Table:
+        if self._is_old:  # until this first write, the earlier release can still read the file
+            with self._reader as connection:
+                connection.execute("BEGIN")
+                connection.execute(f"INSERT INTO pages {_OLD_SCAN}", (b"", b"\xff" * 512, -1))
+                for table in ("pairs", "large", "journal", "recent"):
+                    connection.execute(f"DROP TABLE IF EXISTS {table}")
+            self._is_old = False
+        return super().begin()
 
     @reported
     def structural_problem(self) -> str | None:

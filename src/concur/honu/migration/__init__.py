@@ -26,6 +26,9 @@ from concur.protocols.honu.records import Change, Records, Revision, Settings, V
 from concur.protocols.honu.versions import Vector, dots, pack, unpack
 
 PROGRESS_S = 5.0
+OLD_ENGINES = ("sqlite", "lmdb", "rocksdb")
+UNSEALED_BYTES_MAX = 990
+"""A larger row has a checksum: four bytes, which for the state are followed by the feed's head."""
 
 logger = get_logger("concur.honu")
 _decode = msgspec.msgpack.decode
@@ -40,8 +43,9 @@ def migrate(
 ) -> None:
     """Write the store of `directory` into `target`, unless it is damaged or `choose` raises."""
     folder = directory.path / ENGINE
-    with reading(kind, folder) as engine:
-        table, checks = cast(Table, engine), not directory.wants_salvage()
+    with reading(kind, folder, directory.read_only) as engine:
+        table = cast(Table, engine)
+        checks = not directory.wants_salvage()
         if checks and isinstance(engine, BuiltIn):
             problem = log_problem(engine) or engine.structural_problem()
             if problem:
@@ -97,14 +101,15 @@ def _audited(records: Records, rows: Iterator[Row], folder: Path) -> Iterator[Ro
     changes = (_decode(row, type=Change) for _, row in walk(table, b"f"))
     feed = sorted((each.position, each.key, write(each.version)) for each in changes)
     require([each[0] for each in feed] == [*range(before + 1, head + 1)], "the feed has gaps")
-    summarised, trees, *rest = _decode(table.get(b"mcursors") or b"\x92\x00\x90")
+    cursors = records.cursors
+    summarised, trees = cursors.summarised, cursors.trees
     sealed = int.from_bytes((table.get(b"~mstate") or b"")[4:])
-    require(max([sealed, *rest[2:4]]) <= head, "the replication state is ahead of the data")
+    require(max(sealed, cursors.published, cursors.began) <= head, "the state is ahead of the data")
     latest = {key: last for _, key, last in feed}
     pending = {key for position, key, _ in feed if position > summarised}
     sums = {prefix: 0 for prefix, building in trees if building is None and summarised >= before}
     for address, row in rows:
-        if address == b"mstate" or len(address) + len(row) > 990:
+        if address == b"mstate" or len(address) + len(row) > UNSEALED_BYTES_MAX:
             seal = table.get(b"~" + address)
             require(not seal or seal[:4] == crc32(row).to_bytes(4), "a row fails its checksum")
         if address.startswith(b"h"):

@@ -20,6 +20,8 @@ UNSYNCED = "unsynced"
 _WORD = 0xFFFFFFFF
 _SQLITE_HEADER_BYTES, _FRAME_HEADER_BYTES = 32, 24
 _BLOCK_BYTES, _RECORD_HEADER_BYTES = 32 << 10, 7
+_BEGINS_BATCH = (1, 2)
+_BATCH_HEAD = struct.Struct("<QI")
 _ROCKSDB_BATCH = re.compile(rb"[\x01\x02](?=(.{6}\0\0))", re.DOTALL)
 """The type of a record that begins a write batch, then the batch's sequence number."""
 
@@ -30,11 +32,16 @@ def log_problem(engine: Any) -> str | None:
     found = [*folder.glob("data.sqlite-wal"), *folder.glob("[0-9]*.log")]
     if not found and any(folder.glob("open-*")) and not any(folder.glob("closed-*")):
         return "the log is missing"
-    for log in [each for each in found if each.stat().st_size > _SQLITE_HEADER_BYTES]:
+    expected = None  # the sequence number of RocksDB's next batch
+    for log in sorted(each for each in found if each.stat().st_size > _SQLITE_HEADER_BYTES):
         with log.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
             if log.suffix == ".log":
                 is_foreign = _rocksdb_is_foreign(folder)
-                is_damaged = _rocksdb_is_damaged(data, engine._database.latest_sequence_number())
+                replayed = engine._database.latest_sequence_number()
+                is_damaged = _rocksdb_is_damaged(data, replayed)
+                for first, count in _rocksdb_batches(data):  # replay skips zeros and missing logs
+                    is_damaged |= expected is not None and expected < first <= replayed
+                    expected = first + count
             else:
                 is_foreign, is_damaged = _sqlite_is_foreign(folder, data), _sqlite_is_damaged(data)
         if is_foreign:
@@ -73,6 +80,24 @@ def _rocksdb_is_damaged(data: mmap.mmap, replayed: int) -> bool:
             if fits and stored == _masked_crc32c(data[at - 1 : at + length]):
                 return True
     return False
+
+
+def _rocksdb_batches(data: mmap.mmap) -> list[tuple[int, int]]:
+    """Return the first sequence number of each write batch, and how many numbers it takes."""
+    heads: list[bytes] = []
+    for block in range(0, len(data), _BLOCK_BYTES):
+        at, end = block, min(block + _BLOCK_BYTES, len(data))
+        while at + _RECORD_HEADER_BYTES <= end:
+            _, length, kind = struct.unpack_from("<IHB", data, at)
+            at += _RECORD_HEADER_BYTES
+            if kind in _BEGINS_BATCH:
+                heads.append(b"")
+            elif not heads:  # the start of the log is gone
+                heads.append(bytes(_BATCH_HEAD.size))
+            if len(heads[-1]) < _BATCH_HEAD.size:
+                heads[-1] += data[at : at + min(length, _BATCH_HEAD.size)]
+            at += length
+    return [_BATCH_HEAD.unpack_from(head) for head in heads if len(head) >= _BATCH_HEAD.size]
 
 
 def _sqlite_is_damaged(data: mmap.mmap) -> bool:

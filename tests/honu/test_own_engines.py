@@ -1,0 +1,117 @@
+"""A conversion or a salvage keeps the data of a user's engine, wherever that is."""
+
+import os
+import shutil
+from contextlib import closing
+
+import pytest
+
+from concur import BadInput, honu
+from concur.honu.engines.sqlite import SQLite
+from concur.parts.engine import MemoryTable
+from tests.compat.test_honu_format import check_stored, extract
+from tests.honu.helpers import Flat
+from tests.honu.test_engines import Memory
+
+
+class Remote(Memory):
+    """Finds its rows by the path of its directory, in which it has only a lock file."""
+
+    name = "flat"
+
+    def __init__(self, directory, durable):
+        super().__init__(directory, durable)
+        (directory / "lock").touch()
+
+
+class Encrypted(SQLite):
+    """Keeps its key beside its directory."""
+
+    def __init__(self, directory, durable):
+        super().__init__(directory, durable)
+        if not (file := directory.parent / "key").exists():
+            file.write_bytes(os.urandom(8))
+        self.key = file.read_bytes()
+
+    def crypt(self, value):
+        return value and bytes(byte ^ self.key[at % 8] for at, byte in enumerate(value))
+
+    def get(self, key):
+        return self.crypt(super().get(key))
+
+    def scan(self, start, stop, limit):
+        return [(key, self.crypt(value)) for key, value in super().scan(start, stop, limit)]
+
+    def begin(self):
+        self.table = MemoryTable()
+        for key, value in self.scan(b"", None, 999):
+            self.table.put(key, value)
+        return self.table
+
+    def commit(self):
+        table = super().begin()
+        for key, _ in table.scan(b"", None, 999):
+            table.delete(key)
+        for key, value in self.table.scan(b"", None, 999):
+            table.put(key, self.crypt(value))
+        super().commit()
+
+
+class OwnLevelDB(Flat):
+    name = "leveldb"
+
+
+def old_store(folder, kind):
+    """Return the path of a store of format 2 on the engine `kind`."""
+    path = extract("honu-2-crashed", folder) / "flat"
+    rows = Flat(path / "engine", True).rows
+    shutil.rmtree(path / "engine")
+    (path / "engine").mkdir()
+    (path / "honu.json").write_text(f'{{"format": 1, "engine": "{kind.name}"}}')
+    with closing(kind(path / "engine", True)) as engine:
+        table = engine.begin()
+        for key, value in rows.items():
+            table.put(key, value)
+        engine.commit()
+    return path
+
+
+@pytest.mark.parametrize("kind", [Remote, Encrypted, OwnLevelDB])
+@pytest.mark.parametrize("is_salvaged", [False, True])
+def test_a_rebuilt_store_keeps_its_rows(tmp_path, kind, is_salvaged):
+    path = old_store(tmp_path, kind)
+    if is_salvaged:
+        honu.open(path, engine=kind, maintenance_interval_s=None).close()
+        (path / "salvage").touch()
+    check_stored(path, kind)
+
+
+def test_a_users_leveldb_is_not_taken_for_the_built_in_one(tmp_path):
+    with pytest.raises(BadInput, match="pass its class"):
+        honu.open(old_store(tmp_path, OwnLevelDB))
+
+
+def test_a_salvage_does_not_take_an_outage_for_damage(open_db, tmp_path, monkeypatch):
+    def time_out(self, key):
+        raise honu.StorageError("the server does not answer")
+
+    with open_db(engine=Memory) as db:
+        db.put("k", b"1")
+        db._store.purge()
+    (tmp_path / "data/salvage").touch()
+    with monkeypatch.context() as patch:
+        patch.setattr(Memory, "get", time_out)
+        with pytest.raises(honu.StorageError, match="does not answer"):
+            open_db(engine=Memory)
+    assert not [*tmp_path.glob("data/damaged-*")]
+    assert open_db(engine=Memory).get("k") == b"1"
+
+
+@pytest.mark.parametrize("kind", [Remote, Encrypted])
+def test_the_unencrypted_log_is_reported_until_it_is_accepted(open_db, caplog, monkeypatch, kind):
+    open_db(engine=kind).close()
+    assert "unencrypted" in caplog.text
+    caplog.clear()
+    monkeypatch.setattr(kind, "accepts_local_log", True)
+    open_db(engine=kind)
+    assert caplog.text == ""
