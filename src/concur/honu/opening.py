@@ -20,6 +20,7 @@ from concur.honu.errors import Cleaned, Locked, StorageError
 from concur.honu.folding import Folder
 from concur.honu.guard import Guard
 from concur.honu.log import Log
+from concur.honu.maintenance import Upkeep
 from concur.honu.migration import OLD_ENGINES, migrate
 from concur.honu.pages import Pages
 from concur.honu.salvage import salvage
@@ -244,6 +245,7 @@ class Files:
             guard.check_closely()
             self.directory.give_to_owner()
             self._store.folder = Folder(self._tail, self._store.engine, guard.before_fold)
+            self._store.folder.upkeep = Upkeep(self._store)
             self._store.folder.start()
 
     def _close_engine(self) -> None:

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from concur.honu.engines.base import failure
 from concur.honu.engines.built_in import Buffer, BuiltIn, Writes, reported, scratch
 from concur.honu.engines.locks import anchored, lasting_lock
 from concur.parts.engine import Row, Table
@@ -112,6 +113,12 @@ class SQLite(BuiltIn):
     def structural_problem(self) -> str | None:
         problem: bytes = self._reader.execute("PRAGMA integrity_check(1)").fetchone()[0]
         return None if problem == b"ok" else problem.decode(errors="replace")
+
+    def get(self, key: bytes) -> bytes | None:
+        try:  # without `reported`, whose call would slow every read of an uncached page
+            return self._get(key) if self._is_old else _get(self._reader, key)
+        except Exception as error:
+            raise failure(self.directory, error) from error
 
     def _get(self, key: bytes) -> bytes | None:
         if self._is_old:
