@@ -8,6 +8,7 @@ import socket
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 
@@ -268,3 +269,19 @@ def test_ctrl_z_stops_a_command_only_after_its_transaction(db, tmp_path):
         finally:
             process.kill()
     assert db.get("k") == b"12"
+
+
+def test_a_writer_that_arrives_while_the_owner_stops_is_sent_on(open_db, tmp_path, monkeypatch):
+    db = open_db(shared=True)
+    address = channel.address
+
+    def arrive(*arguments):  # the owner calls this midway through stopping
+        with pytest.raises(channel.OwnerGone):
+            guest.begin_writing()
+        monkeypatch.undo()
+        return address(*arguments)
+
+    with closing(Guest(tmp_path / "data", channel.Rank.SHARED, DEADLINE_S)) as guest:
+        monkeypatch.setattr(channel, "address", arrive)
+        db.close()
+    assert channel.address is address

@@ -181,7 +181,8 @@ class Database(Namespace):
         BadInput
             If `path` holds anything, or is inside the database.
         StorageError
-            If the copy fails, for example on a full disk. The partial copy is removed.
+            If the copy fails, for example on a full disk. The partial copy is removed. Also if
+            damage has destroyed keys; that copy is kept, and has the others.
 
         Examples
         --------

@@ -25,7 +25,7 @@ from concur.honu.engines.base import RECOVERY, Engine
 from concur.honu.engines.locks import DESCRIPTORS
 from concur.honu.errors import Locked, StorageError
 from concur.honu.log import HEAD, Cursor
-from concur.honu.segments import PUBLISHED, give_to_owner, unseal
+from concur.honu.segments import HASH, PUBLISHED, Published, give_to_owner, unseal
 
 FORMAT = 3
 """The version of the directory's layout. Stores of formats 1 and 2 both record 1."""
@@ -215,11 +215,14 @@ class Directory:
     def leftovers(self, folded: Cursor) -> list[Path]:
         """Return the segments that a closed copy did not overwrite. Its engine is at `folded`."""
         with suppress(FileNotFoundError), (self.path / LOG / HEAD).open("rb") as file:
-            if (head := unseal(file.read(8 + PUBLISHED.size), PUBLISHED)) and head[0] < folded[0]:
+            if not (fields := unseal(file.read(HASH.size + PUBLISHED.size), PUBLISHED)):
+                return []
+            head = Published(*fields)
+            if head.offset < folded[0]:
                 raise torn(self.path, "the engine is ahead of the log")
-            if head and head[:2] == folded and (self.path / USED).read_bytes().startswith(CLOSED):
+            if head.cursor == folded and (self.path / USED).read_bytes().startswith(CLOSED):
                 segments = (self.path / LOG).glob("[0-9a-f]" * 16 + ".log")
-                return [each for each in segments if int(each.stem, 16) > head[3]]
+                return [each for each in segments if int(each.stem, 16) > head.last_segment]
         return []
 
     def set_aside(self, files: list[Path], reason: str) -> None:

@@ -19,7 +19,7 @@ from concur.errors import BadInput, ConcurError
 from concur.honu import log
 from concur.honu.access import Access
 from concur.honu.backup import backup
-from concur.honu.directory import ENGINE, LOG, MANIFEST, NEXT, expand_home
+from concur.honu.directory import BUILDING, ENGINE, LOG, MANIFEST, NEXT, expand_home
 from concur.honu.engines import BUILT_IN
 from concur.honu.engines.base import failure
 from concur.honu.errors import Closed, Locked, StorageError
@@ -103,7 +103,7 @@ def attach(wanted: Wanted, rank: Rank, is_first: bool = True, own_at: float = 0.
                     store.resources.push(opened.pop_all())
                     return Attachment(store, guest)
         if monotonic() > started + GIVE_WAY_S:
-            if rank != Rank.EXCLUSIVE and any((path / name).exists() for name in ("draft", NEXT)):
+            if rank != Rank.EXCLUSIVE and any((path / name).exists() for name in (BUILDING, NEXT)):
                 started = monotonic()  # a migration takes as long as the data needs
             elif has_log and refusal:
                 request_folder(path)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from concur.errors import BadInput, ConcurError
 from concur.honu import folding, pages
+from concur.honu.engines.base import failure
 from concur.honu.engines.locks import DESCRIPTORS
 from concur.honu.errors import Closed
 from concur.honu.rebuild import rows_of
@@ -38,7 +39,10 @@ class Owner:
         self._listeners: dict[bool, socket.socket] = {}  # by whether it is in the folder
         self._guests: dict[socket.socket, threading.Thread] = {}
         self._writers: set[socket.socket] = set()
-        self._woken, self._wake = map(channel.own, socket.socketpair())
+        try:
+            self._woken, self._wake = map(channel.own, socket.socketpair())
+        except OSError as error:
+            raise failure(self._store.path, error) from error
         self._is_stopping = False
         self._control = self._folder() / FOLDER
         self._listen()
@@ -120,7 +124,10 @@ class Owner:
                 return self._welcome(*arguments)
             case "write":
                 self._writers.add(guest)
-                self._wake.send(b".")
+                try:
+                    self._wake.send(b".")
+                except OSError:  # `_stop` has begun; hanging up sends the guest to the next owner
+                    raise Closed from None
                 store.share(lambda: True)
             case "make_room":
                 store.follow()
