@@ -168,8 +168,9 @@ MOVED = {
 CLASSES = {
     "parts.execution": "Slices=SlicedExecution",
     "parts.incarnations": "Memories=Incarnations",
-    "protocols.honu.anti_entropy": "Transfer=.pulls:",
+    "protocols.honu.anti_entropy": "Transfer=.transfers:",
     "protocols.honu.messages": "Probe,Pull,PullReply=.pull_messages:",
+    "protocols.honu.pulls": "Flight=.transfers:",
     "protocols.honu.records": "Cursors=.feed:",
     "protocols.hydra": "Quiet=Watermark",
     "protocols.jit_paxos.client": "Statement=Ack Try=FastAttempt",

@@ -258,8 +258,8 @@ def test_a_pull_outside_the_feed_is_ignored(span):
 
 def test_cursors_and_marks_keep_their_bytes():
     mark = Mark("a", 3, 9)
-    cursor = Cursor(mark, 2, None, b"k", ((b"a", b"b"),), b"s")
-    assert encode(cursor).hex() == "9693a161030902c0c4016b9192c40161c40162c40173"
+    cursor = Cursor(mark, 2, None, b"k", ((b"a", b"b"),), b"s", ((1, ("a", 2)),))
+    assert encode(cursor).hex() == "9793a161030902c0c4016b9192c40161c40162c4017391920192a16102"
     assert encode(Sent((mark,))).hex() == "929193a1610309c0"
 
 
@@ -267,3 +267,82 @@ def test_the_priced_reward_takes_its_regions_from_the_network():
     regions = {"r1": "paris", "r2": "tokyo"}
     assert Honu(reward="priced").located(regions).regions == ("paris", "tokyo")
     assert Honu(reward="priced", regions=("x",)).located(regions).regions == ("x",)
+
+
+@pytest.mark.parametrize("meetings", range(1, 5))
+@pytest.mark.parametrize("compares", [False, True])
+def test_a_damaged_replica_passes_on_no_knowledge_of_a_write_that_it_skipped(meetings, compares):
+    sites = Sites()
+    sites.store("r1", "a", "b")
+    sites.meet("12", "13", "23")
+    sites.lose("r1", "a"), sites.lose("r2", "b")
+    ticket = sites.store("r2", "a", value=b"new")
+    sites.store("r1", "b", value=b"new")
+    if compares:
+        sites.edit("r1", Records.rewind_cursors)
+    sites.meet("12", times=meetings)
+    sites.meet("31")
+    assert sites.nodes["r3"].records.satisfies(ticket) == (sites.get("r3", "a") == b"new")
+    sites.meet("12", "13", "23", times=8)
+    assert {sites.get(at, key) for at in sites.nodes for key in "ab"} == {b"new"}
+
+
+def test_a_repair_updates_a_key_that_survived_inside_the_lost_range():
+    sites = Sites()
+    sites.store("r1", "a", "b")
+    sites.meet("12")
+    address = b"d" + qualify("a")
+    sites.edit("r1", lambda r: r.table.put(LOST + address, address + b"z"))
+    sites.lose("r2", "b")
+    sites.store("r2", "a", value=b"new"), sites.store("r1", "c")
+    sites.meet("12", times=6)
+    assert sites.get("r1", "a") == sites.get("r2", "a") == b"new"
+
+
+def test_a_scrub_that_meets_damage_does_not_prevent_the_repair(monkeypatch):
+    sites = Sites()
+    sites.store("r1", "k")
+    sites.meet("12")
+    sites.store("r1", "other")
+    whole = [Span("coarse", b"", b"\xff")]
+    monkeypatch.setattr(plans, "plan_scrub", lambda records, peer, scrub: (scrub, whole))
+    sites.greet("r1", "r2")
+    sites.lose("r1", "k")
+    sites.meet("12", times=6)
+    assert sites.get("r1", "k") == b"v"
+
+
+def test_replicas_agree_without_a_scrub_on_a_write_that_missed_a_collection():
+    sites = Sites()
+    image = copy.deepcopy(sites.images["r3"])
+    sites.store("r1", "k", "k")
+    sites.store("r1", "k", value=None)
+    sites.meet("12", "13", "23", times=4)
+    sites.step("r2", Timer("sweep"))
+    assert not data(sites.nodes["r2"].records)
+    sites.roll_back("r3", image)
+    sites.edit("r3", lambda r: r.begin_writer("restored"))
+    sites.store("r3", "k")
+    sites.nodes["r3"].plan_pull = lambda address, peer: None
+    sites.meet("13")  # the write loses to the tombstone at r1
+    del sites.nodes["r3"].plan_pull
+    sites.meet("23")
+    assert sites.get("r2", "k") == b"v"
+    sites.meet("12", "23")
+    assert {sites.get(at, "k") for at in sites.nodes} == {None}
+
+
+def test_a_comparison_ends_although_the_source_appends_faster_than_it_sends():
+    sites = Sites()
+    sites.store("r1", "a")
+    sites.meet("12")
+    sites.protocol.chunk_bytes_max = 500
+    sites.store("r1", *[f"a{n}" for n in range(20)])
+    ticket = Ticket((), sites.nodes["r1"].records.known())
+    sites.edit("r2", Records.rewind_cursors)
+    sites.greet("r2", "r1")
+    for turn in range(10, 24):
+        sites.store("r1", *[f"b{turn}/{n}" for n in range(10)])
+        for wire in sites.take(object):
+            sites.hand(wire)
+    assert sites.nodes["r2"].records.satisfies(ticket)

@@ -24,8 +24,9 @@ sync, or one whose cursor is older than the feed, reads all keys to compare dige
 **Files.** `records.py` is the record layer, with its parts `feed.py`, `merge.py`, `cursors.py` and
 `members.py`. It builds on `versions.py`, `settings.py`, `history.py`, `stability.py`, `removals.py`
 and `tickets.py`. `anti_entropy.py` replicates it. The puller's side is in `plans.py`, `pulls.py`,
-`reconcile.py` and `window.py`, and the source's in `source.py`, `answers.py` and `parcels.py`.
-`concur.honu` embeds both. `replica.py` and `client.py` serve a machine, for the other drivers.
+`transfers.py`, `reconcile.py` and `window.py`, and the source's in `source.py`, `answers.py` and
+`parcels.py`. `concur.honu` embeds both. `replica.py` and `client.py` serve a machine, for the other
+drivers.
 
 **Papers**, with the names that the code uses:
 

@@ -139,7 +139,7 @@ class Answer:
             held, other = unpack(found.get(key)), listed.get(key, ())
             if (other and stamped(held) == other) or not key.startswith(self.scope):
                 continue
-            is_new = held and not _is_known(theirs, held)
+            is_new = held and not _is_known(theirs, held) and not self.is_for_later(span, held)
             is_wanted = is_new or any(covers(ours, dot) for dot in other if dot[0])
             if is_wanted and not self.add(key, held):
                 keys, end = keys[:at], key
@@ -151,6 +151,15 @@ class Answer:
             if (read := read + len(row)) > READ_BYTES_MAX:
                 break
         return [Span(span.kind, *each) for each in pairwise(sorted(cuts))]
+
+    def is_for_later(self, span: Span, held: tuple[Revision, ...]) -> bool:
+        """Return whether the key was created after the summary, so that the next pull streams it.
+
+        A comparison would otherwise chase a writer that appends keys.
+        """
+        version, until = held[0].version, self.pull.source
+        is_later = version.seq > until.position and version.writer == until.writer
+        return is_later and len(held) == 1 and version.parent is None and span.kind != "repair"
 
     def is_disputed(self, key: bytes) -> bool:
         """Return whether the puller resolves the conflicts of `key` by another policy."""

@@ -101,6 +101,7 @@ class AntiEntropy(Pulling):
             for replica in self.departed:
                 self.forget_member(replica)
                 self.scrubs = self.scrubs.discard(replica)
+                self.stalls = self.stalls.discard(replica)
 
     def merge_member(self, member: Member, accuser: str = "") -> None:
         # Only `State` spreads removals, because SWIM cannot tell whether their author was a member.

@@ -14,6 +14,7 @@ from concur.messages import Count, decode, encode
 from concur.parts.engine import walk
 from concur.protocols.honu.merge import Merging
 from concur.protocols.honu.ranges import Range
+from concur.protocols.honu.stability import Audits
 from concur.protocols.honu.versions import ReplicaId, member_of
 
 MARKS_MAX = 256
@@ -38,6 +39,7 @@ class Cursor(msgspec.Struct, frozen=True, array_like=True, gc=False):
     It has merged the keys whose last change is at or before `position`; None means that the next
     pull compares all keys. If it has `missed` a key, it may have missed others since `complete`.
     The next pull also compares the ranges in `recheck`. A scrub has reached the key `scrubbed`.
+    The store has compared all keys with the peer for the audits in `audited`.
     """
 
     mark: Mark | None = None
@@ -46,6 +48,7 @@ class Cursor(msgspec.Struct, frozen=True, array_like=True, gc=False):
     missed: bytes | None = None
     recheck: tuple[Range, ...] = ()
     scrubbed: bytes = b""
+    audited: Audits = ()
 
 
 class Sent(msgspec.Struct, frozen=True, array_like=True, gc=False):

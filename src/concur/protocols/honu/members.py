@@ -5,16 +5,17 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from concur.errors import BadInput
-from concur.messages import decode, encode
+from concur.messages import COUNT_MAX, decode, encode
 from concur.protocols.honu.batches import keep, load, name_of, release
 from concur.protocols.honu.cursors import CURSOR, SENT, Following
 from concur.protocols.honu.feed import STEP_ROWS_MAX
 from concur.protocols.honu.history import prune
-from concur.protocols.honu.ranges import END, Range, intersect, ranges_of, scan, subtract
+from concur.protocols.honu.ranges import END, Range, contains, intersect, ranges_of, scan, subtract
 from concur.protocols.honu.removals import Removal, Removed
 from concur.protocols.honu.settings import Settings, disputed, shared_scope
 from concur.protocols.honu.stability import State
 from concur.protocols.honu.versions import (
+    Dot,
     Revision,
     Vector,
     covers,
@@ -92,16 +93,34 @@ class Members(Following):
         for batch in moved.values():
             keep(self.table, batch)
         self.rewind_cursors()
+        self.request_audit()
 
-    def repair(self, gap: Range, offers: Iterable[tuple[bytes, Sequence[Revision]]]) -> None:
-        """Restore the versions in a lost range that this store had seen. `apply` must follow."""
+    def request_audit(self) -> None:
+        """Make all pairs of replicas compare their keys, once they have seen what this one has."""
+        number = max([number for number, _ in self.state.audits], default=0) + 1
+        audit = min(number, COUNT_MAX), (self.settings.writer, self.head)
+        self.save(self.state.with_audits((audit,)))
+
+    def skip(self, writes: Iterable[Dot]) -> None:
+        """Record that this store has ignored some of `writes`, because their keys are lost."""
+        self.save(replace(self.state, skipped=join(self.state.skipped, writes)))
+
+    def repair(
+        self, gap: Range, offers: Iterable[tuple[bytes, Sequence[Revision]]], now_ns: int
+    ) -> None:
+        """Restore the versions in a lost range that `known` covers. `apply` must follow."""
         self.found(*gap)
-        known, lost = dict(self.known()), self.lost()
+        whole = subtract([gap], self.lost())
+        known = dict(self.known())
+        skipped = dict(self.state.skipped)
         for key, offered in offers:
             seen = [each for each in offered if covers(known, each.version.dot)]
-            is_found = gap[0] <= key < gap[1] and not intersect(lost, key, key + b"\0")
-            if seen and is_found and not current(self.table, key):
+            if not seen or not contains(whole, key):
+                continue
+            if not current(self.table, key):
                 self._store(key, seen)
+            elif ignored := [each for each in seen if covers(skipped, each.version.dot)]:
+                self._merge(key, ignored, {}, {}, now_ns)
         for peer, cursor in self.followed():  # a cursor may have passed versions beyond `known`
             recheck = (*subtract(list(cursor.recheck), [gap]), gap)
             self.save_cursor(peer, replace(cursor, recheck=recheck))

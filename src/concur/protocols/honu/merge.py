@@ -11,7 +11,7 @@ from concur.protocols.honu.feed import Feed
 from concur.protocols.honu.history import archive, archived, is_marked, keep_discarded
 from concur.protocols.honu.incarnations import outlived
 from concur.protocols.honu.losses import note_loss
-from concur.protocols.honu.ranges import intersect
+from concur.protocols.honu.ranges import contains
 from concur.protocols.honu.versions import (
     Dot,
     Revision,
@@ -122,7 +122,7 @@ class Merging(Feed):
                 any(key.startswith(self.settings.scope) for key in batch.withheld)
                 and version.replica not in self.state.removed
             )
-            or (lost and any(intersect(lost, key, key + b"\0") for key, _ in batch.writes))
+            or (lost and any(contains(lost, key) for key, _ in batch.writes))
         }
 
     def _merge(

@@ -4,8 +4,10 @@ It *streams* the peer's feed from its cursor. Where that is impossible or slower
 keys. If it has seen all that the peer has, it only *checks* some ranges, or asks nothing.
 
 Two rare differences show in no feed: a late version that loses to a tombstone which another replica
-has already collected, and dots that two histories of a writer share. A *scrub* finds them. It
-compares one slice of keys at a time, and rests after a lap in which neither store has changed.
+has already collected, and dots that two histories of a writer share. A replica that may have
+caused one requests an *audit*, for which each pair of replicas compares all keys once. A *scrub*
+finds those that no replica noticed, and damage. It compares one slice of keys at a time, and rests
+after a lap in which neither store has changed.
 """
 
 from typing import Literal
@@ -19,6 +21,7 @@ from concur.protocols.honu.ranges import END, Range, intersect, ranges_of, slice
 from concur.protocols.honu.reconcile import GRAINS
 from concur.protocols.honu.records import Records
 from concur.protocols.honu.settings import shared_scope
+from concur.protocols.honu.stability import Audits
 from concur.protocols.honu.versions import Vector, covers, join, meet
 
 LAG_MAX = 256
@@ -50,25 +53,48 @@ def shared_ranges(records: Records, peer: Summary) -> list[Range]:
     return ranges_of(shared_scope(records.settings.scope, peer.settings.scope))
 
 
+def lacks(records: Records, peer: Summary, writes: Vector) -> bool:
+    """Return whether a pull from `peer` would make `known` cover more of `writes`."""
+    return lag(records.known(), meet(writes, records.vouched(peer.settings, peer.state.known))) > 0
+
+
+def due_audits(records: Records, peer: Summary) -> Audits:
+    """Return the audits that a comparison with `peer` would satisfy, if one of them is new."""
+    if not peer.state.audits or peer.damaged or records.lost():
+        return ()
+    cursor = records.cursor(peer.settings.replica)
+    known = dict(peer.state.known)
+    due = tuple([(number, dot) for number, dot in peer.state.audits if covers(known, dot)])
+    return due if cursor.missed is None and set(due) - set(cursor.audited) else ()
+
+
 def plan(records: Records, peer: Summary) -> tuple[Mode, list[Span]]:
     """Return the spans after which this store will have seen all that `peer` has."""
-    cursor, known = records.cursor(peer.settings.replica), records.known()
-    vouched, shared = records.vouched(peer.settings, peer.state.known), shared_ranges(records, peer)
-    position, missed = cursor.position, cursor.missed
-    if not shared or not lag(known, join(vouched, [(peer.settings.writer, peer.head)])):
+    cursor = records.cursor(peer.settings.replica)
+    shared = shared_ranges(records, peer)
+    everything = [Span("coarse", *each) for each in shared]
+    if not shared:
         return "check", []
-    # A restored store may hold keys whose deletes were collected without entering the peer's feed.
-    is_restored = missed is None and lag(known, meet(peer.state.stable, vouched))
+    must_audit = bool(due_audits(records, peer))
+    vouched = records.vouched(peer.settings, peer.state.known)
+    if not lag(records.known(), join(vouched, [(peer.settings.writer, peer.head)])):
+        return "check", everything if must_audit else []
     # In the order of the keys, a first sync writes each page of the engine once.
-    is_first = position == 0 and peer.head - records.head > LAG_MAX
-    if position is None or is_restored or is_first:
-        return "compare", [Span("coarse", *each) for each in shared]
+    is_first = cursor.position == 0 and peer.head - records.head > LAG_MAX
+    if cursor.position is None or is_first:
+        return "compare", everything
+    feed = Span.of_feed(min(cursor.position, peer.head), peer.head)
+    if cursor.missed is not None:
+        return "stream", [feed, Span.of_key(cursor.missed)]
+    # A restored store may hold keys whose deletes were collected without entering the peer's feed.
+    if lacks(records, peer, peer.state.stable):
+        return "compare", everything
+    if must_audit or lacks(records, peer, peer.state.skipped):
+        return "stream", [feed, *everything]
     spans = [Span("coarse", *part) for each in cursor.recheck for part in intersect(shared, *each)]
-    if missed is not None:
-        spans.append(Span("keys", missed, missed + b"\0"))
-    elif not spans and (position, cursor.mark) == (peer.head, peer.mark):
+    if not spans and (cursor.position, cursor.mark) == (peer.head, peer.mark):
         return "check", []
-    return "stream", [Span.of_feed(min(position, peer.head), peer.head), *spans]
+    return "stream", [feed, *spans]
 
 
 def plan_scrub(records: Records, peer: Summary, scrub: Scrub) -> tuple[Scrub, list[Span]]:

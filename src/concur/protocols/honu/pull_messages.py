@@ -35,6 +35,11 @@ class Span(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """Return the span of the changes between two positions."""
         return cls("feed", after.to_bytes(8), upto.to_bytes(8))
 
+    @classmethod
+    def of_key(cls, key: bytes) -> Self:
+        """Return the span of one key."""
+        return cls("keys", key, key + b"\0")
+
     @property
     def positions(self) -> tuple[int, int]:
         """The arguments of `of_feed`."""

@@ -8,7 +8,6 @@ answered, it takes the requests that were sent before it for lost.
 
 from typing import Any
 
-import msgspec
 from msgspec.structs import replace
 
 from concur.effects import Timer
@@ -25,21 +24,18 @@ from concur.protocols.honu.edits import fill
 from concur.protocols.honu.hybrid import describe_skew
 from concur.protocols.honu.messages import Hello, HelloReply, Offer, Pulled, RequestId, Summary
 from concur.protocols.honu.parcels import BLOCK_BYTES, Partial
-from concur.protocols.honu.plans import LAG_MAX, Mode, Scrub, lag
+from concur.protocols.honu.plans import LAG_MAX, Scrub, lag
 from concur.protocols.honu.pull_messages import (
-    Fetch,
-    LinkEstimate,
-    Parcel,
     Piece,
     Probe,
     Pull,
     PullReply,
     Span,
 )
-from concur.protocols.honu.ranges import Range, intersect, subtract
-from concur.protocols.honu.settings import Settings, describe_dispute, disputed, shared_scope
-from concur.protocols.honu.source import Source
-from concur.protocols.honu.versions import Revision, Vector, meet, member_of
+from concur.protocols.honu.ranges import Range, contains, intersect, subtract
+from concur.protocols.honu.settings import describe_dispute, disputed, shared_scope
+from concur.protocols.honu.transfers import Transfer, Transferring
+from concur.protocols.honu.versions import Revision, dots, meet, member_of
 from concur.protocols.honu.window import Window
 from concur.values import Map
 
@@ -55,8 +51,6 @@ DEFERRED_S = 30.0
 """The longest that a pull waits for another one, which would make most of it needless."""
 REUSED_WINDOW_BYTES_MAX = 256 << 10
 """A pull begins with the window of the last one from its peer, up to this size."""
-PARTIAL_S = 3600.0
-"""A replica keeps an incomplete parcel for this long after its last piece, if it has the room."""
 PAUSE_NS = 1_000_000
 """The pause between two steps of background work, in which the application can write."""
 PARTIAL_BATCH = (
@@ -74,63 +68,13 @@ DAMAGED = (
 )
 
 
-class Flight(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An unanswered request: a `Pull` about `span`, or a `Fetch` of `blocks` from `first`."""
-
-    request: RequestId
-    sent_ns: int
-    delivered_bytes: int
-    span: Span | None = None
-    probe_bytes: int = 0
-    checksum: str = ""
-    first: int = 0
-    blocks: int = 0
-
-
-class Transfer(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A pull in flight, of the exchange `exchange`, which this replica may have `initiated`.
-
-    A span is on the stack `pending`, in one of `flights`, or settled by a parcel that is `awaited`.
-    This replica had `settings`, and could collect `collectable`, when the pull began. The next
-    reply is expected to cost `reply_bytes`. A pull that is not `complete` has failed to get a
-    parcel, and ends without vouching for the peer's writes. So does one that has `missed` a key.
-    """
-
-    peer: Summary
-    mode: Mode
-    pending: tuple[Span, ...]
-    settings: Settings
-    collectable: Vector
-    window: Window = Window()
-    scrub: Scrub | None = None
-    exchange: RequestId = (0, 0)
-    initiated: bool = False
-    flights: tuple[Flight, ...] = ()
-    awaited: tuple[tuple[Parcel, Span], ...] = ()
-    batches: tuple[bytes, ...] = ()
-    reply_bytes: int = 16 << 10
-    complete: bool = True
-    attempts: int = 0
-    versions: int = 0
-    size_bytes: int = 0
-    missed: bytes | None = None
-
-    def open_spans(self) -> list[Span]:
-        """Return the spans that have not been applied yet."""
-        asked = [flight.span for flight in self.flights if flight.span]
-        return [*self.pending, *asked, *[span for _, span in self.awaited]]
-
-
-class Pulling(Source):
+class Pulling(Transferring):
     """The puller's side of a pull. `AntiEntropy` decides when and with whom."""
 
-    last_request: int = 0
-    transfers: Map[str, Transfer] = Map()  # by address
-    partials: Map[str, Partial] = Map()  # by checksum; they outlive pulls
     deferred_ns: Map[str, int] = Map()  # by address: since when
     blocked: Map[str, str] = Map()  # by address: why pulls from there may miss keys
-    windows: Map[str, int] = Map()  # by address: the bytes in the window of the last pull
     scrubs: Map[str, Scrub] = Map()  # by peer
+    stalls: Map[str, int] = Map()  # by damaged peer: pulls in a row that have missed a key
     damage: tuple[tuple[Range, ...], int] = ((), 0)  # the lost ranges, and the head at their loss
 
     def on_applied(self, offers: tuple[Offer, ...], arrived: list[tuple[bytes, Revision]]) -> None:
@@ -168,8 +112,17 @@ class Pulling(Source):
         if not spans:
             return None
         window = Window(self.windows[address]) if address in self.windows else Window()
-        began = records.settings, records.collectable(), window, scrub
-        return Transfer(peer, mode, tuple(spans), *began)
+        return Transfer(
+            peer,
+            mode,
+            tuple(spans),
+            records.settings,
+            records.collectable(),
+            window,
+            scrub,
+            audits=plans.due_audits(records, peer),
+            is_late=plans.lacks(records, peer, peer.state.stable),
+        )
 
     def begin_pull(self, address: str, m: Hello | HelloReply, pending: Transfer) -> None:
         initiated = isinstance(m, HelloReply)
@@ -189,7 +142,9 @@ class Pulling(Source):
         own = self.records.settings
         for prefix in disputed(own, peer.settings):
             return DISPUTE.format(describe_dispute(prefix, own, peer.settings))
-        return DAMAGED if self.records.lost() else DAMAGED_PEER * peer.damaged
+        if self.records.lost():
+            return DAMAGED
+        return DAMAGED_PEER if peer.damaged else ""
 
     def note_obstacle(self, address: str, reason: str) -> None:
         if not reason:
@@ -223,11 +178,8 @@ class Pulling(Source):
 
     def advance(self, address: str, transfer: Transfer) -> None:
         """Store `transfer`, and send the requests that it has room for, or end it."""
-        if lost := self.records.lost():  # `Records.repair` has these ranges compared later
-            pending = [span for span in transfer.pending if span.kind in ("feed", "repair")]
-            for span in [span for span in transfer.pending if span not in pending]:
-                pending += [Span(span.kind, *r) for r in subtract([(span.start, span.stop)], lost)]
-            transfer = replace(transfer, pending=tuple(pending))
+        if any(span.kind not in ("feed", "repair") for span in transfer.pending):
+            transfer = self.skip_lost(transfer)
         self.transfers = self.transfers.put(address, transfer)
         if not transfer.complete and len(transfer.open_spans()) == len(transfer.pending):
             self.abandon_pull(address)
@@ -251,16 +203,17 @@ class Pulling(Source):
                 self.send_pull(address, 1)
         self.await_progress(address)
 
-    def record_request(self, address: str, flight: Flight) -> None:
-        transfer = self.transfers[address]
-        transfer = replace(transfer, flights=(*transfer.flights, flight))
-        self.transfers = self.transfers.put(address, transfer)
-
-    def new_flight(self, window: Window) -> Flight:
-        self.last_request += 1
-        return Flight(
-            (self.incarnation, self.last_request), self.link_clock(), window.delivered_bytes
-        )
+    def skip_lost(self, transfer: Transfer) -> Transfer:
+        """Return `transfer` without comparisons of lost keys. A repair has them compared later."""
+        lost = self.records.lost()
+        pending = []
+        for span in transfer.pending:
+            if span.kind in ("feed", "repair") or not intersect(lost, span.start, span.stop):
+                pending.append(span)
+            else:
+                self.records.skip(transfer.peer.state.known)
+                pending += [Span(span.kind, *r) for r in subtract([(span.start, span.stop)], lost)]
+        return replace(transfer, pending=tuple(pending))
 
     def send_pull(self, address: str, nodes_max: int) -> None:
         """Ask about the first pending span or its beginning, unless `nodes_max` is 0."""
@@ -269,77 +222,29 @@ class Pulling(Source):
         span = transfer.pending[0] if nodes_max else None
         probe = reconcile.probe(self.table, span, window.size_bytes // 64) if span else Probe()
         if span and (asked := probe.span):
-            rest = (replace(span, start=asked.stop),) * (asked.stop < span.stop)
+            rest = (replace(span, start=asked.stop),) if asked.stop < span.stop else ()
             transfer = replace(transfer, pending=rest + transfer.pending[1:])
             self.transfers = self.transfers.put(address, transfer)
         data, packed, span = encode(probe), b"", probe.span
         if self.compressor and parcels.SMALL_OFFER_BYTES < len(data) <= parcels.EXPANDED_BYTES_MAX:
             probe, packed = Probe(), self.compressor.compress(data)
         self.record_request(address, replace(flight, span=span, probe_bytes=len(packed or data)))
-        own, peer = records.settings, transfer.peer
-        question = own.replica, peer.mark, records.known(), probe, packed
-        mark = records.cursor(peer.settings.replica).mark
-        limits = window.size_bytes // 2, window.path
-        pull = Pull(flight.request, *question, *limits)
-        self.send(
-            address, replace(pull, mark=mark, conflicts=own.conflicts, batches=transfer.batches)
+        pull = Pull(
+            flight.request,
+            records.settings.replica,
+            transfer.peer.mark,
+            records.known(),
+            probe,
+            packed,
+            inline_bytes_max=window.size_bytes // 2,
+            path=window.path,
+            mark=records.cursor(transfer.peer.settings.replica).mark,
+            conflicts=records.settings.conflicts,
+            batches=transfer.batches,
         )
-
-    def fetch_pieces(self, address: str) -> None:
-        """Fill the window with blocks that no pull of this replica has asked for."""
-        transfer = self.transfers[address]
-        window = transfer.window
-        room = window.size_bytes // BLOCK_BYTES - sum([f.blocks for f in transfer.flights])
-        for parcel, _ in transfer.awaited:
-            if room <= 0 or not self.make_room(parcel):
-                return
-            checksum = parcel.checksum
-            flights = [flight for each in self.transfers.values() for flight in each.flights]
-            asked = [(each.first, each.blocks) for each in flights if each.checksum == checksum]
-            for first, blocks in self.partials[checksum].gaps(asked, window.piece_blocks):
-                flight = self.new_flight(window)
-                flight = replace(flight, checksum=checksum, first=first, blocks=blocks)
-                self.record_request(address, flight)
-                self.send(address, Fetch(flight.request, checksum, first, blocks, window.path))
-                room -= blocks
-                if room <= 0:
-                    return
-
-    def make_room(self, parcel: Parcel) -> bool:
-        """Return whether `parcel` is in `partials`, where it may displace any that none awaits."""
-        while parcel.checksum not in self.partials:
-            sizes = [each.parcel.size_bytes for each in self.partials.values()]
-            if parcels.has_room([*sizes, parcel.size_bytes]):
-                self.keep_partial(Partial.empty(parcel))
-            elif idle := [each for each in self.partials if not self.awaiting(each)]:
-                self.drop_partial(idle[0])
-            else:
-                return False
-        return True
-
-    def awaiting(self, checksum: str) -> list[str]:
-        """Return the addresses of the pulls that await a parcel."""
-        return [
-            address
-            for address, transfer in self.transfers.items()
-            if any(parcel.checksum == checksum for parcel, _ in transfer.awaited)
-        ]
-
-    def keep_partial(self, partial: Partial) -> None:
-        self.partials = self.partials.put(partial.parcel.checksum, partial)
-        self.set_timer(("partial", partial.parcel.checksum), seconds(PARTIAL_S))
-
-    @on(Timer("partial"))
-    def drop_partial(self, checksum: str) -> None:
-        self.partials = self.partials.remove(checksum)
-        self.cancel_timer(("partial", checksum))
+        self.send(address, pull)
 
     # --- lack of progress -------------------------------------------------------------------------
-
-    def await_progress(self, address: str) -> None:
-        transfer = self.transfers[address]
-        wait_ns = seconds(self.params.resend_s * (transfer.attempts + 1))
-        self.set_timer(("pull", address), wait_ns + transfer.window.rtt_ns)
 
     @on(Timer("pull"))
     @transaction
@@ -362,35 +267,7 @@ class Pulling(Source):
         flights = transfer.flights[len(lost) + 1 :]
         self.advance(address, replace(transfer, pending=pending, flights=flights))
 
-    def abandon_pull(self, address: str) -> None:
-        self.observe("pull_abandoned")
-        self.windows = self.windows.discard(address)
-        self.transfers = self.transfers.remove(address)
-        self.cancel_timer(("pull", address))
-
-    def note_progress(self, address: str, path: LinkEstimate) -> None:
-        super().note_progress(address, path)
-        # Pulls in both directions wait in the same queues. If one had the longer target, it would
-        # starve the other.
-        transfer = self.transfers.get(address)
-        if transfer and 0 < path.rtt_ns_min < transfer.window.path.rtt_ns_min:
-            shared = replace(transfer.window.path, rtt_ns_min=path.rtt_ns_min)
-            window = replace(transfer.window, path=shared)
-            self.transfers = self.transfers.put(address, replace(transfer, window=window))
-
     # --- replies ----------------------------------------------------------------------------------
-
-    def flight_of(self, address: str, request: RequestId) -> Flight | None:
-        flights = self.transfers[address].flights if address in self.transfers else ()
-        return next((flight for flight in flights if flight.request == request), None)
-
-    def complete_request(self, address: str, flight: Flight, size_bytes: int) -> Transfer:
-        """Return the pull from `address` after an answer of `size_bytes` to `flight`."""
-        transfer, rtt_ns = self.transfers[address], self.link_clock() - flight.sent_ns
-        window = transfer.window.after_reply(size_bytes, rtt_ns, flight.delivered_bytes)
-        self.note_progress(address, window.path)
-        flights = tuple([each for each in transfer.flights if each.request != flight.request])
-        return replace(transfer, flights=flights, window=window, attempts=0)
 
     @on(PullReply)
     @transaction
@@ -447,10 +324,11 @@ class Pulling(Source):
             if at != address and other.peer.settings.replica == name:
                 self.abandon_pull(at)  # it may follow another history
         mode, spans = plans.plan(self.records, transfer.peer)
+        audits = plans.due_audits(self.records, transfer.peer)
         if self.defers(address, transfer.peer):
-            mode, spans = "check", []
+            mode, spans, audits = "check", [], ()
         fresh = replace(transfer, flights=(), awaited=(), batches=(), missed=None, scrub=None)
-        self.advance(address, replace(fresh, mode=mode, pending=tuple(spans)))
+        self.advance(address, replace(fresh, mode=mode, pending=tuple(spans), audits=audits))
 
     @on(Piece)
     @transaction
@@ -517,10 +395,11 @@ class Pulling(Source):
             author = member_of(min(lacking).partition(b"\0")[0].decode())
             self.note_obstacle(address, self.obstacle(peer) or PARTIAL_BATCH.format(author))
         if lost := records.lost():
-            offers = tuple([o for o in offers if not intersect(lost, o[0], o[0] + b"\0")])
+            records.skip([dot for key, held in offers if contains(lost, key) for dot in dots(held)])
+            offers = tuple([(key, held) for key, held in offers if not contains(lost, key)])
         if edits:
             offers, failed = fill(records, offers, edits)
-            whole = [Span("keys", key, key + b"\0") for key in failed]
+            whole = map(Span.of_key, failed)
             transfer = replace(transfer, pending=(*whole, *transfer.pending))
         self.apply_offers(address, transfer, offers, batches)
 
@@ -534,13 +413,15 @@ class Pulling(Source):
         """Merge the offers of one reply, in one transaction, and go on with `transfer`."""
         records, peer = self.records, transfer.peer
         conflicts = records.state.conflicts
+        head = records.head
         arrived = records.apply(offers, peer.state.known, self.wall_ns(), batches)
+        transfer = replace(transfer, changes=transfer.changes + records.head - head)
         if records.state.conflicts > conflicts:
             self.observe("conflict")
         if records.discarded:
             self.observe("discarded", address, records.discarded)
         unread = [each.positions[0] for each in transfer.open_spans() if each.kind == "feed"]
-        awaits_key = any(each.stop == each.start + b"\0" for each in transfer.open_spans())
+        awaits_key = any(each == Span.of_key(each.start) for each in transfer.open_spans())
         if unread and transfer.complete and not awaits_key:
             self.move_cursor(transfer, min(unread))
         self.advance(address, replace(transfer, versions=transfer.versions + len(arrived)))
@@ -548,11 +429,12 @@ class Pulling(Source):
 
     def repair(self, address: str, span: Span, offers: tuple[Offer, ...]) -> bool:
         """Restore the lost `span`, and end the other pulls, which have skipped it."""
-        records, (lost, head) = self.records, self.damage
+        records = self.records
+        lost, head = self.damage
         planned = plans.plan_repair(records, self.transfers[address].peer, head)
         if lost != tuple(records.lost()) or span.start not in [each.start for each in planned]:
             return False
-        records.repair((span.start, span.stop), offers)
+        records.repair((span.start, span.stop), offers, self.wall_ns())
         self.damage = tuple(records.lost()), head
         self.observe("repaired", address, span.start)
         for other in self.transfers:
@@ -571,7 +453,7 @@ class Pulling(Source):
         self.records.save_cursor(name, cursor)
 
     def end_pull(self, address: str, transfer: Transfer) -> None:
-        peer, name = transfer.peer, transfer.peer.settings.replica
+        name = transfer.peer.settings.replica
         cursor = self.records.cursor(name)
         if transfer.mode == "stream" and cursor.missed is not None and transfer.missed is None:
             # The missed key has come, so go back for the others.
@@ -580,17 +462,14 @@ class Pulling(Source):
             return
         if transfer.scrub:
             self.scrubs = self.scrubs.put(name, transfer.scrub)
+        if transfer.audits:
+            self.records.save_cursor(name, replace(cursor, audited=transfer.audits))
         if transfer.mode != "check" and transfer.missed is None:
-            scrubbed = transfer.scrub.start if transfer.scrub else cursor.scrubbed
-            self.move_cursor(transfer, peer.head, missed=None, recheck=(), scrubbed=scrubbed)
-            self.learn(address, peer)
+            self.end_complete(address, transfer, cursor)
         elif transfer.mode != "check":
-            complete = cursor.complete if transfer.mode == "stream" else None
-            self.move_cursor(transfer, peer.head, complete=complete)
-            self.note_obstacle(address, self.obstacle(peer) or self.blocked.get(address, ""))
-        if (
-            reused := min(transfer.window.size_bytes, REUSED_WINDOW_BYTES_MAX)
-        ) != Window().size_bytes:
+            self.end_incomplete(address, transfer, cursor)
+        reused = min(transfer.window.size_bytes, REUSED_WINDOW_BYTES_MAX)
+        if reused != Window().size_bytes:
             kept = self.windows if len(self.windows) < MEMBERS_MAX else Map[str, int]()
             self.windows = kept.put(address, reused)
         self.transfers = self.transfers.remove(address)
@@ -600,13 +479,35 @@ class Pulling(Source):
         else:
             self.send(address, Pulled(transfer.exchange, transfer.versions, transfer.size_bytes))
 
+    def end_complete(self, address: str, transfer: Transfer, cursor: Cursor) -> None:
+        """Move the cursor to the peer's head, and take over what the peer knew."""
+        records, peer = self.records, transfer.peer
+        scrubbed = transfer.scrub.start if transfer.scrub else cursor.scrubbed
+        self.move_cursor(transfer, peer.head, missed=None, recheck=(), scrubbed=scrubbed)
+        self.stalls = self.stalls.discard(peer.settings.replica)
+        self.learn(address, peer)
+        # A version from elsewhere may lose to a tombstone that only some replicas still hold.
+        if transfer.is_late and records.head > transfer.changes and not records.lost():
+            records.request_audit()
+
+    def end_incomplete(self, address: str, transfer: Transfer, cursor: Cursor) -> None:
+        """Move the cursor past the keys that `transfer` has missed, and report why."""
+        records, peer = self.records, transfer.peer
+        name = peer.settings.replica
+        complete = cursor.complete if transfer.mode == "stream" else None
+        self.move_cursor(transfer, peer.head, complete=complete)
+        self.note_obstacle(address, self.obstacle(peer) or self.blocked.get(address, ""))
+        if peer.damaged and complete is not None:
+            # The peer's repair waits for a complete pull, and this store may not need the lost key,
+            # or have it from a third replica by now. Try again, after 1, 2, 4... pulls.
+            self.stalls = self.stalls.put(name, self.stalls.get(name, 0) + 1)
+            if self.stalls[name].bit_count() == 1:
+                rewound = replace(records.cursor(name), position=complete, missed=None)
+                records.save_cursor(name, rewound)
+
     def summarise(self) -> None:
         """Do nothing: digests are computed on demand. Subclasses may still call this."""
 
     @invariant
     def pulls_stay_under_their_limit(self) -> bool:
         return len(self.transfers) <= PULLS_MAX
-
-    @invariant
-    def partial_parcels_stay_under_their_limit(self) -> bool:
-        return parcels.has_room([each.parcel.size_bytes for each in self.partials.values()])

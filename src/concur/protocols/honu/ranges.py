@@ -23,6 +23,11 @@ def intersect(ranges: Iterable[Range], start: bytes, stop: bytes) -> list[Range]
     return [(low, high) for low, high in parts if low < high]
 
 
+def contains(ranges: Iterable[Range], key: bytes) -> bool:
+    """Return whether `key` is in one of `ranges`."""
+    return any(start <= key < stop for start, stop in ranges)
+
+
 def subtract(ranges: list[Range], gaps: Iterable[Range]) -> list[Range]:
     """Return the parts of `ranges` outside `gaps`."""
     for start, stop in gaps:

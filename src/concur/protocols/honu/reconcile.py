@@ -67,6 +67,10 @@ def is_valid(asked: Probe, head: int) -> bool:
     if asked.span is not None and asked.span.kind == "feed":
         after, upto = asked.span.positions
         return after <= upto <= head
+    if asked.span is not None and asked.digests:
+        bounds = [asked.span.start, *[end for end, _ in asked.digests], asked.span.stop]
+        if bounds != sorted(bounds):
+            return False
     return max(len(asked.digests), len(asked.held)) <= ROWS_MAX
 
 
@@ -78,6 +82,10 @@ def large_batches(batches: Sequence[Batch]) -> list[bytes]:
 
 def fits(rest: tuple[Span, ...], span: Span) -> bool:
     """Return whether `rest` can be what remains of `span`."""
+    if span.kind == "feed" and any(
+        len(bound) != len(span.stop) for each in rest for bound in (each.start, each.stop)
+    ):
+        return False
     kinds = span.kind, GRAINS.get(span.kind, (0, span.kind))[1]
     return span not in rest and all(
         each.kind in kinds and span.start <= each.start < each.stop <= span.stop for each in rest

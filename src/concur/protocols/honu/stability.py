@@ -16,7 +16,12 @@ from msgspec.structs import replace
 from concur.messages import Count
 from concur.protocols.honu.removals import Removal, removed_by
 from concur.protocols.honu.settings import Conflicts
-from concur.protocols.honu.versions import Counter, ReplicaId, Vector, join, meet
+from concur.protocols.honu.versions import Counter, Dot, ReplicaId, Vector, join, meet
+
+AUDITS_MAX = 4
+
+Audits = tuple[tuple[Count, Dot], ...]
+"""Numbered requests that each replica compare all keys with each peer that has seen the write."""
 
 
 class State(msgspec.Struct, frozen=True, array_like=True):
@@ -51,6 +56,11 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     passed_ns, low_ns : int
         A time that the wall clock of every member has reached, and of every signer of the round.
         Later tombstones under "clock" stay, so one fast clock cannot move `clock_floor` ahead.
+    skipped : Vector
+        Covers the writes that the store ignored because their keys were lost. `known` may cover
+        them although they never entered the feed.
+    audits : Audits
+        The latest `AUDITS_MAX` that the store has heard of.
     """
 
     members: tuple[tuple[ReplicaId, str], ...] = ()
@@ -69,6 +79,8 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     clock_floor: Counter = 0
     passed_ns: int = 0
     low_ns: int = 0
+    skipped: Vector = ()
+    audits: Audits = ()
 
     @property
     def ids(self) -> set[str]:
@@ -108,9 +120,13 @@ class State(msgspec.Struct, frozen=True, array_like=True):
             return replace(self, floor=self.floor or 1, clock_floor=max(self.clock_floor, counter))
         return replace(self, floor=max(self.floor, counter))
 
+    def with_audits(self, audits: Audits) -> "State":
+        """Return the state with further audits."""
+        return replace(self, audits=tuple(sorted({*self.audits, *audits})[-AUDITS_MAX:]))
+
     def with_round(self, other: "State") -> "State":
         """Return the state with the round of a peer, whose members it has already."""
-        state = replace(self, floor=max(self.floor, other.floor))
+        state = replace(self.with_audits(other.audits), floor=max(self.floor, other.floor))
         state = replace(state, clock_floor=max(self.clock_floor, other.clock_floor))
         state = replace(state, passed_ns=max(self.passed_ns, other.passed_ns))
         if other.stable != self.stable:
