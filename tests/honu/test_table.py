@@ -8,7 +8,7 @@ import pytest
 
 from concur import honu
 from concur.errors import ConcurError
-from concur.honu import entries, folding, pages
+from concur.honu import entries, folding, maintenance, pages
 from concur.honu.errors import LogDamaged
 from concur.honu.log import Log
 from concur.honu.store import Store
@@ -24,6 +24,7 @@ from concur.protocols.honu.records import (
     history,
     mark,
 )
+from tests.honu.sites import until
 from tests.scale import scaled
 
 KEYS = [b"\0key/%02d" % number for number in range(40)]
@@ -474,3 +475,18 @@ def test_pages_and_records_of_format_1_are_read(tmp_path):
     assert (stored.root.cursor, stored.root.head, stored.get(b"d\0k")) == ((7, 8), 9, b"v")
     record = bytes.fromhex("0900000000000000 01000000 9281c40364006bc40176 9192c402006bc0")
     assert entries.decode(record, (0, 0))[:3] == (9, {b"d\0k": b"v"}, [(b"\0k", None)])
+
+
+def test_a_quiet_replicating_site_removes_pruned_values_from_its_log(open_db, monkeypatch):
+    def has_secret():
+        with db._store.folder.lock:
+            return any(b"secret" in each.read_bytes() for each in log.glob("*.log"))
+
+    monkeypatch.setattr(folding, "FOLD_INTERVAL_S", 0.02)
+    monkeypatch.setattr(maintenance, "PURGE_INTERVAL_S", 0)
+    db = open_db(retention="one", durable=True, listen="127.0.0.1:0")
+    log = db._store.log.directory
+    db.put("a", b"secret")
+    db.put("a", b"public")
+    until(lambda: not has_secret())
+    assert [change.version.counter for change in iter(db.watch(after=0).poll, None)] == [1, 2]

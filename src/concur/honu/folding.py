@@ -16,11 +16,11 @@ from concur.honu.tail import Tail, released
 from concur.parts.engine import LOST, Table
 from concur.protocols.honu.feed import Feed, Ring
 
-FOLD_BYTES = 20 << 20
+FOLD_BYTES = 16 << 20
 """The tail's memory at which a fold begins."""
 FULL_RATIO = 1.5
 """Writers wait for the fold once the tail is this many times as large."""
-TURN_S = 60e-6
+TURN_S = 100e-6
 """How long a fold keeps the GIL while a writer syncs. Python itself would let it have 5 ms."""
 FOLD_INTERVAL_S = 30.0
 KEPT_BYTES_MAX = 64 << 20
@@ -205,8 +205,8 @@ def _write(writer: PageWriter, writes: dict[bytes, Any]) -> None:
     def rows(keys: list[bytes]) -> Iterator[tuple[bytes, bytes | None]]:
         for key in keys:
             row = writes[key]
+            writer.give_way()
             if type(row) is int:
-                writer.give_way()
                 row = derive(key, row, writer.get)
                 if row is None:  # damage has destroyed the version since it was replaced
                     lost.append((LOST + key, key + b"\xff"))

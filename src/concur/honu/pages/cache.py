@@ -17,6 +17,8 @@ ADMISSION_INTERVAL = 13
 class Cache(OrderedDict[bytes, T]):
     """Holds pages up to `CACHE_BYTES`, as `weigh` counts them. The oldest leave first."""
 
+    __slots__ = "_misses", "_size_bytes", "_weigh"
+
     def __init__(self, weigh: Callable[[T], int]) -> None:
         self._weigh = weigh
         self._size_bytes = 0
@@ -29,15 +31,16 @@ class Cache(OrderedDict[bytes, T]):
         return has_room or not self._misses % ADMISSION_INTERVAL
 
     def add(self, hash: bytes, page: T) -> None:
+        size = self._weigh(page) + ENTRY_BYTES  # first, since a call may switch threads
         if self.setdefault(hash, page) is page:
-            self._count(page, 1)
+            self._size_bytes += size
         while self._size_bytes > CACHE_BYTES and self:
-            self._count(self.popitem(last=False)[1], -1)
+            self._subtract(self.popitem(last=False)[1])
 
     def discard(self, hash: bytes) -> None:
         if page := self.pop(hash, None):
-            self._count(page, -1)
+            self._subtract(page)
 
-    def _count(self, page: T, sign: int) -> None:
-        size = self._weigh(page) + ENTRY_BYTES  # first, since a call may switch threads
-        self._size_bytes += sign * size
+    def _subtract(self, page: T) -> None:
+        size = self._weigh(page) + ENTRY_BYTES
+        self._size_bytes -= size

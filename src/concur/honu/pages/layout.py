@@ -21,6 +21,8 @@ FORMAT = 1
 END = b"\x80"
 """Above the key of every row. The keys of pages begin here, so one engine can hold both."""
 LEAF_TAG = END[0]
+TAGS = [(bytes([tag]), bytes([tag + 1])) for tag in range(LEAF_TAG, 0xFE, 2)]
+"""By level, the first byte of the engine's key for each copy of a page."""
 ROOT_KEYS = END, b"\xff"
 SUM_BYTES = 8
 PAGE_BYTES = 3960
@@ -75,10 +77,10 @@ class Root(msgspec.Struct, frozen=True, array_like=True):
 
 def addresses(level: int, first: bytes) -> tuple[bytes, ...]:
     """Return the engine's key for each copy of a page."""
-    tag = LEAF_TAG + 2 * level
-    if not level and first.startswith(BULK_KINDS):
-        return (b"%c%b" % (tag, first),)
-    return b"%c%b" % (tag, first), b"%c%b" % (tag + 1, first)
+    original, copy = TAGS[level]
+    if not level and first[:1] in BULK_KINDS:
+        return (original + first,)
+    return original + first, copy + first
 
 
 def row_checksum(key: bytes, value: bytes) -> bytes:

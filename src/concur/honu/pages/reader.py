@@ -18,6 +18,7 @@ from concur.honu.pages.layout import (
     PAGE_BYTES,
     ROOT_KEYS,
     SUM_BYTES,
+    TAGS,
     Page,
     Root,
     Rows,
@@ -89,19 +90,21 @@ class Pages:
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of `key`, or None."""
-        while (top := self.root.trees.get(key[0])) and key >= top.first:
-            level, first, hash = top
-            try:
-                while level:
-                    _, keys, hashes = self._inner.get(hash) or self._page(level, first, hash)
-                    at = bisect_right(keys, key) - 1
-                    level, first, hash = level - 1, keys[at], hashes[at]
-                _, keys, values = decode(self._leaves.get(hash) or self._load(0, first, hash))
-                at = bisect_right(keys, key)
-                return values[at - 1] if at and keys[at - 1] == key else None
-            except _Outdated:
-                pass
-        return None
+        top = self.root.trees.get(key[0])
+        if top is None or key < top.first:
+            return None
+        level, first, hash = top.level, top.first, top.hash
+        try:
+            while level:
+                _, keys, hashes = self._inner.get(hash) or self._page(level, first, hash)
+                at = bisect_right(keys, key) - 1
+                first, hash = keys[at], hashes[at]
+                level -= 1
+            _, keys, values = decode(self._leaves.get(hash) or self._load(0, first, hash))
+        except _Outdated:
+            return self.get(key)
+        at = bisect_right(keys, key)
+        return values[at - 1] if at and keys[at - 1] == key else None
 
     def scan(self, start: bytes, stop: bytes, limit: int) -> list[Row]:
         """Return the first `limit` rows with `start <= key < stop`."""
@@ -174,9 +177,9 @@ class Pages:
         return page
 
     def _load(self, level: int, first: bytes, hash: bytes) -> bytes:
-        data = _fetch(self.engine, addresses(level, first)[0])
+        data = _fetch(self.engine, TAGS[level][0] + first)
         if checksum(data) == hash[:SUM_BYTES]:
-            if not level and not first.startswith(HISTORY) and self._leaves.admits():
+            if not level and first[:1] != HISTORY and self._leaves.admits():
                 self._leaves.add(hash, data)
             return data
         if self.refresh():

@@ -2,7 +2,7 @@
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator
-from itertools import accumulate, groupby
+from itertools import accumulate
 from math import ceil
 
 from msgspec.structs import replace
@@ -88,7 +88,8 @@ class PageWriter(Pages):
             while done < len(keys):
                 at = bisect_right(firsts, keys[done], 1)
                 end = bisect_left(keys, firsts[at], done) if at < len(firsts) else len(keys)
-                children[child := firsts[at - 1]] = None
+                child = firsts[at - 1]
+                children[child] = None
                 children |= self._rewrite(level - 1, child, hashes[at - 1], keys[done:end], writes)
                 done = end
             page, _ = _edit(page, sorted(children), children)
@@ -110,26 +111,33 @@ class PageWriter(Pages):
             entries[first] = hash = checksum(data) + checksum(sums)
             for address in addresses(level, first) if hash != stored else ():
                 self._table.put(address, data)
-            if not level and not first.startswith(HISTORY) and self._leaves.admits():
+            if not level and first[:1] != HISTORY and self._leaves.admits():
                 self._leaves.add(hash, bytes(memoryview(data)))  # without the encoder's spare room
         return entries
 
 
 def _edit(page: Page, changed: list[bytes], writes: Writes) -> tuple[Page, int]:
     """Return `page` after the writes of the sorted keys `changed`, and its growth in bytes."""
-    sums, keys, values = bytearray(page[0]), page[1].copy(), page[2].copy()
+    old_sums, old_keys, old_values = page
+    sums, keys, values = bytearray(old_sums), old_keys.copy(), old_values.copy()
     at = growth = 0
     for key in changed:
         at = bisect_left(keys, key, at)
         offset = at * SUM_BYTES
-        if at < len(keys) and keys[at] == key:
+        value = writes[key]
+        if at == len(keys) or keys[at] != key:
+            if value is not None:
+                growth += len(key) + len(value)
+                keys.insert(at, key)
+                values.insert(at, value)
+                sums[offset:offset] = row_checksum(key, value)
+        elif value is None:
             growth -= len(keys.pop(at)) + len(values.pop(at))
             del sums[offset : offset + SUM_BYTES]
-        if (value := writes[key]) is not None:
-            growth += len(key) + len(value)
-            keys.insert(at, key)
-            values.insert(at, value)
-            sums[offset:offset] = row_checksum(key, value)
+        else:
+            growth += len(value) - len(values[at])
+            values[at] = value
+            sums[offset : offset + SUM_BYTES] = row_checksum(key, value)
     return (bytes(sums), keys, values), growth
 
 
@@ -154,15 +162,16 @@ def _split(page: Page) -> Iterator[tuple[bytes, bytes, bytes]]:
 
 def chunks(writes: Iterable[tuple[bytes, bytes | None]]) -> Iterator[Writes]:
     """Divide sorted `writes` into parts of one kind and about `CHUNK_BYTES` at most."""
-    for _, group in groupby(writes, lambda write: write[0][:1]):
-        chunk: Writes = {}
-        size = 0
-        for key, value in group:
-            if size > CHUNK_BYTES:
-                yield chunk
-                chunk, size = {}, 0
-            chunk[key] = value
-            size += len(key) + len(value or b"") + FRAMING_BYTES
+    chunk: Writes = {}
+    kind = size = 0
+    for key, value in writes:
+        if chunk and (key[0] != kind or size > CHUNK_BYTES):
+            yield chunk
+            chunk, size = {}, 0
+        kind = key[0]
+        chunk[key] = value
+        size += len(key) + len(value or b"") + FRAMING_BYTES
+    if chunk:
         yield chunk
 
 
