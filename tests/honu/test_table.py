@@ -490,3 +490,14 @@ def test_a_quiet_replicating_site_removes_pruned_values_from_its_log(open_db, mo
     db.put("a", b"public")
     until(lambda: not has_secret())
     assert [change.version.counter for change in iter(db.watch(after=0).poll, None)] == [1, 2]
+
+
+def test_a_guest_writes_after_the_owner_has_emptied_the_log(open_db):
+    owner, guest = (open_db(retention="one", shared=True) for _ in range(2))
+    for value in (b"1", b"2", b"3"):
+        owner.put("b", value)
+        assert guest.get("b") == value
+        guest._store.run(lambda store, _: store.log._open.clear())  # as reading many segments does
+        owner.maintain()
+        guest.put("a", value)
+    assert dict(guest.iter()) == {"a": b"3", "b": b"3"}

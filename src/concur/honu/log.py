@@ -340,7 +340,7 @@ class Log:
         try:
             segment = Segment(open_in(self._folder, name_of(start), flags), start)
         except FileNotFoundError:
-            if self.segments() and offset < self._starts[0]:
+            if self.segments() and start < self._starts[0]:  # another process has dropped it
                 return self._segment(offset)
             raise self._damaged(offset, f"{name_of(start)} is missing") from None
         header = unseal(os.pread(segment.descriptor, HEADER_BYTES, 0), HEADER)
