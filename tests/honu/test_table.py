@@ -498,6 +498,6 @@ def test_a_guest_writes_after_the_owner_has_emptied_the_log(open_db):
         owner.put("b", value)
         assert guest.get("b") == value
         guest._store.run(lambda store, _: store.log._open.clear())  # as reading many segments does
-        owner.maintain()
+        owner._store.run(lambda store, _: store.purge())
         guest.put("a", value)
     assert dict(guest.iter()) == {"a": b"3", "b": b"3"}

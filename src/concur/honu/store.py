@@ -66,7 +66,7 @@ class Store(Access):
         self.shared = False
         """Whether other processes may append to the log."""
         self.table = tail = Tail(log, pages)
-        self.read_lock = tail.lock
+        self.read_lock: threading.RLock = tail.lock
         """Hold it to read from the engine."""
         self.folder: folding.Folder | None = None
         self.make_room: Callable[[], object] = lambda: (

@@ -49,7 +49,7 @@ from concur.protocols.honu.settings import (
     shared_scope,
 )
 from concur.protocols.honu.stability import State
-from concur.protocols.honu.tickets import Ticket
+from concur.protocols.honu.tickets import TICKET_BYTES_MAX, Ticket
 from concur.protocols.honu.versions import (
     FORMAT,
     KEY_BYTES_MAX,
@@ -356,7 +356,10 @@ class Records(Members):
         """
         for key, value in writes:
             self.check(key, value)
-        return Ticket.covering([(key, self.write(key, value, now_ns).dot) for key, value in writes])
+        made = {key: self.write(key, value, now_ns).seq for key, value in writes}
+        # No ticket lists this many. The oldest of them become a bound, which covers the rest.
+        latest = sorted(made, key=made.__getitem__)[-TICKET_BYTES_MAX // 8 :]
+        return Ticket.covering([(key, (self.settings.writer, made[key])) for key in latest])
 
     def write_atomic(self, writes: Sequence[tuple[bytes, bytes | None]], now_ns: int) -> Ticket:
         """Like `write_batch`, but the writes also replicate together and share one rank."""
