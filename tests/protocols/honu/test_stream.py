@@ -8,9 +8,10 @@ from msgspec.structs import replace
 from concur.effects import Timer
 from concur.messages import encode
 from concur.parts.engine import LOST
-from concur.protocols.honu import Honu, plans
+from concur.protocols.honu import Honu, plans, reconcile
 from concur.protocols.honu.cursors import Cursor, Mark, Sent
-from concur.protocols.honu.pull_messages import Pull, Span
+from concur.protocols.honu.history import history
+from concur.protocols.honu.pull_messages import Probe, Pull, Span
 from concur.protocols.honu.records import Conflicts, Records, Ticket, configure, get, qualify
 from concur.protocols.honu.replica import Replica
 from tests.mutants import honu as mutants
@@ -30,10 +31,10 @@ def no_scrub(monkeypatch):
 class Sites(Table):
     """Three replicas that have met, and exchange only when told to."""
 
-    def __init__(self, records=Records):
+    def __init__(self, records=Records, replica=Replica):
         self.offered = offered = []
 
-        class Site(Replica):
+        class Site(replica):
             records_class = records
 
             def on_applied(self, offers, arrived):
@@ -323,7 +324,7 @@ def test_replicas_agree_without_a_scrub_on_a_write_that_missed_a_collection():
     sites.roll_back("r3", image)
     sites.edit("r3", lambda r: r.begin_writer("restored"))
     sites.store("r3", "k")
-    sites.nodes["r3"].plan_pull = lambda address, peer: None
+    sites.nodes["r3"].plan_pull = lambda address, peer: ()
     sites.meet("13")  # the write loses to the tombstone at r1
     del sites.nodes["r3"].plan_pull
     sites.meet("23")
@@ -346,3 +347,51 @@ def test_a_comparison_ends_although_the_source_appends_faster_than_it_sends():
         for wire in sites.take(object):
             sites.hand(wire)
     assert sites.nodes["r2"].records.satisfies(ticket)
+
+
+def test_published_writes_that_two_histories_numbered_alike_stay_in_the_history():
+    sites = Sites()
+    image = copy.deepcopy(sites.images["r1"])
+    for key, pair in (("a", "12"), ("b", "13")):
+        sites.roll_back("r1", image)
+        sites.store("r1", key)
+        sites.meet(pair)
+    sites.meet("12")
+    sites.meet("23")
+    assert sites.saw("rolled_back")
+    assert sites.agree()
+    for at, key in (("r2", "a"), ("r3", "b")):
+        assert [each.value for each in history(sites.nodes[at].table, qualify(key))] == [b"v"]
+
+
+def test_an_empty_replica_joins_without_an_audit():
+    sites = Sites()
+    image = copy.deepcopy(sites.images["r3"])
+    sites.store("r1", "a")
+    sites.store("r1", "k", value=None)
+    sites.run(8)
+    sites.roll_back("r3", image)
+    sites.edit("r3", lambda r: r.begin_writer("new"))
+    sites.meet("31", "32")
+    assert sites.agree()
+    assert not sites.nodes["r3"].records.state.audits
+
+
+def test_bounds_outside_a_span_are_refused():
+    span = Span.of_feed(1, 9)
+    assert not reconcile.fits((replace(span, start=span.start + bytes(9)),), span)
+    assert not reconcile.is_valid(Probe(Span("fine", b"a", b"c"), (), ((b"d", b""),)), 0)
+
+
+def test_a_subclass_of_release_0_3_can_count_what_a_pull_asks_about():
+    counts = []
+
+    class Counting(Replica):
+        def begin_pull(self, address, m, pending):
+            counts.append(len(pending))
+            super().begin_pull(address, m, tuple(pending))
+
+    sites = Sites(replica=Counting)
+    sites.store("r1", "a")
+    sites.meet("21", times=1)
+    assert (counts, sites.get("r2", "a")) == ([1], b"v")

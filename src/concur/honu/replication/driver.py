@@ -131,7 +131,9 @@ class Core:
         self._restart_s = RESTART_S[0]
         self._hurried: set[str] = set()
         self._hurried_s = 0.0
-        self._turn_head, self._skips, self._was_greeted = 0, 0, False
+        self._turn_head = 0
+        self._skips = 0
+        self._was_greeted = False
 
     def hurry(self, *addresses: str) -> None:
         """Exchange with `addresses` soon, without waiting for the bandit to pick them."""
@@ -244,7 +246,8 @@ class Core:
     def _skips_turn(self) -> bool:
         before, self._turn_head = self._turn_head, self._store.table.head
         skips = self._was_greeted and self._turn_head - before > BUSY_CHANGES
-        self._skips, self._was_greeted = (self._skips + 1) % (SKIPS_MAX + 1) * skips, False
+        self._skips = self._skips + 1 if skips and self._skips < SKIPS_MAX else 0
+        self._was_greeted = False
         return self._skips > 0
 
     def _handle(self, event: Deliver | Timer) -> None:

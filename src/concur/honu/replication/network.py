@@ -46,6 +46,7 @@ class Network(Transport):
         """Why each address cannot be reached. Any thread may look one up."""
         self._deliver = deliver
         self._codec = Codec(options.protocol.messages())
+        self._checked: str | None = None  # the sender of the last message
         self._abridger = Abridger()
         self._held: dict[str, deque[bytes]] = {}
         self._used_s: dict[str, float] = {}  # by dialled address
@@ -183,7 +184,9 @@ class Network(Transport):
     def _receive(
         self, group: str, source: str, target: str, path: str, data: bytes | memoryview
     ) -> None:
-        self._check(source)
+        if source != self._checked:
+            self._check(source)
+            self._checked = source
         message = self._codec.decode(bytes(data))
         if not self.reaches(source):  # the transport ignores the link of a peer that it dials
             self._stop_dialling(source)

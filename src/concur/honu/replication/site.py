@@ -130,8 +130,8 @@ class Site(AntiEntropy):
         super().fork_writer()
         Positions(self.records).jump(began)  # the two histories may part anywhere after it
 
-    def save_sent(self, puller: str, sent: Sent) -> None:
-        self.observe("sent", puller, sent)  # the step reads a snapshot, so the driver saves it
+    def save_sent(self, puller: str, issued: Sent) -> None:
+        self.observe("sent", puller, issued)  # the step reads a snapshot, so the driver saves it
 
     def rejoin(self) -> None:
         """Become a new member, with all the data of the old one."""

@@ -41,6 +41,11 @@ def _size(key: bytes, revisions: tuple[Revision, ...]) -> int:
     return size
 
 
+def _cut_length(answered: int) -> int:
+    """Return a length for further spans, with a margin so that one reply settles each."""
+    return answered * 7 // 8 or 1
+
+
 def _is_known(known: dict[str, int], revisions: tuple[Revision, ...]) -> bool:
     """Return whether there are `revisions`, and `known` covers them. It runs for every change."""
     for each in revisions:
@@ -53,8 +58,11 @@ class Answer:
     """Collects about `bytes_max` of `offers` and `batches`, and a key that it has `missed`."""
 
     def __init__(self, records: Records, pull: Pull, bytes_max: int) -> None:
-        self.records, self.pull, self.room = records, pull, bytes_max
-        self.theirs, self.scope = dict(pull.known), records.scope_shared_with(pull.puller)
+        self.records = records
+        self.pull = pull
+        self.room = bytes_max
+        self.theirs = dict(pull.known)
+        self.scope = records.scope_shared_with(pull.puller)
         self.peer = replace(records.settings, conflicts=pull.conflicts)
         self.disputed = tuple(disputed(records.settings, self.peer))
         self.offers: Offers = {}
@@ -74,54 +82,72 @@ class Answer:
 
     def read_feed(self, after: int, upto: int) -> list[Span]:
         """Offer the keys that changed between two positions, unless the puller knows the change."""
-        records, theirs, until = self.records, self.theirs, self.pull.source
-        updates = records.updates(after, self.room)
+        updates = self.records.updates(after, self.room)
         edited = by_key(updates)
         del updates[upto - after :]
         last = {key: at for at, (key, _) in enumerate(updates)}
-        count, is_idle = len(updates), records.head == until.position
+        count = len(updates)
         for at, (key, row) in enumerate(updates):
             if last[key] != at or not key.startswith(self.scope):
                 continue
-            logged = held = blank(edits(row)) if row and row[0] == EDITED else unpack(row)
-            if _is_known(theirs, logged):
+            held = blank(edits(row)) if row and row[0] == EDITED else unpack(row)
+            if _is_known(self.theirs, held):
                 continue
-            if not (logged and logged[0].value and records.is_latest(key, after + at + 1)):
-                try:  # it may have been replaced, or collected
-                    held = current(records.table, key)
-                except RowsLost:
-                    (change,) = records.changes(after + at, 1)
-                    has_siblings = records.settings.conflicts_of(key).resolve == "siblings"
-                    if has_siblings or not covers(theirs, change.version.dot):
-                        self.missed = key
+            position = after + at + 1
+            if not (held and held[0].value and self.records.is_latest(key, position)):
+                if (latest := self.reread(key, held, position, upto)) is None:
                     continue
-                if _is_known(theirs, held):
-                    continue
-                if len(held) == len(logged) == 1 and held[0].version != logged[0].version:
-                    writer, seq = held[0].version.dot
-                    if is_idle or (writer == until.writer and upto < seq <= until.position):
-                        continue  # this pull will come to the later change
-            path = leading_to(held, edited[key], theirs) if key in edited else ()
-            if path:
-                self.filled_bytes += sum([len(each.value) for each in held])
-                held = blank(held)
-            if self.filled_bytes > FILLED_BYTES_MAX or not self.add(key, held):
+                held = latest
+            fits = self.add_edited(key, held, edited[key]) if key in edited else self.add(key, held)
+            if not fits:
                 count = at
                 break
-            if path and key in self.offers:
-                self.edits[key] = path
-        cuts = range(after + count, upto, count * 7 // 8 or 1)[:CUTS_MAX]
+        cuts = range(after + count, upto, _cut_length(count))[:CUTS_MAX]
         return [Span.of_feed(*each) for each in pairwise([*cuts, upto])]
+
+    def reread(
+        self, key: bytes, logged: tuple[Revision, ...], position: int, upto: int
+    ) -> tuple[Revision, ...] | None:
+        """Return the current versions of the key that changed at `position`, or None to skip it."""
+        records, until = self.records, self.pull.source
+        try:
+            held = current(records.table, key)
+        except RowsLost:
+            (change,) = records.changes(position - 1, 1)
+            has_siblings = records.settings.conflicts_of(key).resolve == "siblings"
+            if has_siblings or not covers(self.theirs, change.version.dot):
+                self.missed = key
+            return None
+        if len(held) == len(logged) == 1 and held[0].version != logged[0].version:
+            writer, seq = held[0].version.dot
+            is_idle = records.head == until.position
+            if is_idle or (writer == until.writer and upto < seq <= until.position):
+                return None  # this pull will come to the later change
+        return None if _is_known(self.theirs, held) else held
+
+    def add_edited(self, key: bytes, held: tuple[Revision, ...], rows: list[bytes]) -> bool:
+        """Like `add`, but send the edits in the logged `rows` if they can replace the values."""
+        if not (path := leading_to(held, rows, self.theirs)):
+            return self.add(key, held)
+        self.filled_bytes += sum([len(each.value) for each in held])
+        if self.filled_bytes > FILLED_BYTES_MAX or not self.add(key, blank(held)):
+            return False
+        if key in self.offers:
+            self.edits[key] = path
+        return True
 
     def compare(self, span: Span) -> list[Span]:
         """Return the slices of `span` whose digests differ from the puller's."""
-        (rows_max, finer), start, read = GRAINS[span.kind], span.start, 0
+        rows_max, finer = GRAINS[span.kind]
+        start = span.start
+        read = 0
         differing: list[Span] = []
         for stop, theirs in self.pull.probe.digests:
             is_equal = False
             if read < READ_BYTES_MAX:
                 rows, end, size = next(slices(self.records.table, start, stop, rows_max))
-                is_equal, read = end == stop and digest_of(rows) == theirs, read + size
+                is_equal = end == stop and digest_of(rows) == theirs
+                read += size
             if not is_equal:
                 adjoins = differing and differing[-1].stop == start
                 differing.append(Span(finer, differing.pop().start if adjoins else start, stop))
@@ -131,7 +157,8 @@ class Answer:
     def read_keys(self, span: Span) -> list[Span]:
         """Offer the keys of a range in which the puller's list differs, unless it is only ahead."""
         ours, listed = dict(self.records.known()), dict(self.pull.probe.held)
-        table, theirs = self.records.table, {} if span.kind == "repair" else self.theirs
+        table = self.records.table
+        theirs = {} if span.kind == "repair" else self.theirs
         rows, end, _ = next(slices(table, span.start, span.stop, ROWS_MAX))
         found = dict(rows)
         keys = sorted({*found, *[key for key in listed if span.start <= key < end]})
@@ -144,7 +171,9 @@ class Answer:
             if is_wanted and not self.add(key, held):
                 keys, end = keys[:at], key
                 break
-        cuts, read, step = {end, span.stop}, 0, len(keys) * 7 // 8 or 1
+        cuts = {end, span.stop}
+        step = _cut_length(len(keys))
+        read = 0
         for at, (key, row) in enumerate(islice(scan(table, end, span.stop), step * CUTS_MAX)):
             if at % step == 0:
                 cuts.add(key)
@@ -167,7 +196,13 @@ class Answer:
 
     def add(self, key: bytes, held: tuple[Revision, ...]) -> bool:
         """Offer `key`, with its atomic batch. Return False if that is for another reply."""
-        offers, size = {key: held}, _size(key, held)
+        size = _size(key, held)
+        is_plain = held and not held[0].version.batch and not self.disputed
+        if is_plain and size <= self.room and size <= ALONE_BYTES:  # the common case
+            self.offers[key] = held
+            self.room -= size
+            return True
+        offers = {key: held}
         batches: dict[bytes, Batch] = {}
         if held and (version := held[0].version).batch and not covers(self.theirs, version.dot):
             if name_of(version) in self.batches or name_of(version) in self.pull.batches:

@@ -177,12 +177,12 @@ class AntiEntropy(Pulling):
         if m.summary.settings.writer == self.records.settings.writer and source != self.id:
             self.fork_writer()  # the sender is a live clone
         if self.admit(source, m.summary):
-            transfer = self.plan_pull(source, m.summary)
+            pending = self.plan_pull(source, m.summary)
             # Ahead of the pull, which the initiator answers only once it has admitted this replica.
             summary = self.summary_for(source, [m.summary.settings.replica])
-            self.send(source, HelloReply(m.exchange, summary, bool(transfer)))
-            if transfer:
-                self.begin_pull(source, m, transfer)
+            self.send(source, HelloReply(m.exchange, summary, bool(pending)))
+            if pending:
+                self.begin_pull(source, m, pending)
 
     @on(HelloReply)
     @transaction
@@ -198,8 +198,8 @@ class AntiEntropy(Pulling):
                 pushed=exchange.pushed if m.pulling else 0,
             )
             self.exchanges = self.exchanges.put(m.exchange[1], exchange)
-        if transfer := self.plan_pull(source, m.summary):
-            self.begin_pull(source, m, transfer)
+        if pending := self.plan_pull(source, m.summary):
+            self.begin_pull(source, m, pending)
         else:
             self.end_half(source, m.exchange, 0, pulled=0)
 

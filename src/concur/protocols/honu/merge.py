@@ -76,7 +76,8 @@ class Merging(Feed):
                 # The write need not be current at the peer, so it says nothing about other ones.
                 arrived += [(key, each) for each in self._merge(key, [write], ours, {}, now_ns)]
         for key, offered in offers:
-            arrived += [(key, each) for each in self._merge(key, offered, ours, theirs, now_ns)]
+            for each in self._merge(key, offered, ours, theirs, now_ns):
+                arrived.append((key, each))
         for batch in batches:
             keep(self.table, batch)
         return arrived
@@ -134,10 +135,12 @@ class Merging(Feed):
         now_ns: int,
     ) -> list[Revision]:
         held = current(self.table, key)
-        if len(offered) == 1 and len(held) < 2 and not self.dropped(key):
+        if len(offered) == 1 and len(held) < 2 and not (self._has_dropped and self.dropped(key)):
             # The common case: a new key, or a successor of the only version.
             version, old = offered[0].version, held[0].version if held else None
-            if not covers(ours, version.dot) and (old is None or _follows(version, old)):
+            if version.seq > ours.get(version.writer, 0) and (
+                old is None or _follows(version, old)
+            ):
                 new = [Revision(version, offered[0].value)]
                 self.replace_row(key, pack(new), now_ns, old)
                 return new

@@ -71,6 +71,7 @@ DAMAGED = (
 class Pulling(Transferring):
     """The puller's side of a pull. `AntiEntropy` decides when and with whom."""
 
+    planned: Transfer | None = None  # between `plan_pull` and `begin_pull`, in one step
     deferred_ns: Map[str, int] = Map()  # by address: since when
     blocked: Map[str, str] = Map()  # by address: why pulls from there may miss keys
     scrubs: Map[str, Scrub] = Map()  # by peer
@@ -89,17 +90,17 @@ class Pulling(Transferring):
 
     # --- pulling ----------------------------------------------------------------------------------
 
-    def plan_pull(self, address: str, peer: Summary) -> Transfer | None:
-        """Return the pull from `peer`, or None if none is needed or none can begin."""
+    def plan_pull(self, address: str, peer: Summary) -> tuple[Span, ...]:
+        """Return the spans to pull from `peer`, or none if no pull is needed or can begin."""
         if address in self.transfers or len(self.transfers) >= PULLS_MAX:
-            return None
+            return ()
         records, name = self.records, peer.settings.replica
         mode, spans = plans.plan(records, peer)
         if mode == "check":
             self.learn(address, peer)
             self.on_applied((), [])
         elif self.defers(address, peer):
-            return None
+            return ()
         scrub = None
         if (lost := tuple(records.lost())) != self.damage[0]:
             self.damage = lost, records.head
@@ -108,11 +109,12 @@ class Pulling(Transferring):
         elif mode != "compare" and not peer.damaged and address not in self.congested:
             before = self.scrubs.get(name) or Scrub(records.cursor(name).scrubbed)
             scrub, due = plans.plan_scrub(records, peer, before)
-            self.scrubs, spans = self.scrubs.put(name, before if due else scrub), spans + due
+            self.scrubs = self.scrubs.put(name, before if due else scrub)
+            spans += due
         if not spans:
-            return None
+            return ()
         window = Window(self.windows[address]) if address in self.windows else Window()
-        return Transfer(
+        self.planned = Transfer(
             peer,
             mode,
             tuple(spans),
@@ -123,10 +125,13 @@ class Pulling(Transferring):
             audits=plans.due_audits(records, peer),
             is_late=plans.lacks(records, peer, peer.state.stable),
         )
+        return self.planned.pending
 
-    def begin_pull(self, address: str, m: Hello | HelloReply, pending: Transfer) -> None:
-        initiated = isinstance(m, HelloReply)
-        self.advance(address, replace(pending, exchange=m.exchange, initiated=initiated))
+    def begin_pull(self, address: str, m: Hello | HelloReply, pending: tuple[Span, ...]) -> None:
+        assert self.planned is not None, "`plan_pull` comes first"
+        transfer = replace(self.planned, pending=pending, exchange=m.exchange)
+        self.planned = None
+        self.advance(address, replace(transfer, initiated=isinstance(m, HelloReply)))
 
     def learn(self, address: str, peer: Summary) -> None:
         """Take over what `peer` knew, now that this store has seen all of it."""
@@ -225,7 +230,9 @@ class Pulling(Transferring):
             rest = (replace(span, start=asked.stop),) if asked.stop < span.stop else ()
             transfer = replace(transfer, pending=rest + transfer.pending[1:])
             self.transfers = self.transfers.put(address, transfer)
-        data, packed, span = encode(probe), b"", probe.span
+        span = probe.span
+        data = encode(probe)
+        packed = b""
         if self.compressor and parcels.SMALL_OFFER_BYTES < len(data) <= parcels.EXPANDED_BYTES_MAX:
             probe, packed = Probe(), self.compressor.compress(data)
         self.record_request(address, replace(flight, span=span, probe_bytes=len(packed or data)))
@@ -286,8 +293,10 @@ class Pulling(Transferring):
         if not m.marks or m.puller != records.settings.replica or not reconcile.fits(m.rest, span):
             self.abandon_pull(source)
             return
-        name, size_bytes = transfer.peer.settings.replica, size(m)
-        cursor, transfer = records.cursor(name), self.complete_request(source, flight, size_bytes)
+        name = transfer.peer.settings.replica
+        cursor = records.cursor(name)
+        size_bytes = size(m)
+        transfer = self.complete_request(source, flight, size_bytes)
         if cursor.mark not in (None, *m.marks):
             # Another reply has replaced the mark since the request. If that came from another
             # history of the source, taking both would leave no evidence for one of the two.

@@ -78,7 +78,9 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
             self.observe("pull_ignored")
 
     def may_answer(self, m: Pull) -> bool:
-        records, sent, end = self.records, self.records.sent(m.puller), m.source
+        records = self.records
+        sent = records.sent(m.puller)
+        end = m.source
         if m.mark and records.is_fork(m.mark, sent):
             return False  # `admit` reports it first
         # The puller trusts a summary of one history. A store that was wiped, restored or rolled
@@ -95,16 +97,19 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
         )
 
     def answer(self, m: Pull) -> PullReply:
-        records, reply = self.records, PullReply(m.request, m.puller)
+        records = self.records
+        reply = PullReply(m.request, m.puller)
         if m.probe.span is None:
             return reply
-        answer, rest = Answer(records, m, self.params.chunk_bytes_max), None
+        answer = Answer(records, m, self.params.chunk_bytes_max)
+        rest = None
         if not m.mark or records.is_on_chain(m.mark, records.sent(m.puller)):
             try:
                 rest = tuple(answer.read(m.probe.span))
             except FeedTruncated:
                 self.observe("cursor_too_old")
-        offers, batches = tuple(sorted(answer.offers.items())), tuple(answer.batches.values())
+        offers = tuple([(key, answer.offers[key]) for key in sorted(answer.offers)])
+        batches = tuple(answer.batches.values())
         edits = tuple(sorted(answer.edits.items()))
         marks = self.marks_for(m, replace(reply, offers=offers))
         reply = replace(
@@ -123,14 +128,16 @@ class Source(Swim["Honu"], EngineNode["Honu"]):
         records, own = self.records, self.records.settings.replica
         sent = records.sent(pull.puller).since(pull.mark)
         seqs = [r.version.seq for _, held in reply.offers for r in held if r.version.replica == own]
-        last, needed = sent.marks[-1:], max([pull.source.position, *seqs])
-        if not last or last[0].position < needed or last[0].writer != pull.source.writer:
-            self.save_sent(pull.puller, sent := records.extended(sent))
+        needed = max([pull.source.position, *seqs])
+        last = sent.marks[-1] if sent.marks else None
+        if last is None or last.position < needed or last.writer != pull.source.writer:
+            sent = records.extended(sent)
+            self.save_sent(pull.puller, sent)
         return sent.marks if not pull.mark or pull.mark in sent.marks else (pull.mark, *sent.marks)
 
-    def save_sent(self, puller: str, sent: Sent) -> None:
+    def save_sent(self, puller: str, issued: Sent) -> None:
         """Make the marks of `puller` durable before the reply leaves."""
-        self.records.save_sent(puller, sent)
+        self.records.save_sent(puller, issued)
 
     def keep_parcel(self, checksum: str, data: bytes) -> None:
         """Keep a parcel if there is room. Otherwise its pull fails, and a later one asks again."""
