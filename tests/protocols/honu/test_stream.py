@@ -11,12 +11,13 @@ from concur.parts.engine import LOST
 from concur.protocols.honu import Honu, plans, reconcile
 from concur.protocols.honu.cursors import Cursor, Mark, Sent
 from concur.protocols.honu.history import history
+from concur.protocols.honu.messages import Summary
 from concur.protocols.honu.pull_messages import Probe, Pull, Span
 from concur.protocols.honu.records import Conflicts, Records, Ticket, configure, get, qualify
 from concur.protocols.honu.replica import Replica
 from tests.mutants import honu as mutants
 from tests.protocols.harness import Table
-from tests.protocols.honu.stores import data
+from tests.protocols.honu.stores import data, pull, store
 
 SIBLINGS = ((qualify("likes/"), Conflicts("siblings")),)
 PLAN_SCRUB = plans.plan_scrub
@@ -252,8 +253,8 @@ def test_a_pull_outside_the_feed_is_ignored(span):
     sites.store("r1", "a")
     sites.greet("r1", "r2")
     sites.hand(sites.wires.pop())
-    ((source, to, pull),) = sites.take(Pull)
-    sites.hand((source, to, replace(pull, probe=replace(pull.probe, span=span))))
+    ((source, to, asked),) = sites.take(Pull)
+    sites.hand((source, to, replace(asked, probe=replace(asked.probe, span=span))))
     assert sites.saw("pull_ignored")
 
 
@@ -395,3 +396,21 @@ def test_a_subclass_of_release_0_3_can_count_what_a_pull_asks_about():
     sites.store("r1", "a")
     sites.meet("21", times=1)
     assert (counts, sites.get("r2", "a")) == ([1], b"v")
+
+
+def test_a_full_replica_repairs_a_partial_one_whose_feed_it_has_merged():
+    author, full = store("author"), store("full")
+    partial = store("partial", scope=(qualify("k"),))
+    author.write(qualify("k"), b"v", 0)
+    pull(partial, author)
+    address = b"d" + qualify("k")
+    partial.table.put(LOST + address, address + b"\0")
+
+    def can_repair():
+        return plans.plan_repair(partial, Summary(full.settings, full.state), partial.head)
+
+    assert not can_repair()
+    pull(full, partial)
+    assert can_repair()
+    partial.skip(author.known())
+    assert not can_repair()

@@ -138,9 +138,8 @@ class Merging(Feed):
         if len(offered) == 1 and len(held) < 2 and not (self._has_dropped and self.dropped(key)):
             # The common case: a new key, or a successor of the only version.
             version, old = offered[0].version, held[0].version if held else None
-            if version.seq > ours.get(version.writer, 0) and (
-                old is None or _follows(version, old)
-            ):
+            is_new = version.seq > ours.get(version.writer, 0)
+            if is_new and (old is None or _follows(version, old)):
                 new = [Revision(version, offered[0].value)]
                 self.replace_row(key, pack(new), now_ns, old)
                 return new

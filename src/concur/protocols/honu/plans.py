@@ -121,8 +121,15 @@ def plan_repair(records: Records, peer: Summary, head: int) -> list[Span]:
     The peer must have seen every write that this store has. An older version would otherwise stand
     in for a lost one, which other replicas would then take for replaced.
     """
-    if lag(peer.state.known, records.known(head)):
-        return []
     own, shared = ranges_of(records.settings.scope), shared_ranges(records, peer)
+    wanted = records.known(head)
+    if head and own == shared != ranges_of(peer.settings.scope):
+        # A peer with more keys adopts only this store's own entry, and may never get the others.
+        # That entry proves that it has merged the whole feed, which lacks only collected deletes
+        # and skipped writes.
+        outside_feed = join(records.state.stable, records.state.skipped)
+        wanted = join(meet(outside_feed, wanted), [(records.settings.writer, head)])
+    if lag(peer.state.known, wanted):
+        return []
     held = [gap for gap in records.lost() if intersect(own, *gap) == intersect(shared, *gap)]
     return [Span("repair", *gap) for gap in held]
