@@ -23,8 +23,10 @@ from concur.effects import (
     LinkDown,
     LinkUp,
     Observe,
+    PeerDown,
     SnapshotSaved,
     Start,
+    Synced,
     Timer,
     TurnEnd,
 )
@@ -39,7 +41,9 @@ F = TypeVar("F", bound=Callable[..., Any])
 T = TypeVar("T")
 
 CHILD_EFFECTS = (Decide, Complete, Observe)
-PLAIN_EVENTS = (Start, Invoke, TurnEnd, LinkDown, LinkUp, SnapshotSaved)
+OPTIONAL_EVENTS = (Synced, PeerDown)
+"""A class gets these only if its own body lists them in `opts_in_`."""
+PLAIN_EVENTS = (Start, Invoke, TurnEnd, LinkDown, LinkUp, SnapshotSaved, *OPTIONAL_EVENTS)
 
 
 class Trigger(msgspec.Struct, frozen=True):
@@ -59,7 +63,8 @@ def on(*triggers: Any, paper: str = "") -> Callable[[F], F]:
     | `Start` | the event |
     | `Invoke` | op, body |
     | `SnapshotSaved` | index |
-    | `LinkDown`, `LinkUp` | peer |
+    | `Synced` | mark |
+    | `LinkDown`, `LinkUp`, `PeerDown` | peer |
     | `TurnEnd` | none |
     | a child's `Decide`, `Complete` or `Observe` | child's name, effect |
 
@@ -177,6 +182,10 @@ def collect_handlers(cls: "type[Node[Any]]") -> None:
                         f"{base.__name__}: {owners[key][0]} and {name} both handle {key[1]}"
                     )
                 owners[key] = name, base
+    cls.opts_in_ = vars(cls).get("opts_in_", ())
+    for event in OPTIONAL_EVENTS:
+        if event not in cls.opts_in_ and owners.pop(_key(event), ("", None))[1] is cls:
+            raise TypeError(f"{cls.__name__} handles {event.__name__}: list that in its opts_in_")
     tables: dict[str, dict[Any, Any]] = {"message": {}, "timer": {}, "event": {}, "child": {}}
     for (kind, event), (name, _) in owners.items():
         method = getattr(cls, name)

@@ -6,6 +6,7 @@ All are frozen values. docs/contract.md defines their meaning. In brief:
   step and of all earlier steps is durable. They leave in order.
 * A `Persist` is one atomic record. A crash keeps a prefix of the records.
 * Effects that precede a step's `Persist` do not wait for it (`Node.release`).
+* Nothing waits for a `Persist` that does not block (`Node.write_behind`).
 * Timers are volatile and keyed by name. Setting one replaces it, and a cancelled or replaced timer
   never fires.
 """
@@ -22,8 +23,8 @@ from concur.values import Map, MapDelta
 __all__ = [
     "CancelTimer", "Change", "Complete", "Decide", "Definite", "Deliver", "Effect", "Event",
     "Indefinite", "Inputs", "Invoke", "LinkDown", "LinkUp", "Multicast", "Observe", "Ok", "Outcome",
-    "Persist", "SaveSnapshot", "Send", "SetTimer", "Snapshot", "SnapshotSaved", "Start", "Timer",
-    "TimerName", "TurnEnd", "Value", "patch",
+    "PeerDown", "Persist", "SaveSnapshot", "Send", "SetTimer", "Snapshot", "SnapshotSaved", "Start",
+    "Synced", "Timer", "TimerName", "TurnEnd", "Value", "patch",
 ]  # fmt: skip
 
 TimerName = str | tuple[Any, ...]
@@ -101,7 +102,23 @@ class SnapshotSaved(Value, frozen=True):
     path: str = ""
 
 
-Event = Start | Deliver | Timer | Invoke | TurnEnd | LinkDown | LinkUp | SnapshotSaved
+class Synced(Value, frozen=True):
+    """The write that passed `mark` to `Node.write_behind` is durable, as are all earlier ones."""
+
+    mark: Any
+    path: str = ""
+
+
+class PeerDown(Value, frozen=True):
+    """A hint that the process of `peer` has died: its address has refused a connection."""
+
+    peer: str
+
+
+Event = (
+    Start | Deliver | Timer | Invoke | TurnEnd | LinkDown | LinkUp | SnapshotSaved | Synced
+    | PeerDown
+)  # fmt: skip
 
 
 # --- outcomes of a client operation --------------------------------------------------------------
@@ -167,8 +184,15 @@ class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
     delta: Any
 
 
-class Persist(Value, frozen=True):
+class Persist(Value, frozen=True, repr_omit_defaults=True):
+    """One journal record. Later effects wait for it if it `blocks`.
+
+    Once it is durable, the driver delivers the events in `synced`.
+    """
+
     changes: tuple[Change, ...]
+    blocks: bool = True
+    synced: tuple[Synced, ...] = ()
 
 
 class SetTimer(Value, frozen=True):
@@ -258,7 +282,8 @@ CATCH_UP = "catch-up"
 class Inputs(typing.Protocol):
     """Everything that a step may read besides its state and its event. Each driver implements
     it. One that queues messages also has `is_congested(node, topic)`, for `Node.is_congested`.
-    One that accounts for CPU time has `count_work(units)`, for `Node.count_work`.
+    One that accounts for CPU time has `count_work(units)`, for `Node.count_work`. One that can
+    sync in the background has `writes_behind()`, for `Node.write_behind`.
     """
 
     def now(self) -> int:

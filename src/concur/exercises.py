@@ -58,6 +58,12 @@ class Exercise(msgspec.Struct, frozen=True):
     sampled: bool = False
 
 
+UNSYNCED_WRITE = Exercise(
+    "unsynced write", CONFLICT, "", "election=3", faults="crash=1,stall=2", sampled=True
+)
+"""For a protocol that writes behind: a crash between an append and its sync, and a new leader."""
+
+
 def standard_exercises(
     tags: "Tags",
     *own: Exercise,

@@ -50,6 +50,7 @@ from concur.effects import (
     Multicast,
     Observe,
     Outcome,
+    PeerDown,
     Persist,
     SaveSnapshot,
     Send,
@@ -57,6 +58,7 @@ from concur.effects import (
     Snapshot,
     SnapshotSaved,
     Start,
+    Synced,
     Timer,
     TimerName,
     TurnEnd,
@@ -159,6 +161,7 @@ class Steppable(Slotted):
     _declared: ClassVar[dict[str, bool]] = {}  # the annotations below are not fields
     invariants_: ClassVar[tuple[tuple[str, Callable[[Any], bool]], ...]] = ()
     unsafe_: ClassVar[frozenset[str]] = frozenset()  # set only by concur.testing.unsafe (rule 6)
+    opts_in_: ClassVar[tuple[type, ...]] = ()  # optional events; never inherited (rule 29)
     _messages: ClassVar[dict[type, Callable[..., None]]] = {}
     _timers: ClassVar[dict[str, Callable[..., None]]] = {}
     _events: ClassVar[dict[type, Callable[..., None]]] = {}
@@ -186,6 +189,9 @@ class Steppable(Slotted):
     _ahead: int  # how many of them need not wait for this step's `Persist`
     _pending: "list[tuple[Node[Any], Any, Any]]"
     _dropped: list[str]
+    _may_write_behind: bool
+    _behind: dict[tuple[str, str], Any]  # the fields that only `write_behind` has set in this step
+    _synced: tuple[Synced, ...]
     _image: Map[tuple[str, str], Any]
 
     # --- steps ------------------------------------------------------------------------------------
@@ -222,7 +228,9 @@ class Steppable(Slotted):
             if self._pending:
                 self._cascade()
             effects, self._out = self._out, []
-            if self._dropped or self._has_rebound():
+            if self._behind or self._synced:
+                self._persist_behind(effects)
+            elif self._dropped or self._has_rebound():
                 changes = self._changes()
                 if changes:
                     effects.insert(self._ahead, Persist(tuple(changes)))
@@ -231,6 +239,19 @@ class Steppable(Slotted):
         except BaseException:
             self._failed = True
             raise
+
+    def _persist_behind(self, effects: list[Effect]) -> None:
+        """Add the record of a step that wrote behind. Any other change in it makes it block."""
+        changes, blocks = self._changes(), False
+        for change in changes:
+            key, node = (change.path, change.field), self.descendant_at(change.path)
+            if key not in self._behind or self._behind[key] is not getattr(node, change.field):
+                blocks = True
+        if changes:
+            effects.insert(self._ahead, Persist(tuple(changes), blocks, self._synced))
+        elif self._synced:
+            raise ValueError(f"{self.id}: write_behind with a mark must change the field")
+        self._behind, self._synced = {}, ()
 
     def _handle(self, source: str, message: Message) -> None:
         handler = self._messages.get(type(message))
@@ -339,10 +360,10 @@ class Steppable(Slotted):
             else:
                 node._timers[name](node)
             return
-        if kind is SnapshotSaved:
+        if kind is Synced or kind is SnapshotSaved:
             node = self.descendant_at(event.path)  # type: ignore[union-attr]
-            if node is not None and SnapshotSaved in node._events:
-                node._events[SnapshotSaved](node, event.index)  # type: ignore[union-attr]
+            if node is not None and kind in node._events:
+                node._events[kind](node, astuple(event)[0])
             return
         if kind is Start:
             self.incarnation, self.began = event.incarnation, event.kind  # type: ignore[union-attr]
@@ -352,11 +373,11 @@ class Steppable(Slotted):
             handler(self, *astuple(event))
         elif kind is Invoke:
             raise TypeError(f"{type(self).__name__} has no handler for Invoke")
-        if kind in (TurnEnd, LinkDown, LinkUp):
+        if kind in (TurnEnd, LinkDown, LinkUp) or kind in self.opts_in_:
             for name, child in self._children.items():
                 if self._children.get(name) is not child:
                     continue  # an earlier child's handler dropped it
-                if kind is TurnEnd:
+                if kind is TurnEnd or kind is PeerDown:
                     child._dispatch("", event)
                 else:  # a child's peers have the child's own path
                     child._dispatch("", kind(f"{event.peer}/{name}"))  # type: ignore[union-attr]
@@ -404,6 +425,7 @@ class Steppable(Slotted):
             self._pending.clear()
             self._dropped.clear()
             self._ahead = 0
+            self._behind, self._synced = {}, ()
             self._failed = False
             self._image = Map()  # so that the children created below take nothing from it
         self._children = {}
@@ -516,6 +538,10 @@ class Node(Steppable, Generic[P]):
             self._pending = self._root._pending
         self._failed = False
         self._has_turn_end = TurnEnd in self._events
+        self._behind, self._synced = {}, ()
+        self._may_write_behind = Synced in self.opts_in_ and (
+            parent is None or parent._may_write_behind
+        )
         # Every step looks these up, which takes three times as long on the class.
         self._handlers = {
             **dict.fromkeys(_EVENTS, type(self)._dispatch),
@@ -551,6 +577,26 @@ class Node(Steppable, Generic[P]):
         root = self._root
         if not root._dropped and not root._has_rebound():
             root._ahead = len(root._out)
+
+    def write_behind(self, field: str, value: Any, mark: Any = None) -> bool:
+        """Set the durable `field` to `value`, if possible without holding back later effects.
+
+        Return False if it was an ordinary assignment (rule 5). That is the driver's choice, and is
+        always so unless the class lists `Synced` in `opts_in_`. After True, a crash may undo the
+        write until `Synced(mark)` arrives, so do not acknowledge or count it before (rule 30).
+        Without a `mark` there is no event. With one, `value` must differ from the present value.
+        """
+        ask = getattr(self._inputs, "writes_behind", None) if self._may_write_behind else None
+        old = getattr(self, field)
+        setattr(self, field, value)
+        if ask is None or not ask():
+            return False
+        root, key = self._root, (self._path, field)
+        if old is root._behind.get(key, self._persisted[self.durable_.index(field)][1]):
+            root._behind[key] = value
+        if mark is not None:
+            root._synced += (Synced(mark, self._path),)
+        return True
 
     def send(self, to: str, message: Message) -> None:
         """Send `message` to the address `to`. A message to self is handled at the end of this

@@ -65,6 +65,8 @@ class Process(NetworkLoop):
         self.status = None
         self.syncs_left = None
         """If set, the process is killed at that sync from now."""
+        self.sync_s = None
+        """If set, every background sync takes this long."""
         self._cluster_id = ""
         self._image = None
 
@@ -179,6 +181,34 @@ class Process(NetworkLoop):
             function(*arguments)
 
 
+class _Worker:
+    """The sync thread on virtual time. Some calls end at once, and others after further turns."""
+
+    def __init__(self, process, wake, rng):
+        self._process, self._wake, self._rng = process, wake, rng
+
+    def begin(self, call):
+        delay_s = self._process.sync_s or self._rng.choice((0, 0, 0, 0.002, 0.02))
+        self._call, self.error, self._timer = call, None, None
+        if call and delay_s:
+            self._timer = self._process.call_later(delay_s, self._on_due)
+
+    def _on_due(self):
+        self._timer = None
+        self._wake()
+
+    def wait(self, timeout_s):
+        if self._timer is not None:
+            if timeout_s >= 0:
+                return False
+            self._timer.cancel()
+        try:
+            self._call()
+        except Exception as error:
+            self.error = error
+        return True
+
+
 class _Serial(nullcontext):
     """A thread pool without threads."""
 
@@ -201,6 +231,7 @@ class Simulation(ExitStack):
         self.current = None
         """The process whose code is running, or None for the operator's."""
         self._rng = Random(f"system {seed}")
+        self._disk_rng = Random(f"disk {seed}")
         self._log = log
         self._processes = []
         self._output = ""
@@ -229,6 +260,7 @@ class Simulation(ExitStack):
                     "uptime_ns": lambda: clock.now,
                     "random_bytes": self._rng.randbytes,
                     "concurrent": False,
+                    "worker": lambda wake: _Worker(self.current, wake, self._disk_rng),
                     "write_pipe": wake,
                     "connect": self.connect,
                     "disk_space": self._disk_space,

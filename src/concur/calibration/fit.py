@@ -91,7 +91,13 @@ def regress(measured: Sequence[Measured], cores: int) -> Costs:
         server=Cpu(
             *map(round, (message_ns, message_ns, byte_ns * 1e3, command_ns, WAKE_NS, work_ns))
         ),
-        disk=Disk(round(sync_ns), round(disk_byte_ns * 1e3), round(journal_ns), blocking=True),
+        disk=Disk(
+            round(sync_ns),
+            round(disk_byte_ns * 1e3),
+            round(journal_ns),
+            blocking=True,
+            write_behind=True,
+        ),
         cores=cores,
         gateway=Gateway(round(request_ns), seconds(client_s)),
         thrifty_ns=seconds(THRIFTY_S),

@@ -10,16 +10,18 @@ cdef class Steppable(Slotted):
     cdef readonly Steppable _root, _parent
     cdef readonly dict _children
     cdef readonly object _path
-    cdef dict _handlers
+    cdef dict _handlers, _behind
     cdef list _out, _dropped, _pending
-    cdef tuple _persisted
+    cdef tuple _persisted, _synced
     cdef readonly object _inputs, _execute
     cdef Py_ssize_t _ahead
+    cdef readonly bint _may_write_behind
     cdef bint _failed, _has_turn_end
 
     @cython.locals(node=Steppable)
     cpdef list deliver(self, source, what, path=*)
     cdef tuple _durable(self)
+    cdef _persist_behind(self, list effects)
     @cython.locals(node=Steppable)
     cdef list _changes(self)
     @cython.locals(at=Py_ssize_t)

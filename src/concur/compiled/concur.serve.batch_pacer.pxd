@@ -6,6 +6,7 @@ cdef class Pacer:
     cdef dict _in_flight
     cdef object _send, _soon, _later, _now
     cdef double _sent_s
+    cdef public double sync_s
     cdef Py_ssize_t _limit, _number
     cdef bint _scheduled, _gathering
 

@@ -16,6 +16,7 @@ cdef class NodeSlot:
     cdef readonly dict timers, routes, waiting
     cdef object last_op, _jitter, _choices, _step_ns
     cdef bint _stepping
+    cdef public bint isolated
 
     cpdef step(self, source, event, path=*)
 
@@ -25,7 +26,8 @@ cdef class Host:
     cdef readonly object loop, failed
     cdef readonly dict slots
     cdef public frozenset withheld
-    cdef public object interval
+    cdef public object interval, sync_behind
+    cdef public list unsynced
     cdef readonly Py_ssize_t sent
     cdef object _observe, _thrifty_s, _seed, _inbox, _check_timer, _alarm, _framed_turn
     cdef list _held, _replicas
@@ -42,6 +44,8 @@ cdef class Host:
     cdef _enqueue(self, NodeSlot slot, source, event, detail)
     cdef _wake(self)
     @cython.locals(slot=NodeSlot, held=list)
+    cdef bint _step_and_sync(self) except -1
+    @cython.locals(slot=NodeSlot)
     cpdef _turn(self)
     @cython.locals(slot=NodeSlot, node=Node, steps=Py_ssize_t, full=bint, until_s=double)
     cdef _steps(self)

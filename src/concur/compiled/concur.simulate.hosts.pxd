@@ -27,10 +27,10 @@ cdef class Host:
     cdef public object cores
     cdef public list places, inbox, buffer, in_sync
     cdef public long long clock, free_at, cpu_ns, started_at, slow, disk_slow
-    cdef public long long epoch, inbox_max, dirty, dirty_bytes, wake_ns, sync_cpu_ns
+    cdef public long long epoch, inbox_max, dirty, dirty_bytes, wake_ns, sync_cpu_ns, barriers, sync_at
     cdef public object drift_ppm  # times a time it may need more than 64 bits
     cdef public long long drifted_ns, drifted_at_start, disk_ns, written_bytes
-    cdef public bint up, faulty, waking, syncing, tear, always_queues, sync_blocks
+    cdef public bint up, faulty, waking, syncing, tear, always_queues, sync_blocks, write_behind
 
     cpdef arrive(self, tuple envelope)
     @cython.locals(slot=NodeSlot)

@@ -21,12 +21,13 @@ from typing import TypeVar
 import msgspec
 
 from concur.base import Circumstances
-from concur.effects import Definite, Indefinite, Invoke, Ok, Outcome, Timer
+from concur.effects import Definite, Indefinite, Invoke, Ok, Outcome, PeerDown, Timer
 from concur.errors import BadInput
 from concur.messages import Command, Message, SessionName, decode
 from concur.node import Node, invariant, on, seconds
 from concur.parts.parameters import LogProtocol
 from concur.sessions import IN_FLIGHT_MAX, opening
+from concur.values import Map
 
 C = TypeVar("C", bound=LogProtocol)
 
@@ -40,6 +41,12 @@ RATE_MAX = 8 * (HOPS_MAX + 1)
 """Maximum transmissions of one command per `retry_s` of its deadline. This is as many as fit during
 an election, so the deadline is reached first unless the clock stands still.
 """
+
+DOWN_S = 2.0
+"""For how long a `PeerDown` counts. A driver repeats it while the peer stays down."""
+
+FAILOVER_RETRIES = 16
+"""Attempts per `retry_s` while a replica is known to be down, and no other is known to lead."""
 
 OVERLOADED = "overloaded"
 DEADLINE_PASSED = "deadline passed"
@@ -174,11 +181,14 @@ class Client(Node[C]):
     ...         return False  # reads go through the log, like writes
     """
 
+    opts_in_ = (PeerDown,)
+
     session: str = ""
     last_seq: int = 0
     last_read: int = 0
     leader: str = ""
     operations: tuple[Operation, ...] = ()
+    down_until: Map[str, int] = Map()  # the uptime until which a replica counts as dead
 
     @property
     def replicas(self) -> tuple[str, ...]:
@@ -277,7 +287,9 @@ class Client(Node[C]):
             others = tuple([sent if o.op == op else o for o in others])
         self.operations = others if sent in others else (*others, sent)
         wait = seconds(self.params.retry_s)
-        if timeouts:
+        if self.down_until and self.uptime < self.down_until.get(to, 0):
+            wait //= FAILOVER_RETRIES
+        elif timeouts:
             wait_s = self.params.retry_s * min(1 << timeouts // len(self.replicas), BACK_OFF_MAX)
             wait = self.jitter(wait_s * 0.75, wait_s)
         self._wait(operation, wait)
@@ -315,6 +327,15 @@ class Client(Node[C]):
             self.leader = other
         self._send(operation, to=other, timeouts=operation.timeouts + 1)
 
+    @on(PeerDown)
+    def on_peer_down(self, peer: str) -> None:
+        """Do not wait a whole timeout for a replica that seems to have died."""
+        is_new = self.down_until.get(peer, 0) <= self.uptime
+        self.down_until = self.down_until.put(peer, self.uptime + seconds(DOWN_S))
+        for operation in self.operations:
+            if is_new and operation.to == peer:
+                self._wait(operation, seconds(self.params.retry_s) // FAILOVER_RETRIES)
+
     # --- responses --------------------------------------------------------------------------------
 
     @on(Reply)
@@ -323,6 +344,8 @@ class Client(Node[C]):
         if operation is None:
             return  # late or duplicated
         self.leader = source
+        if self.down_until:  # there is a leader again
+            self.down_until = Map()
         if operation.op == _OPENING:
             self._session_opened(operation, m.result)
         elif m.result is not None:
@@ -353,6 +376,8 @@ class Client(Node[C]):
         if m.leader in self.replicas and m.leader != source and operation.hops < HOPS_MAX:
             self.leader = m.leader
             self._send(operation, to=m.leader, hops=operation.hops + 1)
+        elif any(self.uptime < until for until in self.down_until.values()):
+            self._wait(operation, seconds(self.params.retry_s) // FAILOVER_RETRIES)
         else:  # probably an election, which takes a fraction of the timeout for a lost message
             self._wait(operation, self.jitter(self.params.retry_s / 8, self.params.retry_s / 4))
 

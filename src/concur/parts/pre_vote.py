@@ -29,6 +29,15 @@ BACK_OFF_MAX = 4
 """Maximum factor by which repeated failed campaigns lengthen the election timeout."""
 
 
+def failover_wait_ns(id: str, members: tuple[str, ...], dead: str, heartbeat_s: float) -> int:
+    """Return how long `id` waits before its pre-vote, after a hint that its leader is `dead`.
+
+    All survivors get the hint at about the same time, so they take turns to avoid a split vote.
+    """
+    rank = sum([member < id for member in members if member != dead])
+    return seconds(heartbeat_s * (0.1 + rank / 2))
+
+
 class PreVoteRequest(Message, frozen=True):
     """Ask whether the receiver has lost its leader too."""
 

@@ -11,6 +11,11 @@ if TYPE_CHECKING:
 Fields = dict[tuple[str, str], Any]
 """The durable fields of a node and its descendants, by (path, field name)."""
 
+FAST_SYNC_NS = 1_000_000
+"""A host whose syncs take less waits for them, which is cheaper than being woken."""
+STUCK_SYNC_NS = 3_000_000_000
+"""A node falls silent once a sync has taken this long, so that a leader is replaced (rule 30)."""
+
 
 def start_kind(began: str, *, durable: bool, has_records: bool, has_snapshot: bool) -> str:
     """Return the `Start.kind` of a node that comes back after a crash.
@@ -36,6 +41,20 @@ def apply_record(fields: Fields, snapshots: dict[str, Snapshot], record: Persist
         if not change.field:
             for path in [p for p in snapshots if f"{p}/".startswith(f"{change.path}/")]:
                 del snapshots[path]
+
+
+def write_record(
+    fields: Fields, snapshots: dict[str, Snapshot], unsynced: list[Persist], record: Persist
+) -> None:
+    """Queue a record in `unsynced`, for a driver without time. One that blocks writes them all.
+
+    A written record stays queued, without its changes, until its `Synced` events are delivered.
+    """
+    unsynced.append(record)
+    if record.blocks:
+        for each in unsynced:
+            apply_record(fields, snapshots, each)
+        unsynced[:] = [Persist((), False, each.synced) for each in unsynced if each.synced]
 
 
 def restored(fields: Mapping[tuple[str, str], Any], snapshots: Mapping[str, Snapshot]) -> Fields:

@@ -33,6 +33,8 @@ Clock = Callable[[], float]
 
 GATHER_S = 0.005
 """Longer than a batch takes within one rack, and short relative to a wide-area round trip."""
+GATHER_SYNCS = 3
+"""With slow disks, the wait is this many syncs: a batch sent sooner would only split a group."""
 FAR_S = 0.02
 """A batch that takes this long is crossing a wide-area network."""
 LINGER_S = 0.003
@@ -73,6 +75,8 @@ class Pacer:
         self._number = 0
         self._scheduled = False
         self._gathering = False
+        self.sync_s = 0.0
+        """How long a sync takes at present, if the owner knows that."""
         self.awaited = 0
         """Number of clients that the next batch is waiting for, or 0 if it is not lingering."""
 
@@ -90,7 +94,8 @@ class Pacer:
             if self._now is not None and self._now() - self._sent_s > FAR_S:
                 self._soon(lambda: self._on_gather_timeout(number))
             else:
-                self._later(GATHER_S, lambda: self._on_gather_timeout(number))
+                wait_s = max(GATHER_S, GATHER_SYNCS * self.sync_s)
+                self._later(wait_s, lambda: self._on_gather_timeout(number))
 
     def linger(self, awaited: int, waiting: Sized) -> None:
         """Hold the next batch until `stop_lingering` is called or the missing clients are late."""

@@ -181,6 +181,7 @@ class AsyncClient:
             cluster=full_name(description.cluster, self.protocol), hosted=(self._id,),
             receive=self._receive, link=self._on_link, restored=description.restored,
             client_tls=client_context(*tls) if tls else None, greet=self._greet,
+            refused=lambda id: self._host.notify_down(id),
         )  # fmt: skip
         self._gate.room.is_linked = self._transport.reaches
         self._host = Host(self._transport, NoStorage(), group=description.group)

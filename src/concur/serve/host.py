@@ -8,7 +8,8 @@ This is the counterpart of `concur.simulate.hosts`. Rule numbers refer to docs/c
    at once, so that peers write while this node does. At the end of the turn, all records go to the
    journal with one write and one sync, and the held effects are released in order. A busy turn thus
    shares its sync among many commands. The sync blocks the event loop: input for the next turn
-   accumulates meanwhile, and a thread would cost more than it saves.
+   accumulates meanwhile. If all records were written behind (rule 30), nothing is held back, and
+   `concur.serve.storage.syncer` syncs them while further turns run.
 3. A message to a node of the same host goes straight into the inbox, so one turn can carry a
    command from the gateway's client node to the replica and on to the peers.
 4. Messages to other processes are flushed with one write per peer: once before the sync, for those
@@ -39,6 +40,7 @@ from concur.effects import (
     Multicast,
     Observe,
     Outcome,
+    PeerDown,
     Persist,
     SaveSnapshot,
     Send,
@@ -46,6 +48,7 @@ from concur.effects import (
     Snapshot,
     SnapshotSaved,
     Start,
+    Synced,
     Timer,
     TimerName,
     TurnEnd,
@@ -144,6 +147,7 @@ class NodeSlot:
         self._jitter = Stream(seed, "jitter", self.id)
         self._choices = Stream(seed, "choose", self.id)
         self._stepping = False
+        self.isolated = False  # from other processes, while the disk is stuck
         self._step_ns: int | None = None
 
     def step(self, source: str, event: Any, path: str = "") -> list[Effect]:
@@ -179,6 +183,9 @@ class NodeSlot:
 
     def choose(self, options: int) -> int:
         return self._choices.below(options)
+
+    def writes_behind(self) -> bool:
+        return self.host.sync_behind is not None
 
     def count_work(self, units: int) -> None:
         self.host.counters["work"] += units
@@ -220,6 +227,9 @@ class Host:
         self.interval: Callable[[], tuple[int, int]] | None = None  # overrides that fixed error
         self.counters: Counter[str] = Counter()
         self.sent = 0
+        self.sync_behind: Callable[[], bool] | None = None
+        """Called after each turn to start a sync if one is due. Returns whether that has ended."""
+        self.unsynced: list[tuple[NodeSlot, Synced]] = []  # for records that no sync has taken yet
         self.withheld: frozenset[type[Message]] = frozenset()  # above the cluster's feature level
         self.watchdog = Watchdog(log, self.counters)
         self.loop = asyncio.get_running_loop()
@@ -283,6 +293,8 @@ class Host:
         slot = self.slots.get(target)
         if slot is None:
             self.counters["dropped: no such node"] += 1
+        elif slot.isolated and source.partition("/")[0] not in self.slots:
+            self.counters["dropped: the disk is stuck"] += 1
         elif len(self._inbox) >= INBOX_MAX:
             self.counters["dropped: inbox full"] += 1
         else:
@@ -295,6 +307,21 @@ class Host:
         for slot in self.slots.values():
             if slot.role.links == "stream":
                 self._enqueue(slot, "", event, None)
+
+    def notify_down(self, peer: str) -> None:
+        """Queue `PeerDown` for every node that has opted in to it."""
+        for slot in self.slots.values():
+            if PeerDown in slot.node.opts_in_:
+                self._enqueue(slot, "", PeerDown(peer), None)
+
+    def notify_synced(self, events: list[tuple[NodeSlot, Synced]]) -> None:
+        """Queue events taken from `unsynced`, whose records have become durable."""
+        for slot, event in events:
+            self._inbox.append((slot, "", event, None))
+
+    def wake(self) -> None:
+        """Run a turn soon."""
+        self._wake()
 
     @property
     def inbox_length(self) -> int:
@@ -328,28 +355,34 @@ class Host:
         if self._stopped:
             return
         try:
-            self._dirty = self.disk.dirty
-            self._steps()
-            if self._dirty:
-                start_ns = time.perf_counter_ns()
-                self.disk.sync()
-                took_ns = time.perf_counter_ns() - start_ns
-            held, self._held = self._held, []
-            for slot, effect in held:
-                self._release(slot, effect)
-            self.network.flush()
+            if self._step_and_sync() and not self._stopped:
+                self._step_and_sync()  # acknowledge without another pass of the event loop
         except Exception as error:  # fail-stop: nothing more leaves this host
             self.fail(error)
             return
         self.counters["turns"] += 1
-        if self._dirty:
-            self.watchdog.record_sync(took_ns)
         for slot in self._replicas:
             leader = slot.node.replica_status().leader or ""
             if leader != slot.leader:
                 self._on_leader_change(slot, leader)
         if self._inbox:
             self._wake()
+
+    def _step_and_sync(self) -> bool:
+        """Return whether records that were written behind have become durable meanwhile."""
+        self._dirty = self.sync_behind is None and self.disk.dirty
+        self._steps()
+        if self._dirty:
+            start_ns = time.perf_counter_ns()
+            self.disk.sync()
+            self.watchdog.record_sync(time.perf_counter_ns() - start_ns)
+            self.notify_synced(self.unsynced)
+            self.unsynced = []
+        held, self._held = self._held, []
+        for slot, effect in held:
+            self._release(slot, effect)
+        self.network.flush()
+        return self.sync_behind is not None and self.sync_behind()
 
     def _steps(self) -> None:
         """Run the steps of one turn, until the inbox is empty, a sync is due or a limit is hit."""
@@ -387,10 +420,13 @@ class Host:
         for effect in effects:
             kind = type(effect)
             if kind is Persist:
-                if not self._dirty:  # nothing more leaves before the sync
-                    self._dirty = True
+                record: Any = effect
+                if not self._dirty and (record.blocks or not self.unsynced):
+                    self._dirty = record.blocks  # if so, nothing more leaves before the sync
                     self.network.flush()
-                self.disk.append(slot.id, effect)  # type: ignore[arg-type]
+                self.disk.append(slot.id, record)
+                for event in record.synced:
+                    self.unsynced.append((slot, event))
             elif kind is SetTimer:
                 self._set_timer(slot, effect)  # type: ignore[arg-type]
             elif kind is CancelTimer:
@@ -430,6 +466,9 @@ class Host:
         message = effect.message
         if target is not None:
             self._inbox.append((target, source, message, path))
+            return
+        if slot.isolated:
+            self.counters["dropped: the disk is stuck"] += 1
             return
         if self.withheld and type(message) in self.withheld:
             self.counters["dropped: above the feature level"] += 1

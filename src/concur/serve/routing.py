@@ -30,6 +30,10 @@ class Router:
                 service.link_up(id)
             server.host.notify_link(LinkUp(id) if up else LinkDown(id))
 
+    def on_refused(self, id: str) -> None:
+        for server in self.groups.values():
+            server.host.notify_down(id)
+
     def admit(
         self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
     ) -> None:

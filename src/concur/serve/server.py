@@ -70,6 +70,7 @@ from concur.serve.storage.fullness import Fullness
 from concur.serve.storage.identity import was_handed
 from concur.serve.storage.layout import NODES
 from concur.serve.storage.store import SET_ASIDE, Identity, Store
+from concur.serve.storage.syncer import Syncer
 from concur.serve.submission import node_machine
 from concur.serve.system.fd_limits import gateway_share, peers_share
 from concur.serve.topology import (
@@ -147,6 +148,8 @@ class Server:
 
             self.etcd = listener.EtcdServer(self, keeps_store)
             self.services += (self.etcd,)
+        self.syncer = Syncer(self)
+        self.services += (self.syncer,)  # the first to stop: its last sync reports to the others
         batched, reply = self.machine is self._batch, partial(reply_direct, self)
         self.reads = ReadServer(
             lambda: self.replica, self._batch, batched, reply, self.clock.now_ms,
@@ -277,7 +280,7 @@ class Server:
         transport = self.make_transport(
             hosted, answer=partial(startup.answer, self), receive=router.admit,
             link=router.on_link, restored=self.restored, release=own_release().name,
-            greet=admission.greet, credentials=admission.credentials,
+            greet=admission.greet, credentials=admission.credentials, refused=router.on_refused,
         )  # fmt: skip
         self._opened.push_async_callback(transport.close)
         for server in servers:  # create the hosts first: a peer may send as soon as it connects

@@ -45,6 +45,7 @@ KEYS = {
         "byte_ns": Key("disk", "byte_ps", 1000, "further time for each byte written"),
         "cpu_us": Key("disk", "cpu_ns", 1000, "CPU time to write the journal, for each sync"),
         "blocking": Key("disk", "blocking", 0, "a server handles no event during a sync"),
+        "write_behind": Key("disk", "write_behind", 0, "except during slow syncs of appends"),
     },
     "gateway": {
         "request_us": Key("gateway", "request_ns", 1000, "CPU time to read a request and reply"),

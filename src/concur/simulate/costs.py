@@ -46,12 +46,16 @@ class Disk(msgspec.Struct, frozen=True):
 
     A turn that starts a sync first spends `cpu_ns` of CPU on writing the journal. If `blocking`,
     the host handles no event during the sync, like a node of the real cluster.
+
+    With `write_behind`, nodes that opt in do not wait for their appends (docs/contract.md, rule 30)
+    if a sync takes 1 ms or more, or the run has faults. Such a slow sync does not block the host.
     """
 
     sync_ns: int = 100_000
     byte_ps: int = 2_000
     cpu_ns: int = 0
     blocking: bool = False
+    write_behind: bool = False
 
     def __post_init__(self) -> None:
         _check_fields(self, "sync_ns", "byte_ps", "cpu_ns")
@@ -114,7 +118,7 @@ FREE = Costs(Cpu(0, 0, 0), Cpu(0, 0, 0), Cpu(0, 0, 0), Cpu(0, 0, 0), Disk(0, 0))
 
 SERVER = Costs(
     server=Cpu(17_700, 17_700, 4_400, command_ns=2_700, wake_ns=9_000, work_ns=2_700),
-    disk=Disk(227_000, 11_000, cpu_ns=144_000, blocking=True),
+    disk=Disk(227_000, 11_000, cpu_ns=144_000, blocking=True, write_behind=True),
     gateway=Gateway(13_900),
 )
 """The measured costs of `concur serve`, with a machine for each server: `--costs server`.
@@ -123,8 +127,8 @@ They are a calibration of the compiled server on a virtual machine with two core
 docs/guides/calibrate.md says how well they predict it.
 """
 
-DEFAULT = Costs(Cpu(work_ns=300))
-"""The model of a run that is given no costs: `Costs()`, and a price for protocol work.
+DEFAULT = Costs(Cpu(work_ns=300), disk=Disk(write_behind=True))
+"""The model of a run that is given no costs: `Costs()`, write-behind, and a price for work.
 
 A unit costs about the same share of a message as in `SERVER`. `Cpu.work_ns` itself defaults to 0,
 so that a trace, a file or a call that names no price has none.

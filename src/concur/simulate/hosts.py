@@ -11,7 +11,8 @@ a turn also waits for one of those.
 Disk. A `Persist` effect joins the write buffer. Every later effect that others could see queues
 behind it, and is released in order once all earlier records are durable (rule 5). A crash keeps a
 random prefix of the unsynced records, and loses the rest of the buffer. With
-`Disk.blocking`, the next turn waits for the sync.
+`Disk.blocking`, the next turn waits for the sync. A record that was written behind holds nothing
+back, and its node receives `Synced` (rule 30).
 
 Every message of a run passes through this module, so it is compiled with Cython and uses tuples
 where a class would read better.
@@ -39,13 +40,14 @@ from concur.effects import (
     Snapshot,
     SnapshotSaved,
     Start,
+    Synced,
     Timer,
     TimerName,
     TurnEnd,
 )
 from concur.messages import encode
 from concur.node import Node, patch
-from concur.runtime.durable import apply_record, restored, start_kind
+from concur.runtime.durable import FAST_SYNC_NS, STUCK_SYNC_NS, apply_record, restored, start_kind
 from concur.simulate.clocks import ClockError
 from concur.simulate.costs import Cpu
 from concur.simulate.metering import metered
@@ -91,6 +93,9 @@ class Task:
     def __init__(self, action: Callable[[], Any], cost_ns: int = 0) -> None:
         self.action = action
         self.cost_ns = cost_ns
+
+
+NEVER_DROPPED = (Task, Invoke, Synced)
 
 
 class NodeSlot:
@@ -280,6 +285,13 @@ class NodeSlot:
     def count_work(self, units: int) -> None:
         self.host.clock += units * self.work_ns * self.host.slow
 
+    def writes_behind(self) -> bool:
+        """Return False if it would change nothing that matters, or if the disk is stuck."""
+        host = self.host
+        if not host.write_behind or (host.syncing and host.clock - host.sync_at > STUCK_SYNC_NS):
+            return False
+        return not self.memory and (host.world.crashes or host._writing_ns(0) >= FAST_SYNC_NS)
+
     def is_congested(self, node: str, topic: str) -> bool:
         world = self.host.world
         if world.transport is None or node not in world.places:
@@ -327,6 +339,8 @@ class Host:
         self.always_queues = self.cores is not None or self.wake_ns > 0
         self.sync_cpu_ns = world.costs.disk.cpu_ns
         self.sync_blocks = world.costs.disk.blocking
+        self.write_behind = world.costs.disk.write_behind
+        self.sync_at = 0  # when the last sync began
         self.waking = False
         self.free_at = 0
         self.paused_until = 0
@@ -339,6 +353,7 @@ class Host:
         self.buffer: list[Buffered] = []
         self.in_sync: list[Buffered] = []
         self.dirty = 0  # records that are not yet durable
+        self.barriers = 0  # those of them that block
         self.dirty_bytes = 0
         self.tear = False  # crash in the middle of the next sync
         self._crash_rng = Stream(world.seed, "crash", name)
@@ -410,7 +425,7 @@ class Host:
     def _drop_pending(self) -> None:
         self.inbox.clear()
         self.buffer, self.in_sync = [], []
-        self.dirty = self.dirty_bytes = 0
+        self.dirty = self.barriers = self.dirty_bytes = 0
         self.syncing = self.waking = False
         for slot in self.places:
             slot.saving = ()
@@ -485,7 +500,7 @@ class Host:
             return
         now = self.world.now
         if self.inbox or now < self.free_at or self.always_queues:
-            if len(self.inbox) >= self.inbox_max and type(envelope[1]) not in (Task, Invoke):
+            if len(self.inbox) >= self.inbox_max and type(envelope[1]) not in NEVER_DROPPED:
                 self.world.count["dropped: inbox full"] += 1
                 return
             self.inbox.append(envelope)
@@ -609,7 +624,7 @@ class Host:
     def _apply_effects(self, slot: NodeSlot, effects: list[Effect]) -> None:
         """Apply a step's effects in order, holding back those behind an unsynced record."""
         world = self.world
-        hold, waits = self.dirty > 0, True  # `waits`: hold effects that follow a Persist
+        hold, waits = self.barriers > 0, True  # `waits`: hold effects that follow a Persist
         if slot.thrifty is not None:
             effects = slot.thrifty.reorder(effects, hold)
         if slot.special:
@@ -634,7 +649,8 @@ class Host:
                     world.multicast(slot, effect, size, clock)  # type: ignore[arg-type]
             elif kind is Persist:
                 self._persist(slot, effect)  # type: ignore[arg-type]
-                hold = waits
+                if effect.blocks:  # type: ignore[union-attr]
+                    hold = waits
             elif kind is SetTimer:
                 self._set_timer(slot, effect)  # type: ignore[arg-type]
             elif kind is CancelTimer:
@@ -656,10 +672,12 @@ class Host:
                 return
             if "persist_separately" in slot.unsafe:
                 parts = tuple([Persist((change,)) for change in persist.changes])
+                parts = (*parts[:-1], Persist(parts[-1].changes, True, persist.synced))
         for part in parts:
             self.buffer.append((slot, part, 0, slot.values(part), self.clock))
             self.dirty += 1
-            self.dirty_bytes += len(encode(part))
+            self.barriers += part.blocks
+            self.dirty_bytes += len(encode(("Persist", part.changes)))
 
     def _release(self, slot: NodeSlot, effect: Effect, size: int, at: int) -> None:
         """Apply a buffered effect whose preceding records are now durable."""
@@ -689,9 +707,10 @@ class Host:
         self.written_bytes += size
         self.syncing = True
         self.world.count["syncs"] += 1
-        begins = max(self.in_sync[-1][4], self.world.now)
+        self.sync_at = begins = max(self.in_sync[-1][4], self.world.now)
         if self.sync_blocks:
             begins = max(begins, self.clock)
+        if self.sync_blocks and (self.barriers or duration_ns < FAST_SYNC_NS):
             self.free_at = max(self.free_at, begins + duration_ns)
         self.world.at(begins + duration_ns, self._synced, self.epoch)
         if self.tear:
@@ -708,24 +727,36 @@ class Host:
         done, self.in_sync = self.in_sync, []
         self.syncing = False
         now = self.world.now
+        synced: list[Envelope] = []
         for slot, effect, size, values, _ in done:
             if values is not None:
                 slot.write(effect, values)  # type: ignore[arg-type]
                 self.dirty -= 1
+                record: Any = effect
+                self.barriers -= record.blocks
+                for event in record.synced:
+                    synced.append(slot.envelope(event))
             elif type(effect) is Send:
                 self.world.transmit(slot, effect.to, effect, size, now)
             else:
                 self._release(slot, effect, size, now)
                 if epoch != self.epoch or self.world.violations:
                     return
-        ready = 0  # effects buffered during the sync, up to the next record, are free too
+        ready = 0  # effects buffered during the sync, up to the next barrier, are free too
+        behind: list[Buffered] = []
         for slot, effect, size, values, produced_at in self.buffer:
-            if values is not None:
+            if values is None:
+                self._release(slot, effect, size, produced_at if produced_at > now else now)
+            elif effect.blocks:  # type: ignore[union-attr]
                 break
-            self._release(slot, effect, size, produced_at if produced_at > now else now)
+            else:
+                behind.append(self.buffer[ready])
             ready += 1
-        del self.buffer[:ready]
-        if self.dirty:
+        self.buffer[:ready] = behind
+        for envelope in synced:
+            if epoch == self.epoch:
+                envelope[0].arrive(envelope)
+        if self.dirty and not self.syncing:
             self._sync()
 
     def _save(self, slot: NodeSlot, effect: SaveSnapshot) -> None:

@@ -84,7 +84,8 @@ def apply_settings(spec: object, schedule: Schedule, world: World, replicas: int
             own = next((each for at, each in edits.get(id, ()) if at <= world.now), params)
             kind.__init__(node, id, own, *rest, **named)
 
-        return type(kind.__name__, (kind,), {"__module__": kind.__module__, "__init__": init})
+        body = {"__module__": kind.__module__, "__init__": init, "opts_in_": kind.opts_in_}
+        return type(kind.__name__, (kind,), body)
 
     slots = world.places.values() if edits else ()
     roles = {role: replace(role, node=edited(role.node)) for role in {s.role: 0 for s in slots}}

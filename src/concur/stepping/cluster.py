@@ -4,7 +4,8 @@ In the simulator, time decides what happens next. Here the caller decides which 
 delivered, dropped or duplicated, which timer fires and which host crashes. Transcripts drive a
 cluster with commands, walks drive it at random, and the crash check drives it systematically. Steps
 take no CPU time and a disk syncs at once, so every crash falls between two steps. The simulator
-covers the effects of a slow disk (docs/contract.md, rule 5).
+covers the effects of a slow disk (docs/contract.md, rule 5). The exception is a host in `stalled`:
+what its nodes write behind is durable only after `sync` (rule 30).
 
 The clock moves only when a timer fires: it jumps to that timer's deadline, for all nodes. Timers
 may therefore fire in any order, as if those with earlier deadlines were late, but never early. This
@@ -27,7 +28,7 @@ from concur.parts.membership import OPERATOR
 from concur.properties import STANDARD, Broken, Property
 from concur.protocols import as_protocol
 from concur.runtime.addresses import address, placement, recipients
-from concur.runtime.durable import apply_record, loses_state, restored, start_kind
+from concur.runtime.durable import apply_record, loses_state, restored, start_kind, write_record
 from concur.runtime.tolerance import tier_hosts, tiers_of
 from concur.status import RECOVERED
 from concur.stepping.reach import Reach
@@ -91,6 +92,7 @@ class NodeSlot:
         self.began = "new"
         self.image: dict[tuple[str, str], Any] = {}
         self.saved: dict[str, effects.Snapshot] = {}
+        self.unsynced: list[effects.Persist] = []
         self.timers: dict[Key, int] = {}
         self.turn_open = False
         self.started_at = 0
@@ -106,6 +108,7 @@ class NodeSlot:
     def create(self, incarnation: int) -> None:
         """Create the node from the contents of its disk."""
         cluster, role = self.cluster, self.role.node
+        self.unsynced = []
         role = role if cluster.reach is None else cluster.reach.counting(role)
         durable = restored(self.image, self.saved)
         self.incarnation, self.started_at = incarnation, cluster.now
@@ -134,6 +137,9 @@ class NodeSlot:
 
     def choose(self, options: int) -> int:
         return int(self._note(self._choices.below(options)))
+
+    def writes_behind(self) -> bool:
+        return self.host in self.cluster.stalled
 
     def peek(self, node: str, address: Any) -> Any:
         memory = self.cluster.slots[node]
@@ -188,6 +194,8 @@ class Cluster:
         The outcome of each completed operation, by `(client, op)`.
     blocked : set
         The `(source, target)` pairs of hosts between which no message passes.
+    stalled : set
+        The hosts on which `Node.write_behind` leaves a record unsynced until `sync`.
     now : int
         The current time in nanoseconds.
     steps : int
@@ -233,6 +241,7 @@ class Cluster:
         self.decided: list[tuple[str, effects.Decide]] = []
         self.lost: set[str] = set()
         self.blocked: set[tuple[str, str]] = set()
+        self.stalled: set[str] = set()
         self.watchers = watchers
         self.on_effect: Callable[[NodeSlot, effects.Effect], None] | None = None
         self.on_complete: Callable[[str, int, effects.Outcome], None] | None = None
@@ -300,7 +309,7 @@ class Cluster:
         """
         self.count["crashes"] += 1
         for slot in self.on(host):
-            slot.node, slot.timers, slot.turn_open = None, {}, False
+            slot.node, slot.timers, slot.turn_open, slot.unsynced = None, {}, False, []
             if wiped:
                 slot.wipe()
         if loses_state(self.protocol.tags, wiped=wiped) and host in self.stateful:
@@ -399,6 +408,13 @@ class Cluster:
         self.now = max(self.now, slot.timers.pop(key))
         self.step(slot, effects.Timer(key[1], key[0]))
 
+    def sync(self, slot: NodeSlot) -> None:
+        """Make the oldest record in `slot.unsynced` durable, and deliver its `Synced` events."""
+        record = slot.unsynced.pop(0)
+        apply_record(slot.image, slot.saved, record)
+        for event in record.synced:
+            self.step(slot, event)
+
     def end_turn(self, slot: NodeSlot) -> None:
         """End the node's open turn, delivering `TurnEnd` if the node needs it."""
         if slot.turn_open and slot.node is not None:
@@ -466,7 +482,7 @@ class Cluster:
             for to in recipients(self.config, slot.id, effect):
                 self._send(slot, effect.path, to, effect.message)
         elif isinstance(effect, effects.Persist):
-            apply_record(slot.image, slot.saved, effect)
+            write_record(slot.image, slot.saved, slot.unsynced, effect)
             slot.records += 1
         elif isinstance(effect, effects.SetTimer):
             due = self.now + max(effect.after_ns, 0)

@@ -20,6 +20,7 @@ from typing import Any, cast
 import msgspec
 
 from concur.base import Protocol
+from concur.declarations import OPTIONAL_EVENTS
 from concur.node import Node
 
 TABLES = ("_messages", "_timers", "_events", "_from_child")
@@ -66,6 +67,8 @@ def _by_trigger(kind: type[Node[Any]]) -> dict[tuple[str, Any], Handler]:
     found = {}
     for table in TABLES:
         for event in getattr(kind, table):
+            if event in OPTIONAL_EVENTS:
+                continue  # no driver has to deliver them
             name, paper = _method(kind, table, event)
             shown = event if isinstance(event, str) else event.__name__
             found[table, event] = Handler(kind.__name__, f"{PREFIXES[table]}{shown}", name, paper)
@@ -133,6 +136,7 @@ class Reach:
             "__qualname__": kind.__qualname__,
             "__doc__": kind.__doc__,
             "counts_for_": kind,
+            "opts_in_": kind.opts_in_,
             "child": child,
         }
         subclass: type[Node[Any]] = type(kind.__name__, (kind,), body)

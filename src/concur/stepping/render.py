@@ -95,6 +95,10 @@ class Renderer:
             return f"{node} is asked to {self.body(event.body)}"
         if isinstance(event, effects.SnapshotSaved):
             return f"{node}: snapshot {event.index} is saved"
+        if isinstance(event, effects.Synced):
+            return f"{node}: write {self.value(event.mark)} is synced"
+        if isinstance(event, effects.PeerDown):
+            return f"{node}: {event.peer} seems to be down"
         if isinstance(event, effects.LinkDown | effects.LinkUp):
             how = "down" if isinstance(event, effects.LinkDown) else "up"
             return f"{node}: link to {event.peer} is {how}"
@@ -115,7 +119,8 @@ class Renderer:
             to = group if isinstance(group, str) else " ".join(group)
             return [f"-> {to} {self.value(effect.message)}"] if to else []
         if isinstance(effect, effects.Persist):
-            return [f"persists {self.change(change)}" for change in effect.changes]
+            verb = "persists" if effect.blocks else "writes behind"
+            return [f"{verb} {self.change(change)}" for change in effect.changes]
         if isinstance(effect, effects.Decide):
             return [f"decides slot {effect.slot}: {self.command(effect.command)}"]
         if isinstance(effect, effects.Observe):

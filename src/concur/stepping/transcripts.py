@@ -225,6 +225,16 @@ class Transcript:
         armed = ", ".join(self._renderer.timer(*key) for key in slot.timers) or "none"
         raise BadInput(f"timer {node} {' '.join(name)}: not set, expected one of: {armed}")
 
+    def _do_stall(self, host: str) -> None:
+        self._running.stalled.add(self._slot(host).host)
+
+    def _do_sync(self, host: str) -> None:
+        cluster, host = self._running, self._slot(host).host
+        cluster.stalled.discard(host)
+        for slot in cluster.on(host):
+            while slot.unsynced:
+                cluster.sync(slot)
+
     def _do_crash(self, host: str) -> None:
         self._slot(host)
         self._running.crash(host)

@@ -27,10 +27,11 @@ from concur.verify.nodes.histories import Checker
 from concur.verify.nodes.host import Host, Rules, Slots, Topology
 from concur.verify.nodes.node_system import NodeSystem
 from concur.verify.nodes.operators import OperatorHost, format_order, parse_orders
+from concur.verify.nodes.step import STALL
 from concur.verify.nodes.true_time import TrueTime
 from concur.workloads import default_machine
 
-FAULTS = ("crash", "wipe", "loss", "duplicate", "jump", "partition")
+FAULTS = ("crash", "wipe", "loss", "duplicate", "jump", "partition", STALL)
 
 ALWAYS_MET = ("one_sided_memory", "sequencer", "programmable_switch", "signatures")
 """The `Tags.needs` that are always met, because memories and switches are ordinary nodes."""
@@ -61,7 +62,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
         sets a wall clock back. With "duplicate=any", every message may be delivered again at any
         time. "duplicate=servers" does this only between servers, which often gives far fewer
         states. "partition" is accepted but always in effect, because any message may be delayed
-        indefinitely.
+        indefinitely. "stall" lets a node go on before a write is durable (`Node.write_behind`).
     timeouts_max : int, str or mapping of str to int
         How many timers may fire in a run. Limits by name ("election=2,retry=1") or by name and node
         ("election@r1=1") disable all other timers. A timer without effect is not counted.
@@ -178,6 +179,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
             timers=timers,
             other_timers=other,
             faults=tuple(fault for fault in ("crash", "wipe") if allowed[fault]),
+            stalls=allowed[STALL] > 0,
             ticks=self.ticks_max > 0,
             turns=self.turns,
             heard=checker.watches,
@@ -199,6 +201,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
             else:
                 behaviours.append(Host(topology, place, slots))
         counted = {**timeouts, TICK: self.ticks_max, **{f: allowed[f] for f in ("crash", "wipe")}}
+        if rules.stalls:
+            counted[STALL] = allowed[STALL]
         if clocks is not None:
             counted[JUMP] = allowed["jump"]
             if clocks.bounded:
@@ -249,6 +253,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
             "ticks": self.ticks_max,
             "copies": (1 << self.copies_max.bit_length()) - 1,
             **{fault: allowed[fault] for fault in ("crash", "wipe")},
+            **({STALL: allowed[STALL]} if allowed[STALL] else {}),
             "duplicate": DUPLICATE_NAMES.get(allowed["duplicate"], allowed["duplicate"]),
             **(self._clocks(allowed) if self.clock_max else {}),
             "loss": "any" if self.late_is_lost else allowed["loss"],

@@ -353,6 +353,7 @@ COUNTED = {
     "ticks": "tick",
     "crash": "crash",
     "wipe": "wipe",
+    "stall": "stall",
     "duplicate": "duplicate",
     "jump": "jump",
     "loss": "loss",

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import replace
 
-from concur.effects import Start, Timer
+from concur.effects import PeerDown, Start, Synced, Timer
 from concur.errors import BadInput
 from concur.features import ANNOUNCED
 from concur.messages import Command
@@ -60,6 +60,8 @@ PREPARATION_HORIZONS = 2
 
 class AdaptiveReplica(Standby, RoundTrips):
     """A replica of the virtual log whose memo is a `Learner`."""
+
+    opts_in_ = (Synced, PeerDown)
 
     if TYPE_CHECKING:
         params: AdaptiveLog

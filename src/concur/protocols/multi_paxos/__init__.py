@@ -67,8 +67,9 @@ from collections.abc import Collection, Iterable
 from typing import ClassVar, Self
 
 from concur.base import Circumstances, Role, Tags, parameter
+from concur.effects import PeerDown, Synced
 from concur.errors import BadInput
-from concur.exercises import Exercise, standard_exercises
+from concur.exercises import UNSYNCED_WRITE, Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
@@ -84,6 +85,8 @@ __all__ = ["MultiPaxos"]
 
 class MultiPaxosClient(Client["MultiPaxos"]):
     """The shared client. Reads bypass the log unless `reads` is "log"."""
+
+    opts_in_ = (PeerDown,)
 
     def reads_bypass_log(self) -> bool:
         return self.params.reads == "quorum"
@@ -204,7 +207,8 @@ class MultiPaxos(shared.PreVoteProtocol):
         return tuple(passive), world.config.role("client")
 
     def exercises(self) -> tuple[Exercise, ...]:
-        return standard_exercises(self.tags, failover="election=1")
+        behind = (UNSYNCED_WRITE,) if Synced in self.replica.opts_in_ else ()
+        return standard_exercises(self.tags, failover="election=1") + behind
 
     def describe_state(self, node: object, /) -> list[Cell] | None:
         if not isinstance(node, Replica):

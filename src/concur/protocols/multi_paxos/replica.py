@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from concur.effects import CATCH_UP, Snapshot, Start, Timer
+from concur.effects import CATCH_UP, PeerDown, Snapshot, Start, Synced, Timer
+from concur.features import ANNOUNCED
 from concur.logs import Mark
 from concur.messages import Command
 from concur.node import durable, invariant, on, seconds
@@ -23,7 +24,7 @@ from concur.parts.incarnations import Incarnations
 from concur.parts.leader_liveness import AnnounceCommit, LeaderLiveness
 from concur.parts.membership import ClaimLeadership
 from concur.parts.parameters import with_room
-from concur.parts.pre_vote import PreCandidate, PreVoter
+from concur.parts.pre_vote import PreCandidate, PreVoter, failover_wait_ns
 from concur.parts.recovery import Recoverable, StoredLog
 from concur.parts.rejoin import UNBORN, Rejoining
 from concur.parts.resend import resend_wait_ns
@@ -116,6 +117,8 @@ class Replica(
     They also declare `leader`, `committed` (the last executed slot) and the heartbeat `round`.
     """
 
+    opts_in_ = (Synced, PeerDown)
+
     # Persistent state of the acceptor. A proposer that has counted a promise or a vote relies on it
     # forever. `born` and `reborn` are explained in the section on rejoining.
     promised: Ballot = durable(NO_BALLOT)
@@ -129,6 +132,7 @@ class Replica(
     following: Ballot = NO_BALLOT  # the highest ballot whose leader has sent a message here
     compacted: int = 0  # votes up to this slot may have been discarded
     top_vote: int = 0  # the highest slot with a vote
+    unsynced_votes: tuple[tuple[Ballot, int], ...] = ()  # by ballot and slot, oldest first
 
     known_chosen: int = 0  # slots up to here are chosen, though perhaps not executed yet
     catching_up: bool = False
@@ -197,6 +201,15 @@ class Replica(
         """Ask all others, unless this is a new cluster, which has no leader to protect."""
         self.leader = ""
         return self.others if self.highest_seen != NO_BALLOT else ()
+
+    @on(PeerDown)
+    def on_peer_down(self, peer: str) -> None:
+        """Start the pre-vote early if the leader seems to have died. There are no leases."""
+        asks = self.params.pre_vote and self.feature_level >= ANNOUNCED
+        if peer == self.leader and asks and self.may_elect():
+            self.leader, self.quiet_until = "", 0
+            wait_ns = failover_wait_ns(self.id, self.others, peer, self.params.heartbeat_s)
+            self.set_timer("election", wait_ns)
 
     def may_elect(self) -> bool:
         return not self.recovering and self.phase != LEADING
@@ -473,8 +486,9 @@ class Replica(
         self.send_accept(Accept(self.ballot, slot, batch, self.committed))
         self.release()
         self.record_vote(self.ballot, slot, batch)
-        alone = self.quorums.phase2_size == 1
-        self.proposals = self.proposals.put(slot, Proposal(batch, clients, (self.id,), alone))
+        acks = (self.id,) if self.is_vote_synced(self.ballot, slot) else ()
+        alone = self.quorums.phase2_size == len(acks)
+        self.proposals = self.proposals.put(slot, Proposal(batch, clients, acks, alone))
         if alone:
             self.advance_commit()
 
@@ -502,7 +516,8 @@ class Replica(
             self.raise_promise(m.ballot)
             if not self.record_vote(m.ballot, m.slot, m.value):
                 return
-            self.send(source, Accepted(m.ballot, m.slot))
+            if self.is_vote_synced(m.ballot, m.slot):
+                self.send(source, Accepted(m.ballot, m.slot))
         if m.committed > self.committed:
             self.learn_commit_index(m.ballot, m.committed)
 
@@ -531,10 +546,29 @@ class Replica(
         if len(votes) >= self.params.log_entries_max and slot not in votes:
             self.observe("log_full")
             return False
-        self.votes = votes.put(slot, Vote(ballot, value))
+        vote, mark = Vote(ballot, value), (ballot, slot)
+        if vote != known and self.write_behind("votes", votes.put(slot, vote), mark):
+            self.unsynced_votes += (mark,)
         if slot > self.top_vote:
             self.top_vote = slot
         return True
+
+    # Votes are written behind (docs/contract.md, rule 30), so heartbeats, reads and replies do not
+    # wait for the disk. A vote counts only once it is durable, the leader's own included, so one
+    # that a crash loses was never cast. A new promise is an ordinary write: the votes that it
+    # reports are durable before it leaves.
+
+    def is_vote_synced(self, ballot: Ballot, slot: int) -> bool:
+        """Return whether a recorded vote is durable by the time a message sent now leaves."""
+        return (ballot, slot) not in self.unsynced_votes
+
+    @on(Synced)
+    def on_vote_synced(self, mark: tuple[Ballot, int]) -> None:
+        """Report the oldest unsynced vote to its proposer, which may be this replica."""
+        ballot, slot = mark
+        self.unsynced_votes = self.unsynced_votes[1:]
+        if ballot == self.promised:
+            self.send(ballot[1], Accepted(ballot, slot))
 
     @on(Accepted, paper="PMS 2.3")
     def handle_accepted(self, source: str, m: Accepted) -> None:
@@ -806,7 +840,7 @@ class Replica(
         last = snapshot.mark[0]
         covered = (self.votes[slot].value for slot in range(last, self.compacted, -1))
         upto = last - self.entries_to_keep(self.params.lag_max, covered)
-        self.votes = self.votes.without([slot for slot in self.votes if slot <= upto])
+        self.write_behind("votes", self.votes.without([s for s in self.votes if s <= upto]))
         self.compacted = max(self.compacted, upto)
         self.observe("log_cut", upto)
         self.recover_if_caught_up()

@@ -112,7 +112,8 @@ from collections.abc import Iterable
 from typing import ClassVar
 
 from concur.base import Circumstances, Role, Tags, parameter
-from concur.exercises import Exercise, standard_exercises
+from concur.effects import PeerDown, Synced
+from concur.exercises import UNSYNCED_WRITE, Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
@@ -128,6 +129,8 @@ __all__ = ["Raft"]
 
 class RaftClient(Client["Raft"]):
     """The shared client. Reads bypass the log unless `reads` is "log"."""
+
+    opts_in_ = (PeerDown,)
 
     def reads_bypass_log(self) -> bool:
         return self.params.reads != "log"
@@ -248,7 +251,8 @@ class Raft(shared.HeartbeatProtocol):
         )
 
     def exercises(self) -> tuple[Exercise, ...]:
-        return standard_exercises(self.tags, failover="election=2")
+        behind = (UNSYNCED_WRITE,) if Synced in self.replica.opts_in_ else ()
+        return standard_exercises(self.tags, failover="election=2") + behind
 
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         return () if self.pre_vote and self.check_quorum else None

@@ -97,7 +97,7 @@ class Appended(Message, frozen=True):
     sender's term at that index.
 
     A success has no such term, and carries `promise_ns` in its place, which earlier releases send
-    as 0 and ignore.
+    as 0 and ignore. Likewise it carries `received` in place of `rejected`.
     """
 
     term: Count
@@ -107,6 +107,11 @@ class Appended(Message, frozen=True):
     rejected: int
     round: int
     name: Name
+
+    @property
+    def received(self) -> int:
+        """The last matching entry that the sender is still syncing, or 0."""
+        return self.rejected if self.success else 0
 
     @property
     def promise_ns(self) -> int:

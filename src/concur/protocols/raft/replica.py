@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 import msgspec
 
-from concur.effects import Snapshot, Start, Timer
+from concur.effects import PeerDown, Snapshot, Start, Synced, Timer
 from concur.errors import BadInput
 from concur.logs import Base, Leadership, Log, Mark
 from concur.messages import Command, Count, decode, encode, size
@@ -35,7 +35,7 @@ from concur.parts.membership import (
     from_operators,
 )
 from concur.parts.parameters import with_room
-from concur.parts.pre_vote import BACK_OFF_MAX
+from concur.parts.pre_vote import BACK_OFF_MAX, failover_wait_ns
 from concur.parts.recovery import Recoverable, StoredLog, stored_after
 from concur.parts.rejoin import UNBORN, Rejoining
 from concur.parts.reorder import ReorderBuffer
@@ -132,6 +132,8 @@ class Replica(
     that a leader announces), and the heartbeat counters `round`, `confirmed` and `acked`.
     """
 
+    opts_in_ = (Synced, PeerDown)
+
     # Persistent state (figure 2). All changes of one step form one record, so a crash never
     # separates `term` from `voted_for`, or a truncation from the entries that replace the suffix.
     term: int = durable(0)
@@ -144,6 +146,7 @@ class Replica(
     role: str = FOLLOWER
     name: Name = ""
     matched: int = 0  # the log is known to equal that of the leader of `term` up to this index
+    first_unsynced: int = 0  # a crash may lose the entries from this index on; 0 if none
     installing: int = 0  # last index of a snapshot that is loaded but not yet durable, or 0
     configurations: tuple[tuple[int, Configuration], ...] = ()  # by index, from the last committed
     waiting_clients: Map[int, tuple[str, ...]] = Map()  # by index; only on a leader
@@ -235,6 +238,7 @@ class Replica(
         """Move to a higher term. Only committed entries are known to be in its leader's log."""
         assert term > self.term
         self.term, self.voted_for = term, ""
+        self.first_unsynced = 0  # later effects wait for the term, and so for all earlier records
         self.leader = ""
         committed = max(self.committed, self.execute_target)
         self.matched = self.log.base.index if self.installing else committed
@@ -385,6 +389,20 @@ class Replica(
         self.send_vote_requests()
         self.tally_pre_votes()
 
+    @on(PeerDown)
+    def on_peer_down(self, peer: str) -> None:
+        """Start the pre-vote early if the leader seems to have died.
+
+        The hint may be wrong, so a server that grants leases keeps its quiet period.
+        """
+        if peer == self.leader and self.role == FOLLOWER and self.params.pre_vote:
+            self.leader = ""
+            if not self.lease_hold_ns:
+                self.quiet_until = 0
+            members = self.configuration.members
+            wait_ns = failover_wait_ns(self.id, members, peer, self.params.heartbeat_s)
+            self.set_timer("election", max(self.quiet_until - self.uptime, 0) + wait_ns)
+
     def may_campaign(self) -> bool:
         """Return whether this server is eligible, and has a usable log with room for an entry."""
         full = len(self.log) >= self.params.log_entries_max + EMPTY_MAX
@@ -533,6 +551,45 @@ class Replica(
         if self.configuration.quorums.is_phase1(self.votes):
             self.become_leader()
 
+    # --- durability of entries --------------------------------------------------------------------
+
+    # Entries are written behind (docs/contract.md, rule 30), so heartbeats, reads and replies do
+    # not wait for the disk. An entry is committed once it is on the disks of a quorum: a follower
+    # acknowledges, and the leader counts its own copy, only up to `last_synced`. A server that
+    # loses later entries in a crash is like one that they never reached. That holds even if it has
+    # executed them, because a quorum of others has them then.
+
+    def last_synced(self) -> int:
+        """Return the last index that is durable by the time a message sent now leaves."""
+        return self.first_unsynced - 1 if self.first_unsynced else self.log.last_index
+
+    def store_entries(self, entries: tuple[Entry, ...]) -> None:
+        """Append at least one entry to this server's log."""
+        last = self.log.last_index
+        mark = self.term, last + len(entries)
+        if not self.write_behind("log", self.log.append(*entries), mark):
+            self.first_unsynced = 0
+        elif not self.first_unsynced:
+            self.first_unsynced = last + 1
+
+    @on(Synced)
+    def on_entries_synced(self, mark: tuple[int, int]) -> None:
+        """Count or acknowledge entries, unless a later term may have replaced them since."""
+        term, index = mark
+        if term == self.term and 0 < self.first_unsynced <= index:
+            self.first_unsynced = index + 1 if index < self.log.last_index else 0
+            if self.role == LEADER:
+                self.advance_commit()
+            else:
+                self.report_match()
+
+    def send_match(self, leader: str, promise_ns: int = 0, round: int = 0) -> None:
+        """Acknowledge the entries that match the leader's and are durable."""
+        index, received = self.matched, 0
+        if self.first_unsynced:
+            index, received = min(index, self.last_synced()), index
+        self.send(leader, Appended(self.term, True, index, promise_ns, received, round, self.name))
+
     # --- leader: append and send entries ----------------------------------------------------------
 
     def has_room(self) -> bool:
@@ -566,8 +623,7 @@ class Replica(
         """Send `entry` to the followers that are ready for it, and append it to the leader's log.
 
         A leader only ever appends to its log (5.3). It sends first, so that the followers write in
-        parallel with it (dissertation 10.2.1). Its own copy counts immediately, because no message
-        that depends on the copy leaves before it is durable (docs/contract.md, rule 5).
+        parallel with it (dissertation 10.2.1). Its own copy counts up to `last_synced`.
 
         A leader that crashes between sending and writing lacks an entry that others have. Its copy
         has not counted toward any visible commit, so it is like any server that the entry has not
@@ -590,7 +646,7 @@ class Replica(
             progress.append(p)
         self.progress = tuple(progress)
         self.release()
-        self.log = self.log.append(entry)
+        self.store_entries((entry,))
         if entry.configuration is not None:
             self.adopt_configurations(index, (entry,))
             self.track_members(entry.configuration)
@@ -677,8 +733,7 @@ class Replica(
             self.reset_election_timer()
         if self.installing:
             if m.round:  # acknowledge the heartbeat, but append nothing
-                response = Appended(self.term, True, self.matched, promise, 0, m.round, self.name)
-                self.send(source, response)
+                self.send_match(source, promise, m.round)
             return
         before = m.prev_index
         if before > self.matched:
@@ -694,7 +749,8 @@ class Replica(
         self.append_from_leader(m)
         if self.buffered.held:
             self.drain_buffered()
-        self.send(source, Appended(self.term, True, self.matched, promise, 0, m.round, self.name))
+        if not (m.entries and self.first_unsynced):  # otherwise `on_entries_synced` responds
+            self.send_match(source, promise, m.round)
         committed = self.commit_limit(m)
         if committed > self.committed:
             self.execute_to(committed, later=self.params.acknowledge_first)
@@ -720,14 +776,15 @@ class Replica(
             if len(entries) > room:
                 self.observe("log_full")
                 entries = fit(entries, room)
-            self.log = self.log.append(*entries)
+        if entries:
+            self.store_entries(entries)
             self.adopt_configurations(index + 1, entries)
         self.matched = max(self.matched, index + len(entries))
 
     def truncate_log(self, last: int) -> None:
         """Remove the entries after `last`, and the configurations among them."""
         assert last >= self.commit_index, f"truncating below commit index {self.commit_index}"
-        self.log = self.log.truncate(last)
+        self.log, self.first_unsynced = self.log.truncate(last), 0  # later effects wait for this
         if self.configurations[-1][0] > last:
             self.observe("configuration_overwritten", self.configurations[-1][0])
         self.configurations = tuple(c for c in self.configurations if c[0] <= last)
@@ -787,7 +844,7 @@ class Replica(
             self.record_round_ack(m.name, m.round)
         old = p
         p = p.advance(m.index) if m.success else self.back_off(p, m)
-        if 0 < p.beat <= m.round and p.match < p.due and p.state != SNAPSHOT:
+        if 0 < p.beat <= m.round and max(p.match, m.received) < p.due and p.state != SNAPSHOT:
             # Entries sent a whole heartbeat before this round are still missing: resend them.
             p = Progress(p.name, PROBE, p.match, p.floor, p.floor + 1)
         if p.next <= self.log.last_index:
@@ -834,7 +891,7 @@ class Replica(
         does not count itself.
         """
         held = [(p.match, p.name) for p in self.progress]
-        held.append((self.log.last_index, self.name))
+        held.append((self.last_synced(), self.name))
         held.sort(reverse=True)
         quorums, names = self.configuration.quorums, []
         for index, name in held:
@@ -1108,14 +1165,14 @@ class Replica(
             covered = (log[at].commands for at in range(index, log.base.index, -1))
             last = index - self.entries_to_keep(self.params.lag_max, covered)
             if last > log.base.index:
-                self.log = log.compact(last, (self.term_at(last), ""))
+                self.write_behind("log", log.compact(last, (self.term_at(last), "")))
                 self.observe("log_cut", last)
         elif index > log.base.index:
             # Discard a whole log that conflicts with the snapshot or ends before it (section 7),
             # even if it matches the leader's. A leader whose log conflicts with a committed entry
             # has been deposed, and a majority no longer accepts its entries.
             self.log = Log((), Base(index, (term, "")))
-            self.matched = index
+            self.matched, self.first_unsynced = index, 0
             self.observe("log_cut", index)
         # Otherwise this server could later send a follower entries that were never committed.
         agrees = index < self.log.base.index or self.term_at(index) == term
@@ -1147,11 +1204,9 @@ class Replica(
         return (first, *later)
 
     def report_match(self) -> None:
-        """Tell the leader, without waiting for a heartbeat, that an installed snapshot is
-        durable.
-        """
+        """Tell the leader, without waiting for a heartbeat, that more has become durable."""
         if self.leader:
-            self.send(self.leader, Appended(self.term, True, self.matched, 0, 0, 0, self.name))
+            self.send_match(self.leader)
 
     # --- membership changes -----------------------------------------------------------------------
 
@@ -1490,6 +1545,10 @@ class Replica(
     @invariant
     def nothing_is_committed_beyond_the_log(self) -> bool:
         return self.committed <= max(self.log.last_index, self.installing)
+
+    @invariant
+    def nothing_is_synced_beyond_the_log(self) -> bool:
+        return self.last_synced() <= self.log.last_index
 
     @invariant
     def terms_never_decrease_along_the_log(self) -> bool:

@@ -8,6 +8,7 @@ virtual log does both with a new segment.
 from functools import cached_property
 from typing import Any, ClassVar
 
+from concur.effects import PeerDown, Synced
 from concur.node import seconds
 from concur.protocols import epaxos, multi_paxos, raft, viewstamped_replication, zab
 from concur.protocols.viewstamped_replication.replica import ReplicaOnDisk
@@ -37,6 +38,7 @@ class ConsensusLoglet(Loglet):
 
 class RaftLoglet(ConsensusLoglet, raft.replica.Replica):
     protocol, envelope = raft.Raft, RaftEnvelope
+    opts_in_ = (Synced, PeerDown)
 
     def designate(self) -> None:
         leader = self.config.members[0]
@@ -60,6 +62,7 @@ class RaftLoglet(ConsensusLoglet, raft.replica.Replica):
 
 class MultiPaxosLoglet(ConsensusLoglet, multi_paxos.replica.Replica):
     protocol, envelope = multi_paxos.MultiPaxos, PaxosEnvelope
+    opts_in_ = (Synced, PeerDown)
 
     def designate(self) -> None:
         leader = self.config.members[0]

@@ -1,5 +1,6 @@
 """The client of the virtual log, which follows the chain from segment to segment."""
 
+from concur.effects import PeerDown
 from concur.node import on
 from concur.parts.client import Client, NotLeader, Operation, Reply
 from concur.protocols.craq import CRAQ
@@ -18,6 +19,8 @@ class VirtualLogClient(EPaxosClient):
     Its session outlives segments, so it can resend a command without knowing whether the command
     came before the barrier. What it knows of the chain only affects speed.
     """
+
+    opts_in_ = (PeerDown,)
 
     segment: Segment = NO_SEGMENT  # the last one that a replica has announced
     head: str = ""

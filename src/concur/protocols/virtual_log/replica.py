@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import msgspec
 from msgspec.structs import replace
 
-from concur.effects import Observe, Snapshot, Start, Timer
+from concur.effects import Observe, PeerDown, Snapshot, Start, Synced, Timer
 from concur.errors import BadInput
 from concur.features import ANNOUNCED, COLLECTIONS, USES_LEVEL
 from concur.logs import Mark
@@ -117,6 +117,7 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
     segment. `machine_state`, `sessions` and `executed` mirror those of the current loglet.
     """
 
+    opts_in_ = (Synced, PeerDown)
     children_: ClassVar[Mapping[str, type[Loglet]]] = LOGLETS
     routine_: ClassVar[tuple[str, ...]] = (*adapters.EPaxosLoglet.routine_, *CRAQLoglet.routine_)
 

@@ -13,6 +13,7 @@ A lost disk is different: its replacement starts as wiped, and the protocol read
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import msgspec
@@ -26,7 +27,7 @@ from concur.serve.findings import Finding
 from concur.serve.lifecycle.remedies import Outdated, Remedy
 from concur.serve.lifecycle.witness import Witness, displacement_note
 from concur.serve.service import Service
-from concur.serve.storage.disk import Damaged, Disk, Displaced, SyncFailed
+from concur.serve.storage.disk import Damaged, Disk, Displaced, Steps, SyncFailed, run_steps
 from concur.serve.storage.layout import LINEAGE as FILE
 from concur.serve.storage.records import RecordFile
 from concur.serve.system.environment import env
@@ -281,20 +282,28 @@ class Lineage(Service):
         for peer in ended:
             del self._heard[peer]
         if ended or now_s >= self._stored_s + STORE_S:
-            self._store_marks()
+            server.syncer.run(self._storing_marks())
             self._witness.open(server.store.syncs)  # a cleaner may have removed the file
         self._timer = server.host.loop.call_later(SEND_S, self._poll)
 
     def _store_marks(self) -> None:
+        self.server.store.finish_steps()
+        run_steps(self._storing_marks())
+
+    def _storing_marks(self) -> Steps:
         self._stored_s = env.monotonic()
         if self.marks != self.record.marks:
             try:
-                self._store(self.record)
+                yield from self._storing(self.record)
             except (OSError, SyncFailed) as error:  # older marks are weaker, but never wrong
                 log.warning("%s: cannot write %s: %s", self.server.store.disk, FILE, error)
 
     def _store(self, record: Record) -> None:
+        self.server.store.finish_steps()
+        run_steps(self._storing(record))
+
+    def _storing(self, record: Record) -> Steps:
         record = replace(record, marks=dict(self.marks))
         self.server.store.check_in_place()  # the directory may hold other storage by now
-        _FILE.write(self.server.store.disk, record)
+        yield partial(_FILE.write, self.server.store.disk, record)
         self.record = record

@@ -17,6 +17,9 @@ from concur.serve.net.tls import describe_failure, on_bad_certificate
 if TYPE_CHECKING:
     from concur.serve.net.transport import Transport
 
+PROMPT_FACTOR = 16
+"""After a lasting link, the back-off starts this much lower, to learn soon if the peer has died."""
+
 
 class Failure(NamedTuple):
     """Why there is no link to a peer. "refused" includes a link that the peer has closed."""
@@ -61,7 +64,7 @@ class Dialler:
             failure = self.owner.failures[self.id] = await self._attempt()
             self.owner.lost(self, failure.why)
             if loop.time() - began > most:
-                wait_s = least
+                wait_s = least / PROMPT_FACTOR
             with suppress(TimeoutError):
                 async with asyncio.timeout(wait_s * self._rng.uniform(0.5, 1.0)):
                     await self._wake.wait()
@@ -79,6 +82,8 @@ class Dialler:
         try:
             await dial(connect, self.host, self.port, owner.limits.handshake_s, **tls)
         except OSError as error:
+            if isinstance(error, ConnectionRefusedError):
+                owner.refused(self.id)
             return Failure("certificate", rejections[0]) if rejections else self._failure(error)
         except ValueError as error:  # TLS rejects a malformed host name
             return Failure("name", str(error))

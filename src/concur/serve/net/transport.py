@@ -119,6 +119,8 @@ class Transport:
         which the link is rejected.
     credentials : callable, optional
         Called as `credentials(id)`. It returns the bytes that the `Hello` to `id` carries.
+    refused : callable, optional
+        Called as `refused(id)` whenever nothing listens at the address of the dialled peer `id`.
 
     Attributes
     ----------
@@ -148,11 +150,13 @@ class Transport:
         release: str = "",
         greet: Callable[[Hello], str] = lambda hello: "",
         credentials: Callable[[str], bytes] = lambda id: b"",
+        refused: Callable[[str], None] = lambda id: None,
     ) -> None:
         self.identity = Identity(cluster, hosted, env.random_bytes(16), restored, release)
         self.receive = receive
         self.answer = answer
         self.greet = greet
+        self.refused = refused
         self.credentials = credentials
         self.limits = limits
         self.server_tls = server_tls

@@ -20,7 +20,7 @@ import fcntl
 import os
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -57,6 +57,11 @@ others, and a node must stop if its journal cannot create the next segment.
 """
 
 _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)  # macOS only
+
+Steps = Generator[Callable[[], object], None, None]
+"""Work that yields each call that waits for the disk. Its driver makes the call, possibly in
+another thread, and throws any exception into the generator.
+"""
 
 _log = get_logger("concur.serve.disk")
 
@@ -289,6 +294,19 @@ class Disk:
             os.fsync(file)
         finally:
             self.close(file)
+
+
+def run_steps(steps: Steps) -> None:
+    """Run `steps` to their end in this thread."""
+    with contextlib.suppress(StopIteration):
+        call = next(steps)
+        while True:
+            try:
+                call()
+            except Exception as error:
+                call = steps.throw(error)
+            else:
+                call = next(steps)
 
 
 def replace(disk: Disk, name: str, data: bytes) -> None:

@@ -39,6 +39,7 @@ import os
 import re
 import struct
 from collections.abc import Iterator
+from functools import partial
 from zlib import crc32
 
 import msgspec
@@ -46,7 +47,16 @@ import msgspec
 from concur.effects import Persist, patch
 from concur.errors import BadInput
 from concur.messages import encode
-from concur.serve.storage.disk import SECTOR_BYTES, Damaged, Disk, Displaced, Mismatch, SyncFailed
+from concur.serve.storage.disk import (
+    SECTOR_BYTES,
+    Damaged,
+    Disk,
+    Displaced,
+    Mismatch,
+    Steps,
+    SyncFailed,
+    run_steps,
+)
 from concur.serve.storage.fields import Fields, Image, encode_record, encode_state
 from concur.serve.storage.identity import ADVICE, FORMAT, Identity
 from concur.serve.storage.sectors import BLANK, Broken, checksum_seed, from_format_1, seal, unseal
@@ -115,6 +125,7 @@ class Journal:
         self.images: dict[str, Image] = {place: {} for place in fields.places}
         self.saved: dict[tuple[str, str], int] = {}
         self.dirty = False
+        self.pending_bytes = 0  # of the records that no sync has taken yet
         self.old: dict[str, int] = {}  # sizes of segments to remove after the checkpoint
         self.failed = ""
         self._key = crc32(f"{identity.cluster}\0{identity.node}".encode())
@@ -266,13 +277,13 @@ class Journal:
         """Durably start a segment with a complete checkpoint, and remove the older segments."""
         name = _segment_name(self._number + 1)
         try:
-            self._prepare(name)
+            run_steps(self._prepare(name))
             self._capture_state()
             self._rotate()
             while self._checkpoint is not None:
                 self._add_checkpoint(START_GROUP_BYTES)
-                self._write(f"{name}.part")
-            self._publish(name)
+                run_steps(self._write(f"{name}.part", self._take_group()))
+            run_steps(self._publish(name))
             for old in self.old:
                 self.disk.remove(old)
             self.disk.sync_names()
@@ -301,6 +312,7 @@ class Journal:
         if children:
             self._forget_dropped(place, persist)
         self._items += (_pack_item(len(data), _RECORD), data)
+        self.pending_bytes += len(data)
         self.dirty = True
 
     def note_saved(self, place: str, path: str, index: int) -> None:
@@ -312,6 +324,10 @@ class Journal:
 
     def sync(self) -> None:
         """Write and sync the pending group. After one SyncFailed, every later call raises it."""
+        run_steps(self.sync_steps())
+
+    def sync_steps(self) -> Steps:
+        """Do `sync` in steps. Between them, records may be appended for the next sync."""
         if self.failed:
             raise SyncFailed(self.failed)
         if not self.dirty:
@@ -322,14 +338,15 @@ class Journal:
             full = self._full or self._at - self._checkpoint_bytes >= self.bytes_max
             if self._checkpoint is None and full:
                 name = _segment_name(self._number + 1)
-                self._prepare(name)
-                self._publish(name)
+                yield from self._prepare(name)
+                yield from self._publish(name)
+                self._capture_state()
                 self._items += (_pack_item(0, _FULL), b"")
             elif self._checkpoint is not None:
                 self._add_checkpoint(
                     max(self.bytes_max // CHECKPOINT_SHARE, 2 * sum(map(len, self._items)))
                 )
-            self._write(self._name)
+            yield from self._write(self._name, self._take_group())
             if self._checkpoint is None and self.old:
                 self._remove_old()
         except (OSError, OverflowError) as error:
@@ -385,23 +402,22 @@ class Journal:
     def segments(self) -> int:
         return len(self.old) + 1
 
-    def _write(self, name: str) -> None:
+    def _take_group(self) -> bytes:
+        items, self._items, self.dirty, self.pending_bytes = self._items, [], False, 0
+        number = self._groups - self._first
+        return seal(items, checksum_seed(self._key, self._number, number, self._at))
+
+    def _write(self, name: str, group: bytes) -> Steps:
         disk, at = self.disk, self._at
-        group = seal(
-            self._items, checksum_seed(self._key, self._number, self._groups - self._first, at)
-        )
         end = at + len(group)
         if end >= self._reserved:
             self._reserved = self._reserve(self._file, self._reserved, end)
+            yield partial(disk.sync, self._file)
         disk.write(self._file, group, at)
-        disk.sync(self._file)
+        yield partial(disk.sync, self._file)
         self.check_in_place(name)
         self._at, self._tail = end, group[-SECTOR_BYTES:]
         self._groups += 1
-        self._items.clear()
-        self.dirty = False
-        if self._next_file >= 0:
-            self._capture_state()
 
     def _reserve(self, file: int, size: int, end: int) -> int:
         """Extend a file of `size` bytes beyond `end` with blank sectors. Return its new size."""
@@ -409,20 +425,20 @@ class Journal:
         while size <= end:
             self.disk.write(file, room, size)
             size += len(room)
-        self.disk.sync(file)
         return size
 
-    def _prepare(self, name: str) -> None:
+    def _prepare(self, name: str) -> Steps:
         """Create and preallocate the next segment, under a name that recovery ignores."""
         self._next_file = self.disk.create(f"{name}.part")
         self._reserve(self._next_file, 0, 0)
+        yield partial(self.disk.sync, self._next_file)
 
-    def _publish(self, name: str) -> None:
+    def _publish(self, name: str) -> Steps:
         self.disk.rename(f"{name}.part", name)
-        self.disk.sync_names()
+        yield self.disk.sync_names
 
     def _capture_state(self) -> None:
-        """Capture the state for the next segment's checkpoint. Called between two syncs."""
+        """Capture the state for the next segment's checkpoint, as of this one's last group."""
         images = {place: dict(image) for place, image in self.images.items()}
         self._captured = images, dict(self.saved)
 

@@ -47,7 +47,16 @@ from concur.runtime.durable import start_kind
 from concur.serve import cluster_id
 from concur.serve.storage import identity as identities
 from concur.serve.storage import layout, snapshots
-from concur.serve.storage.disk import Damaged, Disk, Locked, Mismatch, Missing, SyncFailed
+from concur.serve.storage.disk import (
+    Damaged,
+    Disk,
+    Locked,
+    Mismatch,
+    Missing,
+    Steps,
+    SyncFailed,
+    run_steps,
+)
 from concur.serve.storage.fields import Fields, Image
 from concur.serve.storage.identity import ADVICE, FILE, Identity, Record
 from concur.serve.storage.journal import Journal
@@ -114,6 +123,8 @@ class Store:
         The value of `syncs` that the journal held when it was opened.
     on_sync : list of callable
         Each is called with `syncs` before a successful `sync` returns.
+    finish_steps : callable
+        Set by a caller that runs `sync_steps` in the background. It must run them to their end.
     set_aside_bytes : int
         The total size of the `set-aside-*` directories. An operator may need them, so the store
         never removes them.
@@ -140,6 +151,7 @@ class Store:
         self.cluster: cluster_id.Record | None = None  # as read on opening
         self._dropped: list[str] = []  # snapshot files of dropped children, until the next sync
         self.on_sync: list[Callable[[int], None]] = []
+        self.finish_steps: Callable[[], None] = lambda: None
         self._vet: Callable[[Disk, int], None] | None = None
         self._handed = True
         self._locked = False
@@ -374,6 +386,11 @@ class Store:
         """Whether any record was appended since the last sync."""
         return self._journal.dirty
 
+    @property
+    def pending_bytes(self) -> int:
+        """The size of the records that were appended since the last sync began."""
+        return self._journal.pending_bytes
+
     def append(self, place: str, persist: Persist) -> None:
         """Buffer `persist` as one atomic record of the slot `place`.
 
@@ -394,12 +411,17 @@ class Store:
         Raises SyncFailed if that fails, and so does every later `append`, `sync` or `save`. The
         unsynced records may or may not be on disk, so the process must stop.
         """
-        self._journal.sync()
+        self.finish_steps()
+        run_steps(self.sync_steps())
+
+    def sync_steps(self) -> Steps:
+        """Do `sync` in steps. Between them, records may be appended for the next sync."""
+        dropped, self._dropped = self._dropped, []
+        yield from self._journal.sync_steps()
         for notify in self.on_sync:
             notify(self._journal.groups)
-        if self._dropped:
-            self.disk.discard(self._dropped)
-            self._dropped = []
+        if dropped:
+            self.disk.discard(dropped)
         if self._saver.retry_at is not None:
             self._saver.start()
 
@@ -409,7 +431,10 @@ class Store:
 
     def rewrite_journal(self) -> Iterator[bool]:
         """Compact the journal now, with one sync for each True. Raises SyncFailed."""
-        return self._journal.rewrite()
+        self.finish_steps()
+        for synced in self._journal.rewrite():
+            yield synced
+            self.finish_steps()
 
     def check_in_place(self) -> None:
         """Raise Displaced if the journal was deleted, moved or replaced. Each sync does so too."""

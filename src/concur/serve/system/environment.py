@@ -18,6 +18,7 @@ from typing import Any
 from concur.serve.system.kernel_clock import clock_error_ns, machine_id
 from concur.serve.system.memory import memory_limit
 from concur.serve.system.uptime import uptime_ns
+from concur.serve.system.worker import Worker
 
 
 def _disk_space(directory: Path) -> tuple[int, int]:
@@ -42,6 +43,7 @@ class Environment:
     thread_time: Callable[[], float] = time.thread_time
     random_bytes: Callable[[int], bytes] = os.urandom
     in_thread: Callable[..., Awaitable[Any]] = asyncio.to_thread
+    worker: Callable[[Callable[[], None]], Worker] = Worker
     concurrent: bool = True
     """Whether storage may work in a thread or a forked child. If not, it does that work at once."""
     write_pipe: Callable[[int, bytes], int] = os.write

@@ -33,6 +33,8 @@ class Gateway:
         self._reads: Lane[Request] = Lane(
             lambda: self._send(self._reads), loop.soon, loop.later, LIMITS.reads_max
         )
+        if self._host.write_behind:
+            self._writes.pacer.sync_s = self._world.costs.disk.sync_ns / 1e9
         self._submit = batch_submitter(self._world.protocol, machine, self._invoke)
         self._last_op = 0
         self.waiting: dict[int, Done] = {}

@@ -20,7 +20,7 @@ from concur.verify.nodes.clients import ClientHost
 from concur.verify.nodes.clocks import READING_PREFIX, TICK_NS
 from concur.verify.nodes.host import CRASH_AFTER_RELEASE, Host, HostState, SlotState, timer_label
 from concur.verify.nodes.operators import OperatorHost, format_order
-from concur.verify.nodes.step import Packet
+from concur.verify.nodes.step import STALLS, SYNCED, Packet
 from concur.verify.nodes.true_time import TrueTime
 from concur.verify.scenario import Scenario
 
@@ -146,6 +146,7 @@ class ReplayCluster(Cluster):
         assert action is not None
         host, after = self.hosts_[action.place], current.parts.locals[action.place]
         self.choices = [choice - 1 for choice in _numbers(action.step.label, CHOSE)]
+        self.stalled = {host.name} if STALLS in action.step.label else set()
         self.readings = _numbers(action.step.label, READING_PREFIX)
         for (id, _), slot in zip(host.slots, after.slots, strict=True):
             replayed = self.slots[id]
@@ -232,6 +233,10 @@ class ReplayCluster(Cluster):
             if name == "turn ends" and was.turn and not now.turn:
                 self.command = f"end turn of {id}"
                 self.end_turn(slot)
+                return
+            if name == SYNCED and was.unsynced and (now != was or after == before):
+                self.command = f"sync {id}"
+                self.sync(slot)
                 return
             if name == "snapshot saved" and now.saving == was.saving[1:] != was.saving:
                 path, snapshot = self.saving[id].pop(0)

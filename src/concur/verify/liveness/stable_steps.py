@@ -216,6 +216,7 @@ TIMEOUT, INVOKE = "timeout", "invoke"
 INTERNAL_ACTIONS: dict[str, Callable[[int], Callable[[StepContext], None]]] = {
     "hears its neighbour": lambda at: StepContext.deliver_local,
     "snapshot saved": lambda at: lambda context: context.snapshot_saved(at),
+    "record synced": lambda at: lambda context: context.record_synced(at),
     "turn ends": lambda at: lambda context: context.end_turn(at),
 }
 
@@ -229,6 +230,8 @@ def internal_action(host: Host, state: HostState) -> InternalAction | None:
     for at, slot in enumerate(state.slots):
         if slot.turn:
             return "turn ends", at
+        if slot.unsynced:
+            return "record synced", at
         if slot.saving:
             return "snapshot saved", at
     if isinstance(host, ClientHost) and not state.waits and state.asked < len(host.bodies):

@@ -29,6 +29,8 @@ small:
 * `jitter` returns a single value. Each option of `choose` is a branch.
 * **A turn ends** right after each step, or in a separate event (`Rules.turns`).
 * **Snapshots** become durable later, in order, each in a separate event.
+* **A step may write behind** (rule 30) as often as the bound "stall" allows. Its record becomes
+  durable in a separate event, or with the next record that blocks. A crash before that loses it.
 
 Event labels are stored in counterexample files and typed in prologues, so their wording is fixed.
 """
@@ -39,7 +41,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from concur.base import Circumstances, Protocol, Role
-from concur.effects import Deliver, Observe, Snapshot, Start, Timer, TimerName
+from concur.effects import Deliver, Observe, Persist, Snapshot, Start, Timer, TimerName
 from concur.node import SECOND, Config, Node
 from concur.parts.membership import OPERATOR
 from concur.runtime.durable import loses_state, start_kind
@@ -47,7 +49,7 @@ from concur.runtime.tolerance import tier_hosts, tiers_of
 from concur.values import Map
 from concur.verify.engine.behaviour import Behaviour, Step
 from concur.verify.nodes.clocks import Clocks
-from concur.verify.nodes.step import NodeEvent, Packet, StepContext, reads_uptime
+from concur.verify.nodes.step import STALL, SYNCED, NodeEvent, Packet, StepContext, reads_uptime
 
 NodeEvents = tuple[NodeEvent, ...]
 
@@ -80,6 +82,8 @@ class SlotState(msgspec.Struct, frozen=True, array_like=True):
         Whether a `TurnEnd` is due.
     began : str
         The start kind of the latest incarnation.
+    unsynced : tuple of Persist
+        The records that were written behind and whose sync is still to come, oldest first.
     """
 
     node: tuple[Any, ...] | None
@@ -90,6 +94,7 @@ class SlotState(msgspec.Struct, frozen=True, array_like=True):
     uptime: int = 0
     turn: bool = False
     began: str = "new"
+    unsynced: tuple[Persist, ...] = ()
 
 
 class HostState(msgspec.Struct, frozen=True, array_like=True):
@@ -144,6 +149,8 @@ class Rules(msgspec.Struct, frozen=True, kw_only=True):
         The bound for all other timers.
     faults : tuple of str
         The enabled faults, among "crash" and "wipe".
+    stalls : bool
+        Whether a step may write behind.
     ticks : bool
         Whether time may pass without a timer firing.
     turns : bool
@@ -160,6 +167,7 @@ class Rules(msgspec.Struct, frozen=True, kw_only=True):
     timers: dict[tuple[str, str], str] = {}
     other_timers: str = "timeout"
     faults: tuple[str, ...] = ()
+    stalls: bool = False
     ticks: bool = False
     turns: bool = False
     durations: bool = False
@@ -301,6 +309,8 @@ class Host(Behaviour):
             yield from self._timeouts(state, at, slot)
             if slot.turn:
                 yield from self._labelled("turn ends", state, _at(StepContext.end_turn, at))
+            if slot.unsynced:
+                yield from self._labelled(SYNCED, state, _at(StepContext.record_synced, at))
             if slot.saving:
                 yield from self._labelled(
                     "snapshot saved", state, _at(StepContext.snapshot_saved, at)
@@ -434,7 +444,8 @@ class Host(Behaviour):
         for record, on_disk, sends, events in context.early_sends:
             after, lost = self._crashed(on_disk)
             label = ", ".join((*context.notes, f"{CRASH_AFTER_RELEASE}{record}"))
-            yield Step(after, sends, (*events, *lost), label, ("crash",))
+            costs = ("crash", STALL) if context.stalls else ("crash",)
+            yield Step(after, sends, (*events, *lost), label, costs)
 
     # --- display ----------------------------------------------------------------------------------
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 QUIET, AMONG = "quiet", "quiet among "
 QUIET_MAX = 10_000
 """The limit on the events of one `quiet` entry."""
-INTERNAL = ("hears its neighbour", "turn ends", "snapshot saved")
+INTERNAL = ("hears its neighbour", "turn ends", "snapshot saved", "record synced")
 """The actions of a host that need no external trigger."""
 LABEL_CHARS_MAX = 90
 """The length to which labels are truncated in error messages."""

@@ -28,7 +28,7 @@ from concur.errors import BadInput
 from concur.messages import Message
 from concur.node import Node
 from concur.runtime.addresses import address, recipients
-from concur.runtime.durable import apply_record, restored
+from concur.runtime.durable import apply_record, restored, write_record
 from concur.values import Map
 from concur.verify.engine.behaviour import Step
 from concur.verify.nodes.clocks import JUMP, READING_PREFIX, TICK_NS, TRUE_TIME_PREFIX, Clocks
@@ -39,6 +39,8 @@ if TYPE_CHECKING:
     from concur.verify.nodes.host import Host, HostState, SlotState
 
 TURN_END = TurnEnd()
+STALL, STALLS, SYNCED = "stall", "its disk stalls", "record synced"
+"""The bound on steps that write behind, the label of such a step, and that of its sync."""
 
 
 class EarlySend(NamedTuple):
@@ -107,6 +109,7 @@ class StepContext:
         self.costs: list[str] = []
         self.failed = False
         self.records = 0
+        self.stalls: bool | None = None  # chosen when a node first asks
         self.early_sends: list[EarlySend] = []
 
     # --- actions ----------------------------------------------------------------------------------
@@ -135,6 +138,13 @@ class StepContext:
         path, snapshot = slot.saving.pop(0)
         slot.saved[path] = snapshot
         self.step(at, SnapshotSaved(snapshot.index, path))
+
+    def record_synced(self, at: int) -> None:
+        slot = self.slots[at]
+        record = slot.unsynced.pop(0)
+        apply_record(slot.writable_image(), slot.saved, record)
+        for event in record.synced:
+            self.step(at, event)
 
     # --- results ----------------------------------------------------------------------------------
 
@@ -235,6 +245,7 @@ class NodeSlot:
         self.image: dict[tuple[str, str], Any] | None = None
         self.saved = dict(before.saved)
         self.saving = list(before.saving)
+        self.unsynced = list(before.unsynced)
         self.timers = dict(before.timers)
         self.uptime_ns = before.uptime
         self.turn = before.turn
@@ -272,7 +283,7 @@ class NodeSlot:
             return
         for at, effect in enumerate(effects):
             if type(effect) is Persist:
-                self.context.note_record(sent_early=at > 0)
+                self.context.note_record(sent_early=at > 0 and effect.blocks)
             self._carry_out(effect)
         for new in leadership_events(led, self.node.leadership()):
             self.context.events.append(NodeEvent(self.id, new))
@@ -288,6 +299,11 @@ class NodeSlot:
                     reason = f"{node.id} executed {node.machine.decode(body)} too often"
                     self.context.events.append(Violation(AT_MOST_ONCE, reason))
 
+    def writable_image(self) -> dict[tuple[str, str], Any]:
+        if self.image is None:
+            self.image = dict(self.before.image.items())
+        return self.image
+
     def disk(self) -> "SlotState":
         """Return the state that a crash would leave at this point."""
         before = self.before
@@ -300,12 +316,12 @@ class NodeSlot:
         Most messages change nothing, and interning an equal state would cost more than their step.
         """
         before = self.before
-        if self._node is None:
+        if self._node is None and self.image is None:
             return before
         image = before.image
         if self.image is not None:
             image = Map(self.image.items())
-        node = self._node.snapshot()
+        node = self.node.snapshot()
         after = type(before)(
             node,
             image,
@@ -315,6 +331,7 @@ class NodeSlot:
             self.uptime_ns,
             self.turn,
             self.began,
+            tuple(self.unsynced),
         )
         untouched = before.node and not node[1] and all(map(is_, node[0], before.node[0]))
         return before if untouched and after == before else after
@@ -329,9 +346,7 @@ class NodeSlot:
             for to in recipients(context.host.topology.config, self.id, effect):
                 context.send(address(self.id, effect.path), to, effect.message, self.stream)
         elif isinstance(effect, Persist):
-            if self.image is None:
-                self.image = dict(self.before.image.items())
-            apply_record(self.image, self.saved, effect)
+            write_record(self.writable_image(), self.saved, self.unsynced, effect)
         elif isinstance(effect, SetTimer):
             self._set_timer(effect)
         elif isinstance(effect, CancelTimer):
@@ -375,6 +390,15 @@ class NodeSlot:
         choice = self.context.branch(options)
         self.context.notes.append(f"chose {choice + 1} of {options}")
         return choice
+
+    def writes_behind(self) -> bool:
+        context = self.context
+        if context.stalls is None:
+            context.stalls = context.host.topology.rules.stalls and context.branch(2) == 1
+            if context.stalls:
+                context.notes.append(STALLS)
+                context.costs.append(STALL)
+        return context.stalls
 
     def peek(self, node: str, address: Any) -> Any:
         place = self.context.host.topology.places.get(node)

@@ -244,7 +244,7 @@ class PhaseGuide:
         Computing the moves of an idle host would run each of its timers for nothing.
         """
         local: HostState = self.system.local(state, actor)
-        waits = any(slot.turn or slot.saving for slot in local.slots)
+        waits = any(slot.turn or slot.saving or slot.unsynced for slot in local.slots)
         return bool(local.down or local.inbox or waits)
 
 

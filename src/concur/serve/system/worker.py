@@ -1,0 +1,48 @@
+"""A thread for blocking calls that usually end so soon that the event loop waits for them."""
+
+import asyncio
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from queue import SimpleQueue
+
+
+class Worker:
+    """Makes one call at a time. An executor would wake the event loop after each, at some cost.
+
+    After a `wait` that has timed out, the end of the call schedules `wake` on the running event
+    loop. `wake` may also be called needlessly.
+    """
+
+    def __init__(self, wake: Callable[[], None]) -> None:
+        self.error: Exception | None = None
+        """What the last call raised."""
+        self._loop, self._wake = asyncio.get_running_loop(), wake
+        self._calls: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
+        self._ended = threading.Lock()
+        self._ended.acquire()
+        self._wakes = False
+        threading.Thread(target=self._run, name="concur-sync", daemon=True).start()
+
+    def begin(self, call: Callable[[], object] | None) -> None:
+        """Start `call`, once `wait` has returned True for the last one. None ends the thread."""
+        self.error, self._wakes = None, False
+        self._calls.put(call)
+
+    def wait(self, timeout_s: float) -> bool:
+        """Return whether the call ends within `timeout_s`; -1 waits for any time."""
+        if self._ended.acquire(True, timeout_s):
+            return True
+        self._wakes = True
+        return self._ended.acquire(False)  # it may have ended without seeing the flag
+
+    def _run(self) -> None:
+        while call := self._calls.get():
+            try:
+                call()
+            except Exception as error:
+                self.error = error
+            self._ended.release()
+            if self._wakes:
+                with suppress(RuntimeError):  # the loop has been closed
+                    self._loop.call_soon_threadsafe(self._wake)
