@@ -244,7 +244,8 @@ class Steppable(Slotted):
         """Add the record of a step that wrote behind. Any other change in it makes it block."""
         changes, blocks = self._changes(), False
         for change in changes:
-            key, node = (change.path, change.field), self.descendant_at(change.path)
+            key = change.path, change.field
+            node = self.descendant_at(change.path) if change.path else self
             if key not in self._behind or self._behind[key] is not getattr(node, change.field):
                 blocks = True
         if changes:
@@ -373,7 +374,7 @@ class Steppable(Slotted):
             handler(self, *astuple(event))
         elif kind is Invoke:
             raise TypeError(f"{type(self).__name__} has no handler for Invoke")
-        if kind in (TurnEnd, LinkDown, LinkUp) or kind in self.opts_in_:
+        if kind in (TurnEnd, LinkDown, LinkUp) or (kind is PeerDown and kind in self.opts_in_):
             for name, child in self._children.items():
                 if self._children.get(name) is not child:
                     continue  # an earlier child's handler dropped it

@@ -87,7 +87,7 @@ class EarlyProposer(multi_paxos.MultiPaxos):
 BREAKS = (
     *SAFETY, "promises_are_kept", "cluster_invariants_hold", "nothing_is_synced_beyond_the_log"
 )  # fmt: skip
-MUTANTS = tuple(
+WRITE_BEHIND_MUTANTS = tuple(
     SwarmMutant(kind(), breaks=BREAKS, seed=seed, unbroken=kind.__base__())
     for kind, seed in (
         (EarlyFollower, 0),

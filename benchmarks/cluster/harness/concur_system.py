@@ -52,7 +52,7 @@ class ConcurSystem(System):
     def spawn(self, index: int) -> Process:
         folder = self.folder / self.configs[index].node
         command = [
-            sys.executable, "-m", stall_meter.__name__, "serve",
+            *self.launcher(index), sys.executable, "-m", stall_meter.__name__, "serve",
             "--config", str(folder / "node.toml"),
         ]  # fmt: skip
         return Process(f"{self.name} {self.configs[index].node}", command, folder / "log")

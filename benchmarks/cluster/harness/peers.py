@@ -33,6 +33,7 @@ class Etcd(System):
         client, peer = f"http://{host}:{port}", self.peers[index]
         cluster = ",".join(f"n{i}={url}" for i, url in enumerate(self.peers))
         command = [
+            *self.launcher(index),
             "etcd", "--name", f"n{index}", "--data-dir", str(self.folder / f"n{index}"),
             "--listen-client-urls", client, "--advertise-client-urls", client,
             "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,

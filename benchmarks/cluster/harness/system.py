@@ -39,6 +39,8 @@ class System(ABC):
         self.endpoints: list[Address] = []
         """The client endpoint of each node."""
         self.table: KeyTable | None = None
+        self.launcher: Callable[[int], list[str]] = lambda index: []
+        """Returns the words that precede the command of a node of Concur or etcd."""
 
     @abstractmethod
     def require(self) -> None:

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from concur.effects import Ok, Outcome, Timer
+from concur.effects import Ok, Outcome, PeerDown, Timer
 from concur.messages import Command, Count, Message
 from concur.node import Node, on, seconds
 from concur.parts.client import Operation
@@ -84,6 +84,8 @@ class RoundTrips(Node[Any]):
 
 class MeasuringClient(VirtualLogClient, RoundTrips):
     """A client of the virtual log that reports its usage twice per epoch, unless it is idle."""
+
+    opts_in_ = (PeerDown,)
 
     latencies: Map[int, int] = Map()
     reads: int = 0

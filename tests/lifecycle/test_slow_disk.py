@@ -1,0 +1,101 @@
+"""Whole servers whose syncs take long or hang, and whose leader is killed, on virtual time."""
+
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from concur.serve.storage import syncer
+from tests.lifecycle.files import scratch
+from tests.lifecycle.schedule import Schedule, found
+from tests.lifecycle.simulation import Simulation
+from tests.lifecycle.site import Site
+
+OK = b"+OK\r\n"
+
+
+@pytest.fixture(params=["raft", "multi-paxos", "virtual-log"])
+def cluster(request):
+    """A site with frequent snapshots, its leader, and its two followers."""
+    with scratch() as root, Simulation(3) as system:
+        schedule = Schedule.parse(f"{request.param} r 3 bootstrap 3")
+        site = Site(schedule, system, Path(root), lambda line: None)
+        found(site, Random(3))
+        site.wait(2)
+        assert [site.redis(host, "SET a 1") for host in site.hosts] == [OK] * 3
+        yield site, *sorted(site.hosts, key=lambda host: not leads(host))
+
+
+def leads(host):
+    return host.process.observe().leads
+
+
+def count(hosts, name):
+    return sum(host.process.server.host.counters[name] for host in hosts)
+
+
+def timed(site, host, command, expected=OK):
+    began_s = site.backend.now
+    assert site.redis(host, command) == expected
+    return site.backend.now - began_s
+
+
+def disk_findings(host):
+    return [each for each in host.process.server.health.current() if each.check == "disk"]
+
+
+def test_the_followers_commit_while_the_leader_syncs_and_compacts(cluster):
+    site, leader, *_ = cluster
+    campaigns, cuts = count(site.hosts, "campaign"), count([leader], "log_cut")
+    leader.process.sync_s = 1.0
+    assert max(timed(site, leader, f"SET a {n}") for n in range(50)) < 0.5
+    assert count([leader], "log_cut") > cuts
+    assert count(site.hosts, "campaign") == campaigns
+
+
+def test_a_write_waits_for_a_quorum_of_disks_and_a_read_for_none(cluster):
+    site, leader, follower, _ = cluster
+    campaigns = count(site.hosts, "campaign")
+    leader.process.sync_s = follower.process.sync_s = 1.0
+    site.wait(0.5)
+    assert timed(site, leader, "GET a", b"$1\r\n1\r\n") < 0.1
+    assert timed(site, leader, "SET a 2") >= 1.0
+    assert count(site.hosts, "campaign") == campaigns
+
+
+def test_a_leader_whose_disk_hangs_is_replaced_and_says_why(cluster):
+    site, leader, *others = cluster
+    leader.process.sync_s = 15.0
+    assert site.redis(leader, "SET a 2") == OK
+    assert site.wait(10, lambda: any(map(leads, others)) and not leads(leader))
+    (finding,) = disk_findings(leader)
+    assert finding.severity == "unready"
+    assert f"the disk of {leader.name} is stuck" in finding.cause
+    assert site.redis(leader, "SET a 3") == OK  # its gateway has found the new leader
+    leader.process.sync_s = None
+    assert site.wait(20, lambda: not leader.process.server.health.lines("unready"))
+
+
+def test_a_replica_takes_no_more_data_once_too_much_is_unsynced(cluster, monkeypatch):
+    site, leader, follower, _ = cluster
+    monkeypatch.setattr(syncer, "PENDING_BYTES_MAX", 5000)
+    follower.process.sync_s = 60.0
+    assert sum(timed(site, leader, f"SET a {'x' * 1000}") for _ in range(20)) < 3
+    assert 5000 < follower.process.server.store.pending_bytes < 7000
+
+
+def test_storage_that_moves_during_a_sync_acknowledges_nothing(cluster, monkeypatch):
+    site, leader, follower, other = cluster
+    site.kill(other)
+    disk, moved = follower.process.server.store.disk, []
+    follower.process.sync_s = 0.1
+    monkeypatch.setattr(disk, "sync", moved.append)
+    monkeypatch.setattr(disk, "is_in_place", lambda *arguments: not moved)
+    assert site.redis(leader, "SET a 2") != OK
+    assert "was deleted, moved or replaced" in follower.process.output
+
+
+def test_writes_resume_within_an_election_timeout_after_a_kill(cluster):
+    site, leader, follower, _ = cluster
+    site.kill(leader)
+    assert timed(site, follower, "SET a 2") < 0.35
