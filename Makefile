@@ -13,7 +13,7 @@ pins = $$("$(1)" -c 'import sys; print("-c constraints.txt" if sys.version_info 
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test test-long test-released test-lowest test-python dist docs verify lint fix stubs bench campaign campaign-lifecycle campaign-honu clean env-plots env-dev
+.PHONY: help demo test test-long test-released test-lowest test-python dist docs verify lint fix stubs bench soak campaign campaign-lifecycle campaign-honu clean env-plots env-dev
 
 help:
 	@echo "make demo         compare six protocols under faults, write concur-report.html"
@@ -29,6 +29,7 @@ help:
 	@echo "make fix          format, and repair what ruff can"
 	@echo "make stubs        generate the signatures of the blocking API from the asyncio classes"
 	@echo "make bench        measure: speed, and the simulator against theory"
+	@echo "make soak         a large store with watchers and leases on a busy host, beside etcd"
 	@echo "make campaign     a swarm of short runs with faults, for each protocol"
 	@echo "make campaign-lifecycle  a random operator's mistakes, on whole servers in virtual time"
 	@echo "make campaign-honu       the same for Honu's sites: restores, copies, removals, slow links"
@@ -104,13 +105,17 @@ stubs: env-dev
 
 # The benchmarks run one at a time, so that they do not slow each other down. If one fails, the
 # others still run.
-BENCHMARKS = $(subst /,.,$(basename $(shell grep -l __main__ benchmarks/*/*.py)))
+BENCHMARKS = $(subst /,.,$(basename $(shell grep -l __main__ benchmarks/*/*.py | grep -v soak)))
 bench: env-dev
 	@failed=; \
 	for module in $(BENCHMARKS); do \
 	  echo "== $$module"; $(BIN)/python -m $$module || failed="$$failed $$module"; \
 	done; \
 	if [ -n "$$failed" ]; then echo "error: failed:$$failed" >&2; exit 1; fi
+
+# Another size: make soak SOAK_ARGS="--store-mb 2000 --seconds 600 --busy 0"
+soak: env-dev
+	$(BIN)/python -m benchmarks.cluster.soak $(SOAK_ARGS)
 
 # Many short runs with random faults for each protocol, which must reach all of its situations.
 CAMPAIGN_SEEDS ?= 0:4000

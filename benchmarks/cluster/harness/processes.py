@@ -4,6 +4,7 @@ import os
 import subprocess
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -78,6 +79,42 @@ def memory_mb(pid: int) -> tuple[float, float]:
         if name in ("VmRSS", "VmHWM"):
             found[name] = int(rest.split()[0]) / 1024
     return found["VmRSS"], found["VmHWM"]
+
+
+def family(pid: int) -> list[int]:
+    """Return a process and the running children of its main thread."""
+    return [pid, *map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())]
+
+
+def family_total(pids: Iterable[int], measure: Callable[[int], float]) -> float:
+    """Add up `measure` over the processes `pids` and their children."""
+    total = 0.0
+    for pid in [each for parent in pids for each in family(parent)]:
+        with suppress(FileNotFoundError, ProcessLookupError):  # it has just exited
+            total += measure(pid)
+    return total
+
+
+def pss_mb(pid: int) -> float:
+    """Return the proportional set size in MB, which divides shared pages among their users."""
+    return _field(f"/proc/{pid}/smaps_rollup", "Pss:") * 1024 / 1e6
+
+
+def written_mb(pid: int) -> float:
+    """Return the MB that a process and its exited children have dirtied in the page cache."""
+    return _field(f"/proc/{pid}/io", "write_bytes:") / 1e6
+
+
+def device_mb(folder: Path) -> float:
+    """Return the MB that all programs have written to the device of `folder`; 0 if it has none."""
+    device = folder.stat().st_dev
+    path = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    return int(path.read_text().split()[6]) * 512 / 1e6 if path.exists() else 0.0
+
+
+def _field(path: str, name: str) -> int:
+    words = Path(path).read_text().split()
+    return int(words[words.index(name) + 1]) if name in words else 0
 
 
 def pin(pid: int, cpus: Iterable[int]) -> None:
