@@ -13,6 +13,7 @@ revision that only some watchers have had.
 from bisect import bisect_left, insort
 from collections import OrderedDict, deque
 from collections.abc import Generator, Iterable, Iterator, Sequence
+from os.path import commonprefix
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from concur.machines.coordination import PagedChanges, State
@@ -55,6 +56,11 @@ class Selection(NamedTuple):
     deletes: bool
     previous: bool
     codec: Codec
+
+    @property
+    def prefix(self) -> bytes:
+        """What all selected keys begin with."""
+        return commonprefix((self.low, self.high or b"")) or b""  # noqa: RUF071
 
     def encode(self, events: Sequence[Event]) -> Generator[None, None, list[bytes]]:
         """Return the encoded parts of those `events` that pass the filters, in steps."""
@@ -125,6 +131,8 @@ class WatchHub:
         self.count = 0
         self._cursor = 0
         self._synced: dict[Selection, Watchers] = {}
+        self._index: dict[int, dict[bytes, dict[Selection, None]]] = {}
+        """The selections in `_synced`, by the length of their prefix and then by the prefix."""
         self._starting: list[Watcher] = []  # those that start after the cursor, by `_rank`
         self._behind: OrderedDict[tuple[Selection, int], Watchers] = OrderedDict()
         self._changed: deque[WatchStream] = deque()  # closed, or no longer blocked
@@ -286,6 +294,8 @@ class WatchHub:
             watcher.synced = True
             watcher.stream.synced_count += 1
             self._synced.setdefault(watcher.selection, {})[watcher] = None
+            prefix = watcher.selection.prefix
+            self._index.setdefault(len(prefix), {}).setdefault(prefix, {})[watcher.selection] = None
 
     def _unsync(self, watcher: Watcher, start: int) -> None:
         watcher.start = start
@@ -293,6 +303,22 @@ class WatchHub:
             watcher.synced = False
             watcher.stream.synced_count -= 1
             _discard(self._synced, watcher.selection, watcher)
+            if watcher.selection not in self._synced:
+                prefix = watcher.selection.prefix
+                _discard(self._index[len(prefix)], prefix, watcher.selection)
+                if not self._index[len(prefix)]:
+                    del self._index[len(prefix)]
+
+    def _candidates(self, keys: list[bytes]) -> list[Selection]:
+        """Return the synced selections that may hold one of `keys`."""
+        if len(keys) * len(self._index) >= len(self._synced):
+            return list(self._synced)
+        return [
+            selection
+            for length, groups in self._index.items()
+            for prefix in dict.fromkeys([key[:length] for key in keys])
+            for selection in groups.get(prefix, ())
+        ]
 
     def _publish(self, state: State) -> Iterator[None]:
         """Move the cursor, and send the events that it passes to the synced watchers."""
@@ -319,7 +345,7 @@ class WatchHub:
     def _fan_out(self, events: Sequence[Event], start: int, end: int) -> Iterator[None]:
         order = sorted(range(len(events)), key=lambda at: events[at][0][0])
         keys = [events[at][0][0] for at in order]
-        for number, selection in enumerate(list(self._synced), 1):
+        for number, selection in enumerate(self._candidates(keys), 1):
             low = bisect_left(keys, selection.low)
             high = len(keys) if selection.high is None else bisect_left(keys, selection.high, low)
             if low < high:
@@ -440,9 +466,9 @@ def _rank(watcher: Watcher) -> tuple[int, int]:
     return -watcher.start, id(watcher)
 
 
-def _discard(groups: dict[Any, Watchers], key: Any, watcher: Watcher) -> None:
-    if watcher in (group := groups.get(key, {})):
-        del group[watcher]
+def _discard(groups: dict[Any, dict[Any, None]], key: Any, member: object) -> None:
+    if member in (group := groups.get(key, {})):
+        del group[member]
         if not group:
             del groups[key]
 
