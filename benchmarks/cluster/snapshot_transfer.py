@@ -20,7 +20,7 @@ from concur.parts.snapshot_decoder import decode_steps
 from concur.parts.transfer import encode_snapshot
 from concur.serve.storage.disk import Disk
 from concur.serve.storage.snapshot_reader import SnapshotReader
-from concur.serve.storage.snapshots import content, name_of
+from concur.serve.storage.snapshots import Output, content, name_of
 from concur.sessions import Sessions
 
 CHUNK_BYTES = 1 << 18
@@ -39,7 +39,9 @@ def main() -> None:
     _, encoding = timed(lambda: digest(encode_snapshot(snapshot, machine)))
     with tempfile.TemporaryDirectory(dir=".") as folder:
         name = name_of("r1", "", keys)
-        Path(folder, name).write_bytes(b"".join(content(name, snapshot, machine)))
+        with Path(folder, name).open("wb") as file:
+            content(name, snapshot, machine, out := Output(Disk(Path(folder)), file.fileno(), name))
+            out.flush()
         reader = SnapshotReader(Disk(Path(folder)))
         part = partial(reader.part, "r1", "", keys)
         offsets = range(0, len(data), CHUNK_BYTES)

@@ -21,4 +21,4 @@ misread. A real cluster then shuts the earlier releases out.
 LATEST = QUOTAS
 """The level of this release."""
 SNAPSHOTS = COLLECTIONS
-"""The level of the newest snapshot format."""
+"""The level of the newest snapshot format that is written before its level has been used."""

@@ -68,6 +68,15 @@ def test_a_postponed_snapshot_never_lets_the_log_fill_up() -> None:
     assert not table.saw("log_full", "r2")
 
 
+def test_a_requested_snapshot_has_the_whole_allowance() -> None:
+    table, files = loaded(60)
+    assert files.node.unsaved_bytes
+    table.auto_save = False
+    table.step("r1", Deliver("r1", transfer.TakeSnapshot()))
+    assert files.node.saving
+    assert files.node.log_used() == 0
+
+
 def test_a_replica_keeps_no_copy_of_a_state_that_it_has_on_disk() -> None:
     table, files = loaded(10)
     node, request = files.node, Deliver("r3", FetchSnapshot(0, (0, ""), 0))

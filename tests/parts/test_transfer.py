@@ -287,11 +287,11 @@ def test_an_idle_encoded_snapshot_is_dropped(monkeypatch: pytest.MonkeyPatch) ->
     assert table.nodes["r1"].outgoing is None
 
 
-def test_an_oversized_snapshot_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(transfer, "SNAPSHOT_BYTES_MAX", 100)
+def test_a_state_too_long_for_messagepack_is_transferred(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("concur.parts.snapshot_decoder.BINARY_BYTES_MAX", 10)
     table = lagging()
-    assert table.saw("snapshot_too_large", "r1")
-    assert not table.find(SnapshotChunk)
+    step_through(table)
+    assert installed(table)
 
 
 IMPOSSIBLE = [

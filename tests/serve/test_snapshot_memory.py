@@ -1,4 +1,4 @@
-"""Saving a snapshot holds one more copy of the state, on which the memory budget rests."""
+"""Saving a snapshot holds no copy of the state, on which the memory budget rests."""
 
 import tracemalloc
 from functools import partial
@@ -12,7 +12,7 @@ from concur.serve.storage.disk import Disk
 from concur.sessions import Sessions
 
 
-def test_a_large_snapshot_is_saved_and_checked_with_one_copy(tmp_path):
+def test_a_large_snapshot_is_saved_without_a_copy(tmp_path):
     machine, disk = Redis(), Disk(tmp_path)
     state = machine.initial()
     for number in range(200):
@@ -26,6 +26,6 @@ def test_a_large_snapshot_is_saved_and_checked_with_one_copy(tmp_path):
         _, peak = tracemalloc.get_traced_memory()
         tracemalloc.stop()
     assert not error
-    assert peak < 1.5 * disk.size("name")
+    assert peak < 0.3 * disk.size("name")
     expected = encode((300, (7, "x"), machine.snapshot(state), Sessions(), ("r1",)))
     assert encode_snapshot(snapshots.read_snapshot(disk, "name", machine), machine) == expected

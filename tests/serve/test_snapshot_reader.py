@@ -17,7 +17,7 @@ from concur.protocols import all_protocols
 from concur.serve.client import AsyncClient
 from concur.serve.storage.disk import Disk
 from concur.serve.storage.snapshot_reader import UNREAD_MAX, SnapshotReader
-from concur.serve.storage.snapshots import content, name_of
+from concur.serve.storage.snapshots import Output, content, name_of
 from concur.sessions import Sessions
 from tests.parts.test_transfer import lagging
 from tests.serve.memory import GENEROUS_S
@@ -104,7 +104,9 @@ def test_a_file_stays_open_as_long_as_it_is_read_and_not_for_ever(tmp_path: Path
         for index in (1, 2)
     }
     for name, snapshot in files.values():
-        (tmp_path / name).write_bytes(b"".join(content(name, snapshot, kv)))
+        with (tmp_path / name).open("wb") as file:
+            content(name, snapshot, kv, out := Output(Disk(tmp_path), file.fileno(), name))
+            out.flush()
     whole = transfer.encode_snapshot(files[1][1], kv)
     images = SnapshotReader(Disk(tmp_path))
     assert images.part("r1", "", 3, 0, 9) is None

@@ -28,7 +28,6 @@ from concur.node import Node
 from concur.protocols.viewstamped_replication import ViewstampedReplicationOnDisk
 from concur.serve.storage import disk as disks
 from concur.serve.storage import snapshots
-from concur.serve.storage import store as stores
 from concur.serve.storage.disk import LOCK, Disk
 from concur.serve.storage.store import (
     Damaged,
@@ -462,15 +461,11 @@ def test_snapshots_become_durable_in_order_each_in_the_place_of_the_last(directo
     store.close()
 
 
-def test_a_snapshot_near_the_size_limit_logs_a_warning(
-    directory: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_store_knows_the_size_of_its_snapshot(directory: Path) -> None:
     store = open_store(directory)
-    for index, most, told in ((1, 1 << 20, False), (2, 100, True)):
-        monkeypatch.setattr(stores, "SNAPSHOT_BYTES_MAX", most)
+    for index in (1, 2):
         store.save("r1", SaveSnapshot(snapshot_at(index)), lambda: None)
         wait(store)
-        assert ("cannot be transferred" in caplog.text) is told
         (file,) = directory.glob(f"snapshot-r1-*{index}")
         assert store.snapshot_bytes == file.stat().st_size
     store.close()

@@ -17,10 +17,11 @@ from concur.embedded.objects.execution import COMMANDS, READS, Executor, ObjectA
 from concur.embedded.objects.state import ObjectCommit, ObjectsState, adds_data
 from concur.embedded.objects.worker import ForkedWorker
 from concur.errors import DefiniteError, IndefiniteError
+from concur.features import FIRST
 from concur.machines.base import Footprint, Machine
 from concur.machines.coordination import Coordination, State
 from concur.machines.coordination import snapshot as store_snapshot
-from concur.machines.frames import FrameReader, join_frames
+from concur.machines.frames import FrameReader, frame_pieces, joined
 
 SNAPSHOT_VERSION = 1
 CONVERT_S = 0.25
@@ -128,8 +129,17 @@ class Embedded(Machine[EmbeddedState, Any]):
         yield from self.executor.digest_items(state.objects)
 
     def snapshot(self, state: EmbeddedState) -> bytes:
-        parts = store_snapshot.to_frames(state.store), objects_snapshot.to_frames(state.objects)
-        return join_frames(chain([SNAPSHOT_VERSION], *parts))
+        store = store_snapshot.to_frames(state.store, FIRST)
+        objects = objects_snapshot.to_frames(state.objects)
+        return joined(frame_pieces(chain([SNAPSHOT_VERSION], store, objects)))
+
+    def snapshot_pieces(self, state: EmbeddedState, level: int) -> Iterator[bytes]:
+        """Stream the store. The objects hold users' values, so they are restored as a test."""
+        store = store_snapshot.to_frames(state.store, level)
+        yield from frame_pieces(chain([SNAPSHOT_VERSION], store))
+        data = joined(frame_pieces(objects_snapshot.to_frames(state.objects)))
+        finish(objects_snapshot.from_frames(FrameReader("objects", BytesIO(data).read, len(data))))
+        yield data
 
     def restore(self, data: bytes) -> EmbeddedState:
         return finish(self.restore_steps(BytesIO(data).read, len(data)))

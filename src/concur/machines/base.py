@@ -40,7 +40,7 @@ import msgspec
 from concur import messages
 from concur._internal.nesting import check_depth, on_any_stack, on_fresh_stack
 from concur.errors import BadInput, ConcurError
-from concur.features import FIRST
+from concur.features import ANNOUNCED, FIRST
 
 S = TypeVar("S")
 C = TypeVar("C")
@@ -389,6 +389,26 @@ class Machine(Generic[S, C]):
     def snapshot_at(self, state: S, level: int) -> bytes:
         """Like `snapshot`, in a format that replicas at the feature level `level` can restore."""
         return self.snapshot(state)
+
+    def snapshot_pieces(self, state: S, level: int) -> Iterable[bytes]:
+        """Yield a snapshot in pieces, which replicas at the feature level `level` can restore.
+
+        Override this to have a large state saved without a second copy in memory. A node then
+        trusts a large snapshot, and does not restore it as a test. The default is one piece.
+        """
+        return (self.snapshot_at(state, level),)
+
+    def _streams(self) -> bool:
+        """Return whether `snapshot_pieces` is overridden, and no subclass has another format."""
+        names = {"snapshot", "snapshot_at", "snapshot_pieces", "restore", "restore_steps"}
+        owner = next(kind for kind in type(self).__mro__ if not names.isdisjoint(vars(kind)))
+        return owner is not Machine and "snapshot_pieces" in vars(owner)
+
+    def _stream(self, state: S) -> Iterable[bytes]:
+        """Return the pieces for a node to write to a file."""
+        if self._streams():
+            return self.snapshot_pieces(state, ANNOUNCED)
+        return (self.snapshot(state),)
 
     def restore(self, data: bytes) -> S:
         """Decode the state in a snapshot. Raises BadInput if `data` is malformed."""

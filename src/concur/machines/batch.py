@@ -26,7 +26,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from concur.errors import BadInput
-from concur.features import LATEST
+from concur.features import ANNOUNCED, FIRST, LATEST
 from concur.machines.base import Machine, RolledBack
 from concur.sessions import NOT_UNDERSTOOD, NotUnderstood
 
@@ -83,6 +83,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
         self.commands = inner.commands  # type: ignore[misc]
         self.pure = inner.pure  # type: ignore[misc]
         self.feature_level = LATEST  # the cluster's, which decides the format of snapshots
+        self.used_level = FIRST
         self._cache: deque[tuple[bytes, tuple[Any, ...]]] = deque(maxlen=CACHED_BATCHES_MAX)
 
     @staticmethod
@@ -267,6 +268,16 @@ class Batch(Machine[S, tuple[Any, ...]]):
 
     def snapshot(self, state: S) -> bytes:
         return self.inner.snapshot_at(state, self.feature_level)
+
+    def _streams(self) -> bool:
+        return self.inner._streams()
+
+    def _stream(self, state: S) -> Iterable[bytes]:
+        # A format above ANNOUNCED waits until its level is used, so that a node can still go back.
+        level = min(self.feature_level, max(self.used_level, ANNOUNCED))
+        return (
+            self.inner.snapshot_pieces(state, level) if self._streams() else super()._stream(state)
+        )
 
     def restore(self, data: bytes) -> S:
         return self.inner.restore(data)

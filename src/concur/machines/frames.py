@@ -6,7 +6,6 @@ that are lists of rows, and ends with an empty list.
 
 from collections.abc import Callable, Generator, Iterable, Iterator
 from io import BytesIO
-from itertools import islice
 from typing import Any, TypeVar
 
 import msgspec
@@ -23,12 +22,17 @@ FRAME_BYTES = 256 << 10
 """A frame ends with the row that reaches either limit."""
 
 
-def join_frames(frames: Iterable[Any], prefix: bytes = b"") -> bytes:
-    """Encode `frames` after `prefix`."""
-    output = BytesIO()
-    output.write(prefix)
+def frame_pieces(frames: Iterable[Any], prefix: bytes = b"") -> Iterator[bytes]:
+    """Yield `prefix`, and the encoding of `frames`."""
+    yield prefix
     for data in map(encode, frames):
-        output.writelines((len(data).to_bytes(4), data))
+        yield from (len(data).to_bytes(4), data)
+
+
+def joined(pieces: Iterable[bytes]) -> bytes:
+    """Concatenate `pieces`. Unlike `bytes.join`, this frees each before it takes the next."""
+    output = BytesIO()
+    output.writelines(pieces)
     return output.getvalue()
 
 
@@ -46,10 +50,15 @@ def slices(sizes: Iterable[int]) -> Iterator[slice]:
 
 def section(rows: Iterable[Any]) -> Iterator[list[Any]]:
     """Yield the frames of a section that holds `rows`."""
-    remaining = map(encode, rows)
-    while encoded := list(islice(remaining, FRAME_ITEMS)):
-        for part in slices(map(len, encoded)):
-            yield list(map(msgspec.Raw, encoded[part]))
+    frame, size = [], 0
+    for number, data in enumerate(map(encode, rows), 1):
+        frame.append(msgspec.Raw(data))
+        size += len(data)
+        if size >= FRAME_BYTES or not number % FRAME_ITEMS:
+            yield frame
+            frame, size = [], 0
+    if frame:
+        yield frame
     yield []
 
 
@@ -71,10 +80,12 @@ class FrameReader:
         while rows := self.frame(list[row]):
             yield rows
 
-    def expect_format(self, expected: int) -> None:
-        """Read a frame that holds the number of a format."""
-        if (found := self.frame(int)) != expected:
-            raise BadInput(f"{self._what}: format {found}, expected {expected}; upgrade Concur")
+    def expect_format(self, newest: int, *older: int) -> int:
+        """Read a frame that holds the number of a format, and return it."""
+        found: int = self.frame(int)
+        if found not in (newest, *older):
+            raise BadInput(f"{self._what}: format {found}, expected {newest}; upgrade Concur")
+        return found
 
     def expect_end(self) -> None:
         """Check that all frames have been read."""

@@ -36,7 +36,7 @@ class LogProtocol(Protocol):
         Bytes of commands that trigger an earlier snapshot, which bounds replay after a restart.
     log_bytes_max : int, default 64 MiB
         Bytes of commands that the log accepts while a snapshot is being saved, and that it keeps
-        afterwards for lagging replicas.
+        afterwards for lagging replicas. With the default, the log grows with a large state.
     chunk_bytes_max : int, default 256 KiB
         Bytes of a snapshot per message, at most 32 MiB.
     """

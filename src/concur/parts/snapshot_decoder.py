@@ -4,6 +4,10 @@ The encoding (`concur.parts.transfer.encode_snapshot`) is a MessagePack array: t
 the machine's state as a byte string, the sessions and the members. Nearly all of it is the state,
 which `Machine.restore_steps` reads as a stream. Memory for the encoding and for the restored state
 is thus not needed at the same time.
+
+MessagePack has no byte string of 4 GiB. Such a state begins with 0xC1, a code that it never
+uses, and the length of what follows the state. That is as long as the usual header, so a writer can
+leave room for it before it knows the size.
 """
 
 from collections.abc import Generator, Iterable
@@ -21,7 +25,17 @@ _INTEGERS = {0xCC: 1, 0xCD: 2, 0xCE: 4, 0xCF: 8, 0xD0: 1, 0xD1: 2, 0xD2: 4, 0xD3
 _STRINGS = {0xD9: 1, 0xDA: 2, 0xDB: 4}
 _BINARIES = {0xC4: 1, 0xC5: 2, 0xC6: 4}
 _SHORT_STRINGS = range(0xA0, 0xC0)
-_NIL = b"\xc0"
+_NIL, _HUGE = b"\xc0", b"\xc1"
+
+BINARY_BYTES_MAX = (1 << 32) - 1
+
+
+def state_header(size: int, following: int) -> bytes:
+    """Return the header of a state of `size` bytes, after which `following` bytes remain."""
+    if size > BINARY_BYTES_MAX:
+        return _HUGE + following.to_bytes(4)
+    code = next(code for code, width in _BINARIES.items() if size < 256**width)
+    return bytes([code]) + size.to_bytes(_BINARIES[code])
 
 
 class _Stream:
@@ -67,8 +81,9 @@ def decode_steps(
     head = stream.read(1) + stream.read_scalar() + stream.read(1)
     head += stream.read_scalar() + stream.read_scalar()
     code, held = stream.read(1), None
-    if code[0] in _BINARIES:
-        length = int.from_bytes(stream.read(_BINARIES[code[0]]))
+    if code[0] in _BINARIES or code == _HUGE:
+        length = int.from_bytes(stream.read(_BINARIES.get(code[0], 4)))
+        length = stream.left - length if code == _HUGE else length
         end, code = stream.left - length, _NIL
         held = machine.capture((yield from machine.restore_steps(stream.read, length)))
         if stream.left != end:

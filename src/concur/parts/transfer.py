@@ -35,20 +35,24 @@ from concur.logs import Mark
 from concur.messages import COUNT_MAX, Command, Message, digest, encode
 from concur.node import Node, on, seconds
 from concur.parts.parameters import LOG_ENTRIES_MAX, LogProtocol
-from concur.parts.snapshot_decoder import decode_steps, running_digest
+from concur.parts.snapshot_decoder import decode_steps, running_digest, state_header
 
 L = TypeVar("L", bound=LogProtocol)
 
-SNAPSHOT_BYTES_MAX = (1 << 32) - 1
-"""Maximum size of a snapshot, which is MessagePack's limit. A larger one is neither sent nor
-accepted.
-"""
+SNAPSHOT_BYTES_MAX = (1 << 63) - 1
+"""Maximum size of a snapshot, which is that of a file."""
 
 LARGE_BYTES = 4 << 20
 """Size from which a snapshot is decoded in steps, and postpones the next one."""
 
 STATE_PER_LOG = 3
-"""A large snapshot postpones the next one until the log has grown by its size divided by this."""
+"""A large snapshot postpones the next one until the log has grown by its size divided by this.
+
+A machine that streams its snapshots needs no memory for them, and waits for the whole size.
+"""
+
+STATE_BYTES_PER_ENTRY = 8 << 10
+"""However short its entries, a log is replaced when it has one for each so many bytes of state."""
 
 IDLE_SAVES_MAX = 64
 """The cached encoding of a snapshot is dropped after this many newer snapshots are saved without a
@@ -106,7 +110,7 @@ class SnapshotChunk(Message, frozen=True):
 class Outgoing(msgspec.Struct, frozen=True, array_like=True):
     """A snapshot encoded for sending.
 
-    `total` is 0 if it is too large to send, and `data` is empty if the driver supplies the bytes.
+    `data` is empty if the driver supplies the bytes.
     `idle_saves` counts the snapshots saved since the last request for this one.
     """
 
@@ -120,19 +124,21 @@ class Outgoing(msgspec.Struct, frozen=True, array_like=True):
 
 def encode_snapshot(snapshot: Snapshot, machine: Any) -> bytes:
     """Return the encoding for transfer and storage, identical on all replicas at that position."""
-    return b"".join(snapshot_pieces(snapshot, machine))
-
-
-def snapshot_pieces(snapshot: Snapshot, machine: Any) -> list[bytes]:
-    """Return `encode_snapshot` in pieces, which saves a copy of a large state."""
-    held = snapshot.machine.state if type(snapshot.machine) is Lent else snapshot.machine
+    before, held, after = snapshot_pieces(snapshot)
+    if held is None:
+        return before + encode(None) + after
     with gc_paused():
-        state = None if held is None else machine.snapshot(machine.release(held))
-    before, after = (snapshot.index, snapshot.mark), (snapshot.sessions, snapshot.members)
-    if type(state) is not bytes or not 1 << 16 <= len(state) <= SNAPSHOT_BYTES_MAX:
-        return [encode((*before, state, *after))]
-    array_of_five, binary = b"\x95", b"\xc6" + len(state).to_bytes(4)  # MessagePack's bin 32
-    return [array_of_five, *map(encode, before), binary, state, *map(encode, after)]
+        state = machine.snapshot(machine.release(held))
+    if type(state) is not bytes:
+        return before + encode(state) + after
+    return b"".join((before, state_header(len(state), len(after)), state, after))
+
+
+def snapshot_pieces(snapshot: Snapshot) -> tuple[bytes, Any, bytes]:
+    """Return the encoding up to the state, the captured state, and the encoding after it."""
+    held = snapshot.machine.state if type(snapshot.machine) is Lent else snapshot.machine
+    before = b"\x95" + encode(snapshot.index) + encode(snapshot.mark)  # an array of five
+    return before, held, encode(snapshot.sessions) + encode(snapshot.members)
 
 
 def decode_snapshot(data: bytes, machine: Any) -> Snapshot:
@@ -181,6 +187,7 @@ class Snapshots(Node[L]):
     postpones_snapshots_: ClassVar[bool] = False
     """Whether a large state may be saved less often than the parameters say."""
     _tail_bytes_max = SNAPSHOT_BYTES_MAX  # see `limit_tail`
+    _reserve_bytes = 0  # see `reserve_log`
     _decoding = None  # the generator that decodes `incoming`; if it is lost, the transfer restarts
 
     saved: Snapshot | None = None
@@ -188,6 +195,7 @@ class Snapshots(Node[L]):
     saving: tuple[Snapshot, ...] = ()
     postponed: Snapshot | None = None
     unsaved_bytes: int = 0  # of commands executed since the last snapshot was taken
+    unsaved_entries: int = 0  # likewise; counted only while snapshots are postponed
     uncut_bytes: int = 0  # of commands executed since the last snapshot whose save began
     outgoing: Outgoing | None = None
     incoming: Incoming | None = None
@@ -250,25 +258,56 @@ class Snapshots(Node[L]):
             or self.unsaved_bytes >= self.params.snapshot_every_bytes
         )
         if self.saved_bytes and self.postpones_snapshots_:
-            share = min(self.saved_bytes // STATE_PER_LOG, self.params.log_bytes_max)
-            due = due and self.unsaved_bytes >= share and not self.saving
-            due = due or not index % self._entries_between_max()
+            self.unsaved_entries += 1
+            due = due and not self.saving and self.unsaved_bytes >= self._bytes_between()
+            due = due or self.unsaved_entries >= self._entries_between_max()
         if not due:
             return False
-        self.unsaved_bytes = 0
+        self.unsaved_bytes = self.unsaved_entries = 0
         return True
 
-    def _entries_between_max(self) -> int:
-        """Return how many entries a postponed snapshot may wait for: half of the log's room."""
+    def _bytes_between(self) -> int:
+        """Return by how much the log grows between two large snapshots."""
+        streams = self.machine is not None and self.machine._streams()
+        share, limit = (
+            self.saved_bytes // (1 if streams else STATE_PER_LOG),
+            self.params.log_bytes_max,
+        )
+        return (
+            share if limit == LogProtocol.parameters["log_bytes_max"].default else min(share, limit)
+        )
+
+    def _entries_max(self) -> int:
+        """Return how many entries the log has room for after a snapshot."""
         limit: int = getattr(self.params, "log_entries_max", LOG_ENTRIES_MAX.default)
         kept: int = getattr(self.params, "lag_max", 0)
-        return max((limit - kept) // 2, self.params.snapshot_every)
+        return limit - kept
+
+    def _entries_between_max(self) -> int:
+        """Return how many entries a postponed snapshot may wait for: up to half the log's room."""
+        wanted: int = max(self.saved_bytes // STATE_BYTES_PER_ENTRY, LOG_ENTRIES_MAX.default // 2)
+        return max(min(wanted, self._entries_max() // 2), self.params.snapshot_every)
+
+    def log_allowance(self) -> int:
+        """Return by how many bytes the log may grow while a snapshot is being saved."""
+        return max(self.params.log_bytes_max, self._bytes_between() // 3)
+
+    def log_used(self) -> float:
+        """Return the share of `log_allowance` that is used, or of that for entries if more."""
+        if not self.saving:
+            return 0.0
+        entries = (self.executed - self.saving[0].index) / max(self._entries_max() // 4, 1)
+        return max(self.uncut_bytes / self.log_allowance(), entries)
+
+    def reserve_log(self, size: int) -> None:
+        """Accept `size` bytes beyond `log_allowance`, for a driver that stops growth there."""
+        self._reserve_bytes = size
 
     def keeps_up(self) -> bool:
         """Return whether snapshots are saved as fast as the log grows. If not, a leader pauses
         proposing.
         """
-        return not self.saving or self.uncut_bytes < self.params.log_bytes_max
+        return not self.saving or self.uncut_bytes < self.log_allowance() + self._reserve_bytes
 
     def limit_tail(self, bytes_max: int) -> None:
         """Keep at most `bytes_max` for lagging replicas. A driver that lacks space calls this."""
@@ -320,6 +359,8 @@ class Snapshots(Node[L]):
 
     def take_snapshot(self, mark: Mark) -> None:
         """Save a snapshot of the executed state, after any save that is in progress."""
+        if self.saved_bytes and self.postpones_snapshots_:  # it may be ahead of the schedule
+            self.unsaved_bytes = self.unsaved_entries = 0
         self.keep_snapshot(self.capture(mark, self.membership()))
 
     def keep_snapshot(self, snapshot: Snapshot) -> None:
@@ -414,9 +455,6 @@ class Snapshots(Node[L]):
             data = encode_snapshot(saved, self.machine)
             part = len(data), digest(data), b""
         total, mark, _ = part
-        if total > SNAPSHOT_BYTES_MAX:
-            self.observe("snapshot_too_large", saved.index, total)
-            total, data = 0, b""
         return Outgoing(saved.index, saved.mark, total, mark, data)
 
     def _part(self, index: int, offset: int, size: int) -> tuple[int, bytes, bytes] | None:
@@ -487,8 +525,6 @@ class Snapshots(Node[L]):
 
     @on(SnapshotChunk)
     def handle_snapshot_chunk(self, source: str, m: SnapshotChunk) -> None:
-        if m.total > SNAPSHOT_BYTES_MAX and source in self.config.universe:
-            self.observe("snapshot_refused", m.index, source)
         if not 0 < m.total <= SNAPSHOT_BYTES_MAX or not m.data or m.offset < 0:
             return
         incoming = self.incoming
@@ -555,7 +591,7 @@ class Snapshots(Node[L]):
         self.incoming = None
         self.cancel_timer("transfer")
         self.install(snapshot)
-        self.unsaved_bytes = 0
+        self.unsaved_bytes = self.unsaved_entries = 0
         self._save(snapshot)
         self.observe("snapshot_installed", snapshot.index)
         self.take_over(snapshot)

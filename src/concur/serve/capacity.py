@@ -3,21 +3,26 @@
 A replica must store whatever the others commit, so one full replica stops growth everywhere.
 
 Memory is budgeted, not measured: the allocator keeps the pages of deleted data, and the peak comes
-only with the next snapshot, whose process copies the pages that it touches and restores the state.
+only with the next snapshot, whose process copies the pages that it touches. Beside it, either
+the log has grown to the size of the state, or that process restores the state as a test.
 """
 
 import asyncio
 import sys
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from concur.features import QUOTAS
 from concur.machines import Machine, Redis
 from concur.messages import encode
+from concur.node import Node
+from concur.parts.parameters import LOG_ENTRIES_MAX
+from concur.parts.transfer import Snapshots
 from concur.serve.findings import Finding
 from concur.serve.room import EXPANSION_MAX, ROUTE, Report
 from concur.serve.service import Service
 from concur.serve.system.environment import env
+from concur.serve.throttle import LOG
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -31,6 +36,10 @@ BASE_BYTES, LOG_BYTES, STATE_COPIES = 64 << 20, 256 << 20, 4
 """The memory for an empty node, at most for its log and buffers, and for each byte of state."""
 LOG_SHARE, LOG_BYTES_MIN = 32, 4 << 20
 """`log_bytes_max` is at most this share of the memory. The log can reach three times that."""
+MEMORY_PER_ENTRY = 16 << 10
+"""The default of `log_entries_max` grows to one entry for each so many bytes of memory."""
+LOG_STEPS, LOG_RESERVE_BYTES_MIN = 64, 16 << 20
+"""The steps in which a log's room is announced, and the least that it keeps beyond that room."""
 BLOCK_BYTES = 64
 """What a Python object takes beyond its encoding."""
 NEARLY = 0.8
@@ -54,12 +63,16 @@ class Capacity(Service):
         self._blocks = sys.getallocatedblocks()
 
     def load(self) -> None:
-        """Shorten the log to fit a small memory, unless the operator has chosen its size."""
+        """Fit the log to the memory, unless the operator has chosen its size."""
         server, most = self.server, max(self._limit[0] // LOG_SHARE, LOG_BYTES_MIN)
         for name, size in server.protocol.get_params().items():
             is_default = name.endswith("log_bytes_max") and name not in server.config.parameters
             if is_default and size > most:
                 server.protocol.set_params(**{name: most})
+        declared = server.protocol.parameters.get(name := "log_entries_max")
+        if declared == LOG_ENTRIES_MAX and name not in server.config.parameters:
+            entries = max(getattr(server.protocol, name), self._limit[0] // MEMORY_PER_ENTRY)
+            server.protocol.set_params(**{name: entries})
 
     def start(self) -> None:
         self.server.store.on_sync.append(self._on_sync)
@@ -102,9 +115,22 @@ class Capacity(Service):
             self._limit = env.memory_limit()  # an operator can change it at any time
             for _ in range(POLLS_PER_LIMIT):
                 self.measure(is_poll=True)
+                self._measure_log(is_poll=True)
                 await asyncio.sleep(POLL_S)
 
+    def _measure_log(self, is_poll: bool = False) -> None:
+        """Announce the room in a leader's log, once a slow snapshot has left less than half."""
+        left = AMPLE_BYTES
+        for log in _saving(self.server.replica):
+            allowance, steps = log.log_allowance(), LOG_STEPS - int(LOG_STEPS * log.log_used())
+            log.reserve_log(max(allowance, LOG_RESERVE_BYTES_MIN))
+            if 2 * steps < LOG_STEPS and self.server.coordinates():
+                left = min(left, max(steps, 0) * min(allowance, 2 * AMPLE_BYTES) // LOG_STEPS)
+        if is_poll or left != self._rooms.get(LOG):
+            self.report(LOG, left)
+
     def _on_sync(self, syncs: int) -> None:
+        self._measure_log()
         step = max(STEP_BYTES, (self._budget - self._total) // EXPANSION_MAX)
         grown = abs(self.server.store.bytes_on_disk - self._journal_bytes)
         if grown > step or self.lacks_memory:
@@ -145,6 +171,9 @@ class Capacity(Service):
             if peer != node:
                 cause = f"the {resource} of {peer} is full{REFUSED}"
                 yield Finding(resource, "warning", cause, "make room there, or delete data")
+        if self._rooms.get(LOG) == 0:
+            cause = f"the log of {node} is full until its snapshot is saved{REFUSED}"
+            yield Finding(LOG, "warning", cause, "check its disk, or raise log_bytes_max")
         if self.used > NEARLY * self.quota > 0:
             cause = f"the store of {node} holds {_mb(self.used)}; its quota is {_mb(self.quota)}"
             cause += REFUSED if self.is_over_quota else ""
@@ -161,6 +190,12 @@ class Capacity(Service):
         yield "data_bytes", "The memory that the state takes.", self.memory
         yield "data_quota_bytes", "The store's quota, or 0.", self.quota
         yield "data_capacity_bytes", "The size at which memory is full.", self._budget
+
+
+def _saving(node: Node[Any]) -> list[Snapshots[Any]]:
+    """Return those of `node` and its children that are saving a snapshot."""
+    nodes: tuple[Any, ...] = node, *node._children.values()
+    return [each for each in nodes if isinstance(each, Snapshots) and each.saving]
 
 
 def _mb(size: int) -> str:

@@ -63,7 +63,13 @@ from concur.serve.rejections import rejection_message
 from concur.serve.shards import blocking
 from concur.serve.shards.layout import full_name, is_interactive, shards_of
 from concur.serve.shards.session import AsyncSnapshot, AsyncTransaction, Session
-from concur.serve.submission import batch_submitter, node_machine, submit_to_shards
+from concur.serve.submission import (
+    Window,
+    batch_submitter,
+    divert_growth,
+    node_machine,
+    submit_to_shards,
+)
 from concur.serve.system.environment import env
 from concur.serve.topology import as_seen_by_clients, reconfigure, replicas_among
 from concur.sessions import IN_FLIGHT_MAX
@@ -168,6 +174,7 @@ class AsyncClient:
         soon, later, now = self._loop.call_soon, self._loop.call_later, self._loop.time
         self._writes: Lane[Request] = Lane(self._send_writes, soon, later, WRITES_MAX, now)
         self._reads: Lane[Request] = Lane(self._send_reads, soon, later, READS_MAX, now)
+        self._slowed: Lane[Request] = Lane(lambda: self._send(self._slowed), soon, later, 1)
         self._closed = False
         self._book: Book | None = None
         self._cluster_id = ""  # the first that a majority of the replicas has reported
@@ -190,7 +197,8 @@ class AsyncClient:
             node_machine(self.protocol, self._batch), Start("new", 1),
         )  # fmt: skip
         invoke = partial(self._host.invoke, self._id)
-        self._invoke = batch_submitter(self.protocol, self._batch, invoke, self._gate)
+        held = Window(invoke, later).submit
+        self._invoke = batch_submitter(self.protocol, self._batch, held, self._gate)
         node: Any = self._host.slots[self._id].node
         self._session: Session | None = None
         if shards := shards_of(self.protocol, node.config):
@@ -558,7 +566,7 @@ class AsyncClient:
         if timed and self.local.disputed:
             raise DefiniteError(direct.DISPUTED)
         lane = self._reads if read else self._writes
-        if len(lane.waiting) >= WAITING_MAX:
+        if len(lane.waiting) + (0 if read else len(self._slowed.waiting)) >= WAITING_MAX:
             raise DefiniteError(f"the client's queue is full: {WAITING_MAX:,} commands")
         request = Request(body, read, timed, self._loop.create_future())
         lane.join(request)
@@ -627,6 +635,8 @@ class AsyncClient:
         """Send one batch with as many waiting commands as fit."""
         batch: list[Request] = []
         left = BATCH_BYTES_MAX
+        if lane is self._writes:
+            divert_growth(self._gate, lane, self._slowed, in_order=True)
         while lane.waiting and len(batch) < BATCH_COMMANDS_MAX:
             if batch and left < len(lane.waiting[0].body):
                 break
@@ -724,7 +734,7 @@ class AsyncClient:
             return
         self._closed = True
         self._searching.cancel()
-        for request in (*self._writes.waiting, *self._reads.waiting):
+        for request in (*self._writes.waiting, *self._slowed.waiting, *self._reads.waiting):
             if not request.future.done():
                 request.future.set_exception(DefiniteError("the client was closed"))
         self._host.stop()

@@ -25,7 +25,10 @@ Level = Annotated[int, msgspec.Meta(ge=FIRST)]
 
 
 class Release(msgspec.Struct, frozen=True):
-    """What one node runs. `since_ms` is the Unix time at which that was first seen."""
+    """What one node runs. `since_ms` is the Unix time at which that was first seen.
+
+    It is 0 if that is unknown, or if the node founded its cluster with this release.
+    """
 
     name: Annotated[str, msgspec.Meta(max_length=60)]
     level: Level

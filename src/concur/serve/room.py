@@ -16,6 +16,7 @@ import msgspec
 
 from concur.messages import decode
 from concur.serve.system.environment import env
+from concur.serve.throttle import LOG, Throttle
 
 ROUTE = "/room"
 """Appended to a group's name on frames that carry a `Report`."""
@@ -53,6 +54,7 @@ class Room:
         self.owed: list[Any] = []
         """Commands that are never refused, because they put back what was just taken."""
         self._scarce: dict[str, tuple[float, dict[str, int]]] = {}
+        self._throttle = Throttle(self.log_left)
 
     @property
     def is_ample(self) -> bool:
@@ -62,6 +64,8 @@ class Room:
     def hear(self, node: str, data: bytes) -> None:
         """Handle an encoded `Report`. Raises BadInput if it is malformed."""
         report: Report = decode(data, Report)
+        if self.log_left() is None:
+            self._throttle.reset()
         self._scarce.pop(node, None)
         if report.scarce:
             self._scarce[node] = env.monotonic() + VALID_S, report.scarce
@@ -72,10 +76,17 @@ class Room:
         """Return each node and resource that has no room at all."""
         return [(node, name) for node, name, left in self._rooms() if left[name] <= 0]
 
-    def _rooms(self) -> list[tuple[str, str, dict[str, int]]]:
+    def log_left(self) -> int | None:
+        """Return the room in the fullest log, or None unless growth is being slowed down."""
+        if not self._scarce:
+            return None
+        return min([max(left[LOG], 0) for *_, left in self._rooms(of_log=True)], default=None)
+
+    def _rooms(self, of_log: bool = False) -> list[tuple[str, str, dict[str, int]]]:
         now_s, reports = env.monotonic(), self._scarce.items()
         self._scarce = {n: each for n, each in reports if now_s < each[0] and self.is_linked(n)}
-        return [(node, name, left) for node, (_, left) in self._scarce.items() for name in left]
+        rooms = [(node, name, left) for node, (_, left) in self._scarce.items() for name in left]
+        return [room for room in rooms if (room[1] == LOG) == of_log]
 
     def refusal(self, size: int = 0) -> str:
         """Return why a disk or memory has no room for `size` bytes, or take the room."""
@@ -90,7 +101,12 @@ class Room:
 
     def admit(self, size: int, done: Callable[[str], None]) -> None:
         """Call `done`, now or later, with the reason to refuse `size` more bytes, or with ""."""
+        if self.log_left() is None:
+            self._admit(size, done)
+        else:
+            self._throttle.admit(size, lambda why: done(why) if why else self._admit(size, done))
 
+    def _admit(self, size: int, done: Callable[[str], None]) -> None:
         def on_usage(usage: Any) -> None:
             if type(usage) is tuple:
                 used, quota = usage

@@ -24,16 +24,19 @@ from concur.features import ANNOUNCED, QUOTAS
 from concur.machines import Machine, Redis, Refused
 from concur.machines.base import Full
 from concur.machines.batch import RESULT_BYTES_MAX, Batch, Malformed
+from concur.machines.coordination.commands import Renew
 from concur.machines.redis import DeleteOverdue, InDatabase, LiftLimits, Tick, Usage
 from concur.machines.redis.transactions import member
 from concur.messages import decode, encode
-from concur.node import Node
-from concur.parts.client import FULL, Client
+from concur.parts.client import FULL
 from concur.parts.transactions import steps
-from concur.serve.batch_pacer import Done
+from concur.serve.batch_pacer import Done, Lane, Later
 from concur.serve.gate import Gate
 
 Submit = Callable[[bytes, Done], None]
+
+HOLD_S = 0.02
+"""How often a held batch tries its session again."""
 
 PART_BYTES_MIN = 16 << 10
 """A store just below its quota still admits this much at once: most writes replace other data."""
@@ -47,13 +50,15 @@ def node_machine(protocol: Protocol, batch: Batch[Any]) -> Machine[Any, Any]:
 class Window:
     """Holds the batches for which a client's session has no room, until another batch has ended.
 
-    A pacer keeps writes within the session's window. If reads pass through the log too, they use up
-    the window while one write is late, and would be rejected. The pacers bound the held batches.
+    A session is shared by reads, writes and the node's own commands, each with a pacer of its own.
+    While one write is late, as in a fail-over, together they can use up its window. The pacers
+    bound the held batches. With `later`, a batch also waits for the commands of other submitters.
     """
 
-    def __init__(self, invoke: Submit) -> None:
-        self._invoke, self._in_flight = invoke, 0
+    def __init__(self, invoke: Submit, later: Later | None = None) -> None:
+        self._invoke, self._later, self._in_flight = invoke, later, 0
         self._held: list[tuple[bytes, Done]] = []
+        self._is_timed = False
 
     def submit(self, batch: bytes, done: Done) -> None:
         self._in_flight += 1
@@ -61,20 +66,40 @@ class Window:
 
     def _on_outcome(self, batch: bytes, done: Done, outcome: Outcome) -> None:
         self._in_flight -= 1
-        if outcome is FULL and self._in_flight:
+        if outcome is FULL and (self._in_flight or self._later):
+            if self._later and not self._is_timed:
+                self._is_timed = True
+                self._later(HOLD_S, self._on_timeout)
             self._held.append((batch, done))
             return
+        if self._held:
+            self._resubmit()
+        done(outcome)
+
+    def _on_timeout(self) -> None:
+        self._is_timed = False
+        self._resubmit()
+
+    def _resubmit(self) -> None:
         held, self._held = self._held, []
         for each in held:
             self.submit(*each)
-        done(outcome)
 
 
-def windowed(client: Node[Any], invoke: Submit) -> Submit:
-    """Return `invoke`, behind a `Window` if the node `client` sends its reads through the log."""
-    if isinstance(client, Client) and not client.reads_bypass_log():
-        return Window(invoke).submit
-    return invoke
+def divert_growth(gate: Gate, writes: Lane[Any], to: Lane[Any], in_order: bool = False) -> None:
+    """While growth is slowed down, move it to a lane of its own, so that other writes pass it.
+
+    With `in_order`, the writes that are queued behind it follow it, except renewals of leases.
+    """
+    follows = False
+    for _ in range(0 if gate.room.log_left() is None else len(writes.waiting)):
+        request = writes.waiting.popleft()
+        commands = gate.machine.recall(Batch.join([request.body]))
+        if gate.machine.may_grow(commands) or (follows and type(commands[0]) is not Renew):
+            to.join(request)
+            follows = in_order
+        else:
+            writes.waiting.append(request)
 
 
 def prepended(bodies: list[bytes], batch: bytes) -> bytes:

@@ -24,8 +24,9 @@ from concur._internal.loggers import get_logger
 from concur.compiled import BUILD
 from concur.errors import BadInput
 from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, QUOTAS, SNAPSHOTS
+from concur.machines.coordination.machine import KeepsStore
 from concur.messages import Command, Message, encode
-from concur.parts.transfer import TakeSnapshot
+from concur.parts.transfer import LARGE_BYTES, TakeSnapshot
 from concur.serve import releases
 from concur.serve.findings import Finding
 from concur.serve.gate import Gate
@@ -34,7 +35,7 @@ from concur.serve.releases import UNANNOUNCED, Announcement, Known, Release, own
 from concur.serve.service import Service
 from concur.serve.storage.disk import Damaged, Mismatch, SyncFailed
 from concur.serve.storage.layout import RELEASES
-from concur.serve.submission import Submit, batch_submitter, windowed
+from concur.serve.submission import Submit, Window, batch_submitter
 from concur.serve.topology import processes
 from concur.sessions import NotUnderstood
 
@@ -75,6 +76,8 @@ class Upgrades(Service, Gate):
         self._ungated = known is None and store.cluster is not None and store.kind != "new"
         if known is None:
             known = Known(reached=LATEST if store.kind == "new" else FIRST)
+            if store.kind == "new" and self._node in self.server.directory.book.founders:
+                known = replace(known, releases={self._node: own_release()})  # since time 0
         if known.used > LATEST:
             raise Mismatch(
                 f"{store.disk}: the cluster has used feature level {known.used}, but this release "
@@ -95,8 +98,9 @@ class Upgrades(Service, Gate):
     def submitter(self) -> Submit:
         """Return a function that submits a batch through this gate and the server's client node."""
         server = self.server
-        client = server.host.slots[server.client].node
-        invoke = windowed(client, partial(server.host.invoke, server.client))
+        invoke = Window(
+            partial(server.host.invoke, server.client), server.host.loop.call_later
+        ).submit
         return server.health.timed(batch_submitter(server.protocol, self.machine, invoke, self))
 
     def require(self, level: int) -> None:
@@ -126,6 +130,7 @@ class Upgrades(Service, Gate):
                 server.host.fail(SyncFailed(f"{server.store.disk}: {RELEASES}: {error}"))
                 return
         super().update(known, nodes)
+        self.machine.used_level = self.used
         if changed:
             self._stored = known
             for node in known.releases:
@@ -159,10 +164,18 @@ class Upgrades(Service, Gate):
         self.clients = {id: n for id, n in self.clients.items() if server.transport.reaches(id)}
         self.update(self.known, server.nodes)
         self._announce(self.nodes, is_repeat=True)
+        if self.used < QUOTAS <= self.level and self._prefers_short_snapshots():
+            self.use(QUOTAS)
         if self.level < SNAPSHOTS and not self._resaved and server.replica.executed:
             self._resaved = True  # the last snapshot may be in a format that a peer cannot read
             if server.handles(TakeSnapshot):
                 server.host.receive(self._node, self._node, "", TakeSnapshot())
+
+    def _prefers_short_snapshots(self) -> bool:
+        """Return whether a large coordination store has no earlier release to go back to."""
+        store, own = self.server.store, self.known.releases[self._node]
+        is_large = store.bytes_on_disk + store.snapshot_bytes >= LARGE_BYTES
+        return is_large and not own.since_ms and isinstance(self.machine.inner, KeepsStore)
 
     # --- peers and clients ------------------------------------------------------------------------
 

@@ -95,10 +95,16 @@ def snapshot(
     token_file: endpoints.TokenFile = None,
     authority: endpoints.Authority = None,
     json: Json = False,
+    upgrade: Annotated[
+        bool,
+        typer.Option(
+            "--upgrade", help="Use the newest format from now on; no node can be downgraded."
+        ),
+    ] = False,
 ) -> int:
     """Make nodes save a snapshot now and compact their logs."""
     nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node or None)
-    rows = [post(endpoint, "/snapshot") for endpoint in nodes]
+    rows = [post(endpoint, "/snapshot" + "?upgrade=1" * upgrade) for endpoint in nodes]
     return _report(rows, json, lambda row: f"snapshot of {row['snapshot']:,} commands saved")
 
 

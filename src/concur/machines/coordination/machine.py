@@ -8,13 +8,14 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from concur._internal.steps import finish
+from concur.features import FIRST
 from concur.machines.base import Footprint, Machine, Refused
 from concur.machines.coordination import commands as c
 from concur.machines.coordination import guarded, history, leases
 from concur.machines.coordination.operations import Transaction, execute, put_all
 from concur.machines.coordination.snapshot import from_frames, to_frames
 from concur.machines.coordination.state import State
-from concur.machines.frames import FrameReader, join_frames
+from concur.machines.frames import FrameReader, frame_pieces, joined
 
 EXPIRED_MAX = 1000
 """Maximum number of leases that one tick expires. The next tick continues."""
@@ -126,7 +127,10 @@ class Coordination(Machine[State, c.Command]):
         return f, None, tuple(fields)
 
     def snapshot(self, state: State) -> bytes:
-        return join_frames(to_frames(state))
+        return joined(self.snapshot_pieces(state, FIRST))
+
+    def snapshot_pieces(self, state: State, level: int) -> Iterator[bytes]:
+        return frame_pieces(to_frames(state, level))
 
     def restore(self, data: bytes) -> State:
         return finish(self.restore_steps(BytesIO(data).read, len(data)))

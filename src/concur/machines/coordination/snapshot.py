@@ -3,6 +3,10 @@
 `FORMAT` and the state without its collections come first. Each collection is then a section. A tree
 is stored as its nodes, children first. The format knows neither tombstones nor large leases: the
 first tree has all keys, and every event is written out.
+
+In format 1 a value can appear three times: as an item, in the event that wrote it, and in the event
+that replaced it. Format 2 lists the events newest first. If an event's item is the current one, or
+the previous item of the key's next event, its key stands for it.
 """
 
 from collections import deque
@@ -13,6 +17,7 @@ from typing import Annotated, Any
 import msgspec
 
 from concur._internal.steps import finish
+from concur.features import QUOTAS
 from concur.machines.coordination import history, tree
 from concur.machines.coordination.commands import Item
 from concur.machines.coordination.history import Chunk, Event, History, Large, Limits, Revision
@@ -21,8 +26,10 @@ from concur.machines.coordination.state import State
 from concur.machines.coordination.tombstones import Tombstone, Tombstones
 from concur.machines.coordination.tree import Tree
 from concur.machines.frames import FRAME_ITEMS, FrameReader, build_map, section
+from concur.messages import encode
+from concur.values import Map
 
-FORMAT = 1
+FORMAT = 2
 
 _Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 32)]
 _Head = tuple[
@@ -31,11 +38,11 @@ _Head = tuple[
 """The fields of `State`, with an empty value in the place of each collection."""
 
 
-def to_frames(state: State) -> Iterator[Any]:
-    """Yield the frames that encode `state` canonically."""
+def to_frames(state: State, level: int) -> Iterator[Any]:
+    """Yield the frames that encode `state` canonically, for replicas at the feature `level`."""
     past, leases, table = state.history, state.leases, state.leases.table.items()
     no_tree = 0, (), ()
-    yield FORMAT
+    yield FORMAT if level >= QUOTAS else 1
     yield (
         state.revision, (), no_tree, state.size,
         (past.compacted, (), past.first, past.offset, (), past.tail_bytes),
@@ -45,15 +52,52 @@ def to_frames(state: State) -> Iterator[Any]:
     sets = chain((state.walk(), tree.walk(leases.by_deadline)), leased)
     trees = (finish(tree.build(zip(keys, repeat(0)))) for keys in sets)
     yield from section(chain.from_iterable(map(_nodes, trees)))
-    yield from section(state.items[key][1:] for key in state.walk())
+    yield from section(_without_key(state.items[key]) for key in state.walk())
     yield from section((id, lease.ttl_ms, lease.deadline_ms) for id, lease in table)
     revisions = [
         tuple(state.events(each)) if isinstance(each, Large) else each
         for each in chain(*[chunk.revisions for chunk in past.chunks], past.tail)
     ]
-    yield from section(chain.from_iterable(revisions))
+    yield from section(_linked(state, revisions) if level >= QUOTAS else chain(*revisions))
     yield from section(map(len, revisions))
     yield from section((chunk.first, chunk.offset, len(chunk.revisions)) for chunk in past.chunks)
+
+
+def _without_key(item: Item) -> msgspec.Raw:
+    """Encode `item[1:]` without taking a reference to the value.
+
+    A changed reference count makes the process that saves a snapshot copy that page of memory.
+    """
+    return msgspec.Raw(b"\x95" + encode(item)[1 + len(encode(item[0])) :])
+
+
+def _linked(state: State, revisions: list[tuple[Event, ...]]) -> Iterator[tuple[Any, Item | None]]:
+    """Yield the rows for the events in format 2."""
+    undone: dict[bytes, Item | None] = {}
+    for item, previous in chain.from_iterable(map(reversed, reversed(revisions))):
+        key = item[0]
+        yield key if item == undone.get(key, state.get(key)) else item, previous
+        undone[key] = previous
+
+
+def _read_events(
+    reader: FrameReader, format: int, items: Map[bytes, Item]
+) -> Generator[None, None, deque[Event]]:
+    """Return the events of the history, oldest first."""
+    events: deque[Event] = deque()
+    undone: dict[bytes, Item | None] = {}
+    for rows in reader.section(Event if format == 1 else tuple[Item | bytes, Item | None]):
+        if format == 1:
+            events += rows
+        else:
+            for row, previous in rows:
+                item = undone.get(row, items.get(row)) if type(row) is bytes else row
+                if item is None:
+                    raise reader.malformed("an event refers to a missing item")
+                undone[item[0]] = previous
+                events.appendleft((item, previous))
+        yield
+    return events
 
 
 def _nodes(node: Tree) -> Iterator[tuple[int, tuple[bytes, ...], int]]:
@@ -64,7 +108,7 @@ def _nodes(node: Tree) -> Iterator[tuple[int, tuple[bytes, ...], int]]:
 
 def from_frames(reader: FrameReader) -> Generator[None, None, State]:
     """The inverse of `to_frames`, in steps. Raises BadInput."""
-    reader.expect_format(FORMAT)
+    format = reader.expect_format(FORMAT, 1)
     revision, _, _, size, marks, (clock_ms, last_id, _, _), limits = reader.frame(_Head)
     roots = iter((yield from _read_trees(reader)))
     ordered: deque[Item] = deque()
@@ -104,7 +148,8 @@ def from_frames(reader: FrameReader) -> Generator[None, None, State]:
             id, Lease(table[id].ttl_ms, table[id].deadline_ms, (yield from _index(own)))
         )
     stones: list[Tombstone] = []
-    chunks, tail = yield from _read_history(reader, stones)
+    events = yield from _read_events(reader, format, items)
+    chunks, tail = yield from _read_history(reader, events, stones)
     past = History(marks[0], chunks, marks[2], marks[3], tail, marks[5])
     leases = Leases(clock_ms, last_id, table, by_deadline, tuple(large))
     return State(revision, items, keys, size, past, leases, limits, Tombstones(swept=tuple(stones)))
@@ -131,13 +176,9 @@ def _read_trees(reader: FrameReader) -> Generator[None, None, list[Tree]]:
 
 
 def _read_history(
-    reader: FrameReader, stones: list[Tombstone]
+    reader: FrameReader, events: deque[Event], stones: list[Tombstone]
 ) -> Generator[None, None, tuple[tuple[Chunk, ...], tuple[Revision, ...]]]:
     """Return the closed chunks and the tail, and add their tombstones to `stones`."""
-    events: deque[Event] = deque()
-    for rows in reader.section(Event):
-        events += rows
-        yield
     revisions: list[Revision] = []
     for rows in reader.section(_Count):
         for count in rows:

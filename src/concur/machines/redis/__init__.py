@@ -165,6 +165,7 @@ from concur.machines.redis.queue_commands import (
 from concur.machines.redis.snapshot import (
     from_snapshot,
     from_snapshot_steps,
+    to_pieces,
     to_snapshot,
     to_version_1,
 )
@@ -476,6 +477,10 @@ class Redis(Machine[Keyspace, Any]):
     def snapshot_at(self, state: Keyspace, level: int) -> bytes:
         old = level < features.COLLECTIONS and type(self).snapshot is Redis.snapshot
         return (old and to_version_1(state)) or self.snapshot(state)
+
+    def snapshot_pieces(self, state: Keyspace, level: int) -> Iterable[bytes]:
+        old = level < features.COLLECTIONS and to_version_1(state)
+        return (old,) if old else to_pieces(state)
 
     def restore(self, data: bytes) -> Keyspace:
         return from_snapshot(data)

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from concur._internal.steps import finish
 from concur.errors import BadInput
-from concur.machines.frames import FRAME_ITEMS, FrameReader, join_frames, slices
+from concur.machines.frames import FRAME_ITEMS, FrameReader, frame_pieces, joined, slices
 from concur.machines.redis.key_table import PAGES, KeyTable, page_of, size_of
 from concur.machines.redis.keyspace import Keyspace, bind, expiry_bucket, with_database
 from concur.machines.redis.pages import Expiring, survey
@@ -91,14 +91,19 @@ class _Version1(_Frame, frozen=True):
 
 def to_snapshot(state: Keyspace) -> bytes:
     """Encode `state` in the earliest version from 2 on that can hold it."""
+    return joined(to_pieces(state))
+
+
+def to_pieces(state: Keyspace) -> Iterator[bytes]:
+    """Return `to_snapshot` in pieces."""
     if state.quota:
-        return join_frames(_frames(state, True), MAGIC_4)
+        return frame_pieces(_frames(state, True), MAGIC_4)
     is_later = state.lifted or any(
         type(value) is Collection and value.kind not in ("hash", "list")
         for space in (state, *state.databases.values())
         for _, value, _ in _loose(space)
     )
-    return join_frames(_frames(state, is_later), MAGIC_3 if is_later else MAGIC)
+    return frame_pieces(_frames(state, is_later), MAGIC_3 if is_later else MAGIC)
 
 
 def to_version_1(state: Keyspace) -> bytes | None:

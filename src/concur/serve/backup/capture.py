@@ -15,7 +15,7 @@ from concur.serve.backup.file import Backup, Header
 from concur.serve.backup.seed import check_protocol
 from concur.serve.ops.readiness import Readiness
 from concur.serve.storage import layout
-from concur.serve.storage.snapshots import Job, Saver
+from concur.serve.storage.snapshots import Job, Output, Saver
 from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
@@ -76,12 +76,11 @@ async def open_backup(server: "Server") -> BinaryIO:
     disk, name = server.store.disk, layout.OUTGOING + env.token(4)
     state = server.committed.machine_state
 
-    def encode() -> list[bytes]:
-        data = server.machine.snapshot(state)
-        return list(files.framed(header, len(data), (data,)))
+    def encode(out: Output) -> None:
+        out.write(files.contents(header, server.machine, state))
 
     def check(written: str) -> None:
-        files.verify(disk.directory / written).load(server.machine)
+        files.verify(disk.directory / written).check(server.machine)
 
     saver = Saver(disk)
     try:

@@ -10,6 +10,7 @@ A file that begins with `concur seed 1` has the same layout (`concur.serve.backu
 
 import os
 import re
+import sys
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from hashlib import sha256
@@ -25,6 +26,7 @@ from concur._internal.steps import finish
 from concur.errors import BadInput
 from concur.machines.base import Machine
 from concur.serve.storage.disk import PIECE_BYTES, Disk
+from concur.serve.storage.snapshots import is_trusted
 from concur.serve.system.environment import env
 
 FORMAT = 1
@@ -75,6 +77,11 @@ class Backup(NamedTuple):
                     f"{self.path}: {error}, expected a state of machine {self.header.machine}"
                 ) from None
 
+    def check(self, machine: Machine[Any, Any]) -> None:
+        """Test a new backup as a snapshot is tested. Raises BadInput."""
+        if not is_trusted(machine, self.header.state_bytes):
+            self.load(machine)
+
     def __str__(self) -> str:
         header = self.header
         return (
@@ -84,10 +91,15 @@ class Backup(NamedTuple):
 
 
 def encode(header: Header, machine: Machine[Any, Any], state: Any) -> bytes:
-    """Return the contents of a backup of `state`, after checking that it can be restored."""
-    data = machine.snapshot(state)
-    machine.restore(data)
-    return b"".join(framed(header, len(data), (data,)))
+    """Return the contents of a backup of `state`."""
+    return b"".join(contents(header, machine, state))
+
+
+def contents(header: Header, machine: Machine[Any, Any], state: Any) -> Iterator[bytes]:
+    """Return `encode` in pieces. The size comes first, so a streamed state is encoded twice."""
+    pieces = machine._stream(state)
+    size = sum(map(len, pieces))
+    return framed(header, size, machine._stream(state) if machine._streams() else pieces)
 
 
 def framed(header: Header, size: int, state: Iterable[bytes]) -> Iterator[bytes]:
@@ -95,6 +107,11 @@ def framed(header: Header, size: int, state: Iterable[bytes]) -> Iterator[bytes]
     created = datetime.fromtimestamp(env.wall_s(), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     header = msgspec.structs.replace(header, created=created, state_bytes=size)
     head = b"concur backup %d\n%b\n" % (FORMAT, msgspec.json.encode(header))
+    return sealed(head, state)
+
+
+def sealed(head: bytes, state: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield `head`, `state` and their checksum."""
     checksum = sha256(head)
     yield head
     for piece in state:
@@ -103,9 +120,10 @@ def framed(header: Header, size: int, state: Iterable[bytes]) -> Iterator[bytes]
     yield checksum.digest()
 
 
-def pieces_of(file: BinaryIO | BufferedIOBase) -> Iterator[bytes]:
-    """Yield the rest of `file`."""
-    while piece := file.read(PIECE_BYTES):
+def pieces_of(file: BinaryIO | BufferedIOBase, size: int = sys.maxsize) -> Iterator[bytes]:
+    """Yield the rest of `file`, up to `size` bytes."""
+    while piece := file.read(min(PIECE_BYTES, size)):
+        size -= len(piece)
         yield piece
 
 
@@ -135,8 +153,8 @@ def _verify(file: BinaryIO, path: Path, name: object) -> Backup:
         problem = "truncated" if size < expected else "altered"
         raise Corrupt(f"{name}: {problem}: {size:,} bytes, expected {expected:,}; {advice}")
     checksum = sha256(first[0] + line)
-    for at in range(0, header.state_bytes, PIECE_BYTES):
-        checksum.update(file.read(min(PIECE_BYTES, header.state_bytes - at)))
+    for piece in pieces_of(file, header.state_bytes):
+        checksum.update(piece)
     if file.read() != checksum.digest():
         raise Corrupt(f"{name}: altered: the checksum does not match; {advice}")
     return Backup(path, header, checksum.hexdigest()[:32], offset, first[0] == SEED_LINE)
@@ -150,16 +168,24 @@ def check_target(path: Path, overwrite: bool, advice: str) -> None:
         raise BadInput(f"{path}: expected a file in a directory that exists and is writable")
 
 
-def save(pieces: Iterable[bytes], path: Path, overwrite: bool = False) -> Backup:
+def save(
+    pieces: Iterable[bytes],
+    path: Path,
+    overwrite: bool = False,
+    machine: Machine[Any, Any] | None = None,
+) -> Backup:
     """Write a backup that only its owner can read. `path` appears once it is verified and durable.
 
-    Raises Corrupt if `pieces` are not a whole backup, and BadInput if the file cannot be written.
+    Raises Corrupt if `pieces` are not a whole backup, and BadInput if the file cannot be written
+    or fails `Backup.check` with `machine`.
     """
     try:
         with AtomicFile(path, mode=0o600, sync=True, overwrite=overwrite) as out:
             out.file.writelines(pieces)
             out.file.flush()
             backup = verify(out.scratch, f"the data for {path}")
+            if machine is not None:
+                backup.check(machine)
         Disk(path.parent).sync_names()
     except OSError as error:
         raise BadInput(f"{path}: cannot write the backup: {error.strerror}") from None

@@ -124,7 +124,8 @@ class Recovery:
             items = final_items([self.survivors[each].state for each in self.shards])
             data = msgpack.encode([(key, Raw(value)) for key, value in items])
             return files.save(files.framed(header, len(data), (data,)), path)
-        return files.save([files.encode(header, source.machine, replayed.state)], path)
+        pieces = files.contents(header, source.machine, replayed.state)
+        return files.save(pieces, path, machine=source.machine)
 
 
 def replace_storage(directory: Path, backup: Backup) -> Path:

@@ -23,7 +23,7 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
-from hashlib import sha256
+from operator import eq
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -124,8 +124,8 @@ def contents(backup: Backup) -> Iterator[bytes]:
     with backup.path.open("rb") as file:
         if _needs_mark(backup.header):
             file.readline()
-            data = files.SEED_LINE + file.readline() + file.read(backup.header.state_bytes)
-            yield from (data, sha256(data).digest())
+            head, size = files.SEED_LINE + file.readline(), backup.header.state_bytes
+            yield from files.sealed(head, files.pieces_of(file, size))
         else:
             yield from files.pieces_of(file)
 
@@ -133,7 +133,7 @@ def contents(backup: Backup) -> Iterator[bytes]:
 def is_from(seed: Backup, backup: Backup) -> bool:
     """Return whether restoring `backup` gives `seed`."""
     return seed.digest == backup.digest or (
-        seed.is_marked and next(contents(seed)) == next(contents(backup))
+        seed.is_marked and all(map(eq, contents(seed), contents(backup)))
     )
 
 

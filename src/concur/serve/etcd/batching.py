@@ -18,7 +18,8 @@ from concur.serve.etcd import errors
 from concur.serve.etcd.calls import Call
 from concur.serve.etcd.errors import Error
 from concur.serve.etcd.limits import Limits
-from concur.serve.submission import Submit
+from concur.serve.gate import Gate
+from concur.serve.submission import Submit, divert_growth
 from concur.sessions import IN_FLIGHT_MAX
 from concur.status import OVERLOADED
 
@@ -38,8 +39,8 @@ class Request(NamedTuple):
 class Batcher:
     """Submits commands of the coordination machine, and hands out their results."""
 
-    def __init__(self, submit: Submit, limits: Limits) -> None:
-        self._submit, self._limits = submit, limits
+    def __init__(self, submit: Submit, limits: Limits, gate: Gate) -> None:
+        self._submit, self._limits, self._gate = submit, limits, gate
         loop = asyncio.get_running_loop()
         # Together they stay below a session's limit, since the node submits commands of its own.
         self.writes: Lane[Request] = Lane(
@@ -47,6 +48,9 @@ class Batcher:
         )
         self.reads: Lane[Request] = Lane(
             lambda: self._send(self.reads), loop.call_soon, loop.call_later, IN_FLIGHT_MAX // 2 - 2
+        )
+        self.slowed: Lane[Request] = Lane(
+            lambda: self._send(self.slowed), loop.call_soon, loop.call_later, 1
         )
         self.pending = self.pending_bytes = self.batches = self.commands = 0
 
@@ -57,6 +61,8 @@ class Batcher:
         (self.reads if read_only else self.writes).join(request)
 
     def _send(self, lane: Lane[Request]) -> None:
+        if lane is self.writes:
+            divert_growth(self._gate, lane, self.slowed)
         batch: list[Request] = []
         keys_left, bytes_left = self._limits.batch_keys_max, self._limits.batch_bytes_max
         while lane.waiting and keys_left > 0 and bytes_left > 0:

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from concur.machines import MachineError
 from concur.machines.coordination import commands as c
+from concur.serve.throttle import LOG_FULL
 
 
 class Code(IntEnum):
@@ -80,6 +81,8 @@ def of_machine(text: str) -> Error:
 
 def of_result(error: MachineError) -> Error:
     """Like `of_machine`. To a client, a full disk or memory is the same as a full store."""
+    if error.message == LOG_FULL:
+        return TOO_MANY_REQUESTS
     return of_machine(c.NO_SPACE if error.type == "Full" else error.message)
 
 

@@ -43,7 +43,7 @@ class Gateway:
     ) -> None:
         self.server, self.urls, self.limits = server, urls, limits
         self.loop = asyncio.get_running_loop()
-        self.batcher = Batcher(server.upgrades.submitter(), limits)
+        self.batcher = Batcher(server.upgrades.submitter(), limits, server.upgrades)
 
         def state() -> State:
             return machine.store_of(server.committed.machine_state)

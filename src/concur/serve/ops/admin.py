@@ -38,6 +38,7 @@ from concur._internal.loggers import get_logger
 from concur._internal.output import AtomicFile
 from concur.effects import Definite, Ok
 from concur.errors import BadInput, CommandRefused, DefiniteError, IndefiniteError
+from concur.features import LATEST
 from concur.parts.membership import ChangeMembers, Order, TransferLeadership
 from concur.parts.transfer import Snapshots, TakeSnapshot
 from concur.serve.backup.capture import open_backup
@@ -236,6 +237,13 @@ class Admin:
             return Response.error(501, f"the replica of {id} does not take snapshots")
         if node.executed_mark() is None:
             return Response.error(503, f"{id} cannot take a snapshot now; try again later")
+        if (upgrade := request.query.get("upgrade", "0")) not in ("0", "1"):
+            return Response.error(400, f"upgrade={upgrade[:60]!r}, expected 0 or 1")
+        if upgrade == "1":
+            try:
+                self.server.upgrades.require(LATEST)
+            except BadInput as error:
+                return Response.error(503, str(error))
         wanted, store = node.executed, self.server.store
         failures = store.snapshot_failures
         if store.snapshot_error:

@@ -35,6 +35,7 @@ restart would find them. So a group counts only if, after its sync, the segment 
 """
 
 import contextlib
+import math
 import os
 import re
 import struct
@@ -122,6 +123,7 @@ class Journal:
         self.disk = disk
         self.fields = fields
         self.bytes_max = bytes_max
+        self.snapshot_bytes = 0  # the log grows to about this size; rotating sooner only copies it
         self.images: dict[str, Image] = {place: {} for place in fields.places}
         self.saved: dict[tuple[str, str], int] = {}
         self.dirty = False
@@ -335,7 +337,8 @@ class Journal:
         try:
             if self._captured is not None:
                 self._rotate()
-            full = self._full or self._at - self._checkpoint_bytes >= self.bytes_max
+            limit = max(self.bytes_max, 2 * self.snapshot_bytes)
+            full = self._full or self._at - self._checkpoint_bytes >= limit
             if self._checkpoint is None and full:
                 name = _segment_name(self._number + 1)
                 yield from self._prepare(name)
@@ -421,8 +424,10 @@ class Journal:
 
     def _reserve(self, file: int, size: int, end: int) -> int:
         """Extend a file of `size` bytes beyond `end` with blank sectors. Return its new size."""
-        room = BLANK * (self.disk.reserve_bytes // SECTOR_BYTES)
-        while size <= end:
+        unit = self.disk.reserve_bytes
+        # Linux caches a larger write as one folio, and charges all of it to each later sync.
+        room = BLANK * ((math.gcd(unit, 4096) if self.disk.concurrent else unit) // SECTOR_BYTES)
+        while size <= end or size % unit:
             self.disk.write(file, room, size)
             size += len(room)
         return size

@@ -12,7 +12,8 @@ event loop keeps running. The child must never act as the node, so it:
   the directory removes that file, so the orphan's rename fails and no file appears unexpectedly.
 
 The child checks that the snapshot can be restored before renaming it, because the log is compacted
-once the file is durable. It reads the file for that, so that it holds one copy at a time.
+once the file is durable. It reads the file for that, so that it holds one copy at a time. If the
+machine streams its state (`Machine.snapshot_pieces`), only small snapshots are checked.
 
 If the child dies or the disk is full, the failure is logged and the save is retried after RETRY_S.
 The previous snapshot is kept until a newer one is durable. Without `os.fork`, a thread does the
@@ -29,7 +30,7 @@ import sys
 import threading
 import warnings
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, NoReturn
 from urllib.parse import quote, unquote
 
@@ -41,8 +42,8 @@ from concur.effects import Snapshot
 from concur.errors import ConcurError
 from concur.machines.base import Machine
 from concur.messages import digest
-from concur.parts.snapshot_decoder import decode_steps, running_digest
-from concur.parts.transfer import snapshot_pieces
+from concur.parts.snapshot_decoder import decode_steps, running_digest, state_header
+from concur.parts.transfer import LARGE_BYTES, encode_snapshot, snapshot_pieces
 from concur.serve.storage.disk import Damaged, Disk, Mismatch
 from concur.serve.storage.identity import ADVICE
 from concur.serve.system.environment import env
@@ -89,17 +90,70 @@ def parse_name(name: str) -> tuple[str, str, int] | None:
     return place, path, int(match[2])
 
 
-def content(name: str, snapshot: Snapshot, machine: Machine[Any, Any]) -> list[bytes]:
-    """Return the contents of the file `name` in pieces: a header and the encoded snapshot."""
-    pieces, found = snapshot_pieces(snapshot, machine), running_digest()
-    for piece in pieces:
-        found.update(piece)
-    size = sum(map(len, pieces))
-    return [_HEAD.pack(_MAGIC, digest(name.encode()), found.digest(), size), *pieces]
+class Output:
+    """A new file that is written from start to end. It buffers up to `SYNC_BYTES`."""
+
+    def __init__(self, disk: Disk, file: int, name: str) -> None:
+        self._disk, self._file, self._name = disk, file, name
+        self._buffer, self._flushed = bytearray(), 0
+
+    def write(self, pieces: Iterable[bytes]) -> int:
+        """Append `pieces`, and return the size of the file."""
+        for piece in pieces:
+            for at in range(0, len(piece), SYNC_BYTES):
+                self._buffer += piece[at : at + SYNC_BYTES]
+                if len(self._buffer) >= SYNC_BYTES:
+                    self.flush()
+        return self._flushed + len(self._buffer)
+
+    def replace(self, start: int, end: int, data: bytes) -> None:
+        """Replace a part of the first piece. Once that is flushed, the length must not change."""
+        if self._flushed:
+            assert len(data) == end - start
+            self._disk.write(self._file, data, start)
+        else:
+            self._buffer[start:end] = data
+
+    def digest(self, start: int) -> bytes:
+        """Return the digest of the file from `start` on, which is in the first piece."""
+        found = running_digest()
+        for piece in self._disk.pieces(self._name, start) if self._flushed else ():
+            found.update(piece)
+        found.update(self._buffer[0 if self._flushed else start :])
+        return found.digest()
+
+    def flush(self) -> None:
+        """Make the contents durable."""
+        data, self._buffer = self._buffer, bytearray()
+        self._disk.check_room(len(data))
+        self._disk.write(self._file, data, self._flushed)
+        self._disk.sync(self._file)
+        self._flushed += len(data)
+
+
+def content(name: str, snapshot: Snapshot, machine: Machine[Any, Any], out: Output) -> None:
+    """Write the contents of the file `name`: a header and the encoded snapshot."""
+    before, held, after = snapshot_pieces(snapshot)
+    if held is None:
+        end = out.write([bytes(_HEAD.size), encode_snapshot(snapshot, machine)])
+    else:
+        start = out.write([bytes(_HEAD.size) + before + bytes(5)])
+        size = out.write(machine._stream(machine.release(held))) - start
+        out.replace(start - 5, start, state_header(size, len(after)))
+        end = out.write([after])
+    head = _HEAD.pack(_MAGIC, digest(name.encode()), out.digest(_HEAD.size), end - _HEAD.size)
+    out.replace(0, _HEAD.size, head)
+
+
+def is_trusted(machine: Machine[Any, Any], size: int) -> bool:
+    """Return whether a saved state of `size` bytes counts without being restored as a test."""
+    return size >= LARGE_BYTES and machine._streams()
 
 
 def check_loadable(disk: Disk, machine: Machine[Any, Any], name: str) -> None:
     """Raise Unloadable if a node could not start from the snapshot in the file `name`."""
+    if is_trusted(machine, disk.size(name)):
+        return
     try:
         finish(decode_steps(disk.pieces(name, _HEAD.size), disk.size(name) - _HEAD.size, machine))
     except (MemoryError, OSError):
@@ -151,14 +205,14 @@ def read_snapshot(disk: Disk, name: str, machine: Machine[Any, Any]) -> Snapshot
 class Job(msgspec.Struct, eq=False):
     """A snapshot to save under `name`. The store calls `done` once it is durable.
 
-    `encode` returns the file in pieces. `check` gets its temporary name, and raises to reject it.
+    `encode` writes the file. `check` gets its temporary name, and raises to reject it.
 
     A job with a `lost` callback releases its state once a child process has a copy. If that attempt
     fails, the job ends with a call of `lost`.
     """
 
     name: str
-    encode: Callable[[], list[bytes]] | None
+    encode: Callable[[Output], object] | None
     check: Callable[[str], object]
     done: Callable[[], None]
     lost: Callable[[], None] | None = None
@@ -326,23 +380,14 @@ def _write_snapshot(disk: Disk, job: Job, file: int) -> str:
     """Write, sync and rename the snapshot file. Return an error message, or "" on success."""
     assert job.encode is not None
     try:
-        _write_pieces(disk, file, job.encode())
+        job.encode(out := Output(disk, file, f"{job.name}.part"))
+        out.flush()
         job.check(f"{job.name}.part")
         disk.rename(f"{job.name}.part", job.name)
         disk.sync_names()
     except Exception as error:
         return f"{type(error).__name__}: {error}"
     return ""
-
-
-def _write_pieces(disk: Disk, file: int, pieces: list[bytes]) -> None:
-    size, start = sum(map(len, pieces)), 0
-    disk.check_room(size)
-    for piece in pieces if size > SYNC_BYTES else [b"".join(pieces)]:
-        for at in range(0, len(piece), SYNC_BYTES):
-            disk.write(file, memoryview(piece)[at : at + SYNC_BYTES], start + at)
-            disk.sync(file)
-        start += len(piece)
 
 
 def _run_child(disk: Disk, job: Job, file: int, write_fd: int) -> NoReturn:

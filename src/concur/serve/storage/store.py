@@ -37,12 +37,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from concur._internal.loggers import get_logger
 from concur.effects import Persist, SaveSnapshot, Snapshot
 from concur.errors import BadInput
 from concur.machines.base import Machine
 from concur.node import Node, Parts
-from concur.parts.transfer import SNAPSHOT_BYTES_MAX
 from concur.runtime.durable import start_kind
 from concur.serve import cluster_id
 from concur.serve.storage import identity as identities
@@ -65,9 +63,6 @@ from concur.serve.system.environment import env
 
 SEGMENT_BYTES_MAX = 64 << 20
 SET_ASIDE = layout.SET_ASIDE
-GIB = 1 << 30
-
-log = get_logger("concur.serve.store")
 
 Kinds = Mapping[str, type[Node[Any]]]
 
@@ -481,6 +476,8 @@ class Store:
             journal.note_saved(place, path, index)
             done()
             self._record_size(name)
+            if 4 * self.snapshot_bytes > SEGMENT_BYTES_MAX:
+                journal.compact()  # the log is about to be cut, so its checkpoint is small
             self._reader.saved()
             snapshots.remove_older(self.disk, {(place, path): index})
 
@@ -505,14 +502,7 @@ class Store:
         return self._saver.failures
 
     def _record_size(self, name: str) -> None:
-        """Record a snapshot's size, and warn well before it becomes too large to transfer."""
-        self.snapshot_bytes = self.disk.size(name)
-        if self.snapshot_bytes > SNAPSHOT_BYTES_MAX // 2:
-            log.warning(
-                "%s is %.1f GiB; above %.1f GiB it cannot be transferred, so lagging or wiped "
-                "replicas cannot catch up",
-                name, self.snapshot_bytes / GIB, SNAPSHOT_BYTES_MAX / GIB,
-            )  # fmt: skip
+        self.snapshot_bytes = self._journal.snapshot_bytes = self.disk.size(name)
 
     def parts(self, place: str) -> Parts:
         """Return the function that reads chunks of the slot's saved snapshots, for `Node.bind`."""
