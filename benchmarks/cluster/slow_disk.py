@@ -3,8 +3,8 @@
 fast: puts of 1 and of 16 clients at the leader, with no delay.
 slow: 16 writers and one linearizable reader, with 1 and 10 ms added to every sync of every node.
 stall: under 16 writers, syncs suddenly take 1 s: at the leader, and then at all nodes (Concur).
-hang: the time until another node acknowledges a put, once the leader's disk hangs (Concur; once).
-kill: the same after kill -9 of the leader, without leases.
+hang: the time until another node leads, once the leader's disk hangs (Concur; once).
+kill: the time until a put is acknowledged after kill -9 of the leader, without leases.
 
 Concur has the settings of `concur up`, and etcd its defaults. The systems alternate within each
 round. The delays need a C compiler and Linux 5.19. The default run takes about four minutes.
@@ -12,27 +12,31 @@ round. The delays need a C compiler and Linux 5.19. The default run takes about 
 
 import argparse
 import asyncio
+import random
 import subprocess
 import sys
 import tempfile
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 from statistics import median
 
 from benchmarks.cluster.harness.concur_system import ConcurSystem
 from benchmarks.cluster.harness.peers import Etcd
-from benchmarks.cluster.harness.processes import cpu_s
+from benchmarks.cluster.harness.processes import ClusterError, cpu_s
 from benchmarks.cluster.harness.system import System
 from benchmarks.cluster.harness.systems import cluster_parser, run_benchmark
 from benchmarks.cluster.harness.workload import Gets, KeyTable, PutEachKey, Puts, Workload
 from benchmarks.common import Table
+from concur.serve.load.drive import Address
 from concur.serve.load.measurements import Latencies
+from concur.serve.load.wire import MORE
 
 WRITERS, KEYS, WARMUP_S, HANG_S = 16, 1000, 0.3, 12.0
+READ_PAUSE_S_MAX = 0.02
 Figures = AsyncIterator[tuple[str, float]]
 
 
@@ -127,13 +131,32 @@ async def fast(system: System, seconds: float) -> Figures:
         yield f"no delay, {count} writing: CPU µs per put", used_s / done * 1e6
 
 
-async def slow(system: System, seconds: float) -> Figures:
+async def read_with_pauses(system: System, at: Address, reads: Latencies, seconds: float) -> None:
+    """Read at random moments. A closed loop would do most of its reads between two syncs."""
     assert system.table is not None
+    source, wire = Gets(system.table, reads, WRITERS, WRITERS + 1), system.wire()
+    reader, writer = await asyncio.open_connection(*at)
+    wire.attach(writer.write)
+    end_s = time.monotonic() + seconds
+    with closing(writer):
+        while time.monotonic() < end_s:
+            await asyncio.sleep(random.uniform(0, READ_PAUSE_S_MAX))
+            begin = time.perf_counter_ns()
+            writer.write(source.next_request(wire, begin) or b"")
+            while (answer := wire.receive(await reader.read(1 << 16))) is MORE:
+                if reader.at_eof():
+                    raise ClusterError(f"{system.name} closed the reader's connection")
+            source.on_reply(answer, begin, time.perf_counter_ns())
+
+
+async def slow(system: System, seconds: float) -> Figures:
     for delay_ms in (1, 10):
         puts, reads = Latencies(), Latencies()
-        reader = Gets(system.table, reads, WRITERS, WRITERS + 1)
         delay(system, delay_ms / 1e3)
-        interval = await drive(system, [*writers(system, puts), reader], seconds)
+        interval, _ = await asyncio.gather(
+            drive(system, writers(system, puts), seconds),
+            read_with_pauses(system, system.addresses(spread=False)[0], reads, WARMUP_S + seconds),
+        )
         yield f"{delay_ms} ms: puts per s", puts.figures(*interval)["throughput"]
         yield f"{delay_ms} ms: median read, ms", reads.figures(*interval)["latency_ms_p50"]
 

@@ -59,7 +59,7 @@ class Exercise(msgspec.Struct, frozen=True):
 
 
 UNSYNCED_WRITE = Exercise(
-    "unsynced write", CONFLICT, "", "election=3", faults="crash=1,stall=2", sampled=True
+    "unsynced write", "put x a", "", "election@r3=1", faults="crash=1,stall=1", sampled=True
 )
 """For a protocol that writes behind: a crash between an append and its sync, and a new leader."""
 

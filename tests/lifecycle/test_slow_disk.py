@@ -47,6 +47,9 @@ def disk_findings(host):
 def test_the_followers_commit_while_the_leader_syncs_and_compacts(cluster):
     site, leader, *_ = cluster
     campaigns, cuts = count(site.hosts, "campaign"), count([leader], "log_cut")
+    for node in leader.process.server.replica.with_descendants():
+        node.params = node.params.clone()
+        node.params.lag_max = 0
     leader.process.sync_s = 1.0
     assert max(timed(site, leader, f"SET a {n}") for n in range(50)) < 0.5
     assert count([leader], "log_cut") > cuts

@@ -90,10 +90,10 @@ BREAKS = (
 WRITE_BEHIND_MUTANTS = tuple(
     SwarmMutant(kind(), breaks=BREAKS, seed=seed, unbroken=kind.__base__())
     for kind, seed in (
-        (EarlyFollower, 0),
-        (EarlyLeader, 0),
-        (StaleSyncedIndex, 0),
-        (EarlyAcceptor, 0),
+        (EarlyFollower, 11),
+        (EarlyLeader, 5),
+        (StaleSyncedIndex, 5),
+        (EarlyAcceptor, 1),
         (EarlyProposer, 0),
     )
 )

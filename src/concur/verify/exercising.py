@@ -27,6 +27,7 @@ FIRST_PASS_SHARE = 1 / 4
 """The share of the time for all the first searches together."""
 WALKS_SHARE = 1 / 8
 """The share for the walks of each `sampled` exercise, and for those of all the others together."""
+ALL_WALKS_SHARE_MAX = 1 / 2
 TIMEOUTS_MAX = 3
 """The most timeouts that an exercise gets if it leaves their number open."""
 
@@ -117,8 +118,9 @@ def run_exercises(
         for exercise in (searched := [one for one in ladders if not one.sampled]):
             search(exercise, "breadth-first", total_s * FIRST_PASS_SHARE / len(searched))
         others = sum(not one.sampled for one in unfinished())
+        share = min(WALKS_SHARE, ALL_WALKS_SHARE_MAX / (len(ladders) - len(searched) + 1))
         for exercise in unfinished():
-            search(exercise, "walks", total_s * WALKS_SHARE / (1 if exercise.sampled else others))
+            search(exercise, "walks", total_s * share / (1 if exercise.sampled else others))
         again = [one for one in unfinished() if not one.sampled and budget.seconds]
         for done, exercise in enumerate(again):
             left_s = deadline - perf_counter()

@@ -50,5 +50,6 @@ def _audit_leader(leader: Replica, replicas: list[Replica]) -> Iterator[str]:
         fresh = [r for r in replicas if r.committed < slot and r.began == "new"]
         votes = [(r, r.votes.get(slot)) for r in fresh]
         silent = [r.id for r, v in votes if not v or not (v.chosen or v.ballot[0] >= ballot[0])]
+        silent += [r.id for r in (leader, *fresh) if (ballot, slot) in r.unsynced_votes]
         if leader.is_phase1_quorum(tuple(silent)):
             yield f"{id} has chosen slot {slot} in {ballot} without a vote of {' '.join(silent)}"

@@ -5,7 +5,7 @@ one is cut off, and the first returns. An independent random choice for each mes
 such a run, because it soon delivers the messages that must stay delayed. In each phase, therefore:
 
 * **One stimulus occurs**: a client or operator sends a request, a timer fires, a host crashes, time
-  passes, or a delayed message arrives.
+  passes, a stalled write becomes durable, or a delayed message arrives.
 * **Only some servers are reachable.** Clients and operators always are.
 * **Only the consequences of the stimulus are executed.** Messages sent earlier stay delayed.
 
@@ -21,13 +21,14 @@ The remaining walks are random, so that every run is possible: messages are reor
 lost, hosts crash within a step, and phases are cut short.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from concur._internal.rng import Stream
 from concur.verify.engine.packing import LOCAL_MASK, bits
 from concur.verify.engine.system import System
 from concur.verify.nodes.host import Host, HostState
+from concur.verify.nodes.step import STALL
 from concur.verify.walks.corpus import Corpus
 
 RANDOM_ONE_IN = 16
@@ -116,7 +117,7 @@ class PhaseGuide:
                     return
                 waiting += self._sent(before, state) + self._busy(before, state, waiting)
                 if step[1] and waiting and waiting[0] >= 0:
-                    self.corpus.add(state)
+                    self._end_phase(state)
             if not waiting:
                 break
             trigger = waiting.pop(0)
@@ -128,7 +129,29 @@ class PhaseGuide:
                 without = PendingPhase(state, None, tuple(waiting), reachable, isolated | actor)
                 self._pending.append(without)
                 reachable |= actor
-        self.corpus.add(state)
+            for stalled in self._stalling(state, steps):
+                self._pending.append(
+                    PendingPhase(state, stalled, tuple(waiting), reachable, isolated)
+                )
+        self._end_phase(state)
+
+    def _end_phase(self, state: int) -> None:
+        """Add `state` to the corpus, or if it has unsynced records, queue the crashes instead."""
+        system, queued = self.system, len(self._pending)
+        for actor in self.servers if STALL in self._packing.fields else ():
+            if any(slot.unsynced for slot in system.local(state, actor).slots):
+                for step in system.outcomes(state, ~actor):
+                    if system.local(step[0], actor).down:
+                        self._pending.append(PendingPhase(state, step, (), 1 << actor, 0))
+        if len(self._pending) == queued:
+            self.corpus.add(state)
+
+    def _stalling(self, state: int, steps: Sequence[Outcome]) -> list[Outcome]:
+        """Return those of `steps` in which a disk stalls, if a crash can still follow."""
+        if STALL not in self._packing.fields or not self._packing.left(state).get("crash"):
+            return []
+        left = self._packing.left
+        return [step for step in steps if left(step[0])[STALL] < left(state)[STALL]]
 
     # --- random phases ----------------------------------------------------------------------------
 
@@ -244,7 +267,7 @@ class PhaseGuide:
         Computing the moves of an idle host would run each of its timers for nothing.
         """
         local: HostState = self.system.local(state, actor)
-        waits = any(slot.turn or slot.saving or slot.unsynced for slot in local.slots)
+        waits = any(slot.turn or slot.saving for slot in local.slots)
         return bool(local.down or local.inbox or waits)
 
 
