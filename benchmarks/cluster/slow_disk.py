@@ -33,7 +33,7 @@ from benchmarks.cluster.harness.workload import Gets, KeyTable, PutEachKey, Puts
 from benchmarks.common import Table
 from concur.serve.load.drive import Address
 from concur.serve.load.measurements import Latencies
-from concur.serve.load.wire import MORE
+from concur.serve.load.wire import MORE, Answer
 
 WRITERS, KEYS, WARMUP_S, HANG_S = 16, 1000, 0.3, 12.0
 READ_PAUSE_S_MAX = 0.02
@@ -136,16 +136,22 @@ async def read_with_pauses(system: System, at: Address, reads: Latencies, second
     assert system.table is not None
     source, wire = Gets(system.table, reads, WRITERS, WRITERS + 1), system.wire()
     reader, writer = await asyncio.open_connection(*at)
-    wire.attach(writer.write)
-    end_s = time.monotonic() + seconds
+    wire.send, end_s = writer.write, time.monotonic() + seconds
+
+    async def ask(request: bytes) -> Answer:
+        writer.write(request)
+        while data := await reader.read(1 << 16):
+            if (answer := wire.receive(data)) is not MORE:
+                return answer
+        raise ClusterError(f"{system.name} closed the reader's connection")
+
     with closing(writer):
+        if greeting := wire.greeting():
+            await ask(greeting)
         while time.monotonic() < end_s:
             await asyncio.sleep(random.uniform(0, READ_PAUSE_S_MAX))
             begin = time.perf_counter_ns()
-            writer.write(source.next_request(wire, begin) or b"")
-            while (answer := wire.receive(await reader.read(1 << 16))) is MORE:
-                if reader.at_eof():
-                    raise ClusterError(f"{system.name} closed the reader's connection")
+            answer = await ask(source.next_request(wire, begin) or b"")
             source.on_reply(answer, begin, time.perf_counter_ns())
 
 
