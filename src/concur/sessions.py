@@ -98,6 +98,17 @@ class Sessions(msgspec.Struct, frozen=True, array_like=True):
             table, large = _made_room(table, (*large, (name, seq, len(result))))
         return state, Sessions(table, passed, large), result
 
+    def bodies_to_run(self, commands: tuple[Command, ...]) -> list[bytes]:
+        """Predict the bodies that executing `commands` passes to the machine: not the retries."""
+        bodies = {}
+        for command in commands:
+            if (session := self.table.get(command.session)) is not None:
+                seq, past = command.seq, session.results
+                behind = past[0][0] - seq if past else -1
+                if behind < 0 or (behind < IN_FLIGHT_MAX and seq not in dict(past)):
+                    bodies[command.session, seq] = command.body
+        return list(bodies.values())
+
     def _open(self, state: Any, command: Command) -> "tuple[Any, Sessions, bytes]":
         passed = self.passed + 1
         name = f"{command.session.removeprefix(_OPENING)}.{passed}"

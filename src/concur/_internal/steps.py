@@ -1,11 +1,23 @@
 """Run a generator that yields between the steps of a long computation, and returns its result."""
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterator, Sequence
 from typing import TypeVar
 
 from concur._internal.gc_pause import gc_paused
 
 T = TypeVar("T")
+
+Steps = Generator[None, None, T]
+
+SLICE_S = 0.01
+"""How long a server runs steps before it turns to its sockets and timers again."""
+
+STEP_ITEMS = 256
+
+
+def pages(items: Sequence[T]) -> Iterator[Sequence[T]]:
+    """Divide `items` into pages, each of which is small enough for one step."""
+    return (items[at : at + STEP_ITEMS] for at in range(0, len(items), STEP_ITEMS))
 
 
 def advance(steps: Generator[None, None, T]) -> T | None:

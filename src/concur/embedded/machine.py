@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from concur._internal.steps import finish
+from concur._internal.steps import Steps, finish
 from concur.embedded.leases import RETRY_S, expire_leases
 from concur.embedded.objects import snapshot as objects_snapshot
 from concur.embedded.objects.evaluator import Evaluator
@@ -90,6 +90,14 @@ class Embedded(Machine[EmbeddedState, Any]):
             objects, outcome = self.executor.apply(state.objects, command)
             return EmbeddedState(state.store, objects), outcome
         store, result = self._store.apply(state.store, command)
+        return state if store is state.store else EmbeddedState(store, state.objects), result
+
+    def apply_steps(self, state: EmbeddedState, command: Any) -> Steps[Any] | None:
+        steps = self._store.apply_steps(state.store, command)
+        return steps and self._in_store(state, steps)
+
+    def _in_store(self, state: EmbeddedState, steps: Steps[Any]) -> Steps[Any]:
+        store, result = yield from steps
         return state if store is state.store else EmbeddedState(store, state.objects), result
 
     def run_all(

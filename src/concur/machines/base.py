@@ -39,6 +39,7 @@ import msgspec
 
 from concur import messages
 from concur._internal.nesting import check_depth, on_any_stack, on_fresh_stack
+from concur._internal.steps import Steps
 from concur.errors import BadInput, ConcurError
 from concur.features import ANNOUNCED, FIRST
 
@@ -131,6 +132,12 @@ class MachineCommand(msgspec.Struct, frozen=True, array_like=True, tag=kebab):
 
     feature_level: ClassVar[int] = FIRST
     """The feature level (docs/guides/upgrades.md) from which replicas understand this command."""
+
+
+class LongRunning:
+    """Marks a command that may execute for seconds, so that clients wait longer for it."""
+
+    __slots__ = ()
 
 
 class Machine(Generic[S, C]):
@@ -304,6 +311,14 @@ class Machine(Generic[S, C]):
             return self._run_on_fresh_stack(state, body)
         except Exception as error:
             return state, self.encode_error(error)
+
+    def apply_steps(self, state: S, command: C) -> Generator[None, None, tuple[S, Any]] | None:
+        """Return a generator for a `command` that may take long, or None (the default).
+
+        It must return or raise what `apply` does, and should yield every few milliseconds. A server
+        sends its heartbeats in those pauses, and shows `state` to readers until the generator ends.
+        """
+        return None
 
     def run_all(
         self, state: S, commands: tuple[C, ...], bytes_max: int
@@ -619,3 +634,15 @@ def _short(value: Any) -> str:
 @lru_cache(256)
 def _level_of(kinds: frozenset[type]) -> int:
     return max([getattr(kind, "feature_level", FIRST) for kind in kinds], default=FIRST)
+
+
+def run_steps(machine: Machine[S, Any], state: S, body: bytes) -> Steps[tuple[S, bytes]]:
+    """Return what `machine.run` does, after a pause and with those of `apply_steps`."""
+    yield
+    try:
+        if (steps := machine.apply_steps(state, machine.recall(body))) is not None:
+            after, result = yield from steps
+            return after, _encode(result)
+    except Exception:
+        pass  # `run` decides what becomes of an error
+    return machine.run(state, body)

@@ -25,9 +25,11 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from concur._internal.steps import Steps, finish
 from concur.errors import BadInput
 from concur.features import ANNOUNCED, FIRST, LATEST
 from concur.machines.base import Machine, RolledBack
+from concur.machines.lookahead import Lookahead
 from concur.sessions import NOT_UNDERSTOOD, NotUnderstood
 
 S = TypeVar("S")
@@ -38,6 +40,9 @@ COMMANDS_MAX = 1 << 16
 
 RESULT_BYTES_MAX = 1 << 20
 """Total size of results at which a batch stops. The last result may exceed it."""
+
+AT_ONCE_MAX = 4096
+"""Most commands that take the inner machine's fast path, which cannot pause."""
 
 CACHED_BATCHES_MAX = 2
 """Number of decoded batches to cache. A replica usually executes the batch that its co-located
@@ -84,6 +89,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
         self.pure = inner.pure  # type: ignore[misc]
         self.feature_level = LATEST  # the cluster's, which decides the format of snapshots
         self.used_level = FIRST
+        self.lookahead: Lookahead | None = None  # set by a driver that executes in slices
         self._cache: deque[tuple[bytes, tuple[Any, ...]]] = deque(maxlen=CACHED_BATCHES_MAX)
 
     @staticmethod
@@ -117,18 +123,27 @@ class Batch(Machine[S, tuple[Any, ...]]):
     def initial(self) -> S:
         return self.inner.initial()
 
+    def run(self, state: S, body: bytes) -> tuple[S, bytes]:
+        return (self.lookahead and self.lookahead.take(state, body)) or super().run(state, body)
+
     def apply(self, state: S, command: tuple[Any, ...]) -> tuple[S, tuple[bytes, ...]]:
+        return finish(self.apply_steps(state, command))
+
+    def apply_steps(self, state: S, command: tuple[Any, ...]) -> Steps[tuple[S, tuple[bytes, ...]]]:
         inner = self.inner
-        apply = inner.apply
+        apply, apply_steps = inner.apply, inner.apply_steps
         results: list[bytes] = []
         size, most = 0, RESULT_BYTES_MAX
-        if len(command) > 1 and (done := inner.run_all(state, command, most)) is not None:
+        if 1 < len(command) <= AT_ONCE_MAX and (done := inner.run_all(state, command, most)):
             return done
         for each in command:
+            if results:
+                yield
             try:
                 if type(each) is Malformed:
                     raise BadInput(each.words)
-                state, result = apply(state, each)
+                steps = apply_steps(state, each)
+                state, result = apply(state, each) if steps is None else (yield from steps)
                 encoded = _NONE if result is None else _encode(result)
             except (MemoryError, RolledBack):
                 raise

@@ -23,6 +23,8 @@ import msgspec
 from concur.base import Circumstances
 from concur.effects import Definite, Indefinite, Invoke, Ok, Outcome, PeerDown, Timer
 from concur.errors import BadInput
+from concur.machines.base import LongRunning
+from concur.machines.batch import Batch
 from concur.messages import Command, Message, SessionName, decode
 from concur.node import Node, invariant, on, seconds
 from concur.parts.parameters import LogProtocol
@@ -47,6 +49,9 @@ DOWN_S = 2.0
 
 FAILOVER_RETRIES = 16
 """Attempts per `retry_s` while a replica is known to be down, and no other is known to lead."""
+
+LONG_FACTOR, LONG_BYTES_MIN = 6, 64 << 10
+"""A batch of that size with a `LongRunning` command multiplies `retry_s` and `deadline_s`."""
 
 OVERLOADED = "overloaded"
 DEADLINE_PASSED = "deadline passed"
@@ -224,7 +229,8 @@ class Client(Node[C]):
         if operations and self.is_full():
             self.complete(op, FULL)
             return
-        until_ns = self.uptime + seconds(self.params.deadline_s)
+        factor = 1 if len(body) < LONG_BYTES_MIN else self._wait_factor(body)
+        until_ns = self.uptime + factor * seconds(self.params.deadline_s)
         if read:
             self.last_read += 1
             reader = f"{self.id}-{self.incarnation}"
@@ -242,6 +248,14 @@ class Client(Node[C]):
             return bool(self.machine.read_only(self.machine.recall(body)))
         except BadInput:
             return False  # send it through the log, where the machine returns an error
+
+    def _wait_factor(self, body: bytes) -> int:
+        try:
+            commands = self.machine.recall(body) if type(self.machine) is Batch else ()
+        except BadInput:
+            return 1
+        kinds = set(map(type, commands))
+        return LONG_FACTOR if any(issubclass(kind, LongRunning) for kind in kinds) else 1
 
     def is_full(self) -> bool:
         """Return whether another command would be rejected now.
@@ -292,6 +306,8 @@ class Client(Node[C]):
         elif timeouts:
             wait_s = self.params.retry_s * min(1 << timeouts // len(self.replicas), BACK_OFF_MAX)
             wait = self.jitter(wait_s * 0.75, wait_s)
+        if len(body) >= LONG_BYTES_MIN:
+            wait *= self._wait_factor(body)
         self._wait(operation, wait)
 
     def _wait(self, operation: Operation, wait_ns: int) -> None:

@@ -5,7 +5,9 @@ These parts assume no leader, so the tail of a chain or a leaderless replica can
 `SlicedExecution` also bounds the work of one step. A restarted replica can learn from a single
 message that a long log is committed. Executing it all at once would keep the replica silent for
 seconds, and its peers would start an election. One step therefore executes about SLICE_BYTES of
-commands, and a timer continues with the rest.
+commands, and a timer continues with the rest. On a server a step is also bounded in time, even
+within an entry or a read: their outcomes are computed over several steps, and then published in one
+(`concur.machines.lookahead`).
 
 An entry that is committed but not yet executed is treated as not yet known to be committed.
 `committed` counts only executed entries, and messages, reads, replies, snapshots and membership
@@ -17,19 +19,19 @@ from abc import abstractmethod
 from typing import ClassVar, TypeVar
 
 from concur.effects import Timer
+from concur.machines.batch import Batch
+from concur.machines.lookahead import Lookahead
 from concur.messages import Command
 from concur.node import on
 from concur.parts.client import Reply
 from concur.parts.parameters import LogProtocol
+from concur.parts.reads import PendingRead, QuorumReads
 from concur.parts.transfer import Snapshots
 
 L = TypeVar("L", bound=LogProtocol)
 
 SLICE_BYTES = 32 << 10
-"""Bytes of commands after which a step stops executing. A batch is never split, and a gateway's
-batch of small commands can be three times as large. Executing even that must take less than the
-shortest election timeout in use.
-"""
+"""Bytes of commands after which a step stops executing."""
 
 
 class Execution(Snapshots[L]):
@@ -97,6 +99,35 @@ class SlicedExecution(Execution[L]):
     def on_slice_executed(self) -> None:
         """Resume the work that waits for execution, after the timer has executed a slice."""
 
+    def upcoming_commands(self) -> tuple[Command, ...]:
+        """Return the commands that `execute_next` will execute, so that a server can slice them.
+
+        By default each entry takes one step. A wrong answer costs only time.
+        """
+        return ()
+
+    def slices_entries(self) -> bool:
+        """Return whether this replica keeps serving its peers while it executes a long entry."""
+        return type(self).upcoming_commands is not SlicedExecution.upcoming_commands
+
+    def _lookahead(self) -> Lookahead | None:
+        return self.machine.lookahead if type(self.machine) is Batch else None
+
+    def _prepare_entry(self, ahead: Lookahead) -> bool:
+        bodies = self.sessions.bodies_to_run(self.upcoming_commands())
+        return not bodies or ahead.prepare_entry(self.machine_state, bodies)
+
+    def _prepare_read(self, read: PendingRead, is_first: bool) -> bool:
+        if (ahead := self._lookahead()) is None or not self.slices_entries():
+            return True
+        if ahead.paused_read is read:
+            return False  # a slice for each arriving message would keep heartbeats waiting
+        if is_first:
+            ahead.begin_slice()
+        if not (is_ready := ahead.prepare_read(self.machine_state, read.body, read)):
+            self.set_timer("execute", 0)
+        return is_ready
+
     def execute_to(self, last: int, later: bool = False) -> None:
         """Execute the committed entries up to `last`: one slice now, or none if `later` is true,
         and the rest in later steps.
@@ -105,7 +136,9 @@ class SlicedExecution(Execution[L]):
             self.execute_target = max(self.execute_target, last)
             return
         left = 0 if later else SLICE_BYTES
-        while self.committed < last and left > 0:
+        if ahead := self._lookahead():
+            ahead.begin_slice()
+        while self.committed < last and left > 0 and (not ahead or self._prepare_entry(ahead)):
             left -= self.execute_next()
         if self.committed < last:
             self.execute_target = max(self.execute_target, last)
@@ -116,3 +149,9 @@ class SlicedExecution(Execution[L]):
         last, self.execute_target = self.execute_target, 0
         self.execute_to(last)
         self.on_slice_executed()
+        if (ahead := self._lookahead()) and ahead.paused_read and isinstance(self, QuorumReads):
+            ahead.paused_read = None
+            if self.reads and self.serves_reads():
+                self.serve_reads()
+            else:
+                ahead.abandon_read()

@@ -144,11 +144,17 @@ class QuorumReads(Batching[B]):
         for read in reads:
             if read.round > self.confirmed or read.index > executed:
                 break
+            if not self._prepare_read(read, not served):
+                break
             self.send(read.client, Reply(read.session, read.seq, self.query(read.body)))
             self.waiting_bytes -= len(read.body)
             served += 1
         if served:
             self.reads = reads[served:]
+
+    def _prepare_read(self, read: PendingRead, is_first: bool) -> bool:
+        """Return whether to answer `read` in this step. `SlicedExecution` may take several."""
+        return True
 
     def renew_reads(self) -> None:
         """On becoming leader, make the pending reads wait for a round of the new term."""

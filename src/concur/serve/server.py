@@ -17,6 +17,7 @@ from concur.errors import BadInput, ConcurError
 from concur.features import USES_LEVEL
 from concur.machines import Batch, Machine
 from concur.machines import machine as machine_named
+from concur.machines.lookahead import Lookahead
 from concur.messages import Codec, Message, encode
 from concur.node import Config, Node
 from concur.parts.membership import Order
@@ -72,6 +73,7 @@ from concur.serve.storage.layout import NODES
 from concur.serve.storage.store import SET_ASIDE, Identity, Store
 from concur.serve.storage.syncer import Syncer
 from concur.serve.submission import node_machine
+from concur.serve.system.environment import env
 from concur.serve.system.fd_limits import gateway_share, peers_share
 from concur.serve.topology import (
     as_seen_by_clients,
@@ -109,6 +111,8 @@ class Server:
         """Whether the machine was created by name, and so has none of a program's code."""
         self.protocol.require_served(self._batch.inner.name)
         self.machine = node_machine(self.protocol, self._batch)
+        if self._batch.pure:
+            self._batch.lookahead = Lookahead(self._batch, env.monotonic)
         self.directory = Directory(self)
         self.changes = Changes(self)
         self.waiting = ""

@@ -7,12 +7,12 @@ from typing import Any, Protocol, get_args, runtime_checkable
 import msgspec
 from msgspec.structs import astuple, replace
 
-from concur._internal.steps import finish
+from concur._internal.steps import Steps, finish
 from concur.features import FIRST
 from concur.machines.base import Footprint, Machine, Refused
 from concur.machines.coordination import commands as c
 from concur.machines.coordination import guarded, history, leases
-from concur.machines.coordination.operations import Transaction, execute, put_all
+from concur.machines.coordination.operations import Transaction, execute, execute_steps, put_all
 from concur.machines.coordination.snapshot import from_frames, to_frames
 from concur.machines.coordination.state import State
 from concur.machines.frames import FrameReader, frame_pieces, joined
@@ -81,6 +81,11 @@ class Coordination(Machine[State, c.Command]):
         if isinstance(command, c.Operation):
             return execute(state, command)
         return _HANDLERS[type(command)](state, command)
+
+    def apply_steps(self, state: State, command: c.Command) -> Steps[tuple[State, Any]] | None:
+        if type(command) is not c.Txn or type(self).apply is not Coordination.apply:
+            return None
+        return None if guarded.unwrap(command) else execute_steps(state, command)
 
     def run_all(
         self, state: State, commands: tuple[c.Command, ...], bytes_max: int

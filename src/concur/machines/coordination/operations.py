@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from concur._internal.steps import finish
+from concur._internal.steps import Steps, finish
 from concur.machines.base import INT_MAX, INT_MIN, Refused
 from concur.machines.coordination import guarded, history, leases, tree
 from concur.machines.coordination.commands import (
@@ -26,6 +26,7 @@ from concur.machines.coordination.commands import (
     Operation,
     Put,
     Range,
+    Txn,
     numbered,
     upper_bound,
     within,
@@ -118,10 +119,18 @@ def _collected(state: State, writes: int) -> State:
 
 def execute(state: State, operation: Operation) -> tuple[State, Any]:
     """Return the state after `operation`, and its result."""
+    if isinstance(operation, Txn):
+        return finish(execute_steps(state, operation))
+    result = (transaction := Transaction(state)).run(operation)
+    return transaction.commit(), result
+
+
+def execute_steps(state: State, txn: Txn) -> Steps[tuple[State, Any]]:
+    """Like `execute`, with a pause after each operation and each page of compared keys."""
     try:
-        result = (transaction := Transaction(state)).run(operation)
+        result = yield from (transaction := Transaction(state)).run_steps(txn)
     except _Overlap:
-        result = (transaction := Transaction(state, may_cut=False)).run(operation)
+        result = yield from (transaction := Transaction(state, may_cut=False)).run_steps(txn)
     return transaction.commit(), result
 
 
@@ -183,10 +192,17 @@ class Transaction:
             number = self._add(operation.key, 1)
             self._write(numbered(operation.key, number), operation.value, operation.lease)
             return self.revision, number
-        self._is_txn = True
-        succeeded = all(_holds(self.before, compare) for compare in operation.compares)
-        results = tuple(map(self.run, operation.then if succeeded else operation.otherwise))
-        return self.revision, succeeded, results
+        return finish(self.run_steps(operation))
+
+    def run_steps(self, txn: Txn) -> Steps[Any]:
+        self._is_txn, succeeded, results = True, True, []
+        for compare in txn.compares:
+            succeeded = succeeded and (yield from _holds(self.before, compare))
+        for each in txn.then if succeeded else txn.otherwise:
+            result = (yield from self.run_steps(each)) if type(each) is Txn else self.run(each)
+            results.append(result)
+            yield
+        return self.revision, succeeded, tuple(results)
 
     # --- writes -----------------------------------------------------------------------------------
 
@@ -450,12 +466,15 @@ def _past(
     return heapq.merge(current, *restored, reverse=reverse), count
 
 
-def _holds(state: State, compare: Compare) -> bool:
+def _holds(state: State, compare: Compare) -> Steps[bool]:
     holds, field = _OPERATORS[compare.operator], FIELDS[compare.target]
     if compare.end:
-        keys = list(state.walk(compare.key, upper_bound(compare.key, compare.end)))
+        keys = state.walk(compare.key, upper_bound(compare.key, compare.end))
     else:
-        keys = [compare.key] if state.get(compare.key) else []
-    if not keys:
-        return compare.target != "value" and holds(0, compare.operand)
-    return all(holds(state.items[key][field], compare.operand) for key in keys)
+        keys = iter([compare.key] if state.get(compare.key) else [])
+    page = None
+    for page in _pages(keys):
+        if not all(holds(state.items[key][field], compare.operand) for key in page):
+            return False
+        yield
+    return page is not None or (compare.target != "value" and holds(0, compare.operand))

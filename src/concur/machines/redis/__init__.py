@@ -22,6 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from concur import features
+from concur._internal.steps import Steps, finish
 from concur.errors import BadInput
 from concur.machines.base import Footprint, Machine, Refused
 from concur.machines.redis import (
@@ -29,6 +30,7 @@ from concur.machines.redis import (
     hashes,
     lists,
     members,
+    pieces,
     quota,
     sets,
     sorted_sets,
@@ -88,6 +90,7 @@ from concur.machines.redis.commands import (
     ListPush,
     ListRange,
     ListTrim,
+    LongExec,
     MGet,
     MSet,
     Overdue,
@@ -170,12 +173,11 @@ from concur.machines.redis.snapshot import (
     to_version_1,
 )
 from concur.machines.redis.transactions import (
-    Budget,
+    CONTAINERS,
     bodies_of,
-    commit,
     is_read_only,
     member,
-    run_calls,
+    transact,
     unwrap,
 )
 from concur.machines.redis.values import (
@@ -320,18 +322,29 @@ class Redis(Machine[Keyspace, Any]):
         apply = _APPLY.get(kind)
         if apply is not None:
             return apply(state, command)
-        if kind is InDatabase:
-            return self._in_database(state, *unwrap(self, command))
-        if kind is Commit:
-            return commit(self, state, command)
-        calls = command.calls if kind is ExecIf else [(body, b"") for body in command.bodies]
-        return run_calls(self, state, calls, Budget(self))
+        return finish(self._steps(state, command))
 
-    def _in_database(self, state: Keyspace, number: int, command: Any) -> tuple[Keyspace, Any]:
+    def apply_steps(self, state: Keyspace, command: Any) -> Steps[tuple[Keyspace, Any]] | None:
+        kind = type(command)
+        if kind not in _SLICED or type(self).apply is not Redis.apply:
+            return None
+        if kind not in pieces.FIELDS:
+            return self._steps(state, command)
+        return pieces.apply_pieces(self, state, command) if pieces.is_divisible(command) else None
+
+    def _steps(self, state: Keyspace, command: Any) -> Steps[tuple[Keyspace, Any]]:
+        if type(command) is InDatabase:
+            return self._in_database(state, *unwrap(self, command))
+        if type(command) in CONTAINERS:
+            return transact(self, state, command)
+        return sorted_sets.STEPS[type(command)](state, command)
+
+    def _in_database(self, state: Keyspace, number: int, command: Any) -> Steps[Any]:
         if type(command) is Watch:
             return _watch(state, command, number)
         before = database(state, number)
-        after, result = self.apply(before, command)
+        steps = self.apply_steps(before, command)
+        after, result = self.apply(before, command) if steps is None else (yield from steps)
         return state if after is before else with_database(state, number, after), result
 
     def run_all(
@@ -364,7 +377,7 @@ class Redis(Machine[Keyspace, Any]):
     def may_grow(self, command: Any) -> bool:
         """A `Commit` passes, since its gateway has admitted each of its scripts."""
         kind, inside = type(command), [command]
-        if kind in quota.GROWING:
+        if kind in quota.GROWING or (kind is LongExec and command.grows):
             return True
         if kind in _NESTING and kind is not Commit:
             inside = [member(self, body)[1] for body in bodies_of(command)]
@@ -506,6 +519,7 @@ _KINDS = {
 }
 _KINDS["delete"] = Delete
 _NESTING = frozenset((Exec, ExecIf, Commit, InDatabase))
+_SLICED = CONTAINERS | {InDatabase, *pieces.FIELDS, *sorted_sets.STEPS}
 _LEVEL_VARIES = _NESTING | {Scan, SetWith, Expire, HashItems, Publish}
 
 

@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, QUOTAS
-from concur.machines.base import INT_MAX, INT_MIN, MachineCommand
+from concur.machines.base import INT_MAX, INT_MIN, LongRunning, MachineCommand
 
 LENGTH_MAX = 8 << 20
 """Maximum bytes in a value. A value must fit in one message."""
@@ -26,11 +26,14 @@ REPLY_LENGTH_MAX = 32 << 20
 """Maximum total bytes of the values or keys in one result."""
 
 COUNT_MAX = 1 << 16
-"""Maximum number of keys in a read command, or of commands in a transaction."""
+"""Maximum number of keys in a read command, or of commands in an `Exec`."""
 
 WRITTEN_MAX = 10_000
-"""Maximum number of keys in a write command or a transaction. A replica executes either in one step
-and sends nothing meanwhile.
+"""Maximum number of keys in a write command, or in a transaction that is not long."""
+
+LONG_COMMANDS_MAX, LONG_KEYS_MAX = 250_000, 1_000_000
+"""Maximum commands in a long transaction, and keys that it names or elements that it reads. Other
+writes wait for it.
 """
 
 KEYS_MAX = 100_000
@@ -77,6 +80,7 @@ Existence = Literal["", "nx", "xx"]
 Call = tuple[bytes, bytes]
 """An encoded command, and the digest of the result that it must have, or b"" for any result."""
 Calls = Annotated[tuple[Call, ...], msgspec.Meta(max_length=COUNT_MAX)]
+LongCalls = Annotated[tuple[Call, ...], msgspec.Meta(max_length=LONG_COMMANDS_MAX + WRITTEN_MAX)]
 
 
 class Command(MachineCommand, frozen=True, gc=False):
@@ -384,6 +388,25 @@ class Commit(_Level2, frozen=True):
     claim_ms: Annotated[int, msgspec.Meta(ge=0, le=10_000)]
 
 
+class LongExec(ExecIf, LongRunning, frozen=True):
+    """`LiftLimits`, and an `ExecIf` with the limits of a long transaction.
+
+    Its submitters have no time to look inside. It therefore counts as a write, may hold commands up
+    to its own feature level, and says whether it `grows` the store.
+    """
+
+    feature_level = QUOTAS
+    calls: LongCalls
+    grows: bool = True
+
+
+class LongCommit(Commit, LongRunning, frozen=True):
+    """`LiftLimits`, and a `Commit` with the limits of a long transaction. It counts as a write."""
+
+    feature_level = QUOTAS
+    attempts: Annotated[tuple[tuple[Calls, LongCalls], ...], msgspec.Meta(max_length=WRITTEN_MAX)]
+
+
 class InDatabase(_Level2, frozen=True):
     """Run the encoded command `body` in database `number` instead of 0, and return its result."""
 
@@ -533,4 +556,5 @@ WRITES = (
     Set, SetWith, MSet, Delete, GetDelete, IncrBy, Append, Cas, Expire, FlushAll, Tick, Exec,
     FlushDb, GetExpire, IncrByFloat, Rename, ExecIf, Watch, Commit, InDatabase, Publish, HashSet,
     HashDelete, HashIncrBy, HashIncrByFloat, ListPush, ListPop, ListTrim, DeleteOverdue, SetQuota,
+    LongExec, LongCommit,
 )  # fmt: skip

@@ -2,6 +2,7 @@
 
 from itertools import chain
 
+from concur._internal.steps import finish
 from concur.machines.redis import lists, sets, sorted_sets
 from concur.machines.redis import queue_commands as q
 from concur.machines.redis.collections import Applied, Handlers, bounded, load, scan
@@ -28,7 +29,7 @@ def _pop_first(state: Keyspace, c: q.PopFirst) -> Applied:
         if c.end in ("left", "right"):
             after, found = lists.pop(state, ListPop(key, 1, c.end == "left"))
         else:
-            after, found = sorted_sets.pop(state, q.SortedPop(key, 1, c.end == "max"))
+            after, found = finish(sorted_sets.pop(state, q.SortedPop(key, 1, c.end == "max")))
         if found:
             return after, (key, *found)
     return state, None

@@ -6,9 +6,11 @@ A score is stored as eight bytes that sort as the numbers do.
 import math
 import re
 import struct
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import chain
+from typing import Any
 
+from concur._internal.steps import Steps, pages
 from concur.machines.base import Refused
 from concur.machines.redis import queue_commands as q
 from concur.machines.redis.collections import (
@@ -110,12 +112,15 @@ def _listed(entries: Iterable[bytes], scores: bool) -> tuple[bytes, ...]:
     return bounded(tuple(chain.from_iterable(pairs)))
 
 
-def _without(held: Collection, positions: range) -> Collection:
+def _without(held: Collection, positions: range) -> Steps[Collection]:
     if len(positions) == len(held.order):
         return Collection("zset")
     gone = [placed(each[_SCORE_BYTES:]) for each in read(held.order, positions)[::2]]
-    order = held.order.splice(positions.start, positions.stop)
-    return Collection("zset", held.items.update(dict.fromkeys(gone)), order)
+    items = held.items
+    for page in pages(sorted(gone)):
+        yield
+        items = items.update(dict.fromkeys(page))
+    return Collection("zset", items, held.order.splice(positions.start, positions.stop))
 
 
 def _add(state: Keyspace, c: q.SortedAdd) -> Applied:
@@ -177,23 +182,26 @@ def _range(state: Keyspace, c: q.SortedRange) -> Applied:
     return state, _listed(read(held.order, found)[::2][::step], c.scores)
 
 
-def _remove_range(state: Keyspace, c: q.SortedRemoveRange) -> Applied:
+def _remove_range(state: Keyspace, c: q.SortedRemoveRange) -> Steps[Applied]:
     held, found = _select(state, c)
-    return store(state, c.key, _without(held, found)) if found else state, len(found)
+    return store(state, c.key, (yield from _without(held, found))) if found else state, len(found)
 
 
-def pop(state: Keyspace, c: q.SortedPop) -> Applied:
+def pop(state: Keyspace, c: q.SortedPop) -> Steps[Applied]:
     """Apply a `SortedPop`."""
     held = load(state, c.key, "zset")
     length = len(held.order)
     count = min(c.count, length)
     found = range(length - count, length) if c.highest else range(count)
     taken = _listed(read(held.order, found)[::2][:: -1 if c.highest else 1], True)
-    return store(state, c.key, _without(held, found)) if found else state, taken
+    yield
+    return store(state, c.key, (yield from _without(held, found))) if found else state, taken
 
 
 APPLY: Handlers = {
     q.SortedAdd: _add, q.SortedScores: _scores, q.SortedRank: _rank, q.SortedRange: _range,
     q.SortedCount: lambda state, c: (state, len(_select(state, c)[1])),
+}  # fmt: skip
+STEPS: dict[type, Callable[[Keyspace, Any], Steps[Applied]]] = {
     q.SortedRemoveRange: _remove_range, q.SortedPop: pop,
 }  # fmt: skip

@@ -13,18 +13,21 @@ duration if the owner has died. Claims affect only fairness, never the outcome o
 
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import sha256
+from itertools import islice
 from typing import Any
 from zlib import crc32
 
 from msgspec.structs import replace
 
+from concur._internal.steps import Steps, pages
 from concur.errors import BadInput
-from concur.machines.base import Machine, MachineError, Refused
+from concur.machines.base import LongRunning, Machine, MachineError, Refused, run_steps
 from concur.machines.redis import commands
 from concur.machines.redis import queue_commands as q
 from concur.machines.redis.collections import TOO_COSTLY, TOO_LONG, TOO_MANY, Applied, length_at
 from concur.machines.redis.commands import (
     ELEMENTS_MAX,
+    LONG_KEYS_MAX,
     REPLY_LENGTH_MAX,
     SCRIPTS,
     WALKS_MAX,
@@ -38,6 +41,7 @@ from concur.machines.redis.keyspace import (
     bind,
     database,
     expiry_at,
+    lifted,
     unbind,
     value_at,
     with_database,
@@ -60,9 +64,11 @@ the same. No MessagePack value starts with this byte, and a hash is longer than 
 """
 
 _DIGEST_BYTES = 32
-_CONTAINERS = (commands.Exec, commands.ExecIf, commands.Commit)
+CONTAINERS = frozenset(
+    (commands.Exec, commands.ExecIf, commands.Commit, commands.LongExec, commands.LongCommit)
+)
 _ONE_DATABASE = frozenset(q.READS + q.WRITES) - {
-    *_CONTAINERS, InDatabase, commands.Tick, commands.FlushAll, commands.Publish,
+    *CONTAINERS, InDatabase, commands.Tick, commands.FlushAll, commands.Publish,
     commands.Published, commands.Overdue, q.LiftLimits, commands.SetQuota, commands.Usage,
 }  # fmt: skip
 _READS = frozenset(q.READS)
@@ -131,6 +137,7 @@ class Budget:
 
     def __init__(self, machine: _Redis, scale: int = 1, keys_max: int = WRITTEN_MAX) -> None:
         self._machine, self._scale, self._keys_max = machine, scale, keys_max
+        self._elements_max = max(2 * ELEMENTS_MAX, keys_max)
         self._keys = self._walks = self._elements = self._bytes = 0
 
     @property
@@ -141,11 +148,11 @@ class Budget:
             self._elements / (2 * ELEMENTS_MAX), self._bytes / REPLY_LENGTH_MAX,
         )  # fmt: skip
 
-    def run(self, state: Keyspace, body: bytes) -> tuple[Keyspace, bytes]:
+    def run(self, state: Keyspace, body: bytes) -> Steps[tuple[Keyspace, bytes]]:
         """Run one encoded command, as `Machine.run` does."""
         (number, command), scale = member(self._machine, body), self._scale
         kind = type(command)
-        if kind in _CONTAINERS:
+        if kind in CONTAINERS:
             raise Refused("EXEC inside of EXEC")
         self._walks += kind is commands.Scan or kind is commands.KeysLike
         if kind is q.ScanMembers or (
@@ -157,15 +164,15 @@ class Budget:
         elements = getattr(command, "items", ()) or getattr(command, "fields", ())
         self._keys += len(elements or keys_of(command)) or 1
         self._check_keys()
-        state, result = self._machine.run(state, body)
+        state, result = yield from run_steps(self._machine, state, body)
         self._bytes += len(result)
         if self._bytes > scale * REPLY_LENGTH_MAX:
             raise Refused(TOO_LONG)
         if kind in _VARIABLE:
             self._charge(database(state, number), command, self._machine.decode_result(result))
             self._check_keys()
-        if self._elements > scale * 2 * ELEMENTS_MAX:
-            raise Refused(f"more than {2 * ELEMENTS_MAX} elements read in a transaction")
+        if self._elements > scale * self._elements_max:
+            raise Refused(f"more than {self._elements_max} elements read in a transaction")
         return state, result
 
     def _check_keys(self) -> None:
@@ -195,9 +202,20 @@ class Budget:
         self._elements += count
 
 
+def transact(machine: _Redis, state: Keyspace, c: Any) -> Steps[Applied]:
+    """Apply one of `CONTAINERS`."""
+    keys_max = WRITTEN_MAX
+    if isinstance(c, LongRunning):
+        state, keys_max = lifted(state), LONG_KEYS_MAX
+    if isinstance(c, commands.Commit):
+        return _commit(machine, state, c, Budget(machine, 2, keys_max))
+    calls = [(body, b"") for body in c.bodies] if type(c) is commands.Exec else c.calls
+    return run_calls(machine, state, calls, Budget(machine, 1, keys_max))
+
+
 def run_calls(
     machine: _Redis, state: Keyspace, calls: Iterable[Call], budget: Budget, delay_ms: int = 0
-) -> tuple[Keyspace, tuple[bytes, ...] | None]:
+) -> Steps[tuple[Keyspace, tuple[bytes, ...] | None]]:
     """Run `calls`, and return the results of those that expect none.
 
     If a result is not the expected one, return the unchanged state and None. `delay_ms` is the
@@ -205,7 +223,7 @@ def run_calls(
     """
     after, results = state, []
     for body, expected in calls:
-        after, result = budget.run(after, body)
+        after, result = yield from budget.run(after, body)
         if not expected:
             results.append(result)
         elif digest(result) != expected:
@@ -217,9 +235,9 @@ def run_calls(
     return after, tuple(results)
 
 
-def commit(machine: _Redis, state: Keyspace, c: commands.Commit) -> Applied:
+def _commit(machine: _Redis, state: Keyspace, c: commands.Commit, budget: Budget) -> Steps[Applied]:
     """Apply a `Commit`, whose docstring describes the result."""
-    now_ms, budget = state.now_ms, Budget(machine, 2)
+    now_ms, delay_ms = state.now_ms, state.now_ms - c.now_ms
     # The time can go back, so a claim also ends if it began too far in the future.
     claims = [one for one in state.shared.claims if abs(now_ms - one.since_ms) < one.duration_ms]
     place = next((at for at, one in enumerate(claims) if one.owner == c.owner), len(claims))
@@ -227,20 +245,24 @@ def commit(machine: _Redis, state: Keyspace, c: commands.Commit) -> Applied:
     wanted: dict[tuple[int, bytes], bool] = {}  # the keys of failed attempts: whether it ran
     outcomes: list[Any] = []
     for guards, calls in c.attempts:
-        results, blocked = None, bool(taken) and _writes_to(machine, calls, taken)
+        results, blocked = None, False
+        for page in pages(calls) if taken else ():
+            blocked = blocked or _writes_to(machine, page, taken)
+            yield
         try:
-            if run_calls(machine, state, guards, budget)[1] is None:
+            if (yield from run_calls(machine, state, guards, budget))[1] is None:
                 outcomes.append(None)
                 continue
             if not blocked:
-                state, results = run_calls(machine, state, calls, budget, now_ms - c.now_ms)
+                state, results = yield from run_calls(machine, state, calls, budget, delay_ms)
         except Refused:
             pass  # the budget is spent; a later commit has its own
         outcomes.append(blocked if results is None else results)
-        if results is None:
-            wanted.update(dict.fromkeys(_accessed(machine, calls), not blocked))
+        for page in pages(calls) if results is None else ():
+            wanted.update(dict.fromkeys(_accessed(machine, page), not blocked))
+            yield
     if c.claim_ms:
-        keys = tuple([_checksum(*key) for key in wanted if key[0] != SCRIPTS][:CLAIMED_KEYS_MAX])
+        keys = tuple(islice((_checksum(*k) for k in wanted if k[0] != SCRIPTS), CLAIMED_KEYS_MAX))
         old = claims[place] if place < len(claims) else Claim(c.owner, (), now_ms, c.claim_ms)
         claims[place : place + 1] = [replace(old, keys=keys)] if keys else []
         state = with_shared(state, replace(state.shared, claims=tuple(claims[:CLAIMS_MAX])))

@@ -4,7 +4,7 @@ These structs are stored in snapshots, so their tags and the order of their fiel
 """
 
 import re
-from fractions import Fraction
+from decimal import Decimal
 from typing import Literal
 from zlib import crc32
 
@@ -20,6 +20,7 @@ NOT_A_FLOAT = "value is not a valid float"
 _FLOAT = re.compile(rb"[+-]?(\d{1,400}(\.\d{0,400})?|\.\d{1,400})([eE][+-]?\d{1,3})?")
 _SIGNIFICAND_BITS = 64
 _DECIMALS = 17
+_TOO_LARGE = 10**400
 
 
 class WrongType(Refused):
@@ -159,16 +160,25 @@ def add_float(value: bytes | None, by: bytes, problem: str = NOT_A_FLOAT) -> byt
         raise Refused(NOT_A_FLOAT)
     if value is not None and not _FLOAT.fullmatch(value):
         raise Refused(problem)
-    total = _rounded(_rounded(Fraction((value or b"0").decode())) + _rounded(Fraction(by.decode())))
-    if abs(total) >= 10**400:
+    a, b = _rounded(*Decimal((value or b"0").decode()).as_integer_ratio())
+    c, d = _rounded(*Decimal(by.decode()).as_integer_ratio())
+    total, unit = _rounded(a * d + c * b, b * d)
+    if abs(total) >= _TOO_LARGE * unit:
         raise Refused("increment would produce NaN or Infinity")
-    whole, part = divmod(round(abs(total) * 10**_DECIMALS), 10**_DECIMALS)
+    whole, part = divmod(_nearest(abs(total) * 10**_DECIMALS, unit), 10**_DECIMALS)
     digits = (b"%d.%0*d" % (whole, _DECIMALS, part)).rstrip(b"0").rstrip(b".")
     return b"-" + digits if total < 0 and digits != b"0" else digits
 
 
-def _rounded(number: Fraction) -> Fraction:
-    exponent = number.numerator.bit_length() - number.denominator.bit_length()
-    exponent += abs(number) >= Fraction(2) ** exponent
-    unit = Fraction(2) ** (exponent - _SIGNIFICAND_BITS)
-    return round(number / unit) * unit
+def _rounded(top: int, bottom: int) -> tuple[int, int]:
+    """Round the fraction `top / bottom` to a `long double`. `Fraction` takes ten times as long."""
+    exponent = top.bit_length() - bottom.bit_length()
+    exponent += abs(top) << max(-exponent, 0) >= bottom << max(exponent, 0)
+    up, down = max(exponent - _SIGNIFICAND_BITS, 0), max(_SIGNIFICAND_BITS - exponent, 0)
+    return _nearest(top << down, bottom << up) << up, 1 << down
+
+
+def _nearest(top: int, bottom: int) -> int:
+    """Round `top / bottom` to an integer, and a half to the even one."""
+    whole, rest = divmod(top, bottom)
+    return whole + (2 * rest + whole % 2 > bottom)

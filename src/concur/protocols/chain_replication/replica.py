@@ -364,6 +364,9 @@ class Replica(
             self.execute_to(position[1])
             self.on_slice_executed()
 
+    def upcoming_commands(self) -> tuple[Command, ...]:
+        return self.log[self.committed + 1].batch
+
     def execute_next(self) -> int:
         index = self.committed + 1
         entry = self.log[index]

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from concur.effects import Snapshot, Start
 from concur.logs import Mark
+from concur.messages import Command
 from concur.node import durable, invariant, on
 from concur.parts.batching import WAITING_BYTES_MAX
 from concur.parts.client import Overloaded, Reply
@@ -105,6 +106,10 @@ class Replica(
         if last > self.committed:
             self.execute_to(last)
             self.on_slice_executed()
+
+    def upcoming_commands(self) -> tuple[Command, ...]:
+        chosen = self.pending.get(self.committed + 1)
+        return chosen.value if chosen else ()
 
     def execute_next(self) -> int:
         chosen = self.pending.get(self.committed + 1)

@@ -478,6 +478,9 @@ class Replica(BaseReplica):
         """
         return self.op_number
 
+    def slices_entries(self) -> bool:
+        return False  # the leader executes a command when it orders it
+
     def execute_next(self) -> int:
         commands: tuple[Command, ...] = self.log[self.committed + 1].commands
         size = super().execute_next()

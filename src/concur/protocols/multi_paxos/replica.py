@@ -651,6 +651,9 @@ class Replica(
         if self.recovering:
             self.recover_if_caught_up()
 
+    def upcoming_commands(self) -> tuple[Command, ...]:
+        return self.votes[self.committed + 1].value
+
     def execute_next(self) -> int:
         slot = self.committed + 1
         value = self.votes[slot].value

@@ -913,6 +913,9 @@ class Replica(
 
     # --- execution --------------------------------------------------------------------------------
 
+    def upcoming_commands(self) -> tuple[Command, ...]:
+        return self.log[self.committed + 1].commands
+
     def execute_next(self) -> int:
         """Execute the next committed entry, reply to its clients, and return its size in bytes."""
         index = self.committed + 1

@@ -426,6 +426,9 @@ class BaseReplica(
         """Execute the local log up to `upto`, which must be known to be committed."""
         self.execute_to(min(upto, self.log.last_index))
 
+    def upcoming_commands(self) -> tuple[Command, ...]:
+        return self.log[self.committed + 1].commands
+
     def execute_next(self) -> int:
         """Execute the next entry, and reply to its clients if this replica proposed it."""
         index = self.committed + 1

@@ -28,6 +28,7 @@ import msgspec
 
 from concur.effects import Snapshot, Timer, TimerName
 from concur.logs import Mark
+from concur.machines.lookahead import Lookahead
 from concur.messages import COUNT_MAX, NOOP, Command, Count, Message
 from concur.node import Config, Node, durable, on, seconds
 from concur.parts.batching import Batching
@@ -258,6 +259,10 @@ class Loglet(Snapshots[Any], Batching[Any], Recoverable[Any]):
         self.publish()
         self.virtual_log.on_executed(command)
         return result
+
+    def _lookahead(self) -> Lookahead | None:
+        """Leave the server's lookahead to the next loglet once this one's commands are void."""
+        return None if self.ended else super()._lookahead()  # type: ignore[misc]
 
     def execute_internal(self, command: Command) -> None:
         if command == BARRIER:

@@ -245,6 +245,9 @@ class LogServer(Loglet, SlicedExecution[NativeLoglet], LeaderLiveness[NativeLogl
         self.execute_to(min(self.known_commit, self.log.last_index))
         self.on_slice_executed()
 
+    def upcoming_commands(self) -> tuple[Command, ...]:
+        return (self.log[self.committed + 1],)
+
     def execute_next(self) -> int:
         index = self.committed + 1
         batch, client = (self.log[index],), self.clients.get(index)

@@ -511,6 +511,9 @@ class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"], Rec
             self.execute_to(logged[self.majority - 1])
             self.on_slice_executed()
 
+    def upcoming_commands(self) -> tuple[Command, ...]:
+        return self.log[self.committed + 1].commands
+
     def execute_next(self) -> int:
         index = self.committed + 1
         batch, clients = self.log[index].commands, self.clients.get(index, ())

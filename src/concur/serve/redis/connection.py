@@ -20,6 +20,7 @@ import msgspec
 
 from concur.machines.redis import COUNT_MAX, KEY_LENGTH_MAX, WRITTEN_MAX, Exec, ExecIf, Get, Set
 from concur.machines.redis.collections import length_at
+from concur.machines.redis.commands import LONG_COMMANDS_MAX, LONG_KEYS_MAX
 from concur.machines.redis.keyspace import database
 from concur.serve.net.sockets import keep_alive, set_options
 from concur.serve.redis.commands import (
@@ -42,6 +43,11 @@ if TYPE_CHECKING:
     from concur.serve.redis.gateway import Gateway
 
 _SMALL, _FEW = 4096, 64  # buffered bytes and requests below which memory is not tracked
+
+PARSED_MAX, PARSED_BYTES_MAX = 1024, 64 << 10
+"""Parsing pauses after so many requests, and reading after so large a chunk. The event loop would
+otherwise pass on megabytes from one socket before it runs a timer.
+"""
 
 REQUEST_BYTES = 100
 """Memory overhead of a pending request. It exceeds the body of a short pipelined request."""
@@ -144,6 +150,7 @@ class RespConnection:
                 return
         try:
             self.backlog = self._parser.feed(data, self._handle_request)
+            self.backlog |= len(data) > PARSED_BYTES_MAX
         except ProtocolError as exc:
             if not self.closing:
                 self.reject(f"ERR Protocol error: {exc}")
@@ -240,10 +247,10 @@ class RespConnection:
                 self.reject(NOAUTH)
         elif self.authenticated or entry.before_auth:
             self._run_local(entry, args)
-            return entry.slow or self.stalled or (len(self.replies) > _FEW and self._is_full())
+            return entry.slow or self.stalled or (len(self.replies) > _FEW and self._must_pause())
         else:
             self.reject(NOAUTH)
-        return self.waiter is not None or (len(self.replies) > _FEW and self._is_full())
+        return self.waiter is not None or (len(self.replies) > _FEW and self._must_pause())
 
     def _reject_arity(self, name: str) -> None:
         message = wrong_arity(name.encode())
@@ -377,11 +384,15 @@ class RespConnection:
         """Add a command to the transaction or, without `body`, a part that needs none."""
         t.size += len(reply) if isinstance(reply, bytes) else len(body)
         limits = self._gateway.limits
-        if (
-            t.size > limits.request.request_bytes_max
-            or t.keys > WRITTEN_MAX
-            or len(t.parts) >= COUNT_MAX
-        ):
+        too_many = t.keys > WRITTEN_MAX or len(t.parts) >= COUNT_MAX
+        if too_many and not t.is_long and self._gateway.takes_long():
+            t.is_long = True
+            # Most clients read no reply until they have sent EXEC.
+            unread_max = limits.output_low_bytes + len(QUEUED) * LONG_COMMANDS_MAX
+            self._transport.set_write_buffer_limits(high=unread_max)
+        if t.is_long:
+            too_many = t.keys > LONG_KEYS_MAX or len(t.parts) >= LONG_COMMANDS_MAX
+        if too_many or t.size > limits.request.request_bytes_max:
             t.parts.clear()
             t.bodies.clear()
             self.reject("ERR transaction is too large")
@@ -401,6 +412,8 @@ class RespConnection:
         """Forget the open transaction, its SELECT commands, and the watched keys."""
         if self.transaction is not None:
             self.db = self.transaction.db
+            if self.transaction.is_long:
+                self._transport.set_write_buffer_limits(high=self._gateway.limits.output_low_bytes)
         self.transaction = self.watching = None
 
     def execute(self) -> None:
@@ -412,8 +425,8 @@ class RespConnection:
             self.reject("EXECABORT Transaction discarded because of previous errors.")
             return
         kinds = set(map(type, t.parts))
-        self.stalled = Script in kinds or Deferred in kinds
-        if Script in kinds:
+        self.stalled = Script in kinds or Deferred in kinds or t.is_long
+        if Script in kinds or t.is_long:
             self.job = Job(self, t, True)
             return
         if t.guards:
@@ -595,6 +608,9 @@ class RespConnection:
         """Return the "peername" or "sockname" of the socket as host:port."""
         found = self._transport.get_extra_info(end)
         return f"{found[0]}:{found[1]}" if found else ""
+
+    def _must_pause(self) -> bool:
+        return len(self.replies) % PARSED_MAX == 0 or self._is_full()
 
     def _is_full(self) -> bool:
         """Return whether the limit on pending requests or pending bytes has been reached."""

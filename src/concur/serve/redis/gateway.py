@@ -157,6 +157,8 @@ class Gateway:
         """Returns whether the replica gets the log, unlike a spare. None: it always does."""
         self.room = Room()
         """What `invoke` knows of the cluster's room. By default there is always enough."""
+        self.takes_long: Callable[[], bool] = lambda: False
+        """Returns whether the cluster understands long transactions, and slices them."""
         self.waiters = Waiters(self)
         self.pubsub = PubSub(self)
         self.scripts = ScriptRunner(self)

@@ -32,8 +32,8 @@ class Limits(msgspec.Struct, frozen=True):
         Write batches and read batches in flight. Their sum is below the limit of a session,
         because the node issues commands of its own in the same session.
     batch_keys_max : int
-        Keys per batch, plus those of one more command (at most `WRITTEN_MAX`). A replica
-        executes a batch in one step and sends no messages meanwhile, so batches must be short.
+        Keys per batch, plus those of one more command (at most `WRITTEN_MAX`). Some protocols
+        execute a batch in one step and send no messages meanwhile, so batches must be short.
         A batch of writes to a large store gets half as many.
     batch_bytes_max : int
         Bytes per batch, plus one more command. Together with `request`, this keeps a batch

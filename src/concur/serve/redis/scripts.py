@@ -9,6 +9,9 @@ what the script read.
 
 The replica of a spare gets no log. Its runner continues from the results of earlier rounds instead.
 
+A long transaction is a job too, because preparing it and its reply takes several slices. Without
+scripts it needs no evaluation.
+
 When the store is full, a script's first write decides, as in Redis: if it adds data it fails, and
 otherwise the script runs to its end. A full disk or memory also refuses, as a whole, a script that
 would leave the store larger.
@@ -20,12 +23,13 @@ from collections import deque
 from collections.abc import Sequence
 from copy import copy
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
+from concur._internal.steps import SLICE_S, Steps, finish, pages
 from concur.machines import MachineError, Redis, Refused
 from concur.machines import redis as m
 from concur.machines.base import Full
-from concur.machines.redis.commands import Call
+from concur.machines.redis.commands import LONG_KEYS_MAX, Call, LongCommit, LongExec
 from concur.machines.redis.keyspace import Keyspace, advance, database, key_counts, value_at
 from concur.machines.redis.quota import used_bytes
 from concur.machines.redis.transactions import (
@@ -55,6 +59,8 @@ from concur.serve.system.environment import env
 if TYPE_CHECKING:
     from concur.serve.redis.connection import RespConnection
     from concur.serve.redis.gateway import Gateway
+
+T = TypeVar("T")
 
 ROUND_S, ROUND_BYTES, ROUND_BUDGET = 0.1, 1 << 20, 0.05
 """A round takes no more scripts after this time, size, or fraction of a transaction's limits.
@@ -92,7 +98,8 @@ than a failed commit returns.
 """
 
 CALLS_MAX, KEYS_MAX = 8_200, 12_500
-"""Commands that a script may call, and keys, fields and elements that they may name.
+"""Commands that a script may call, and keys, fields and elements that they may name, in a cluster
+that takes no long transactions.
 
 Replicas run them in one step, and the largest scripts delay heartbeats. Lower limits would stop
 a queue with a backlog for good. BullMQ promotes 1,000 delayed jobs at once, with up to five
@@ -115,7 +122,7 @@ _SHEBANG = re.compile(rb"#!lua(?: +flags=([a-z,-]*))? *(?=\r?\n)")
 
 
 class Job:
-    """One script, or with `multi` a transaction that contains scripts, waiting for its reply."""
+    """One script, or with `multi` a transaction that is long or contains scripts."""
 
     __slots__ = ("blocked", "connection", "deadline", "losses", "multi", "repeats", "transaction")
 
@@ -136,7 +143,8 @@ class Attempt:
         self.job, self.before, self.state = job, state, state
         self.calls: list[Call] = []
         self.parts: list[Part] = []
-        self.budget = Budget(_MACHINE, keys_max=KEYS_MAX)
+        self._may_be_long = job.connection.gateway.takes_long()
+        self.budget = Budget(_MACHINE, keys_max=LONG_KEYS_MAX if self._may_be_long else KEYS_MAX)
         self.size = sum(len(body) + _CALL_BYTES for body, _ in job.transaction.guards)
         self.slow = self.waited = False
         self._db = 0
@@ -145,7 +153,7 @@ class Attempt:
 
     async def evaluate(self, lua: Interpreter) -> None:
         """Evaluate all parts of the job. Raises Refused if they exceed a transaction's limits."""
-        if self._full and _MACHINE.may_grow(m.Exec(tuple(self.job.transaction.bodies))):
+        if self._full != "" and await _in_slices(_may_grow(self.job.transaction)):
             raise Full(self._full)
         bodies = iter(self.job.transaction.bodies)
         for part in self.job.transaction.parts:
@@ -155,6 +163,7 @@ class Attempt:
             self.parts.append(part)
             if callable(part):  # its reply comes from the commit, so it cannot conflict
                 self._call(next(bodies), checked=False)
+                await asyncio.sleep(0)
         room = self.job.connection.gateway.room
         growth = 0 if room.is_ample else _data_bytes(self.state) - _data_bytes(self.before)
         if growth > 0 and (why := room.refusal(growth)):
@@ -162,11 +171,12 @@ class Attempt:
         if growth > 0 and room.credit is not None:
             room.credit -= growth
 
-    def fails_with(self, fresh: Sequence[bytes]) -> bool:
+    async def fails_with(self, fresh: Sequence[bytes]) -> bool:
         """Return whether the values `fresh` change the result of a call, as a retry needs."""
         try:
             state = refresh(self.before, fresh)
-            return run_calls(_MACHINE, state, self.calls, Budget(_MACHINE, 2))[1] is None
+            steps = run_calls(_MACHINE, state, self.calls, Budget(_MACHINE, 2, LONG_KEYS_MAX))
+            return (await _in_slices(steps))[1] is None
         except Refused:
             return True
 
@@ -217,7 +227,7 @@ class Attempt:
         most = self.job.connection.gateway.limits.request.request_bytes_max
         if self.size > most:
             raise Refused(f"more than {most} bytes of commands in a transaction")
-        self.state, result = self.budget.run(self.state, body)
+        self.state, result = finish(self.budget.run(self.state, body))
         command, expected = member(_MACHINE, body)[1], digest(result)
         if (ttl_ms := getattr(command, "ttl_ms", None)) is not None:
             self._deadlines.add(self.state.now_ms + ttl_ms)
@@ -231,7 +241,7 @@ class Attempt:
     def _command(self, read_only: bool, args: list[bytes]) -> bytes:
         """Return the RESP2 reply to a `redis.call`."""
         self._cost += 1
-        if self._cost > CALLS_MAX:
+        if self._cost > CALLS_MAX and not self._may_be_long:
             raise Refused(f"it called more than {CALLS_MAX} commands")
         conn, entry = self.job.connection, TABLE.get(args[0].upper())
         try:
@@ -265,6 +275,42 @@ class Attempt:
             raise CommandError("ERR This Redis command is not allowed from script")
         except CommandError as exc:
             return error(str(exc))
+
+
+async def _in_slices(steps: Steps[T]) -> T:
+    """Return the result of `steps`, and let the event loop run after each slice of them."""
+    until_s = env.monotonic() + SLICE_S
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        if env.monotonic() > until_s:
+            await asyncio.sleep(0)
+            until_s = env.monotonic() + SLICE_S
+
+
+def _may_grow(transaction: Transaction) -> Steps[bool]:
+    for page in pages(transaction.bodies):
+        if _MACHINE.may_grow(m.Exec(tuple(page))):
+            return True
+        yield
+    return False
+
+
+def _answer(job: Job, parts: list[Part], results: Sequence[bytes] | None) -> Steps[None]:
+    """Reply to a job that has been committed, or without `results` has failed its watches."""
+    if results is None:
+        job.connection.finish_job(NIL_ARRAY[job.connection.protocol])
+        return
+    replies = []
+    for reply in part_replies(parts, results):
+        replies.append(reply)
+        yield
+        if job.connection.job is not job:  # the client has disconnected
+            return
+    job.connection.finish_job(array(replies) if job.multi else replies[0])
 
 
 def _data_bytes(state: Keyspace) -> int:
@@ -376,6 +422,12 @@ class ScriptRunner:
             attempt, job.blocked = job.blocked, None
             if job.connection.job is not job:  # the client has disconnected
                 continue
+            if Script not in map(type, job.transaction.parts):
+                if attempts:  # it would make them stale
+                    self._waiting.appendleft(job)
+                else:
+                    await self._run_long(job)
+                break
             if attempt is None:
                 attempt = Attempt(job, state, full)
                 try:
@@ -391,40 +443,55 @@ class ScriptRunner:
                 break
         return attempts
 
+    async def _run_long(self, job: Job) -> None:
+        t = job.transaction
+        calls = (*t.guards, *[(body, b"") for body in t.bodies])
+        result = await self._execute(LongExec(calls, await _in_slices(_may_grow(t))), True)
+        if type(result) is bytes:
+            job.connection.finish_job(aborted_if_full(result))
+        else:
+            await _in_slices(_answer(job, t.parts, result))
+
+    async def _execute(self, command: Any, writes: bool) -> Any:
+        """Return the result of a transaction or commit, or the bytes of an error reply."""
+        done: asyncio.Future[tuple[bool, bytes]] = asyncio.get_running_loop().create_future()
+        self._written_ms = self._gateway.clock_ms() if writes else 0
+        self._gateway.execute(encode(command), writes, partial(_resolve, done))
+        executed, data = await done
+        result = _MACHINE.decode_result(data) if executed else data
+        return error_reply(result) if type(result) is MachineError else result
+
     async def _commit(self, attempts: list[Attempt], state: Keyspace) -> Sequence[bytes]:
         """Commit `attempts` on `state`, answer or requeue their jobs, and return fresh values."""
+        is_long = any(each.budget.used > KEYS_MAX / m.WRITTEN_MAX for each in attempts)
         # A first attempt that only reads needs no log entry. A retry needs a claim and a tick.
-        writes = any(
+        writes = is_long or any(
             each.job.deadline is not None
             or not is_read_only(_MACHINE, [body for body, _ in each.calls])
             for each in attempts
         )
         claim_s = min(max(CLAIM_ROUNDS * self._round_s, CLAIM_S_MIN), CLAIM_S_MAX) if writes else 0
         calls = tuple((tuple(each.job.transaction.guards), tuple(each.calls)) for each in attempts)
-        command = m.Commit(calls, state.now_ms, self._owner, int(claim_s * 1000))
-        done: asyncio.Future[tuple[bool, bytes]] = asyncio.get_running_loop().create_future()
-        self._written_ms = self._gateway.clock_ms() if writes else 0
-        self._gateway.execute(encode(command), writes, partial(_resolve, done))
-        sent = env.monotonic()
-        executed, data = await done
+        kind, sent = LongCommit if is_long else m.Commit, env.monotonic()
+        command = kind(calls, state.now_ms, self._owner, int(claim_s * 1000))
+        result = await self._execute(command, writes)
         self._commit_s = env.monotonic() - sent
-        result = _MACHINE.decode_result(data) if executed else None
-        if result is None or type(result) is MachineError:
+        if type(result) is bytes:
             for attempt in attempts:
-                attempt.job.connection.finish_job(data if result is None else error_reply(result))
+                attempt.job.connection.finish_job(result)
             return ()
         outcomes, fresh = result
+        pairs = list(zip(attempts, outcomes, strict=True))
         if self._gateway.is_spare:
-            pairs = list(zip(attempts, outcomes, strict=True))
             is_clean = all(type(outcome) is tuple for outcome in outcomes)
             self._learned = attempts[-1].state if is_clean else state
             self._learned_bytes += sum(each.size for each in attempts) + sum(map(len, fresh))
             # The values of later attempts may merely have found no room in `fresh`.
             for first in [attempt for attempt, outcome in pairs if outcome is False][:1]:
                 # A blocked attempt keeps the values of its keys out of `fresh`.
-                is_explained = any(each is True for each in outcomes) or first.fails_with(fresh)
+                is_explained = True in outcomes or await first.fails_with(fresh)
                 first.job.repeats = 0 if is_explained else first.job.repeats + 1
-        retries = [a for a, outcome in zip(attempts, outcomes, strict=True) if _settle(a, outcome)]
+        retries = [a for a, outcome in pairs if await _settle(a, outcome)]
         self._gateway.counters["script_retries"] += len(retries)
         # Retries go first, but a slow one would fill every round.
         self._waiting.extendleft(each.job for each in reversed(retries) if not each.slow)
@@ -437,17 +504,18 @@ def _resolve(future: "asyncio.Future[tuple[bool, bytes]]", executed: bool, data:
         future.set_result((executed, data))
 
 
-def _settle(attempt: Attempt, outcome: Any) -> bool:
+async def _settle(attempt: Attempt, outcome: Any) -> bool:
     """Answer the job of `attempt`, or return True if it has to be retried."""
     job = attempt.job
-    if outcome is None:
-        reply = NIL_ARRAY[job.connection.protocol]
-    elif outcome is False and job.repeats >= REPEATS_MAX:
+    if type(outcome) is not bool:
+        await _in_slices(_answer(job, attempt.parts, outcome))
+        return False
+    if outcome is False and job.repeats >= REPEATS_MAX:
         reply = error(
             "ERR the script was not executed: it reads more than this node can fetch, which is no "
             "voter; send it to a voter"
         )
-    elif type(outcome) is bool:
+    else:
         job.deadline = job.deadline or env.monotonic() + RETRY_S_MAX
         job.losses += not (outcome or attempt.waited)
         attempt.waited = True
@@ -456,8 +524,5 @@ def _settle(attempt: Attempt, outcome: Any) -> bool:
             return True
         why = "other nodes have claimed its keys" if outcome else "the keys it reads keep changing"
         reply = error(f"TRYAGAIN the script was not executed: {why}")
-    else:
-        replies = part_replies(attempt.parts, outcome)
-        reply = array(replies) if job.multi else replies[0]
     job.connection.finish_job(reply)
     return False

@@ -10,9 +10,11 @@ import msgspec
 
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
+from concur.features import QUOTAS
 from concur.machines import Redis
 from concur.machines.redis import Tick
 from concur.machines.redis.keyspace import Keyspace, due, has_ttls
+from concur.parts.execution import SlicedExecution
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.growth import NEAR, submit_lifting
@@ -82,6 +84,13 @@ async def serve_redis(
         follow=server.commits.announcements.subscribe,
     )
     gateway.room = server.upgrades.room
+    gateway.takes_long = lambda: (
+        server.upgrades.level >= QUOTAS
+        and any(
+            isinstance(node, SlicedExecution) and node.slices_entries()
+            for node in server.replica.with_descendants()
+        )
+    )
     server.redis = RedisServer(gateway)
     opened.push_async_callback(server.redis.close)
     host, port = split_address(config.listen.redis, "listen.redis")

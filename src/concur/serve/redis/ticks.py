@@ -28,6 +28,7 @@ from concur.machines.redis import (
     SetWith,
     Tick,
 )
+from concur.machines.redis.commands import LongExec
 from concur.machines.redis.keyspace import Keyspace, advance, due
 from concur.machines.redis.transactions import bodies_of, member
 from concur.serve.batch_pacer import Done
@@ -57,7 +58,7 @@ def is_timed(machine: Any, command: Any) -> bool:
         return False
     if type(command) in (Exec, ExecIf, InDatabase):
         return any(sets_expiry(member(machine, body)[1]) for body in bodies_of(command))
-    return sets_expiry(command)
+    return type(command) is LongExec or sets_expiry(command)
 
 
 def tick(now_ms: int) -> bytes:

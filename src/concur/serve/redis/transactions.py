@@ -1,6 +1,6 @@
 """What a connection collects for a transaction: its watches, and the commands since MULTI."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import msgspec
@@ -38,7 +38,9 @@ class Transaction:
     WATCH creates the transaction ahead of MULTI, and adds `guards` to it.
     """
 
-    __slots__ = ("bodies", "broken", "db", "guards", "keys", "parts", "size", "timed", "writes")
+    __slots__ = (
+        "bodies", "broken", "db", "guards", "is_long", "keys", "parts", "size", "timed", "writes",
+    )  # fmt: skip
 
     def __init__(self) -> None:
         self.bodies: list[bytes] = []
@@ -47,21 +49,22 @@ class Transaction:
         self.db = 0  # the connection's database at MULTI
         self.size = self.keys = 0
         self.writes = self.timed = self.broken = False
+        self.is_long = False  # it exceeds the limits of `Exec`
 
 
-def part_replies(parts: Sequence[Any], results: Sequence[bytes]) -> list[bytes]:
+def part_replies(parts: Sequence[Any], results: Sequence[bytes]) -> Iterator[bytes]:
     """Return the replies to `parts`, none of which is a `Script`, given the machine's results."""
     of = iter(results)
-    return [
+    return (
         part if type(part) is bytes else part.run() if type(part) is Deferred else part(next(of))
         for part in parts
-    ]
+    )
 
 
 def exec_reply(parts: Sequence[Part], protocol: int) -> Reply:
     """Return the reply function of EXEC. The result is None if a watched key has changed."""
     reply = reply_with(
-        lambda found: NIL_ARRAY[protocol] if found is None else array(part_replies(parts, found))
+        lambda found: NIL_ARRAY[protocol] if found is None else array([*part_replies(parts, found)])
     )
     return lambda result: aborted_if_full(reply(result))
 

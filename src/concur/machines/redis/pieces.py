@@ -1,0 +1,44 @@
+"""Apply a command on many keys or elements as several commands on fewer, with pauses between."""
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from concur._internal.steps import STEP_ITEMS, Steps, pages
+from concur.machines.base import Machine, Refused
+from concur.machines.redis import commands as c
+from concur.machines.redis import queue_commands as q
+from concur.machines.redis.collections import TOO_LONG, Applied
+from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.values import WrongType
+
+FIELDS: dict[type, str] = {
+    c.Delete: "keys", c.Exists: "keys", c.MGet: "keys", c.HashGet: "fields",
+    c.HashDelete: "fields", c.HashSet: "items", q.SetAdd: "items", q.SortedAdd: "items",
+    q.RemoveMembers: "items",
+}  # fmt: skip
+"""The commands whose result is the sum of those of their pieces, and the field to divide."""
+
+
+def is_divisible(command: Any) -> bool:
+    """Return whether `command`, which is one of `FIELDS`, is large and may be divided."""
+    kind = type(command)
+    return len(getattr(command, FIELDS[kind])) > STEP_ITEMS and not (
+        (kind is c.HashSet and command.absent) or (kind is q.SortedAdd and command.increment)
+    )
+
+
+def apply_pieces(machine: Machine[Keyspace, Any], state: Keyspace, command: Any) -> Steps[Applied]:
+    """Return or raise what `machine.apply` does."""
+    field, after, total, size = FIELDS[type(command)], state, None, 0
+    try:
+        for page in pages(getattr(command, field)):
+            after, result = machine.apply(after, replace(command, **{field: page}))
+            total = result if total is None else total + result
+            size += sum(map(len, filter(None, result))) if type(result) is tuple else 0
+            if size > c.REPLY_LENGTH_MAX:
+                raise Refused(TOO_LONG)
+            yield
+    except (Refused, WrongType):  # the whole command may have another error first
+        return machine.apply(state, command)
+    return after, total
