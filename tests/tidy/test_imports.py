@@ -36,7 +36,12 @@ BUILDING_BLOCKS = (
     "concur.exercises", "concur.numerics", "concur._internal.steps", "concur.features",
     "concur._internal.exports", "concur.crdts",
 )  # fmt: skip
-MACHINES_INTERFACE = {"concur.machines", "concur.machines.base", "concur.machines.batch"}
+MACHINES_INTERFACE = {
+    "concur.machines",
+    "concur.machines.base",
+    "concur.machines.batch",
+    "concur.machines.lookahead",
+}
 CATALOGUE = {
     "difflib",
     "importlib",
