@@ -5,6 +5,8 @@ from msgspec.structs import replace
 
 from concur import MultiPaxos, Node, Raft, Simulation, on
 from concur.effects import Deliver, Ok, PeerDown, Synced
+from concur.faults.catalogue import SlowDisk
+from concur.faults.schedule import Schedule
 from concur.machines import KeyValue
 from concur.machines.kv import Get, Put
 from concur.node import seconds
@@ -138,9 +140,7 @@ def test_a_hint_shortens_no_lease():
 @pytest.mark.parametrize("behind", [False, True])
 def test_a_simulated_sync_of_over_a_timeout_deposes_only_a_leader_that_waits(behind):
     costs = replace(SERVER, gateway=None, disk=replace(SERVER.disk, write_behind=behind))
-    simulation = Simulation("raft", clients=1, costs=costs)
-    simulation.propose(Put("x", 1))
-    world = simulation.world_
-    world.hosts["r1"].disk_slow = 10_000
-    simulation.propose(Put("x", 2))
-    assert (world.places["r2"].node.term == 1) == behind
+    slow = Schedule((SlowDisk(at_s=0.2, for_s=0.2, host="r1", factor=10_000),), 3.0)
+    run = Simulation("raft", clients=1, costs=costs)
+    run.run("uniform:keys=1,think_s=0.02", faults=slow, seconds=3)
+    assert (run.world_.places["r2"].node.term == 1) == behind
