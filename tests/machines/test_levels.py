@@ -47,7 +47,7 @@ RELEASED = {
         SortedAdd(key,items,only,compare,changed,increment) SortedRemoveRange(key,by,low,high)
         SortedPop(key,count,highest) StreamAdd(key,items,now_ms,id,length_max,id_min,existing)
         StreamTrim(key,length_max,id_min) StreamDelete(key,items)""",
-    QUOTAS: """LongCommit(attempts,now_ms,owner,claim_ms) LongExec(calls,grows)
+    QUOTAS: """LongCommit(attempts,now_ms,owner,claim_ms) LongExec(pages,grows)
         SetQuota(size) Usage()""",
 }
 

@@ -16,6 +16,7 @@ from concur.messages import encode
 NAMES = tuple(b"%d" % (number % 900) for number in range(1000))
 PAIRS = tuple((b"%d" % number, name) for number, name in enumerate(NAMES))
 INCREMENTS = ((encode(m.IncrBy(b"1", 1)), b""),) * 10
+PAGE = encode(m.ExecIf(INCREMENTS))
 PLAIN = Batch(Redis())
 
 
@@ -55,7 +56,8 @@ def slices_of(machine, state, command):
         m.SortedAdd(b"z", PAIRS[::-1], changed=True), m.SortedAdd(b"new", (*PAIRS, (b"x", b"y"))),
         m.RemoveMembers(key=b"z", kind="zset", items=NAMES), m.SortedPop(b"z", 800),
         m.InDatabase(1, encode(m.SetAdd(b"s", NAMES))), m.Exec((encode(m.Delete(NAMES)),)),
-        LongExec(INCREMENTS), m.ExecIf((*INCREMENTS, (encode(m.Get(b"1")), b"other"))),
+        LongExec((PAGE, PAGE)), LongExec((PAGE, encode(m.Get(b"not a page")))),
+        m.ExecIf((*INCREMENTS, (encode(m.Get(b"1")), b"other"))),
         LongCommit((((), INCREMENTS),), 0, b"r1", 100),
     ],
     ids=lambda command: type(command).__name__,
@@ -98,6 +100,6 @@ def test_work_that_goes_on_for_too_long_stops_pausing(monkeypatch):
 
 
 def test_long_commands_keep_their_encoding_and_cover_the_level_of_all_others():
-    assert encode(LongExec(((b"a", b""),))) == b"\x93\xa9long-exec\x91\x92\xc4\x01a\xc4\x00\xc3"
+    assert encode(LongExec((b"a",))) == b"\x93\xa9long-exec\x91\xc4\x01a\xc3"
     assert encode(LongCommit((), 1, b"", 2)) == b"\x95\xablong-commit\x90\x01\xc4\x00\x02"
     assert max(kind.feature_level for kind in Redis.commands) == LongExec.feature_level == QUOTAS

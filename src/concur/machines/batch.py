@@ -95,13 +95,13 @@ class Batch(Machine[S, tuple[Any, ...]]):
     @staticmethod
     def join(bodies: Sequence[bytes]) -> bytes:
         """Return the encoded batch that consists of the encoded commands `bodies`."""
-        return _header(len(bodies)) + b"".join(bodies)
+        return b"".join([_header(len(bodies)), *bodies])
 
     def checked(self, body: bytes, level: int) -> bytes:
         """Return the batch `body`, which has no malformed command, with `Checked` appended."""
         commands = self.recall(body)
-        start = {0xDC: 3, 0xDD: 5}.get(body[0], 1)
-        body = b"".join((_header(len(commands) + 1), body[start:], _encode(Checked(level))))
+        elements = memoryview(body)[{0xDC: 3, 0xDD: 5}.get(body[0], 1) :]
+        body = b"".join((_header(len(commands) + 1), elements, _encode(Checked(level))))
         self._cache.append((body, commands))
         return body
 

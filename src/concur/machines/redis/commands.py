@@ -80,7 +80,7 @@ Existence = Literal["", "nx", "xx"]
 Call = tuple[bytes, bytes]
 """An encoded command, and the digest of the result that it must have, or b"" for any result."""
 Calls = Annotated[tuple[Call, ...], msgspec.Meta(max_length=COUNT_MAX)]
-LongCalls = Annotated[tuple[Call, ...], msgspec.Meta(max_length=LONG_COMMANDS_MAX + WRITTEN_MAX)]
+LongCalls = Annotated[tuple[Call, ...], msgspec.Meta(max_length=LONG_COMMANDS_MAX)]
 
 
 class Command(MachineCommand, frozen=True, gc=False):
@@ -388,15 +388,15 @@ class Commit(_Level2, frozen=True):
     claim_ms: Annotated[int, msgspec.Meta(ge=0, le=10_000)]
 
 
-class LongExec(ExecIf, LongRunning, frozen=True):
-    """`LiftLimits`, and an `ExecIf` with the limits of a long transaction.
+class LongExec(Command, LongRunning, frozen=True):
+    """`LiftLimits`, and one long transaction of the calls in `pages`, each an encoded `ExecIf`.
 
     Its submitters have no time to look inside. It therefore counts as a write, may hold commands up
     to its own feature level, and says whether it `grows` the store.
     """
 
     feature_level = QUOTAS
-    calls: LongCalls
+    pages: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=WRITTEN_MAX)]
     grows: bool = True
 
 

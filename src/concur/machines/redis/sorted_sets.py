@@ -193,8 +193,11 @@ def pop(state: Keyspace, c: q.SortedPop) -> Steps[Applied]:
     length = len(held.order)
     count = min(c.count, length)
     found = range(length - count, length) if c.highest else range(count)
-    taken = _listed(read(held.order, found)[::2][:: -1 if c.highest else 1], True)
-    yield
+    listed: list[bytes] = []
+    for page in pages(read(held.order, found)[::2][:: -1 if c.highest else 1]):
+        listed += _listed(page, True)
+        yield
+    taken = bounded(tuple(listed))
     return store(state, c.key, (yield from _without(held, found))) if found else state, taken
 
 

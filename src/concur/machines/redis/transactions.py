@@ -209,8 +209,17 @@ def transact(machine: _Redis, state: Keyspace, c: Any) -> Steps[Applied]:
         state, keys_max = lifted(state), LONG_KEYS_MAX
     if isinstance(c, commands.Commit):
         return _commit(machine, state, c, Budget(machine, 2, keys_max))
-    calls = [(body, b"") for body in c.bodies] if type(c) is commands.Exec else c.calls
-    return run_calls(machine, state, calls, Budget(machine, 1, keys_max))
+    return run_calls(machine, state, _calls(machine, c), Budget(machine, 1, keys_max))
+
+
+def _calls(machine: _Redis, c: Any) -> Iterator[Call]:
+    if type(c) is commands.Exec:
+        yield from ((body, b"") for body in c.bodies)
+        return
+    for page in map(machine.decode, c.pages) if type(c) is commands.LongExec else (c,):
+        if type(page) is not commands.ExecIf:
+            raise BadInput(f"command redis: {type(page).__name__} as a page, expected ExecIf")
+        yield from page.calls
 
 
 def run_calls(

@@ -299,6 +299,14 @@ def _may_grow(transaction: Transaction) -> Steps[bool]:
     return False
 
 
+def _long_exec(transaction: Transaction) -> Steps[LongExec]:
+    encoded = [encode(m.ExecIf(tuple(transaction.guards)))]
+    for page in pages(transaction.bodies):
+        encoded.append(encode(m.ExecIf(tuple([(body, b"") for body in page]))))
+        yield
+    return LongExec(tuple(encoded), (yield from _may_grow(transaction)))
+
+
 def _answer(job: Job, parts: list[Part], results: Sequence[bytes] | None) -> Steps[None]:
     """Reply to a job that has been committed, or without `results` has failed its watches."""
     if results is None:
@@ -445,8 +453,7 @@ class ScriptRunner:
 
     async def _run_long(self, job: Job) -> None:
         t = job.transaction
-        calls = (*t.guards, *[(body, b"") for body in t.bodies])
-        result = await self._execute(LongExec(calls, await _in_slices(_may_grow(t))), True)
+        result = await self._execute(await _in_slices(_long_exec(t)), True)
         if type(result) is bytes:
             job.connection.finish_job(aborted_if_full(result))
         else:
