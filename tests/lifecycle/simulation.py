@@ -23,6 +23,7 @@ from concur import protocols
 from concur.cli import app
 from concur.errors import BadInput
 from concur.node import SECOND
+from concur.serve.lifecycle.witness import Witness
 from concur.serve.ops import profiler
 from concur.serve.server import Server
 from concur.serve.storage import disk as storage_disk
@@ -247,6 +248,10 @@ class Simulation(ExitStack):
             if self.current is not None:
                 self.current.on_sync()
 
+        def write_witness(witness, syncs, write=Witness.write):
+            if self.current is None or self.current.status is None:  # not after a kill
+                write(witness, syncs)
+
         def note_server(server):
             self.current.server = server
             return start(server)
@@ -273,6 +278,7 @@ class Simulation(ExitStack):
             (storage_disk, {"os": SimpleNamespace(**vars(os) | {"pwrite": self._pwrite})}),
             (fullness, {"PREALLOCATIONS": 48}),  # they are scaled down, and sectors are not
             (Server, {"start": note_server}),
+            (Witness, {"write": write_witness}),
             # A step takes no time, and the settings of the whole interpreter stay as they are.
             (time, {"thread_time": lambda: 0.0, "perf_counter_ns": lambda: clock.now}),
             (

@@ -1,15 +1,17 @@
 """Whole servers whose syncs take long or hang, and whose leader is killed, on virtual time."""
 
+import errno
 from pathlib import Path
 from random import Random
 
 import pytest
 
 from concur.serve.storage import syncer
+from concur.serve.storage.disk import SyncFailed
 from tests.lifecycle.files import scratch
 from tests.lifecycle.schedule import Schedule, found
 from tests.lifecycle.simulation import Simulation
-from tests.lifecycle.site import Site
+from tests.lifecycle.site import Site, keys_in
 
 OK = b"+OK\r\n"
 
@@ -96,6 +98,68 @@ def test_storage_that_moves_during_a_sync_acknowledges_nothing(cluster, monkeypa
     monkeypatch.setattr(disk, "is_in_place", lambda *arguments: not moved)
     assert site.redis(leader, "SET a 2") != OK
     assert "was deleted, moved or replaced" in follower.process.output
+
+
+def test_a_failed_sync_stops_the_node_whoever_waits_for_it(cluster, monkeypatch):
+    site, leader, *_ = cluster
+    server = leader.process.server
+
+    def fail(file):
+        raise OSError(errno.EIO, "lost")
+
+    leader.process.sync_s = 60.0
+    monkeypatch.setattr(server.store.disk, "sync", fail)
+    monkeypatch.setattr(server.syncer, "run", lambda steps: None)
+    assert site.redis(leader, "SET a 2") == OK
+    with pytest.raises(SyncFailed):
+        server.store.finish_steps()
+    assert type(server.host.failed.exception()) is SyncFailed
+
+
+def stored_keys(site, host):
+    path = site.new_file()
+    assert site.concur("recover", host.directory, "--export", "--output", path)[0] == 0
+    return keys_in(path)
+
+
+def test_a_clean_stop_stores_what_the_node_has_answered(cluster):
+    site, leader, *others = cluster
+    leader.process.sync_s = 60.0
+    assert [site.redis(leader, f"SET {key} 1") for key in "bcd"] == [OK] * 3
+    for host in others:  # a transfer of leadership would be a barrier
+        site.kill(host)
+    site.stop(leader)
+    assert stored_keys(site, leader) >= set("bcd")
+
+
+def test_a_snapshot_ahead_of_the_journal_is_recovered_and_restarts(cluster):
+    site, leader, follower, _ = cluster
+    leader.process.sync_s = 60.0
+    assert {site.redis(leader, f"SET b{n} 1") for n in range(50)} == {OK}
+    site.kill(leader)
+    assert "b10" in stored_keys(site, leader)
+    site.start(leader)
+    site.wait(3)
+    site.kill(follower)
+    assert site.wait(10, lambda: site.redis(leader, "SET a 2") == OK)
+    assert site.redis(leader, "INCR b49") == b":2\r\n"
+
+
+def test_only_a_follower_that_the_quorum_can_spare_syncs_in_line(cluster, monkeypatch):
+    site, leader, first, second = cluster
+    monkeypatch.setattr(syncer, "BUSY_S", 1.0)
+
+    def in_line_under_load(*hosts):
+        names = set()
+        for _ in range(20):
+            assert site.redis(leader, "SET a 2") == OK
+            names |= {host.name for host in hosts if not host.process.server.host.sync_behind}
+        return names
+
+    assert in_line_under_load(leader, first, second) == {first.name}
+    site.kill(second)
+    site.wait(0.5)
+    assert in_line_under_load(leader, first) == set()
 
 
 def test_writes_resume_within_an_election_timeout_after_a_kill(cluster):

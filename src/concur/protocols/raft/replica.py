@@ -19,6 +19,7 @@ import msgspec
 
 from concur.effects import PeerDown, Snapshot, Start, Synced, Timer
 from concur.errors import BadInput
+from concur.features import QUOTAS
 from concur.logs import Base, Leadership, Log, Mark
 from concur.messages import Command, Count, decode, encode, size
 from concur.node import durable, invariant, on, seconds
@@ -393,11 +394,12 @@ class Replica(
     def on_peer_down(self, peer: str) -> None:
         """Start the pre-vote early if the leader seems to have died.
 
-        The hint may be wrong, so a server that grants leases keeps its quiet period.
+        The hint may be wrong, so a server that grants leases keeps its quiet period. So do all
+        servers during an upgrade: a leader of an earlier release takes leases without a promise.
         """
         if peer == self.leader and self.role == FOLLOWER and self.params.pre_vote:
             self.leader = ""
-            if not self.lease_hold_ns:
+            if not self.lease_hold_ns and self.feature_level >= QUOTAS:
                 self.quiet_until = 0
             members = self.configuration.members
             wait_ns = failover_wait_ns(self.id, members, peer, self.params.heartbeat_s)

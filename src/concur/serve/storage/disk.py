@@ -29,7 +29,7 @@ from concur.errors import BadInput, ConcurError
 from concur.serve.storage import layout
 from concur.serve.storage.reserve import FULL, Reserve
 from concur.serve.system.environment import env
-from concur.serve.system.inodes import leads_to
+from concur.serve.system.inodes import Inode
 
 SECTOR_BYTES = 512
 """The unit that even old disks write atomically."""
@@ -113,7 +113,7 @@ class Disk:
         self.directory = Path(os.path.abspath(directory))
         self._lock = -1
         self.reserve = Reserve(self.directory / layout.RESERVE)
-        self._inodes: dict[int, os.stat_result] = {}  # of the files that `create` has opened
+        self._inodes: dict[int, Inode] = {}  # of the files that `create` has opened
         self._spare: list[int] = []
         self._removing: list[threading.Thread] = []
 
@@ -209,7 +209,7 @@ class Disk:
         """Create a new, empty file and return a descriptor for writing to it."""
         flags = os.O_RDWR | os.O_CREAT | os.O_EXCL
         file = self.reserve.cover(self._open_file, self.directory / name, flags)
-        self._inodes[file] = os.fstat(file)
+        self._inodes[file] = Inode(self.directory, file)
         return file
 
     def is_in_place(self, file: int, name: str, data: bytes, at: int) -> bool:
@@ -221,7 +221,7 @@ class Disk:
         if file not in self._inodes:  # an in-memory disk
             return True
         try:
-            is_same = leads_to(f"{self.directory}/{name}", self._inodes[file])
+            is_same = self._inodes[file].has_name(name)
         except (FileNotFoundError, NotADirectoryError):
             return False
         return is_same and os.pread(file, len(data), at) == data
@@ -298,15 +298,22 @@ class Disk:
 
 def run_steps(steps: Steps) -> None:
     """Run `steps` to their end in this thread."""
-    with contextlib.suppress(StopIteration):
-        call = next(steps)
-        while True:
-            try:
-                call()
-            except Exception as error:
-                call = steps.throw(error)
-            else:
-                call = next(steps)
+    call = next(steps, None)
+    while call is not None:
+        try:
+            call()
+        except Exception as error:
+            call = throw_into(steps, error)
+        else:
+            call = next(steps, None)
+
+
+def throw_into(steps: Steps, error: Exception) -> Callable[[], object] | None:
+    """Raise `error` in `steps`. If they handle it, return their next call, or None at their end."""
+    try:
+        return steps.throw(error)
+    except StopIteration:
+        return None
 
 
 def replace(disk: Disk, name: str, data: bytes) -> None:

@@ -6,24 +6,34 @@ follow it, runs on the event loop, and only then does the replica receive `Synce
 While syncs are fast, the event loop waits for each, so a turn still ends with its acknowledgements.
 It waits for at most `WAIT_S`, because no history of fast syncs rules out a slow one.
 
+The hand-over to the thread still delays every write. So a busy replica with a fast disk syncs in
+line if a slow sync there could not cause an election: if it is alone, or one of a minority of
+followers. It decides that anew every `IN_LINE_S`.
+
 A replica whose disk is stuck, or too far behind, is cut off from other processes until the sync
 ends. It then takes on no more data, and if it leads, it is replaced as in a partition.
 """
 
 from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from concur.effects import Synced
 from concur.runtime.durable import FAST_SYNC_NS, STUCK_SYNC_NS
 from concur.serve.findings import Finding
 from concur.serve.service import Service
-from concur.serve.storage.disk import Steps, run_steps
+from concur.serve.storage.disk import Steps, SyncFailed, run_steps, throw_into
 from concur.serve.system.environment import env
+from concur.serve.system.worker import FOREVER
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
 WAIT_S = 0.003
+IN_LINE_S = 0.05
+BUSY_S = 0.01
+"""A replica is busy if a sync ends this soon after the previous one."""
 PENDING_BYTES_MAX = 64 << 20
 """The size of the records behind a running sync at which the replica is cut off."""
 
@@ -37,21 +47,36 @@ class Syncer(Service):
         super().__init__(server)
         self._running: Steps | None = None
         self._queued: Steps | None = None
+        self._is_active = False
         self._began_ns = 0
         self._usual_ns = 0  # follows faster syncs at once, and slower ones only if they last
+        self._ended_ns = 0  # of the previous sync
+        self._sent = 0  # the host's messages up to then
+        self._decided_ns = 0  # when `_can_be_spared` was last asked
 
     def start(self) -> None:
-        self._host, self._store = self.server.host, self.server.store
+        self._host = self.server.host
+        self._store = self.server.store
         self._slot = self._host.slots[self.server.config.node]
         if Synced in self._slot.node.opts_in_ and self._slot.role.links == "datagram":
-            self._worker = env.worker(self._on_wake)
-            self._host.sync_behind, self._store.finish_steps = self._after_turn, self._finish
+            self._is_active = True
+            self._worker = env.worker(partial(self._resume_quietly, 0))
+            self._store.finish_steps = partial(self._resume, FOREVER)
+            self._write_behind()
 
     def stop(self) -> None:
-        if self._host.sync_behind is not None:
-            self._host.sync_behind = None
-            self._on_wake(-1)
-            self._worker.begin(None)
+        """Sync what is left, so that the storage has every write that this node has answered."""
+        if not self._is_active:
+            return
+        self._is_active = False
+        self._host.sync_behind = None
+        self._resume_quietly(FOREVER)
+        self._worker.begin(None)
+        if self._host.unsynced and not self._host.failed.done():
+            try:
+                self._store.sync()
+            except SyncFailed as error:
+                self._host.fail(error)
 
     def findings(self) -> Iterator[Finding]:
         if self._running is not None and self._is_stuck():
@@ -63,7 +88,7 @@ class Syncer(Service):
 
     def run(self, steps: Steps) -> None:
         """Run other `steps` between two syncs, in place of any that have not begun."""
-        if self._host.sync_behind is None:
+        if not self._is_active:
             run_steps(steps)
         else:
             self._queued = steps
@@ -72,6 +97,11 @@ class Syncer(Service):
     def _is_stuck(self) -> bool:
         is_late = env.uptime_ns() - self._began_ns > STUCK_SYNC_NS
         return is_late or self._store.pending_bytes > PENDING_BYTES_MAX
+
+    def _write_behind(self) -> None:
+        if self._is_active:
+            self._host.sync_behind = self._after_turn
+            self._host.wake()
 
     def _after_turn(self) -> bool:
         if self._running is not None:
@@ -92,34 +122,64 @@ class Syncer(Service):
         events, host.unsynced = host.unsynced, []
         yield from self._store.sync_steps()
         host.notify_synced(events)
-        took_ns = env.uptime_ns() - self._began_ns
+        now_ns = env.uptime_ns()
+        took_ns = now_ns - self._began_ns
         host.watchdog.record_sync(took_ns)
         self._usual_ns = min(took_ns, self._usual_ns * 5 // 4 + FAST_SYNC_NS // 8)
+        if now_ns - self._decided_ns > IN_LINE_S * 1e9 and self._is_busy_and_fast(now_ns):
+            self._decided_ns = now_ns
+            if self._can_be_spared():
+                host.sync_behind = None
+                host.loop.call_later(IN_LINE_S, self._write_behind)
+        self._ended_ns = now_ns
+        self._sent = host.sent
         if pacer := self.server.write_pacer:
             pacer.sync_s = self._usual_ns / 1e9
 
+    def _is_busy_and_fast(self, now_ns: int) -> bool:
+        return now_ns - self._ended_ns < BUSY_S * 1e9 and now_ns - self._began_ns < WAIT_S * 1e9
+
+    def _can_be_spared(self) -> bool:
+        """Return whether the leader keeps a quorum while all replicas that return True block."""
+        server, leader, node = self.server, self._slot.leader, self._slot.id
+        members = server.members
+        if len(server._first.groups) > 1:  # this process may lead another group
+            return False
+        if members == (node,):
+            return True
+        if leader in ("", node) or not server.protocol.allows_thrifty(len(members)):
+            return False
+        if not all(server.transport.reaches(peer) for peer in members if peer != node):
+            return False
+        if server.config.thrifty_s > 2 * BUSY_S and len(members) % 2:
+            # The leader picks the minority. Other followers get entries rarely, or together with a
+            # heartbeat, and then send more than one acknowledgement.
+            return self._host.sent == self._sent + 1
+        followers = sorted(set(members) - {leader})
+        return node in followers[: len(followers) // 2]
+
     def _advance(self, steps: Steps, error: Exception | None, wait_s: float) -> bool:
         """Resume `steps` until a call takes over `wait_s`. Return whether they have ended."""
-        worker, self._running = self._worker, None
-        try:
-            while call := next(steps, None) if error is None else steps.throw(error):
-                worker.begin(call)
-                if not worker.wait(wait_s):
-                    self._running = steps
-                    return False
-                error = worker.error
-        except StopIteration:  # the steps have handled the error
-            pass
+        self._running = None
+        while call := throw_into(steps, error) if error else next(steps, None):
+            self._worker.begin(call)
+            if not self._worker.wait(wait_s):
+                self._running = steps
+                return False
+            error = self._worker.error
         self._slot.isolated = False
         return True
 
-    def _finish(self, wait_s: float = -1) -> None:
+    def _resume(self, wait_s: float) -> None:
+        """Continue the running steps. Their failure stops the host, whoever waits for them."""
         if self._running is not None and self._worker.wait(wait_s):
             self._host.wake()
-            self._advance(self._running, self._worker.error, wait_s)
+            try:
+                self._advance(self._running, self._worker.error, wait_s)
+            except Exception as error:
+                self._host.fail(error)
+                raise
 
-    def _on_wake(self, wait_s: float = 0) -> None:
-        try:
-            self._finish(wait_s)
-        except Exception as error:
-            self._host.fail(error)
+    def _resume_quietly(self, wait_s: float) -> None:
+        with suppress(Exception):  # the host reports it
+            self._resume(wait_s)

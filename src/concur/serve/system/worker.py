@@ -6,6 +6,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from queue import SimpleQueue
 
+FOREVER = -1
+
 
 class Worker:
     """Makes one call at a time. An executor would wake the event loop after each, at some cost.
@@ -17,7 +19,8 @@ class Worker:
     def __init__(self, wake: Callable[[], None]) -> None:
         self.error: Exception | None = None
         """What the last call raised."""
-        self._loop, self._wake = asyncio.get_running_loop(), wake
+        self._loop = asyncio.get_running_loop()
+        self._wake = wake
         self._calls: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
         self._ended = threading.Lock()
         self._ended.acquire()
@@ -26,11 +29,12 @@ class Worker:
 
     def begin(self, call: Callable[[], object] | None) -> None:
         """Start `call`, once `wait` has returned True for the last one. None ends the thread."""
-        self.error, self._wakes = None, False
+        self.error = None
+        self._wakes = False
         self._calls.put(call)
 
     def wait(self, timeout_s: float) -> bool:
-        """Return whether the call ends within `timeout_s`; -1 waits for any time."""
+        """Return whether the call ends within `timeout_s`, which may be `FOREVER`."""
         if self._ended.acquire(True, timeout_s):
             return True
         self._wakes = True
