@@ -4,6 +4,7 @@ A name combines a server's address with the incarnation of its disk, so a server
 returns as a different voter. `replica.py` explains why, and how configurations change.
 """
 
+from functools import lru_cache
 from typing import Annotated, ClassVar
 
 import msgspec
@@ -23,6 +24,11 @@ def name_of(server: str, born: int) -> Name:
 def server_of(name: Name) -> str:
     """Return the address in `name`."""
     return name.partition("#")[0]
+
+
+@lru_cache(maxsize=256)  # a host asks after every turn
+def _servers_of(names: tuple[Name, ...]) -> tuple[str, ...]:
+    return tuple(map(server_of, names))
 
 
 def born_of(name: Name) -> int:
@@ -64,7 +70,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
     @property
     def members(self) -> tuple[str, ...]:
         """The addresses of `voters`."""
-        return tuple(server_of(name) for name in self.voters)
+        return _servers_of(self.voters)
 
     def for_snapshot(self, index: int) -> tuple[str, ...]:
         """Encode this configuration, and the `index` of its entry, as `Snapshot.members`."""
