@@ -149,6 +149,8 @@ class Gateway:
         write, read = framed(self._send_writes, __name__), framed(self._send_reads, __name__)
         self.writes: Lane[RespConnection] = Lane(write, soon, later, limits.writes_max)
         self.reads: Lane[RespConnection] = Lane(read, soon, later, limits.reads_max)
+        self._slowed: Lane[RespConnection] = Lane(self._send_slowed, soon, later, 1)
+        """The connections that add data while that is slowed down. Other writes pass them."""
         self._framed_on_outcome = framed(self._on_outcome, __name__)
         self.has_replica = state is not None
         self.state = state or MACHINE.initial
@@ -239,6 +241,12 @@ class Gateway:
             batch.bodies.insert(0, tick(self.clock_ms()))
         self._submit(self.writes, batch)
 
+    def _send_slowed(self) -> None:
+        batch = self._fill_batch(self._slowed)
+        if batch.ticked:
+            batch.bodies.insert(0, tick(self.clock_ms()))
+        self._submit(self._slowed, batch)
+
     def _send_reads(self) -> None:
         self._submit(self.reads, self._fill_batch(self.reads))
 
@@ -246,7 +254,8 @@ class Gateway:
         """Fill one batch from the waiting connections. Those that do not fit stay queued."""
         batch, waiting = PendingBatch(), lane.waiting
         keys_left, bytes_left = self.limits.batch_keys_max, self.limits.batch_bytes_max
-        if lane is self.writes and key_total(self.state()) >= LARGE_STORE_KEYS:
+        diverts = lane is self.writes and self.room.log_left() is not None
+        if lane is not self.reads and key_total(self.state()) >= LARGE_STORE_KEYS:
             keys_left -= keys_left // 2
         while waiting and keys_left > 0 and bytes_left > 0:
             connection = waiting.popleft()
@@ -255,6 +264,8 @@ class Gateway:
                 connection.waiting = False
             elif connection.writes and lane is self.reads:  # a write arrived after it queued
                 self.writes.join(connection)
+            elif diverts and any(map(_may_grow, connection.bodies)):
+                self._slowed.join(connection)
             else:
                 if connection.writes:
                     batch.writes = True
@@ -283,7 +294,7 @@ class Gateway:
         self, lane: Lane[RespConnection], batch: PendingBatch, outcome: Outcome
     ) -> None:
         if type(outcome) is Ok:
-            if lane is self.writes:  # reads gain nothing from group commit
+            if lane is not self.reads:  # reads gain nothing from group commit
                 lane.expect(len(batch.segments))
                 if self.pubsub.polling:  # a message precedes the reply to its PUBLISH if it can
                     self.pubsub.deliver()
@@ -338,6 +349,10 @@ class Gateway:
             if Attempt in map(type, replies):  # the error ends its wait
                 self.waiters.forget(connection)
             connection.deliver(b"".join([r if type(r) is bytes else failure for r in replies]))
+
+
+def _may_grow(body: bytes) -> bool:
+    return MACHINE.may_grow(MACHINE.decode(Batch.join([body])))
 
 
 def _report_pops(batch: PendingBatch) -> None:
