@@ -4,8 +4,9 @@ from itertools import count
 
 import pytest
 
+from concur.embedded.machine import Embedded
 from concur.features import QUOTAS
-from concur.machines import Batch, Redis, lookahead
+from concur.machines import Batch, Redis, check_machine, lookahead
 from concur.machines import coordination as etcd
 from concur.machines import redis as m
 from concur.machines.kv import KeyValue, Put
@@ -81,6 +82,49 @@ def test_an_outcome_is_not_used_in_another_state():
     while not machine.lookahead.prepare_entry(state, [body]):
         pass
     assert Batch.split(machine.run(machine.initial(), body)[1]) == [encode(1)]
+
+
+def test_a_read_in_the_same_entry_does_not_discard_the_outcomes():
+    machine, state, body = slicing(Redis()), filled(), PLAIN.encode((m.IncrBy(b"7", 1),))
+    while not machine.lookahead.prepare_entry(state, [body]):
+        pass
+    assert Batch.split(machine.run(state, PLAIN.encode((m.Get(b"7"),)))[1]) == [encode(b"7")]
+    assert Batch.split(machine.lookahead.take(state, body)[1]) == [encode(8)]
+
+
+@pytest.mark.parametrize(
+    ("base", "command"),
+    [(Redis, m.Delete(NAMES)), (etcd.Coordination, etcd.Txn()), (Embedded, etcd.Txn())],
+)
+def test_an_overridden_apply_sees_every_command(base, command):
+    class Closed:
+        def apply(self, state, command):
+            return state, "closed"
+
+    class Own(Closed, base):
+        pass
+
+    machine = Batch(Own())
+    assert machine.apply(machine.initial(), (command,))[1] == (encode("closed"),)
+
+
+class SkipsSteps(KeyValue):
+    def apply_steps(self, state, command):
+        yield
+        return state, None
+
+
+class LosesPieces(KeyValue):
+    def snapshot_pieces(self, state, level):
+        yield self.snapshot(self.initial())
+
+
+@pytest.mark.parametrize(
+    ("kind", "hook"), [(SkipsSteps, "apply_steps"), (LosesPieces, "snapshot_pieces")]
+)
+def test_check_machine_compares_the_hooks_that_only_servers_use(kind, hook):
+    with pytest.raises(AssertionError, match=hook):
+        check_machine(kind, [Put("k", 1)])
 
 
 def test_a_long_read_sees_one_state_while_writes_go_on():

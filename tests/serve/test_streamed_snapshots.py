@@ -89,6 +89,25 @@ def test_a_subclass_keeps_its_own_format(tmp_path):
     assert not snapshots.is_trusted(Batch(Prefixed()), 1 << 30)
 
 
+def test_a_large_snapshot_of_a_subclass_is_still_restored_as_a_test(tmp_path):
+    class Hex(Coordination):
+        def apply(self, state, command):  # the format has no text values
+            return super().apply(state, Put(command.key, command.value.hex()))
+
+    machine, disk = Batch(Hex()), Disk(tmp_path)
+    state = machine.initial()
+    for key in (b"a", b"b", b"c"):
+        state, _ = machine.apply(state, (Put(key, bytes(1 << 19)),))
+    snapshot = Snapshot(9, (7, "x"), state, Sessions(), ("r1",))
+    with (tmp_path / "name").open("wb") as file:
+        out = snapshots.Output(disk, file.fileno(), "name")
+        snapshots.content("name", snapshot, machine, out)
+        out.flush()
+    assert disk.size("name") > snapshots.LARGE_BYTES
+    with pytest.raises(snapshots.Unloadable):
+        snapshots.check_loadable(disk, machine, "name")
+
+
 @pytest.mark.parametrize("upgraded", [False, True])
 def test_only_a_new_cluster_changes_the_format_by_itself(tmp_path, monkeypatch, upgraded):
     async def scenario():

@@ -1,9 +1,8 @@
 """Run a generator that yields between the steps of a long computation, and returns its result."""
 
+import gc
 from collections.abc import Generator, Iterator, Sequence
 from typing import TypeVar
-
-from concur._internal.gc_pause import gc_paused
 
 T = TypeVar("T")
 
@@ -32,10 +31,14 @@ def advance(steps: Generator[None, None, T]) -> T | None:
 
 def finish(steps: Generator[None, None, T]) -> T:
     """Run all remaining `steps`, and return their result."""
-    with gc_paused():
-        try:
-            while True:
-                next(steps)
-        except StopIteration as end:
-            result: T = end.value
-            return result
+    collecting = gc.isenabled()
+    gc.disable()  # `gc_paused` would take as long as a short command
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    finally:
+        if collecting:
+            gc.enable()

@@ -185,10 +185,15 @@ class Machine(Generic[S, C]):
     It gets a `concur.serve.maintenance.OwnNode`, and a function that says whether the node leads.
     """
 
+    _has_steps: ClassVar[bool] = False
+    """Whether `apply_steps` is implemented, and would not bypass a subclass's `apply`."""
+
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()
         if "commands" in cls.__dict__:
             check_command_types(getattr(cls, "name", cls.__name__), cls.commands)
+        owner = next(kind for kind in cls.__mro__ if vars(kind).keys() & {"apply", "apply_steps"})
+        cls._has_steps = owner is not Machine and "apply_steps" in vars(owner)
 
     # --- semantics --------------------------------------------------------------------------------
 
@@ -317,6 +322,7 @@ class Machine(Generic[S, C]):
 
         It must return or raise what `apply` does, and should yield every few milliseconds. A server
         sends its heartbeats in those pauses, and shows `state` to readers until the generator ends.
+        It is not used for a subclass that overrides only `apply`.
         """
         return None
 
@@ -410,14 +416,12 @@ class Machine(Generic[S, C]):
 
         Override this to have a large state saved without a second copy in memory. A node then
         trusts a large snapshot, and does not restore it as a test. The default is one piece.
+        A subclass may have other states or another format, so nodes ignore an inherited override.
         """
         return (self.snapshot_at(state, level),)
 
     def _streams(self) -> bool:
-        """Return whether `snapshot_pieces` is overridden, and no subclass has another format."""
-        names = {"snapshot", "snapshot_at", "snapshot_pieces", "restore", "restore_steps"}
-        owner = next(kind for kind in type(self).__mro__ if not names.isdisjoint(vars(kind)))
-        return owner is not Machine and "snapshot_pieces" in vars(owner)
+        return "snapshot_pieces" in vars(type(self))
 
     def _stream(self, state: S) -> Iterable[bytes]:
         """Return the pieces for a node to write to a file."""
@@ -640,7 +644,7 @@ def run_steps(machine: Machine[S, Any], state: S, body: bytes) -> Steps[tuple[S,
     """Return what `machine.run` does, after a pause and with those of `apply_steps`."""
     yield
     try:
-        if (steps := machine.apply_steps(state, machine.recall(body))) is not None:
+        if machine._has_steps and (steps := machine.apply_steps(state, machine.recall(body))):
             after, result = yield from steps
             return after, _encode(result)
     except Exception:

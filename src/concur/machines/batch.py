@@ -131,7 +131,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
 
     def apply_steps(self, state: S, command: tuple[Any, ...]) -> Steps[tuple[S, tuple[bytes, ...]]]:
         inner = self.inner
-        apply, apply_steps = inner.apply, inner.apply_steps
+        apply, has_steps = inner.apply, inner._has_steps
         results: list[bytes] = []
         size, most = 0, RESULT_BYTES_MAX
         if 1 < len(command) <= AT_ONCE_MAX and (done := inner.run_all(state, command, most)):
@@ -142,7 +142,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
             try:
                 if type(each) is Malformed:
                     raise BadInput(each.words)
-                steps = apply_steps(state, each)
+                steps = inner.apply_steps(state, each) if has_steps else None
                 state, result = apply(state, each) if steps is None else (yield from steps)
                 encoded = _NONE if result is None else _encode(result)
             except (MemoryError, RolledBack):
@@ -288,11 +288,11 @@ class Batch(Machine[S, tuple[Any, ...]]):
         return self.inner._streams()
 
     def _stream(self, state: S) -> Iterable[bytes]:
+        if not self._streams():
+            return (self.snapshot(state),)
         # A format above ANNOUNCED waits until its level is used, so that a node can still go back.
         level = min(self.feature_level, max(self.used_level, ANNOUNCED))
-        return (
-            self.inner.snapshot_pieces(state, level) if self._streams() else super()._stream(state)
-        )
+        return self.inner.snapshot_pieces(state, level)
 
     def restore(self, data: bytes) -> S:
         return self.inner.restore(data)

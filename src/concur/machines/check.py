@@ -49,6 +49,7 @@ def check_machine(
     * a replica restored from a snapshot halfway through behaves like the others;
     * `digest_items`, if the machine has it, gives the same digest in both processes and after a
       restore, and notices each type of command that changes a result;
+    * `apply_steps` and `snapshot_pieces`, if it has them, agree with `apply` and `snapshot`;
     * `read_only` commands change nothing, and `command` is the inverse of `event`;
     * `conflicts` is symmetric, and commands that `conflicts` or `key` declares independent commute
       (on sampled pairs).

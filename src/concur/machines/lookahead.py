@@ -28,9 +28,9 @@ class Lookahead:
     def __init__(self, machine: Machine[Any, Any], clock: Callable[[], float]) -> None:
         self._machine, self._clock = machine, clock
         self._until_s = 0.0
-        self._entry: tuple[Any, list[bytes], Steps[Any]] | None = None
-        self._read: tuple[object, Steps[Outcome]] | None = None
-        self._known: deque[tuple[Any, bytes, Outcome]] = deque()
+        self._entry: tuple[Any, list[bytes], Steps[Any]] | None = None  # state, bodies, work
+        self._read: tuple[object, Steps[Outcome]] | None = None  # request, work
+        self._known: deque[tuple[Any, bytes, Outcome]] = deque()  # state, body, their outcome
         self.paused_read: object = None
         """The read that has used up a slice. It gets no other until the replica resets this."""
 
@@ -39,12 +39,15 @@ class Lookahead:
 
     def prepare_entry(self, state: Any, bodies: list[bytes]) -> bool:
         """Go on running `bodies` in order from `state`. Return whether their outcomes are known."""
-        entry = self._entry
-        if entry is None or entry[0] is not state or entry[1] != bodies:
-            entry = self._entry = state, bodies, self._sliced(self._run_all(state, bodies))
-        if (known := advance(entry[2])) is not None:
-            self._entry, self._known = None, known
-        return known is not None
+        begun_state, begun_bodies, steps = self._entry or (None, None, None)
+        if steps is None or begun_state is not state or begun_bodies != bodies:
+            steps = self._sliced(self._run_all(state, bodies))
+        if (known := advance(steps)) is None:
+            self._entry = state, bodies, steps
+            return False
+        self._entry = None
+        self._known = known
+        return True
 
     def prepare_read(self, state: Any, body: bytes, read: object) -> bool:
         """Like `prepare_entry`, for the request `read`, which the replica may answer now.
@@ -52,12 +55,16 @@ class Lookahead:
         The result is that in the `state` of the first call, as if the reply had been sent then and
         was delayed. Writes therefore neither wait for a long read nor make it start again.
         """
-        if self._read is None or self._read[0] is not read:
-            self._read = read, self._sliced(run_steps(self._machine, state, body))
-        if (outcome := advance(self._read[1])) is None:
+        begun_read, steps = self._read or (None, None)
+        if steps is None or begun_read is not read:
+            steps = self._sliced(run_steps(self._machine, state, body))
+        if (outcome := advance(steps)) is None:
+            self._read = read, steps
             self.paused_read = read
             return False
-        self._read, self._known = None, deque([(state, body, (state, outcome[1]))])
+        _, result = outcome
+        self._read = None
+        self._known = deque([(state, body, (state, result))])
         return True
 
     def abandon_read(self) -> None:
@@ -66,10 +73,13 @@ class Lookahead:
 
     def take(self, state: Any, body: bytes) -> Outcome | None:
         """Return the outcome of `body` in `state`, if it is the next that has been prepared."""
-        known = self._known
-        if known and known[0][0] is state and known[0][1] == body:
-            return known.popleft()[2]
-        known.clear()
+        if self._known:
+            known_state, known_body, outcome = self._known[0]
+            if known_state is not state:
+                self._known.clear()
+            elif known_body == body:  # otherwise a read may have come between
+                self._known.popleft()
+                return outcome
         return None
 
     def _run_all(self, state: Any, bodies: list[bytes]) -> Steps[Any]:
@@ -77,7 +87,7 @@ class Lookahead:
         for body in bodies:
             outcome = yield from run_steps(self._machine, state, body)
             known.append((state, body, outcome))
-            state = outcome[0]
+            state, _ = outcome
         return known
 
     def _sliced(self, steps: Steps[Any]) -> Steps[Any]:

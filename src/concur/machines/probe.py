@@ -16,8 +16,10 @@ import msgspec
 
 from concur._internal.rng import Stream
 from concur.errors import BadInput
+from concur.features import LATEST
 from concur.logs import Log
 from concur.machines.base import Machine, MachineError, result_error
+from concur.machines.batch import Batch
 from concur.machines.digest import digest_of
 from concur.machines.load import load
 from concur.machines.redis.tree import Tree
@@ -102,6 +104,7 @@ class Probe:
                         f"states {show(after)} and {show(again)}. {HIDDEN_INPUT_HINT}"
                     )
                 self.check_state(after, what, commands)
+                self.check_steps(state, command)
                 if len(past) < PAIRS_MAX:
                     past.append((state, before, show(command)))
             self.check_completion(command, result)
@@ -240,6 +243,17 @@ class Probe:
                 'Return ("ok" or "fail", value, error or None).'
             )
 
+    def check_steps(self, state: Any, command: Any) -> None:
+        """Check that a server, which prefers `apply_steps`, gets the outcome of `apply`."""
+        machine = self.machine
+        if machine._has_steps:
+            after, (result,) = Batch(machine).apply(state, (command,))
+            if freeze((after, result)) != freeze(machine.run(state, machine.encode(command))):
+                raise Failure(
+                    f"apply_steps({show(command)}) gave {show(machine.decode_result(result))} and "
+                    f"the state {show(after)}. It must return or raise what apply does."
+                )
+
     def check_unchanged(self, state: Any, before: Any, command: Any) -> None:
         if freeze(state) != before:
             raise Failure(
@@ -303,6 +317,13 @@ class Probe:
             )
         if self.digest(back) != self.digest(state):
             raise Failure(f"restore(snapshot()) {what} has another digest. {DIGEST_HINT}")
+        if machine._streams():
+            try:
+                back = machine.restore(b"".join(machine.snapshot_pieces(state, LATEST)))
+            except Exception as error:
+                raise Failure(f"restoring snapshot_pieces() {what} raised {error!r}.") from None
+            if machine.snapshot(back) != data:
+                raise Failure(f"snapshot_pieces() {what} holds another state than snapshot().")
         return data
 
     def check_resume(self, half: bytes, commands: list[Any], trace: Trace) -> None:

@@ -83,9 +83,9 @@ class Coordination(Machine[State, c.Command]):
         return _HANDLERS[type(command)](state, command)
 
     def apply_steps(self, state: State, command: c.Command) -> Steps[tuple[State, Any]] | None:
-        if type(command) is not c.Txn or type(self).apply is not Coordination.apply:
+        if type(command) is not c.Txn or guarded.unwrap(command):
             return None
-        return None if guarded.unwrap(command) else execute_steps(state, command)
+        return execute_steps(state, command)
 
     def run_all(
         self, state: State, commands: tuple[c.Command, ...], bytes_max: int

@@ -121,16 +121,19 @@ def execute(state: State, operation: Operation) -> tuple[State, Any]:
     """Return the state after `operation`, and its result."""
     if isinstance(operation, Txn):
         return finish(execute_steps(state, operation))
-    result = (transaction := Transaction(state)).run(operation)
+    transaction = Transaction(state)
+    result = transaction.run(operation)
     return transaction.commit(), result
 
 
 def execute_steps(state: State, txn: Txn) -> Steps[tuple[State, Any]]:
     """Like `execute`, with a pause after each operation and each page of compared keys."""
+    transaction = Transaction(state)
     try:
-        result = yield from (transaction := Transaction(state)).run_steps(txn)
+        result = yield from transaction.run_steps(txn)
     except _Overlap:
-        result = yield from (transaction := Transaction(state, may_cut=False)).run_steps(txn)
+        transaction = Transaction(state, may_cut=False)
+        result = yield from transaction.run_steps(txn)
     return transaction.commit(), result
 
 
@@ -195,7 +198,8 @@ class Transaction:
         return finish(self.run_steps(operation))
 
     def run_steps(self, txn: Txn) -> Steps[Any]:
-        self._is_txn, succeeded, results = True, True, []
+        self._is_txn = True
+        succeeded, results = True, []
         for compare in txn.compares:
             succeeded = succeeded and (yield from _holds(self.before, compare))
         for each in txn.then if succeeded else txn.otherwise:

@@ -68,7 +68,8 @@ def _without_key(item: Item) -> msgspec.Raw:
 
     A changed reference count makes the process that saves a snapshot copy that page of memory.
     """
-    return msgspec.Raw(b"\x95" + encode(item)[1 + len(encode(item[0])) :])
+    header = b"\x95"  # an array of five; that of `item` has the same length
+    return msgspec.Raw(header + encode(item)[len(header) + len(encode(item[0])) :])
 
 
 def _linked(state: State, revisions: list[tuple[Event, ...]]) -> Iterator[tuple[Any, Item | None]]:

@@ -326,7 +326,7 @@ class Redis(Machine[Keyspace, Any]):
 
     def apply_steps(self, state: Keyspace, command: Any) -> Steps[tuple[Keyspace, Any]] | None:
         kind = type(command)
-        if kind not in _SLICED or type(self).apply is not Redis.apply:
+        if kind not in _SLICED:
             return None
         if kind not in pieces.FIELDS:
             return self._steps(state, command)
@@ -343,7 +343,7 @@ class Redis(Machine[Keyspace, Any]):
         if type(command) is Watch:
             return _watch(state, command, number)
         before = database(state, number)
-        steps = self.apply_steps(before, command)
+        steps = self.apply_steps(before, command) if self._has_steps else None
         after, result = self.apply(before, command) if steps is None else (yield from steps)
         return state if after is before else with_database(state, number, after), result
 

@@ -30,7 +30,9 @@ def is_divisible(command: Any) -> bool:
 
 def apply_pieces(machine: Machine[Keyspace, Any], state: Keyspace, command: Any) -> Steps[Applied]:
     """Return or raise what `machine.apply` does."""
-    field, after, total, size = FIELDS[type(command)], state, None, 0
+    field = FIELDS[type(command)]
+    after = state
+    total, size = None, 0  # the result so far, and its bytes
     try:
         for page in pages(getattr(command, field)):
             after, result = machine.apply(after, replace(command, **{field: page}))

@@ -267,9 +267,10 @@ def _commit(machine: _Redis, state: Keyspace, c: commands.Commit, budget: Budget
         except Refused:
             pass  # the budget is spent; a later commit has its own
         outcomes.append(blocked if results is None else results)
-        for page in pages(calls) if results is None else ():
-            wanted.update(dict.fromkeys(_accessed(machine, page), not blocked))
-            yield
+        if results is None:
+            for page in pages(calls):
+                wanted.update(dict.fromkeys(_accessed(machine, page), not blocked))
+                yield
     if c.claim_ms:
         keys = tuple(islice((_checksum(*k) for k in wanted if k[0] != SCRIPTS), CLAIMED_KEYS_MAX))
         old = claims[place] if place < len(claims) else Claim(c.owner, (), now_ms, c.claim_ms)
