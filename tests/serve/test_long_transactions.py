@@ -9,7 +9,7 @@ from concur.features import QUOTAS
 from concur.machines.redis.keyspace import value_at
 from tests.serve.gateways import Rig, request
 from tests.serve.sites import playing_on
-from tests.serve.test_room import gateways
+from tests.serve.test_room import gateways, switch
 
 play = playing_on("asyncio")
 KEYS = [f"k{number}" for number in range(5000)]
@@ -65,6 +65,18 @@ def test_a_protocol_that_does_not_slice_keeps_the_limit(tmp_path):
         async with gateways(tmp_path, "epaxos") as (_, one, _):
             with pytest.raises(ResponseError, match="transaction is too large"):
                 await long(one.pipeline()).execute()
+
+    play(main)
+
+
+def test_the_limit_follows_a_switch_of_protocols(tmp_path):
+    async def main():
+        async with gateways(tmp_path, "virtual-log") as (cluster, one, _):
+            await switch(cluster.servers["r1"], "epaxos")
+            with pytest.raises(ResponseError, match="transaction is too large"):
+                await long(one.pipeline()).execute()
+            await switch(cluster.servers["r1"], "zab")
+            assert await long(one.pipeline()).execute() == [1, 0, 0, 0, 1]
 
     play(main)
 

@@ -122,14 +122,21 @@ def test_a_full_store_answers_a_write_that_follows_a_check_of_its_expiry(tmp_pat
     play(main)
 
 
+async def switch(server, name):
+    token = str(server.store.disk.directory / "admin-token")
+    arguments = "admin", "switch", name, server.addresses["admin"], "--token-file", token
+    done = await asyncio.to_thread(concur, *arguments)
+    assert done.exit_code == 0, done.output
+    await until(lambda: server.replica.current.loglet == name)
+
+
 def test_the_quota_holds_across_protocol_switches(tmp_path):
     async def main():
         async with gateways(tmp_path, "virtual-log") as (cluster, one, two):
             await one.config_set("maxmemory", 100)
             await one.set("k", bytes(100))
             for name in ("epaxos", "craq"):
-                admin = cluster.servers["r1"].addresses["admin"]
-                await asyncio.to_thread(concur, "admin", "switch", name, admin)
+                await switch(cluster.servers["r1"], name)
                 with pytest.raises(OutOfMemoryError):
                     await two.set("other", 1)
                 await one.delete("k")

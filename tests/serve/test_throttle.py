@@ -6,7 +6,7 @@ import pytest
 import redis.asyncio as redis
 
 from concur.effects import Ok
-from concur.errors import CommandRefused
+from concur.errors import CommandRefused, DefiniteError
 from concur.machines.coordination import Delete, Grant, Put, Range, Renew
 from concur.parts.client import FULL
 from concur.protocols import protocol
@@ -83,11 +83,65 @@ def test_a_redis_connection_keeps_its_order_while_it_is_slowed_down(tmp_path, re
                 await until(lambda: server.upgrades.room.log_left() == 0)
                 connection = await other.connection_pool.get_connection()
                 await connection.send_command("SET", "c", 1)
-                await until(lambda: server.upgrades.room._throttle._waiting)
+                await until(lambda: server.upgrades.room.throttle._waiting)
                 await connection.send_command("DEL", "c")
                 assert await other.delete("a") == 1
                 resume()
                 assert [await connection.read_response() for _ in range(2)] == [b"OK", 1]
+
+    play(main)
+
+
+def test_redis_deletes_and_lock_renewals_pass_the_writes_and_scripts_that_wait(tmp_path, resume):
+    async def main():
+        async with nodes(tmp_path, protocol("raft")(**SMALL), machine="redis") as cluster:
+            server = cluster.servers["r1"]
+            async with redis.from_url(f"redis://{server.addresses['redis']}") as client:
+                await client.set("lock", "mine", ex=60)
+                for key in "ab":
+                    await client.set(key, VALUE)
+                await until(lambda: server.upgrades.room.log_left() == 0)
+                writes = client.incr("n"), client.eval("return redis.call('incr', 'n')", 0)
+                waiting = [asyncio.create_task(write) for write in writes]
+                async with asyncio.timeout(10):
+                    for number in range(20):  # more than may overtake a batch
+                        assert await client.delete("a") == (number == 0)
+                    assert await client.eval("return redis.call('expire', 'lock', 90)", 0) == 1
+                assert not any(task.done() for task in waiting)
+                resume()
+                assert sorted(await asyncio.gather(*waiting)) == [1, 2]
+
+    play(main)
+
+
+@pytest.mark.parametrize("closes", [False, True])
+def test_a_clients_slowed_puts_keep_their_order_or_end_with_it(tmp_path, resume, closes):
+    async def main():
+        async with (
+            served(tmp_path, 3, protocol=protocol("raft")(**SMALL)) as cluster,
+            await connect(cluster.cluster) as client,
+        ):
+            for key in (b"a", b"b"):
+                await client.propose(Put(key, VALUE))
+            await until(lambda: client.gate.room.log_left() == 0)
+            puts = []
+
+            async def put():
+                puts.append(asyncio.create_task(client.propose(Put(b"k", b""))))
+                await asyncio.sleep(0.001)
+
+            await put()
+            await put()
+            if closes:
+                await client.close()
+                errors = await asyncio.gather(*puts, return_exceptions=True)
+                assert list(map(type, errors)) == [DefiniteError] * 2
+                return
+            resume()
+            while not puts[1].done():
+                await put()
+            revisions = await asyncio.gather(*puts)
+            assert revisions == sorted(revisions)
 
     play(main)
 

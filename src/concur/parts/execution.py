@@ -108,7 +108,8 @@ class SlicedExecution(Execution[L]):
 
     def slices_entries(self) -> bool:
         """Return whether this replica keeps serving its peers while it executes a long entry."""
-        return type(self).upcoming_commands is not SlicedExecution.upcoming_commands
+        predicts = type(self).upcoming_commands is not SlicedExecution.upcoming_commands
+        return predicts and self._lookahead() is not None
 
     def _lookahead(self) -> Lookahead | None:
         return self.machine.lookahead if type(self.machine) is Batch else None

@@ -269,13 +269,10 @@ class Snapshots(Node[L]):
     def _bytes_between(self) -> int:
         """Return by how much the log grows between two large snapshots."""
         streams = self.machine is not None and self.machine._streams()
-        share, limit = (
-            self.saved_bytes // (1 if streams else STATE_PER_LOG),
-            self.params.log_bytes_max,
-        )
-        return (
-            share if limit == LogProtocol.parameters["log_bytes_max"].default else min(share, limit)
-        )
+        share = self.saved_bytes if streams else self.saved_bytes // STATE_PER_LOG
+        if self.params.log_bytes_max == LogProtocol.parameters["log_bytes_max"].default:
+            return share
+        return min(share, self.params.log_bytes_max)
 
     def _entries_max(self) -> int:
         """Return how many entries the log has room for after a snapshot."""

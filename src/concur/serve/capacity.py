@@ -69,7 +69,8 @@ class Capacity(Service):
             is_default = name.endswith("log_bytes_max") and name not in server.config.parameters
             if is_default and size > most:
                 server.protocol.set_params(**{name: most})
-        declared = server.protocol.parameters.get(name := "log_entries_max")
+        name = "log_entries_max"
+        declared = server.protocol.parameters.get(name)
         if declared == LOG_ENTRIES_MAX and name not in server.config.parameters:
             entries = max(getattr(server.protocol, name), self._limit[0] // MEMORY_PER_ENTRY)
             server.protocol.set_params(**{name: entries})
@@ -122,7 +123,8 @@ class Capacity(Service):
         """Announce the room in a leader's log, once a slow snapshot has left less than half."""
         left = AMPLE_BYTES
         for log in _saving(self.server.replica):
-            allowance, steps = log.log_allowance(), LOG_STEPS - int(LOG_STEPS * log.log_used())
+            allowance = log.log_allowance()
+            steps = LOG_STEPS - int(LOG_STEPS * log.log_used())
             log.reserve_log(max(allowance, LOG_RESERVE_BYTES_MIN))
             if 2 * steps < LOG_STEPS and self.server.coordinates():
                 left = min(left, max(steps, 0) * min(allowance, 2 * AMPLE_BYTES) // LOG_STEPS)
@@ -130,7 +132,8 @@ class Capacity(Service):
             self.report(LOG, left)
 
     def _on_sync(self, syncs: int) -> None:
-        self._measure_log()
+        if self.server.store.is_saving or self._rooms.get(LOG) != AMPLE_BYTES:
+            self._measure_log()
         step = max(STEP_BYTES, (self._budget - self._total) // EXPANSION_MAX)
         grown = abs(self.server.store.bytes_on_disk - self._journal_bytes)
         if grown > step or self.lacks_memory:

@@ -197,7 +197,7 @@ class AsyncClient:
             node_machine(self.protocol, self._batch), Start("new", 1),
         )  # fmt: skip
         invoke = partial(self._host.invoke, self._id)
-        held = Window(invoke, later).submit
+        held = Window(self._invoke_if_open, later).submit
         self._invoke = batch_submitter(self.protocol, self._batch, held, self._gate)
         node: Any = self._host.slots[self._id].node
         self._session: Session | None = None
@@ -624,6 +624,12 @@ class AsyncClient:
             request.future.set_exception(error(f"no answer within {timeout_s:g} s"))
 
     # --- batches ----------------------------------------------------------------------------------
+
+    def _invoke_if_open(self, batch: bytes, done: Callable[[Outcome], None]) -> None:
+        if self._closed:  # the batch has waited for room in the log or in the session
+            done(Definite("the client was closed"))
+        else:
+            self._host.invoke(self._id, batch, done)
 
     def _send_writes(self) -> None:
         self._send(self._writes)

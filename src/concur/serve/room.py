@@ -54,7 +54,7 @@ class Room:
         self.owed: list[Any] = []
         """Commands that are never refused, because they put back what was just taken."""
         self._scarce: dict[str, tuple[float, dict[str, int]]] = {}
-        self._throttle = Throttle(self.log_left)
+        self.throttle = Throttle(self.log_left)
 
     @property
     def is_ample(self) -> bool:
@@ -65,7 +65,7 @@ class Room:
         """Handle an encoded `Report`. Raises BadInput if it is malformed."""
         report: Report = decode(data, Report)
         if self.log_left() is None:
-            self._throttle.reset()
+            self.throttle.reset()
         self._scarce.pop(node, None)
         if report.scarce:
             self._scarce[node] = env.monotonic() + VALID_S, report.scarce
@@ -101,12 +101,7 @@ class Room:
 
     def admit(self, size: int, done: Callable[[str], None]) -> None:
         """Call `done`, now or later, with the reason to refuse `size` more bytes, or with ""."""
-        if self.log_left() is None:
-            self._admit(size, done)
-        else:
-            self._throttle.admit(size, lambda why: done(why) if why else self._admit(size, done))
 
-    def _admit(self, size: int, done: Callable[[str], None]) -> None:
         def on_usage(usage: Any) -> None:
             if type(usage) is tuple:
                 used, quota = usage

@@ -91,8 +91,12 @@ def divert_growth(gate: Gate, writes: Lane[Any], to: Lane[Any], in_order: bool =
 
     With `in_order`, the writes that are queued behind it follow it, except renewals of leases.
     """
+    if not gate.room.throttle.is_active:
+        while to.waiting:  # later writes must not overtake these
+            writes.waiting.appendleft(to.waiting.pop())
+        return
     follows = False
-    for _ in range(0 if gate.room.log_left() is None else len(writes.waiting)):
+    for _ in range(len(writes.waiting)):
         request = writes.waiting.popleft()
         commands = gate.machine.recall(Batch.join([request.body]))
         if gate.machine.may_grow(commands) or (follows and type(commands[0]) is not Renew):
@@ -146,10 +150,16 @@ def submit_fitting(gate: Gate, submit: Submit, batch: bytes, done: Done) -> None
         else:
             submit(part, done)
 
+    def on_paced(why: str) -> None:
+        if why:
+            on_verdict(why)
+        else:
+            room.admit(len(batch), on_verdict)
+
     if room.is_ample or not machine.may_grow(machine.recall(batch)):
         submit(batch, done)
     else:
-        room.admit(len(batch), on_verdict)
+        room.throttle.admit(len(batch), on_paced)
 
 
 def _first_part(machine: Batch[Any], batch: bytes, quota_left: int) -> bytes:

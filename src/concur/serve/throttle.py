@@ -30,29 +30,35 @@ class Throttle:
         self._waiting: deque[tuple[int, float, Callable[[str], None]]] = deque()
         self._next_s = -math.inf
         self._full_since_s = math.inf
-        self._polling = False
+
+    @property
+    def is_active(self) -> bool:
+        """Whether growth is being slowed down, or batches still wait from when it was."""
+        return bool(self._waiting) or self._left() is not None
 
     def admit(self, size: int, done: Callable[[str], None]) -> None:
         """Call `done`, now or later, with "" if `size` bytes may go, or else with `LOG_FULL`."""
         self._waiting.append((size, env.monotonic(), done))
-        if not self._polling:
-            self._polling = True
+        if len(self._waiting) == 1:  # otherwise a poll is due
             self._poll()
 
     def _poll(self) -> None:
+        left, now_s = self._left(), env.monotonic()
+        self._full_since_s = min(self._full_since_s, now_s) if left == 0 else math.inf
+        decided = []
         while self._waiting:
-            (size, since_s, done), left, now_s = self._waiting[0], self._left(), env.monotonic()
-            self._full_since_s = min(self._full_since_s, now_s) if left == 0 else math.inf
+            size, since_s, done = self._waiting[0]
             is_early = left is not None and (left == 0 or now_s < self._next_s)
             if is_early and now_s < min(since_s, self._full_since_s) + WAIT_S_MAX:
                 asyncio.get_running_loop().call_later(POLL_S, self._poll)
-                return
+                break
             if left:
                 start_s = min(max(self._next_s, now_s - POLL_S), now_s)
                 self._next_s = start_s + HORIZON_S * min(size / left, 1)
             self._waiting.popleft()
+            decided.append(done)
+        for done in decided:
             done(LOG_FULL if left == 0 else "")
-        self._polling = False
 
     def reset(self) -> None:
         """Forget an earlier shortage."""

@@ -98,10 +98,9 @@ class Upgrades(Service, Gate):
     def submitter(self) -> Submit:
         """Return a function that submits a batch through this gate and the server's client node."""
         server = self.server
-        invoke = Window(
-            partial(server.host.invoke, server.client), server.host.loop.call_later
-        ).submit
-        return server.health.timed(batch_submitter(server.protocol, self.machine, invoke, self))
+        invoke = partial(server.host.invoke, server.client)
+        held = Window(invoke, server.host.loop.call_later).submit
+        return server.health.timed(batch_submitter(server.protocol, self.machine, held, self))
 
     def require(self, level: int) -> None:
         """Mark `level` as used. Raises BadInput, which names the nodes to upgrade, if it cannot."""

@@ -14,7 +14,8 @@ scripts it needs no evaluation.
 
 When the store is full, a script's first write decides, as in Redis: if it adds data it fails, and
 otherwise the script runs to its end. A full disk or memory also refuses, as a whole, a script that
-would leave the store larger.
+would leave the store larger. While growth is slowed down, a script that turns out to add data
+leaves its round to wait, so that scripts which renew or release a lock pass it.
 """
 
 import asyncio
@@ -124,12 +125,16 @@ _SHEBANG = re.compile(rb"#!lua(?: +flags=([a-z,-]*))? *(?=\r?\n)")
 class Job:
     """One script, or with `multi` a transaction that is long or contains scripts."""
 
-    __slots__ = ("blocked", "connection", "deadline", "losses", "multi", "repeats", "transaction")
+    __slots__ = (
+        "blocked", "connection", "deadline", "log_full", "losses", "multi", "repeats",
+        "transaction",
+    )  # fmt: skip
 
     def __init__(self, connection: "RespConnection", transaction: Transaction, multi: bool) -> None:
         self.connection, self.transaction, self.multi = connection, transaction, multi
         self.deadline: float | None = None  # set by its first conflict
         self.losses = 0
+        self.log_full: str | None = None  # once it has waited for the log: the refusal, or ""
         self.blocked: Attempt | None = None  # sent again as it is until this gateway's turn comes
         self.repeats = 0  # on a spare: failures in a row that the returned values do not explain
 
@@ -153,7 +158,7 @@ class Attempt:
 
     async def evaluate(self, lua: Interpreter) -> None:
         """Evaluate all parts of the job. Raises Refused if they exceed a transaction's limits."""
-        if self._full != "" and await _in_slices(_may_grow(self.job.transaction)):
+        if self._full != "" and await _in_slices(_may_grow(self.job.transaction.bodies)):
             raise Full(self._full)
         bodies = iter(self.job.transaction.bodies)
         for part in self.job.transaction.parts:
@@ -291,9 +296,10 @@ async def _in_slices(steps: Steps[T]) -> T:
             until_s = env.monotonic() + SLICE_S
 
 
-def _may_grow(transaction: Transaction) -> Steps[bool]:
-    for page in pages(transaction.bodies):
-        if _MACHINE.may_grow(m.Exec(tuple(page))):
+def _may_grow(bodies: list[bytes]) -> Steps[bool]:
+    for body in bodies:
+        number, command = member(_MACHINE, body)
+        if number != m.SCRIPTS and _MACHINE.may_grow(command):
             return True
         yield
     return False
@@ -304,7 +310,7 @@ def _long_exec(transaction: Transaction) -> Steps[LongExec]:
     for page in pages(transaction.bodies):
         encoded.append(encode(m.ExecIf(tuple([(body, b"") for body in page]))))
         yield
-    return LongExec(tuple(encoded), (yield from _may_grow(transaction)))
+    return LongExec(tuple(encoded), (yield from _may_grow(transaction.bodies)))
 
 
 def _answer(job: Job, parts: list[Part], results: Sequence[bytes] | None) -> Steps[None]:
@@ -437,12 +443,15 @@ class ScriptRunner:
                     await self._run_long(job)
                 break
             if attempt is None:
-                attempt = Attempt(job, state, full)
+                attempt = Attempt(job, state, job.log_full or full)
                 try:
                     await attempt.evaluate(self.lua)
                 except Refused as exc:
                     reply = error(f"{OOM if type(exc) is Full else 'ERR '}{exc}")
                     job.connection.finish_job(aborted_if_full(reply) if job.multi else reply)
+                    continue
+                if await self._must_wait(attempt):
+                    self._gateway.room.throttle.admit(attempt.size, partial(self._resume, job))
                     continue
                 state, attempt.slow = attempt.state, env.monotonic() - start > limit_s
             attempts.append(attempt)
@@ -450,6 +459,16 @@ class ScriptRunner:
             if env.monotonic() - began > limit_s:
                 break
         return attempts
+
+    async def _must_wait(self, attempt: Attempt) -> bool:
+        if attempt.job.log_full is not None or not self._gateway.room.throttle.is_active:
+            return False
+        return await _in_slices(_may_grow([body for body, _ in attempt.calls]))
+
+    def _resume(self, job: Job, log_full: str) -> None:
+        job.log_full = log_full
+        if job.connection.job is job:
+            self.submit(job)
 
     async def _run_long(self, job: Job) -> None:
         t = job.transaction
@@ -479,8 +498,9 @@ class ScriptRunner:
         )
         claim_s = min(max(CLAIM_ROUNDS * self._round_s, CLAIM_S_MIN), CLAIM_S_MAX) if writes else 0
         calls = tuple((tuple(each.job.transaction.guards), tuple(each.calls)) for each in attempts)
-        kind, sent = LongCommit if is_long else m.Commit, env.monotonic()
+        kind = LongCommit if is_long else m.Commit
         command = kind(calls, state.now_ms, self._owner, int(claim_s * 1000))
+        sent = env.monotonic()
         result = await self._execute(command, writes)
         self._commit_s = env.monotonic() - sent
         if type(result) is bytes:

@@ -137,9 +137,10 @@ def content(name: str, snapshot: Snapshot, machine: Machine[Any, Any], out: Outp
     if held is None:
         end = out.write([bytes(_HEAD.size), encode_snapshot(snapshot, machine)])
     else:
-        start = out.write([bytes(_HEAD.size) + before + bytes(5)])
+        gap = bytes(5)  # room for the longest `state_header`
+        start = out.write([bytes(_HEAD.size) + before + gap])
         size = out.write(machine._stream(machine.release(held))) - start
-        out.replace(start - 5, start, state_header(size, len(after)))
+        out.replace(start - len(gap), start, state_header(size, len(after)))
         end = out.write([after])
     head = _HEAD.pack(_MAGIC, digest(name.encode()), out.digest(_HEAD.size), end - _HEAD.size)
     out.replace(0, _HEAD.size, head)
@@ -237,6 +238,10 @@ class Saver:
         self.retry_at: float | None = None
         self.error = ""  # of the last finished attempt
         self.failures = 0
+
+    @property
+    def has_jobs(self) -> bool:
+        return bool(self._queue)
 
     def save(self, job: Job) -> None:
         self._queue.append(job)

@@ -487,6 +487,11 @@ class Store:
         self._saver.save(snapshots.Job(name, encode, check, saved, lost))
 
     @property
+    def is_saving(self) -> bool:
+        """Whether a snapshot is being saved, or waits for that."""
+        return self._saver.has_jobs
+
+    @property
     def snapshot_error(self) -> str:
         """Why the last attempt to save a snapshot failed; "" if it succeeded."""
         return self._saver.error
