@@ -80,6 +80,8 @@ def test_the_quota_holds_at_every_node_and_a_deletion_counts_at_once(tmp_path, n
                     await two.set("k", "v")
                 assert await client.propose(r.Delete((b"0",))) == 1
             assert await two.set("k", bytes(1000))
+            servers = [cluster.servers[f"r{n}"] for n in "123"]
+            await until(lambda: all(s.committed.machine_state.values.get(b"k") for s in servers))
             await until(lambda: {cluster.servers[f"r{n}"].capacity.used for n in "123"} == {11131})
             info = await one.info("memory")
             assert (info["used_memory"], info["maxmemory"]) == (11131, 10240)
