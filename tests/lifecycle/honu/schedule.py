@@ -19,7 +19,7 @@ from tests.lifecycle.oracle import Violation
 from tests.lifecycle.schedule import Result, cpu_limit
 
 WRITES = ("put", "delete", "increment", "atomic-batch")
-DAMAGE = ("flip", "flip", "flip", "flip-replicated", "churn")
+DAMAGE = ("flip", "flip", "flip", "flip-replicated", "churn", "fold")
 FREQUENT = ("flip", "churn", "torn-write", "add-process", "end-process", "edit-text", "set-clock")
 
 

@@ -1,6 +1,7 @@
 """What the operator does to bring all sites together, in the end and before some actions."""
 
 from tests.lifecycle.honu.actions import forget_departed, heal, release_stranded_batches
+from tests.lifecycle.honu.oracle import SIBLING_PREFIXES
 from tests.lifecycle.oracle import Violation
 
 SETTLE_S = 90
@@ -77,8 +78,12 @@ def _why_unrepaired(cluster, site):
         if each is not site and each.disk.prefixes == ("",) and (each.listens or site.listens)
         if lost <= each.disk.seen and not _advises_salvage(each)
     ]
+    # A cleaned change still names one version, which says nothing of its siblings.
+    has_siblings = any(key.startswith(SIBLING_PREFIXES) for key in disk.unreadable)
+    logged = cluster.owner(site).store.table.pages.root.checkpoints[0].position
     for each in donors:
-        if each.db._store.read(lambda records: records.cursor(replica)).complete is not None:
+        complete = each.db._store.read(lambda records: records.cursor(replica)).complete
+        if complete is not None and not (has_siblings and complete < logged):
             raise Violation("no repair", f"{site} has lost {lost}, which {each} has")
     return "the peers' cursors are too old" if donors else "no whole site has the lost values"
 

@@ -53,7 +53,13 @@ def _await(cluster, problem, kind):
 
 @at_a_running_site
 def fold(cluster, rng, site):
+    """Do the work of the folding thread: fold, and perhaps scrub or empty the log."""
     cluster.fold(site)
+    store = cluster.owner(site).store
+    if rng.random() < 0.5:
+        Process(cluster.system, site, store.folder).scrub(60)
+    if rng.random() < 0.5:
+        Process(cluster.system, site, store).purge()
     return True
 
 
