@@ -211,9 +211,10 @@ class Cluster:
         if by_backup:
             try:
                 site.db.backup(directory := self.root / f"backup{next(self.numbers)}")
-            except honu.StorageError as error:
-                if "lacks keys" not in str(error):  # such a backup is kept
+            except Broken as error:  # a restore of it must still report the lost keys
+                if "was written, but lacks keys" not in str(error):
                     raise
+                self.counts["damage: backups that reported lost keys"] += 1
         self.note(f"{site} is {'backed up' if by_backup else 'copied'}")
         self.images.append(Image(site, read_image(directory), site.disk.copy(site.name)))
         return self.images[-1]

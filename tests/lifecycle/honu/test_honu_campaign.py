@@ -90,6 +90,12 @@ REGRESSIONS = {
     "a page that a guest finds damaged is repaired although the owner has it cached":
         "sqlite 3 29 add-process:406 add-process:423 increment:672 wait-for-peers:423 "
         "flip-replicated:393",
+    "a partial site is repaired although it knows of writes that whole sites never will":
+        "sqlite 3 2167 flip:450 atomic-batch:782 flip:372 put:391 flip:574 lose-unsynced:970 "
+        "churn:399 churn:457 flip:648 increment:467",
+    "a damaged site does not count its own writes as skipped":
+        "sqlite 3 3248 end-process:942 end-process:540 end-process:97 flip:913 delete:627 flip:661 "
+        "restore-after-collection:951 rejoin:725 restore-after-collection:1",
 }  # fmt: skip
 
 
