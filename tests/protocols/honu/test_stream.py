@@ -412,5 +412,9 @@ def test_a_full_replica_repairs_a_partial_one_whose_feed_it_has_merged():
     assert not can_repair()
     pull(full, partial)
     assert can_repair()
+    partial.skip(author.known())  # it has seen these writes, so they are in its feed
+    assert can_repair()
+    author.write(qualify("k"), b"w", 0)
     partial.skip(author.known())
+    partial.learn(author.settings, replace(author.state, known=author.known()))
     assert not can_repair()

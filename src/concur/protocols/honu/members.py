@@ -103,7 +103,9 @@ class Members(Following):
 
     def skip(self, writes: Iterable[Dot]) -> None:
         """Record that this store has ignored some of `writes`, because their keys are lost."""
-        self.save(replace(self.state, skipped=join(self.state.skipped, writes)))
+        known = dict(self.known())
+        new = [dot for dot in writes if not covers(known, dot)]
+        self.save(replace(self.state, skipped=join(self.state.skipped, new)))
 
     def repair(
         self, gap: Range, offers: Iterable[tuple[bytes, Sequence[Revision]]], now_ns: int
