@@ -15,7 +15,7 @@ from concur.honu.log import Log
 from concur.honu.segments import HEADER_BYTES
 
 PAYLOADS = [b"first", b"", b"third" * 4, b"last"]
-FIRST = "0000000000000000.log"
+FIRST = "0000000000000000.seg"
 
 
 @pytest.fixture
@@ -144,7 +144,7 @@ def test_a_damaged_head_loses_nothing(path, opened):
 @pytest.mark.parametrize("fault", ["missing", "short", "foreign"])
 def test_a_wrong_segment_is_damage_that_salvage_skips(path, tmp_path, opened, fault, index):
     cursors = fill_and_kill(opened(), 1)
-    file = sorted(path.glob("*.log"))[index]
+    file = sorted(path.glob("*.seg"))[index]
     if fault == "foreign":
         Log.create(tmp_path / "other")
         fill_and_kill(opened(at=tmp_path / "other"), 1)

@@ -89,7 +89,7 @@ def test_a_full_disk_at_any_step_loses_nothing(tmp_path, archive, engine):
 
 
 def damage(path, how):
-    (segment,) = path.glob("log/*.log")
+    (segment,) = path.glob("log/*.seg")
     match how:
         case "record":
             flip(segment, b"replicated late")
@@ -130,7 +130,7 @@ def test_a_salvaged_site_keeps_its_own_writes_and_gets_the_rest_back(site, open_
     until(lambda: dict(shop.iter()) == dict(hub.iter()) == expected)
     assert hub.get("last", ticket=ticket) == b"1"
     assert (shop.replica == replica) == (how != "engine")
-    assert len([*path.glob("damaged-*/log/*.log")]) == 1
+    assert len([*path.glob("damaged-*/log/*.seg")]) == 1
 
 
 @pytest.mark.parametrize("engine", ENGINES)

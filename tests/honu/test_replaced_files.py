@@ -176,10 +176,10 @@ def test_a_closed_copy_over_later_segments_is_that_copy(open_db, tmp_path, engin
         assert open_db(overlay(tmp_path / copy, tmp_path / "crashed")).get("k") == b"1"
     overlay(tmp_path / copy, tmp_path / "data")
     assert open_db().get("k") == b"1"
-    assert len([*tmp_path.glob("data/replaced-*/*.log")]) == 1
+    assert len([*tmp_path.glob("data/replaced-*/*.seg")]) == 1
 
 
-@pytest.mark.parametrize("removed", ["log/*.log", "engine/*", "honu.json"])
+@pytest.mark.parametrize("removed", ["log/*.seg", "engine/*", "honu.json"])
 def test_a_write_after_files_were_removed_fails(db, tmp_path, removed):
     db.put("k", b"1")
     for file in (tmp_path / "data").glob(removed):
@@ -190,7 +190,7 @@ def test_a_write_after_files_were_removed_fails(db, tmp_path, removed):
 
 def test_a_damaged_end_of_the_log_is_not_taken_for_a_copy(db, open_db, tmp_path):
     db.put("k", b"1")
-    flip(next(tmp_path.glob("data/log/*.log")), db._store.log.head[1].to_bytes(8, "little"))
+    flip(next(tmp_path.glob("data/log/*.seg")), db._store.log.head[1].to_bytes(8, "little"))
     db.close()
     (tmp_path / "data/salvage").touch()
     assert open_db().get("k") == b"1"

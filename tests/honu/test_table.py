@@ -92,7 +92,7 @@ class Site:
         return visible(self.store)
 
     def change_log(self, old, new):
-        for file in (self.path / "log").glob("*.log"):
+        for file in (self.path / "log").glob("*.seg"):
             file.write_bytes(file.read_bytes().replace(old, new))
 
 
@@ -480,7 +480,7 @@ def test_pages_and_records_of_format_1_are_read(tmp_path):
 def test_a_quiet_replicating_site_removes_pruned_values_from_its_log(open_db, monkeypatch):
     def has_secret():
         with db._store.folder.lock:
-            return any(b"secret" in each.read_bytes() for each in log.glob("*.log"))
+            return any(b"secret" in each.read_bytes() for each in log.glob("*.seg"))
 
     monkeypatch.setattr(folding, "FOLD_INTERVAL_S", 0.02)
     monkeypatch.setattr(maintenance, "PURGE_INTERVAL_S", 0)

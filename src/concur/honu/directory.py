@@ -221,7 +221,7 @@ class Directory:
             if head.offset < folded[0]:
                 raise torn(self.path, "the engine is ahead of the log")
             if head.cursor == folded and (self.path / USED).read_bytes().startswith(CLOSED):
-                segments = (self.path / LOG).glob("[0-9a-f]" * 16 + ".log")
+                segments = (self.path / LOG).glob("[0-9a-f]" * 16 + ".seg")
                 return [each for each in segments if int(each.stem, 16) > head.last_segment]
         return []
 

@@ -101,7 +101,7 @@ def _despite_damage() -> Iterator[None]:
 def _last_state(pages: Pages, opened: ExitStack) -> Tail:
     """Return the state of `pages` after the records that continue it without a gap."""
     folder, cursor = pages.path / LOG, pages.root.cursor
-    if not any(folder.glob("*.log")):
+    if not any(folder.glob("*.seg")):
         Log.create(folder := opened.enter_context(scratch()) / LOG, cursor)
     log = Log(folder, durable=False, read_only=True, known=cursor, salvage=True)
     tail = Tail(opened.enter_context(closing(log)), pages)
@@ -129,7 +129,7 @@ def _remains(path: Path, engine: Any, tail: Tail | None) -> Iterator[Rows]:
 
 def _logged(path: Path, after: int) -> Iterator[Rows]:
     """Yield the rows of each intact record from the offset `after` on, whatever precedes it."""
-    for file in sorted((path / LOG).glob("[0-9a-f]" * 16 + ".log")):
+    for file in sorted((path / LOG).glob("[0-9a-f]" * 16 + ".seg")):
         start, data = int(file.stem, 16), file.read_bytes()[HEADER_BYTES - 8 :]
         for offset in filter(after.__le__, search(data, start, MARKERS)):
             _, payload, end = next(parse(data, offset, offset - start + 8))

@@ -30,7 +30,8 @@ PUBLISHED = struct.Struct("<5Q")  # the fields of `Published`; likewise
 PREFIX = struct.Struct("<4sI")  # marker, length
 HASH = struct.Struct("<Q")
 _LINK = struct.Struct("<Q4sI")  # a hash, and the prefix of the next record
-NAME = re.compile(r"[0-9a-f]{16}\.log")
+NAME = re.compile(r"[0-9a-f]{16}\.seg")
+"""Not `*.log`, which clean-up jobs delete or truncate."""
 MAGIC = b"honu log"
 SYNCED, UNSYNCED = MARKERS = b"\xf5SYN", b"\xf6uns"
 """A record's marker says whether all earlier records were on disk when it was written."""
@@ -127,7 +128,7 @@ def flush(descriptor: int) -> None:
 
 
 def name_of(start: int) -> str:
-    return f"{start:016x}.log"
+    return f"{start:016x}.seg"
 
 
 def pack_header(id: bytes, start: Cursor) -> bytes:

@@ -32,7 +32,7 @@ def flip_head(cluster, rng, site):
 
 
 def flip_log(cluster, rng, site):
-    segments = sorted(site.directory.glob("log/*.log"))
+    segments = sorted(site.directory.glob("log/*.seg"))
     data = (path := rng.choice((segments[-1], rng.choice(segments)))).read_bytes()
     starts = [0, *[found.start() for found in re.finditer(b"|".join(MARKERS), data)]]
     ends = [*starts[1:], *[len(data.rstrip(b"\0"))] * 2]
@@ -110,5 +110,5 @@ def tear(old, new, rng, in_order):
 
 def tear_log(synced, files, rng, in_order):
     """Tear what the last segment in the image `files` has gained since the image `synced`."""
-    last = max(name for name in files if name.parts[:1] == ("log",) and name.suffix == ".log")
+    last = max(name for name in files if name.parts[:1] == ("log",) and name.suffix == ".seg")
     files[last] = tear(synced.get(last, files[last][:HEADER_BYTES]), files[last], rng, in_order)
