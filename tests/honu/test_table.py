@@ -501,3 +501,14 @@ def test_a_guest_writes_after_the_owner_has_emptied_the_log(open_db):
         owner._store.run(lambda store, _: store.purge())
         guest.put("a", value)
     assert dict(guest.iter()) == {"a": b"3", "b": b"3"}
+
+
+def test_a_guest_that_replaces_large_values_has_the_owner_fold(open_db, monkeypatch):
+    owner, guest = (open_db(shared=True) for _ in range(2))
+    for key in "abcdefgh":
+        owner.put(key, bytes(50_000))
+    owner._store.run(lambda store, _: store.folder.fold())
+    monkeypatch.setattr(folding, "FOLD_BYTES", 100_000)
+    for key in "abcdefgh":
+        guest.put(key, b"small")
+        assert guest._store.run(lambda store, _: store.table.size_bytes) < 200_000

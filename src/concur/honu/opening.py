@@ -186,7 +186,7 @@ class Files:
             store.shared = True
             log.waiting = remote.require_owner
             pages.on_damage = remote.repair
-            store.make_room = partial(remote.call, "make_room")
+            store.make_room = lambda: remote.call("make_room", self._tail.size_bytes)
         return store
 
     def configure(self, choose: Choose, is_new: bool) -> None:

@@ -130,9 +130,12 @@ class Owner:
                     raise Closed from None
                 store.share(lambda: True)
             case "make_room":
+                (guest_bytes,) = arguments  # only the writer counts the large rows that it replaces
                 store.follow()
                 if store.table.size_bytes >= folding.FOLD_BYTES:
                     store.make_room()
+                elif store.folder and guest_bytes >= folding.FULL_RATIO * folding.FOLD_BYTES:
+                    store.folder.fold()
             case "status":  # a path need not be UTF-8
                 return replace(self._services.status(), path="")
             case "repair":
