@@ -8,6 +8,8 @@ from contextlib import suppress
 import pytest
 
 from concur import honu
+from concur.parts.engine import LOST
+from concur.protocols.honu import plans
 from tests.honu.helpers import DEADLINE_S
 from tests.honu.sites import ANY_PORT, converge, until
 from tests.serve.test_rolling_upgrade import earlier
@@ -90,3 +92,20 @@ def test_sites_of_two_releases_refuse_each_other_and_lose_nothing(tmp_path, open
     assert (old.returncode, a.get("old")) == (0, None)
     converge(a, b := open_db("b", durable=True, listen=ANY_PORT, peers=[a.address]))
     assert dict(a.iter()) == dict(b.iter()) == {"shared": b"0", "old": b"1", "new": b"2"}
+
+
+def test_a_wait_does_not_pass_on_a_write_that_a_damaged_site_has_skipped(site, monkeypatch):
+    paris = site("paris")
+    tokyo = site("tokyo", paris)
+    tokyo.wait_for_peers(timeout_s=DEADLINE_S)
+    with monkeypatch.context() as patch:
+        patch.setattr(plans, "plan_repair", lambda *_: [])
+        paris._store.write(lambda records: records.table.put(LOST + b"d\0a", b"d\0b"))
+        tokyo._store.write(lambda records: records.table.put(LOST + b"d\0x", b"d\0y"))
+        ((_, dot),) = tokyo.put("a", b"new").writes
+        until(lambda: dot in paris._store.read(lambda records: records.known()))
+        for db in (paris, tokyo):
+            with pytest.raises(honu.PeerTimeout):
+                db.wait_for_peers(timeout_s=0.3)
+    tokyo.wait_for_peers(timeout_s=DEADLINE_S)
+    assert paris.get("a") == b"new"

@@ -18,7 +18,7 @@ from concur.messages import decode, encode
 from concur.parts.engine import Table
 from concur.parts.swim import MEMBERS_MAX, Member
 from concur.protocols.honu.records import Records
-from concur.protocols.honu.versions import Vector, covers
+from concur.protocols.honu.versions import Vector, covers, meet
 
 if TYPE_CHECKING:
     from concur.honu.replication.driver import Core
@@ -33,7 +33,8 @@ class Contact(NamedTuple):
     """A member's last summary, which came from `address` at monotonic `at_s`.
 
     Its `writer` had seen `known`, and its feed ended at `head`. `answered` is the number of this
-    site's latest greeting that the writer has answered.
+    site's latest greeting that the writer has answered. If it `is_skipping` the writes of lost
+    keys, `known` may cover writes that it does not hold.
     """
 
     address: str
@@ -43,6 +44,7 @@ class Contact(NamedTuple):
     head: int
     answered: int
     at_s: float
+    is_skipping: bool = False
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
@@ -295,11 +297,12 @@ class CatchUp:
     def _check(self, records: Records) -> bool:
         if records.settings.writer != self._own[0]:  # the writes may have moved to the new writer
             self._own, self._confirmed = (records.settings.writer, records.head), set()
-        known = dict(records.state.known)
+        known = dict(meet(records.state.known, records.applied()))
         for name, contact in self._driver.contacts.items():
             if contact.answered > self._greetings and name not in records.state.removed:
                 wanted = contact.writer, self._wanted.setdefault(contact.writer, contact.head)
-                if covers(dict(contact.known), self._own) and covers(known, wanted):
+                has_ours = covers(dict(contact.known), self._own) and not contact.is_skipping
+                if has_ours and covers(known, wanted):
                     self._confirmed |= {name, contact.address}
         self._behind = [
             peer

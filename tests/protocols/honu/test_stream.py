@@ -418,3 +418,30 @@ def test_a_full_replica_repairs_a_partial_one_whose_feed_it_has_merged():
     partial.skip(author.known())
     partial.learn(author.settings, replace(author.state, known=author.known()))
     assert not can_repair()
+
+
+def test_a_ticket_waits_for_a_skipped_write_of_a_key_that_survived_inside_the_lost_range():
+    sites = Sites()
+    sites.store("r1", "a", "b")
+    sites.meet("12")
+    key = qualify("a")
+    sites.edit("r1", lambda r: r.table.put(LOST + b"d" + key, b"d" + key + b"z"))
+    sites.lose("r2", "b")
+    ticket = sites.store("r2", "a", value=b"new")
+    sites.store("r1", "c")
+    for _ in range(6):
+        sites.meet("12", times=1)
+        assert sites.nodes["r1"].records.satisfies(ticket, key) == (sites.get("r1", "a") == b"new")
+    assert sites.get("r1", "a") == b"new"
+
+
+def test_a_repair_announces_the_skipped_writes_and_no_others():
+    sites = Sites()
+    sites.store("r2", "a", "b", "unchanged")
+    sites.meet("12")
+    sites.lose("r1", "a"), sites.lose("r1", "unchanged"), sites.lose("r2", "b")
+    sites.store("r2", "a", value=b"new"), sites.store("r1", "c")
+    head = sites.nodes["r1"].records.head
+    sites.meet("12", times=8)
+    assert (sites.get("r1", "a"), sites.get("r1", "unchanged")) == (b"new", b"v")
+    assert [each.key for each in sites.nodes["r1"].records.changes(head, 9)] == [qualify("a")]

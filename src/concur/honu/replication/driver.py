@@ -373,7 +373,14 @@ class Core:
             answered = max(answered, last.answered)
         head = max(peer.head, last.head) if last and last.writer == writer else peer.head
         contact = Contact(
-            address, writer, peer.settings.region, peer.state.known, head, answered, env.monotonic()
+            address,
+            writer,
+            peer.settings.region,
+            peer.state.known,
+            head,
+            answered,
+            env.monotonic(),
+            is_skipping=peer.damaged and bool(peer.state.skipped),
         )
         self.contacts = {k: v for k, v in self.contacts.items() if k in members} | {name: contact}
         self._store.notify()

@@ -29,6 +29,8 @@ from concur.protocols.honu.versions import (
 
 FORMER_MAX = 8
 """How many earlier ids a store remembers."""
+APPLIED = b"mapplied"
+"""The row with `known` as it was before the first skipped write, until the store is repaired."""
 
 Scopes = tuple[tuple[str, tuple[bytes, ...]], ...]
 """The members that hold only some of this store's keys, with the prefixes that both hold."""
@@ -105,13 +107,26 @@ class Members(Following):
         """Record that this store has ignored some of `writes`, because their keys are lost."""
         known = dict(self.known())
         new = [dot for dot in writes if not covers(known, dot)]
+        if new and self.table.get(APPLIED) is None:
+            self.table.put(APPLIED, encode(self.known()))
         self.save(replace(self.state, skipped=join(self.state.skipped, new)))
+
+    def applied(self, key: bytes | None = None) -> Vector:
+        """Return a part of `known` that covers no skipped write of `key`, or of any key if None."""
+        row = self.table.get(APPLIED) if self.state.skipped else None
+        lost = self.lost() if row else []
+        if row and lost and (key is None or contains(lost, key)):
+            return join(decode(row, Vector), [(self.settings.writer, self.head)])
+        return self.known()
 
     def repair(
         self, gap: Range, offers: Iterable[tuple[bytes, Sequence[Revision]]], now_ns: int
     ) -> None:
         """Restore the versions in a lost range that `known` covers. `apply` must follow."""
+        applied = dict(self.applied())
         self.found(*gap)
+        if not self.lost():
+            self.table.delete(APPLIED)
         whole = subtract([gap], self.lost())
         known = dict(self.known())
         skipped = dict(self.state.skipped)
@@ -121,6 +136,8 @@ class Members(Following):
                 continue
             if not current(self.table, key):
                 self._store(key, seen)
+                if not all(covers(applied, each.version.dot) for each in seen):
+                    self._announce(key, min(seen, key=lambda each: each.version.tombstone).version)
             elif ignored := [each for each in seen if covers(skipped, each.version.dot)]:
                 self._merge(key, ignored, {}, {}, now_ns)
         for peer, cursor in self.followed():  # a cursor may have passed versions beyond `known`

@@ -395,7 +395,7 @@ class Records(Members):
 
         A write is reflected if the store holds it or a version that replaced it.
         """
-        known = dict(self.known())
+        known = dict(self.applied(key))
         if key is not None and not key.startswith(self.settings.scope):
             return False
         for written, dot in ticket.writes:
