@@ -3,6 +3,7 @@
 import errno
 import itertools
 import os
+import re
 import shutil
 from contextlib import suppress
 
@@ -173,3 +174,50 @@ def test_a_conversion_deletes_no_file_of_the_user(tmp_path, name):
     (path / name).write_bytes(b"mine")
     check_stored(path)
     assert b"mine" in contents(path).values()
+
+
+def test_a_job_that_deletes_log_files_destroys_nothing(tmp_path):
+    path = extract("honu-3", tmp_path) / "sqlite"
+    check_stored(path)
+    assert not [*path.rglob("*.log")]
+
+
+@pytest.mark.parametrize("engine", ["leveldb", "rocksdb"])
+@pytest.mark.parametrize("name", ["CURRENT", "MANIFEST-*"])
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_salvage_repairs_the_engine_s_list_of_files(
+    open_db, tmp_path, caplog, engine, name, is_removed
+):
+    for value in (b"old", b"new"):
+        with open_db(engine=engine) as db:
+            db.batch({"a": value, "b": value, "gone": None})
+            db._store.purge()
+    path = shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    file = max((path / "engine").glob(name))
+    data = bytearray(file.read_bytes())
+    data[len(data) // 2] ^= 4
+    file.unlink() if is_removed else file.write_bytes(data)
+    with pytest.raises((honu.StorageError, BadInput), match="`salvage`") as caught:
+        open_db("copy")
+    assert not re.search("b'|/honu-|/proc/", str(caught.value))
+    (path / "salvage").touch()
+    assert dict(open_db("copy").iter()) == {"a": b"new", "b": b"new"}
+    assert "keys kept: 2; the engine was readable after a repair" in caplog.text
+
+
+@pytest.mark.parametrize(("archive", "engine"), [REBUILDS[0], *[("honu-3", e) for e in ENGINES]])
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_the_error_for_a_lost_manifest_gives_its_text(tmp_path, archive, engine, is_removed):
+    file = extract(archive, tmp_path) / engine / "honu.json"
+    file.unlink() if is_removed else file.write_text("{")
+    with pytest.raises(BadInput) as caught:
+        honu.open(file.parent)
+    file.write_text(re.search("{.*}", str(caught.value))[0])
+    check_stored(file.parent)
+
+
+@pytest.mark.parametrize("archive", ["honu-2-crashed", "honu-3"])
+def test_a_backup_warns_if_it_changes_the_format(tmp_path, caplog, archive):
+    with honu.open(extract(archive, tmp_path) / "sqlite", read_only=True) as db:
+        db.backup(tmp_path / "backup")
+    assert ("for a rollback" in caplog.text) == (archive != "honu-3")

@@ -132,6 +132,7 @@ def test_only_an_update_that_starts_over_ends_the_old_text(site, switch, change,
     for db in (a, b):
         assert db.get_crdt("note", Text()).value == expected
         assert len(db.lost_writes()) == sum(each.lost for each in db.siblings("note")) == losses
+        assert sum(each.lost for each in db.history("note")) == losses
 
 
 def type_into(db, text):
@@ -298,3 +299,16 @@ def test_an_edit_of_a_destroyed_value_reads_as_damage(open_db, monkeypatch):
         tail.replay()
     with pytest.raises(honu.StorageError, match="damaged"):
         db.get_crdt("note", Text())
+
+
+def test_sites_take_a_prefix_off_the_clock_one_by_one(site):
+    new = {"conflicts": {None: "clock", "q/": "siblings"}, "reconfigure": True}
+    a = site("a", **new)
+    with site("b", a, conflicts="clock") as b:
+        a.put("q/1", b"a"), b.put("q/1", b"b")
+        assert a.get("k", ticket=b.put("k", b"1"), timeout_s=DEADLINE_S) == b"1"
+    converge(a, b := site("b", a, **new))
+    assert {each.value for each in a.siblings("q/1")} == {b"a", b"b"}
+    a.delete("q/1")
+    until(lambda: (a.maintain(), not a.siblings("q/1"))[1])
+    assert b.get("q/1", ticket=a.put("q/1", b"new"), timeout_s=DEADLINE_S) == b"new"

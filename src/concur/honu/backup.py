@@ -11,6 +11,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.honu.directory import CLOSED, PARTIAL, USED, Directory, expand_home
 from concur.honu.engines import Engine
@@ -58,6 +59,12 @@ def backup(
                 raise
     except OSError as error:
         raise failure(target, error) from error
+    if store.files.is_old:
+        get_logger("concur.honu").warning(
+            "%s: has the current format, which the release that wrote the database cannot open; "
+            "for a rollback, copy the stopped site with `cp -a`, or back up with that release",
+            target,
+        )
     if not is_whole:
         raise StorageError(
             f"{target}: was written, but lacks keys that damage has destroyed in {store.path}; "

@@ -54,6 +54,8 @@ IGNORED = {
 """What version control, file systems and desktops put into a directory that counts as empty."""
 LASTING_FILES = {"sqlite": "data.sqlite", "lmdb": "data.mdb", "rocksdb": "LOCK", "leveldb": "LOCK"}
 """For each built-in engine, a file that it never replaces."""
+_SIGNS = LASTING_FILES | {"rocksdb": "IDENTITY", "leveldb": "CURRENT"}
+"""The first of these files that exists identifies the engine."""
 
 
 class Directory:
@@ -106,7 +108,7 @@ class Directory:
             if foreign := names - ({DRAFT, ENGINE, LOG} if DRAFT in names else set()):
                 raise BadInput(
                     f"{self.path}: holds {min(foreign)!r} and no {MANIFEST}, expected a Honu "
-                    "database or an empty directory"
+                    f"database or an empty directory{self._manifest_advice()}"
                 )
             return
         try:
@@ -122,7 +124,18 @@ class Directory:
             case {"format": 1 | 3 as version, "engine": str(engine)} if engine:
                 self.format, self.engine = version, engine
             case _:
-                raise BadInput(f"{self.path}: {MANIFEST} is damaged; copy it from a backup")
+                raise BadInput(f"{self.path}: {MANIFEST} is damaged{self._manifest_advice()}")
+
+    def _manifest_advice(self) -> str:
+        """Return how to rewrite the manifest, judging by the other files."""
+        if not (folder := self.path / ENGINE).is_dir():
+            return ""
+        engine = next((name for name, file in _SIGNS.items() if (folder / file).exists()), "NAME")
+        version = FORMAT if (self.path / LOG / HEAD).exists() else 1
+        return (
+            f'; to recover the database, write {{"format":{version},"engine":"{engine}"}} to '
+            f"{MANIFEST} (for your own engine class, use its `name`)"
+        )
 
     def require_engine(self, kind: type[Engine]) -> None:
         """Raise an error if the engine's files are gone, or mixed with another engine's."""

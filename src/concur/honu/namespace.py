@@ -5,15 +5,13 @@ from itertools import chain
 from time import time_ns
 from typing import Any, TypeAlias, TypeVar
 
-from msgspec.structs import replace
-
 from concur import crdts
 from concur.errors import BadInput, between, whole
 from concur.honu.access import Access
 from concur.honu.errors import TicketTimeout
 from concur.honu.policies import Policies, qualified
 from concur.honu.watch import TIMEOUT_S_MAX, Watch
-from concur.protocols.honu.incarnations import actor, stale
+from concur.protocols.honu.incarnations import actor, with_losses
 from concur.protocols.honu.losses import LostWrite, losses
 from concur.protocols.honu.records import (
     KEY_BYTES_MAX,
@@ -326,12 +324,12 @@ class Namespace:
         """Return the current revisions of `key`, unmerged and with tombstones.
 
         An update of a CRDT that was since recreated has `lost` set, and must not be merged.
+        It is also set in a delete that a concurrent edit has beaten.
         """
         name, store = qualify(key, self._name), self._store
         with store.read_lock:
             held = current(store, name)
-        skipped = stale([each.version for each in held])
-        return [replace(each, lost=each.version in skipped) for each in held]
+        return with_losses(held)
 
     def lost_writes(self, prefix: str = "") -> list[LostWrite]:
         """Return the writes that lost a conflict at this replica, the latest conflict first.

@@ -87,6 +87,8 @@ class Files:
         self.directory, self.read_only = directory, read_only
         self.is_private = False
         """Whether the store is a temporary conversion of the directory, which is not locked."""
+        self.is_old = False
+        """Whether the directory remains in an earlier release's format."""
         self._path, self._kind, self._opened = directory.path, kind, opened
         self._may_be_copy = False
         self._guard: Guard | None = None
@@ -134,6 +136,7 @@ class Files:
             if is_old or directory.wants_salvage():
                 build = partial(migrate if is_old else salvage, directory, kind, choose)
                 if self.read_only:
+                    self.is_old = is_old
                     self._convert_privately(build)
                     return False
                 rebuild.commit(directory, kind, build)

@@ -23,7 +23,7 @@ from concur.honu import entries, identity
 from concur.honu.directory import ENGINE, LOG, Directory
 from concur.honu.engines import Engine
 from concur.honu.engines.base import RECOVERY
-from concur.honu.engines.built_in import reading, scratch
+from concur.honu.engines.built_in import reading, repaired, scratch
 from concur.honu.errors import Cleaned, StorageError
 from concur.honu.folding import Folder
 from concur.honu.log import Log
@@ -34,7 +34,7 @@ from concur.honu.segments import HEADER_BYTES, MARKERS, parse, search
 from concur.honu.store import Store
 from concur.honu.tail import Tail, View
 from concur.messages import decode, encode
-from concur.parts.engine import LOST, MemoryTable, walk
+from concur.parts.engine import LOST, MemoryTable, Table, walk
 from concur.protocols.honu.batches import Batch
 from concur.protocols.honu.deltas import EDITED, BadDelta, restore
 from concur.protocols.honu.history import Past, archive, archived
@@ -56,15 +56,23 @@ def salvage(
 ) -> None:
     """Write what is intact in `directory` into `target`."""
     path = directory.path
-    engine = tail = None
+    engine = pages = tail = None
+    condition = "unreadable"
     is_whole = False
     with ExitStack() as opened:
         with _despite_damage():
             directory.require_engine(kind)
             engine = opened.enter_context(reading(kind, path / ENGINE, directory.read_only))
-            tail = _last_state(Pages(engine, path), opened)
-            tail.pages.verify()
-            is_whole = not tail.range(LOST + b"d", LOST + b"e", 1)
+            condition = "readable"
+            pages = Pages(engine, path)
+        with _despite_damage():
+            if not pages and (copy := repaired(kind, path / ENGINE, opened)):
+                engine, condition = engine or copy, "readable after a repair"
+                engine, pages = copy, Pages(copy, path)
+            if pages:
+                tail = _last_state(pages, opened)
+                pages.verify()
+                is_whole = not tail.range(LOST + b"d", LOST + b"e", 1)
         if tail and is_whole:
             rows = (row for row in rows_of(View(tail)) if not row[0].startswith(LOST))
             write_store(target, target_kind, tail.head, rows)
@@ -83,9 +91,18 @@ def salvage(
             for key, past in _chained(View(tail)):
                 store.write(partial(_keep, key, past))
         store.folder.fold()
+        kept = store.view(_count_keys)
     get_logger("concur.honu").warning(
-        "%s: was salvaged; writes that damage has destroyed are lost unless a peer has them", path
+        "%s: was salvaged (keys kept: %d; the engine was %s); writes that damage has destroyed "
+        "are lost unless a peer has them",
+        path,
+        kept,
+        condition,
     )
+
+
+def _count_keys(table: Table) -> int:
+    return sum(any(not r.version.tombstone for r in unpack(row)) for _, row in walk(table, b"d"))
 
 
 @contextmanager

@@ -7,7 +7,7 @@ import pytest
 from concur.errors import BadInput
 from concur.node import SECOND
 from concur.protocols.honu import losses
-from concur.protocols.honu.records import Conflicts, Retention, current, qualify
+from concur.protocols.honu.records import Conflicts, Retention, configure, current, qualify
 from concur.protocols.honu.settings import disputed
 from tests.protocols.honu.stores import X, Y, data, pull, settle, store, values
 
@@ -163,3 +163,21 @@ def test_busy_keys_that_a_fast_clock_moved_ahead_return_to_the_time():
     new.write_batch([(X, b"new"), (Y, b"new")], NOW + 3661 * SECOND)
     settle(a, new)
     assert values([a, new], X) == values([a, new], Y) == [b"new"] * 2
+
+
+@pytest.mark.parametrize("policy", ["latest", "siblings"])
+def test_an_unreplicated_key_leaves_the_clock_and_its_counter_never_goes_back(policy):
+    (a,), b = sites("a"), store("b", conflicts=((b"", Conflicts(policy)),))
+    a.write(X, b"timed", NOW)
+    configure(a.table, b.settings)
+    a.reload()
+    settle(a, b)
+    assert values([a, b]) == [b"timed"] * 2
+    delete = b.write(X, None, NOW)
+    settle(a, b)
+    a.maintain(NOW)
+    a.reload()
+    assert not data(a)
+    assert a.write(X, b"again", NOW).counter > delete.counter
+    settle(a, b)
+    assert values([a, b]) == [b"again"] * 2

@@ -248,3 +248,20 @@ def test_plain_values_under_a_former_crdt_key_stay_siblings():
     a.write(X, b"a", 0)
     settle(a, b)
     assert get(a.table, X, lambda key, values: b"".join(sorted(values))) == b"ab"
+
+
+@pytest.mark.parametrize("edits_again", [False, True])
+def test_a_delete_that_loses_to_an_edit_is_listed_once(edits_again):
+    a, b = sites("ab")
+    edit(a, "1")
+    settle(a, b)
+    delete = a.write(X, None, 0)
+    edit(b, "2")
+    pull(b, a)
+    assert [each.version for each in history(b.table, X) if each.lost] == [delete]
+    if edits_again:
+        edit(b, "3")
+    settle(a, b)
+    edit(b, "4")
+    settle(a, b)
+    assert lost(a) == lost(b) == [delete]

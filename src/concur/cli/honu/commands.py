@@ -185,7 +185,7 @@ def history(
     rows, versions = [], []
     for each in found:
         version = each.version
-        state = "current" if each.superseded_ns is None else "lost" if each.lost else "replaced"
+        state = "lost" if each.lost else "current" if each.superseded_ns is None else "replaced"
         value = _json_value(None if version.tombstone else each.value)
         versions.append({**_json_version(version), "state": state, **value})
         shown = _text(each.value[:SHOWN_BYTES_MAX]) + "..." * (len(each.value) > SHOWN_BYTES_MAX)

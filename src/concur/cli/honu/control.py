@@ -11,7 +11,7 @@ import typer
 from concur.errors import BadInput, ConcurError
 from concur.honu import Database, TicketTimeout
 from concur.honu.access import T
-from concur.honu.directory import MANIFEST, expand_home
+from concur.honu.directory import ENGINE, MANIFEST, expand_home
 from concur.honu.policies import Policies
 from concur.honu.services import Wanted
 from concur.honu.sharing.channel import FOLDER as FOLDER
@@ -30,7 +30,7 @@ def opened(path: Path, writes: bool = False, creates: bool = False) -> Iterator[
     try:
         path = expand_home(path)
         is_new = not (path / MANIFEST).exists()
-        if is_new and not creates:
+        if is_new and not creates and not (path / ENGINE).is_dir():
             raise BadInput(f"{path}: holds no Honu database; `put` and `serve` create one")
         wanted = Wanted(path.absolute(), Policies(None, None, None, None, False), {})
         handle = _Command(wanted, Rank.COMMAND if writes else Rank.READER)

@@ -25,6 +25,8 @@ _DAMAGE = re.compile(
     r"|MDB_(BAD_TXN|VERSION_MISMATCH)|CURRENT: No such file"
 )
 """How the engines and msgspec describe damaged data."""
+_ALIAS = re.compile(r"/proc/self/fd/\d+|/\S*/honu-\w{8}(/copy|(?=/[A-Z\d]))")
+"""The paths under which a library sees an engine's folder; see `anchored` and `scratch`."""
 _NO_ACCESS = re.compile(r"Too many open files|Permission denied")
 """RocksDB also reports corruption if it cannot open a table."""
 
@@ -132,7 +134,14 @@ def failure(directory: Path, error: BaseException) -> StorageError:
     advice = "Check that the disk is writable and not full, then try again or reopen the database"
     if is_damage(error):
         advice = f"The files are damaged: {RECOVERY}"
-    return StorageError(f"{directory}: {error}. {advice}")
+    match error.args:
+        case [bytes(message)]:  # from plyvel
+            text = message.decode(errors="backslashreplace")
+        case _:
+            text = str(error)
+    if is_damage(error):  # otherwise the temporary folder may be the cause
+        text = _ALIAS.sub(lambda _: str(directory), text)
+    return StorageError(f"{directory}: {text}. {advice}")
 
 
 def reporting(*errors: type[Exception]) -> Callable[[Method], Method]:

@@ -9,7 +9,7 @@ from pathlib import Path
 from tempfile import mkdtemp
 
 from concur._internal.paths import FilePath
-from concur.honu.engines.base import Engine, reporting
+from concur.honu.engines.base import Engine, failure, reporting
 from concur.parts.engine import Row, Table
 
 Writes = dict[bytes, bytes | None]
@@ -66,6 +66,10 @@ class BuiltIn(Engine):
     @abstractmethod
     def _commit(self, writes: Writes) -> None: ...
 
+    @staticmethod
+    def _repair(folder: Path) -> None:
+        """Rebuild the library's list of its numbered files in `folder`, if it keeps one."""
+
     def structural_problem(self) -> str | None:
         """Return what is wrong with the library's own structures, if it can check them."""
         return None
@@ -107,6 +111,18 @@ def scratch(original: Path | None = None) -> Iterator[Path]:
     finally:
         if os.getpid() == process:
             shutil.rmtree(root, ignore_errors=True)
+
+
+def repaired(kind: type[Engine], directory: Path, opened: ExitStack) -> Engine | None:
+    """Open a copy of `directory` that the engine's library has repaired, if it has table files."""
+    if not (issubclass(kind, BuiltIn) and any(directory.glob("[0-9]*"))):
+        return None
+    copy = opened.enter_context(scratch(directory))
+    try:
+        kind._repair(copy)
+    except Exception as error:
+        raise failure(directory, error) from error
+    return opened.enter_context(reading(kind, copy))
 
 
 @contextmanager

@@ -48,6 +48,12 @@ class LevelDBEngine(BuiltIn):
         # This empties the log, which would otherwise be replayed into a copy over these files.
         opened.callback(self._database.compact_range, start=b"\0", stop=b"\0")
 
+    @staticmethod
+    def _repair(folder: Path) -> None:
+        plyvel.repair_db(os.fsencode(folder))
+        with closing(connect(folder)) as database:
+            database.compact_range()  # all tables are now in level 0, where old rows can hide new
+
     def _get(self, key: bytes) -> bytes | None:
         value: bytes | None = self._database.get(key, verify_checksums=True)
         return value

@@ -53,6 +53,10 @@ class RocksDB(BuiltIn):
         if not self._read_only:
             opened.enter_context(lasting_lock(self.directory / "LOCK", fcntl.F_WRLCK))
 
+    @staticmethod
+    def _repair(folder: Path) -> None:
+        Rdict.repair(str(folder), _options())
+
     def _get(self, key: bytes) -> bytes | None:
         return self._database.get(key)
 

@@ -258,7 +258,7 @@ class AntiEntropy(Pulling):
         if name == own:
             return f"two stores have the id {own}: the younger one takes a new id"
         state = peer.state
-        if max(state.floor, state.round) > PEER_COUNT_MAX or not has_room(state.clock_floor):
+        if state.round > PEER_COUNT_MAX or not all(map(has_room, (state.floor, state.clock_floor))):
             return f"replica {name} has a counter out of range: remove it, and start empty"
         if len(dict(records.state.members + peer.state.members)) > MEMBERS_MAX + 1:
             return f"with those of replica {name}, there are over {MEMBERS_MAX} other members"

@@ -11,6 +11,7 @@ from concur.node import seconds
 from concur.parts.engine import PAGE_ROWS, Row, RowsLost, Table, walk
 from concur.protocols.honu import chains
 from concur.protocols.honu.deltas import suits
+from concur.protocols.honu.incarnations import with_losses
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.versions import (
     COUNTER_MAX,
@@ -96,7 +97,7 @@ def history(table: Table, key: bytes, limit: int | None = None) -> list[Revision
     """Return up to `limit` versions of `key`: the current ones, then the rest by counter."""
     times, counts = (walk(table, b"h%b\0%c" % (key, sign)) for sign in (255, 0))
     past = [row for _, row in islice(chain(times, counts), limit)]
-    return [*current(table, key), *_load(table, key, past)][:limit]
+    return [*with_losses(current(table, key)), *_load(table, key, past)][:limit]
 
 
 def get_at(table: Table, key: bytes, version: VersionId) -> bytes | None:

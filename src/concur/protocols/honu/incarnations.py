@@ -11,6 +11,8 @@ The rule reads only the siblings, so it gives the same result everywhere, and ne
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from concur import crdts
 from concur.crdts.base import FORMAT
 from concur.errors import BadInput
@@ -35,6 +37,29 @@ def stale(siblings: Sequence[Version]) -> list[Version]:
     recreated = [each.incarnation for each in live if each.incarnation and each.incarnation.ended]
     found = [each for each in live if any(_ends(new, _of(each)) for new in recreated)]
     return sorted(found, key=lambda each: each.id)[:-1] if found == live else found
+
+
+def _survives(edit: Version, delete: Version) -> bool:
+    """Return whether `edit` continues a value that `delete` removed."""
+    if edit.incarnation:
+        return any(map(delete.supersedes, edit.incarnation.born))
+    shares_ancestor = dict(edit.context).keys() & dict(delete.context).keys()
+    return bool(shares_ancestor) and not edit.supersedes(delete.dot)
+
+
+def overruled(revisions: Sequence[Revision], siblings: Sequence[Revision]) -> list[Version]:
+    """Return the deletes among `revisions` that lose to an edit among `siblings`."""
+    if not (deletes := [each.version for each in revisions if each.version.tombstone]):
+        return []
+    live = [each.version for each in siblings if not each.version.tombstone]
+    edits = set(live) - set(stale(live))
+    return [delete for delete in deletes if any(_survives(edit, delete) for edit in edits)]
+
+
+def with_losses(siblings: Sequence[Revision]) -> list[Revision]:
+    """Return `siblings` with `lost` set in stale updates and overruled deletes."""
+    lost = stale([each.version for each in siblings]) + overruled(siblings, siblings)
+    return [replace(each, lost=each.version in lost) for each in siblings]
 
 
 def outlived(held: Sequence[Revision], winners: Sequence[Revision]) -> list[Version]:

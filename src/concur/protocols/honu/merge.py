@@ -9,7 +9,7 @@ from concur.parts.engine import prefix_end
 from concur.protocols.honu.batches import Batch, keep, load, name_of, release
 from concur.protocols.honu.feed import Feed
 from concur.protocols.honu.history import archive, archived, is_marked, keep_discarded
-from concur.protocols.honu.incarnations import outlived
+from concur.protocols.honu.incarnations import outlived, overruled
 from concur.protocols.honu.losses import note_loss
 from concur.protocols.honu.ranges import contains
 from concur.protocols.honu.versions import (
@@ -183,7 +183,12 @@ class Merging(Feed):
             self.save(
                 self.state.with_floor(held[0].version.counter, self.settings.conflicts_of(key))
             )
-        for version in outlived(held, winners):
+        # A peer's next edit may have replaced a losing delete before this store saw the conflict.
+        passed = [r for r in held if any(w.version.supersedes(r.version.dot) for w in winners)]
+        deletes = [
+            v for v in overruled(winners + passed, winners) if v not in overruled(held, held)
+        ]
+        for version in outlived(held, winners) + deletes:
             self._count_loss(key, version, now_ns)
         if winners:
             self._store(key, winners)

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from concur.errors import BadInput, ConcurError
 from concur.messages import encode
-from concur.parts.engine import Reader, Table, prefix_end, walk
+from concur.parts.engine import Reader, Table, prefix_end
 from concur.protocols.honu.batches import BATCH_BYTES_MAX, BATCH_KEYS_MAX, Batch, keep, release
 from concur.protocols.honu.feed import Change, FeedTruncated
 from concur.protocols.honu.history import (
@@ -174,8 +174,6 @@ def configure(table: Table, settings: Settings) -> Settings:
             raise BadInput(f"feed_max: {settings.feed_max}, expected the store's {old.feed_max}")
         for prefix in disputed(old, settings):
             why = describe_dispute(prefix, old, settings)
-            if old.conflicts_of(prefix).resolve == "clock" and any(walk(table, b"d" + prefix)):
-                raise BadInput(f"{why}, because keys under it are already ordered by time")
             if records.state.ids - {old.replica} and records.may_be_replicated(prefix):
                 raise BadInput(f"{why}, because keys under it are already replicated")
         if table.get(b"mformat") == b"1":

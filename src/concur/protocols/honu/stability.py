@@ -66,7 +66,7 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     members: tuple[tuple[ReplicaId, str], ...] = ()
     removed: tuple[ReplicaId, ...] = ()
     known: Vector = ()
-    floor: Count = 0
+    floor: Counter = 0  # a time, once a key that has left the "clock" policy is collected
     stable: Vector = ()
     round: Count = 0
     signed: tuple[ReplicaId, ...] = ()
