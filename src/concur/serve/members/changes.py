@@ -40,7 +40,7 @@ POLL_S = 0.02
 CHECK_S = 0.1
 """Interval at which the leader looks for nodes that are joining or leaving."""
 CONNECT_S = 1.0
-"""How long `add` gives a running node to connect, before it concludes that none is running."""
+"""How long a change gives a running node to connect, before it concludes that it is down."""
 
 
 class Unsupported(BadInput):
@@ -75,9 +75,7 @@ class Changes:
         self.begin_add(name, address)
         until_s = self.server.host.loop.time() + timeout_s
         await self._await_majority(name, until_s)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(CONNECT_S):
-                await self._wait(lambda: self._is_up(name), until_s, f"{name} is not connected")
+        await self._await_connections([name], until_s)
         if self._is_up(name):
             why = f"{name} is added, but does not vote yet"
             await self._wait(lambda: self._entry(name).state > State.JOINING, until_s, why)
@@ -128,6 +126,8 @@ class Changes:
         server = self.server
         self._require_membership()
         self._check_known(name, self.directory.book.entries)
+        until_s = server.host.loop.time() + timeout_s
+        await self._await_connections([each for each in server.members if each != name], until_s)
         if self._entry(name).state < State.LEAVING:
             if name not in server.topology.universe:
                 raise BadInput(f"node {name}: is not a replica, and cannot be removed")
@@ -143,7 +143,7 @@ class Changes:
                 down = ", ".join(member for member in server.members if not self._is_up(member))
                 raise DefiniteError(f"cannot remove {name}: no majority without {down}")
             self._advance([name], State.LEAVING)
-        until_s, why = server.host.loop.time() + timeout_s, f"{name} is leaving, but may still vote"
+        why = f"{name} is leaving, but may still vote"
         await self._wait(lambda: self._entry(name).state == State.REMOVED, until_s, why)
 
     def _require_membership(self) -> None:
@@ -202,6 +202,13 @@ class Changes:
 
     def _advance(self, names: Iterable[str], state: State) -> None:
         self.directory.update({name: replace(self._entry(name), state=state) for name in names})
+
+    async def _await_connections(self, names: list[str], until_s: float) -> None:
+        """Wait briefly for links to `names`. A node is ready before it has reached every peer."""
+        loop = self.server.host.loop
+        until_s = min(until_s, loop.time() + CONNECT_S)
+        while not all(map(self._is_up, names)) and loop.time() < until_s:
+            await asyncio.sleep(POLL_S)
 
     async def _await_majority(self, name: str, until_s: float) -> None:
         """Wait until most voters have stored the current entry of `name`, or a later one."""
