@@ -478,10 +478,19 @@ def generate(annotation: Any, rng: Stream, depth: int = 0) -> Any:
         return (origin or annotation)([generate(item, rng, depth + 1) for _ in range(many)])
     kind = origin or annotation
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
-        hints = _hints(kind)
-        names = kind.__struct_fields__
-        return kind(**{name: generate(hints[name], rng, depth + 1) for name in names})
+        return _struct(kind, rng, depth)
     return _scalar(annotation, rng)
+
+
+def _struct(kind: type[msgspec.Struct], rng: Stream, depth: int) -> Any:
+    """Generate a struct. One that rejects the generated fields gets its defaults."""
+    hints = _hints(kind)
+    values = {name: generate(hints[name], rng, depth + 1) for name in kind.__struct_fields__}
+    try:
+        return kind(**values)
+    except ValueError:
+        required = [field.name for field in msgspec.structs.fields(kind) if field.required]
+        return kind(**{name: values[name] for name in required})
 
 
 def _scalar(annotation: Any, rng: Stream) -> Any:
