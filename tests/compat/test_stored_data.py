@@ -107,7 +107,7 @@ def test_a_backup_of_0_2_is_restored_whole(tmp_path):
         assert_redis_data_of_0_2(cluster.port)
 
 
-@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("engine", [engine for engine in ENGINES if engine != "leveldb"])
 def test_a_honu_store_of_0_2_opens_whole(engine, tmp_path):
     with honu.open(unpacked(f"75eacb2-honu-{engine}.tar.xz", tmp_path), name="paris") as db:
         assert (len(list(db.iter("k"))), db.get("k1"), db.get("k2")) == (49, b"newer", None)

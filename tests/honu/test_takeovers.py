@@ -49,7 +49,8 @@ def test_an_orphan_takes_over_a_fork_safe_engine_or_says_why_not(tmp_path, engin
     script = """
         from tests.honu.helpers import Flat
         from concur.honu import log
-        Flat.fork_safe, log.LOCK_TIMEOUT_S = True, 1
+        Flat.fork_safe = Flat.accepts_local_log = True
+        log.LOCK_TIMEOUT_S = 1
         db = honu.open(sys.argv[1], engine={"own": Flat}.get(sys.argv[2], sys.argv[2]), shared=True)
         db.put("k", b"1")
         parent = os.getpid()

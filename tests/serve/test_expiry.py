@@ -81,7 +81,7 @@ def test_reads_stay_out_of_the_log_while_no_key_is_overdue(tmp_path, jump, monke
 @pytest.mark.parametrize("db", [0, 3])
 def test_checks_add_no_conflicts_where_those_cost_time(tmp_path, jump, monkeypatch, protocol, db):
     monkeypatch.setattr(ticks, "SLACK_MS", 0)
-    executed, apply = [], Batch.apply
+    executed, apply = [], Batch.apply_steps
 
     def record(machine, state, commands):
         executed.extend(commands)
@@ -93,7 +93,7 @@ def test_checks_add_no_conflicts_where_those_cost_time(tmp_path, jump, monkeypat
             async with RedisClient.from_url(f"redis://{address}/{db}") as redis:
                 await redis.set("old", 41, ex=600)
                 await redis.set("read", 41, ex=600)
-                monkeypatch.setattr(Batch, "apply", record)
+                monkeypatch.setattr(Batch, "apply_steps", record)
                 jump()
                 assert await redis.set("k", 1)
                 assert not any(Redis().level_of([each]) == ANNOUNCED for each in executed)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from concur.machines.coordination import history
 from concur.parts.membership import Order
+from concur.serve.storage.syncer import Syncer
 from tests.scale import scaled
 from tests.serve.etcd.clusters import etcd_nodes
 from tests.serve.etcd.wire import NO_LEADER, Failed, Served, run, served
@@ -301,28 +302,39 @@ def test_a_spare_and_a_removed_node_refuse(tmp_path):
     run(main())
 
 
-def test_a_write_whose_sync_fails_is_never_shown(tmp_path):
-    """A single node executes a write before it syncs it, and takes a moment to stop."""
+@pytest.mark.parametrize("writes_behind", [True, False])
+def test_a_write_whose_sync_fails_is_never_shown(tmp_path, monkeypatch, writes_behind):
+    """A single node needs no other acknowledgement, and takes a moment to stop."""
+    if not writes_behind:
+        monkeypatch.setattr(Syncer, "start", lambda self: None)
 
     async def main():
         async with etcd_nodes(tmp_path, replicas=1) as cluster:
             nodes, host = Served(cluster), cluster.servers["r1"].host
             gateway, client = nodes.gateway(), await nodes.grpc()
-            stream, sync, late = await client.watch(**ALL), host.disk.sync, []
+            stream, disk = await client.watch(**ALL), cluster.servers["r1"].store.disk
+            write, sync, written, late = disk.write, disk.sync, [], []
 
-            def fail_once_executed():
-                if gateway.replica.state().revision == 1:
-                    return sync()
+            def record(file, data, at):
+                written.append(bytes(data))
+                write(file, data, at)
+
+            def fail_once_written(file):
+                if b"lost" not in b"".join(written):
+                    return sync(file)
+                host.loop.call_soon_threadsafe(ask)
+                raise OSError("the disk is full")
+
+            def ask():
                 gateway.watches.wake()  # as the gateway's timer may, just before this turn
                 late.extend(
                     [client.start("Range", serializable=True, **ALL), client.start("Status")]
                 )
-                raise OSError("the disk is full")
 
-            with patch.object(host.disk, "sync", fail_once_executed):
+            with patch.multiple(disk, write=record, sync=fail_once_written):
                 client.start("Put", key=b"lost")
                 await until(host.failed.done)
-            assert isinstance(host.failed.exception(), OSError)
+            assert "the disk is full" in str(host.failed.exception())
             await until(lambda: stream.responses or stream.status)
             assert (stream.responses, stream.status) == ([], STOPPED)
             assert [await call.end() for call in late] == [STOPPED] * 2
