@@ -15,6 +15,8 @@ from concur.honu.engines.built_in import reading
 from concur.honu.engines.rocksdb import RocksDB
 from concur.honu.engines.sqlite import _OLD_SCAN, SQLite
 from concur.honu.replication.network import Network
+from concur.parts.engine import LOST
+from concur.protocols.honu.history import discarded
 from tests.honu.helpers import DEADLINE_S, ENGINES, Flat, contents, flip
 from tests.honu.test_engines import Memory
 
@@ -65,6 +67,19 @@ def test_a_crashed_store_is_read_unchanged_and_then_written(tmp_path, archive, e
     assert contents(path) == before
     check_stored(path)
     assert json.loads((path / "honu.json").read_text())["format"] == 3  # releases refuse over 1
+
+
+def test_stored_evidence_of_damage_forks_and_skew_is_still_understood(tmp_path):
+    def check(records):
+        state = records.state
+        assert (state.skipped, state.forks) == ((("peer", 7),), (("peer", 2, 5),))
+        assert (state.lead_ns, state.lead_since_ns) == (9, 8)
+        assert [(key, v.dot) for key, v in discarded(records.table)] == [(b"\0forked", ("peer", 6))]
+        records.table.put(LOST + b"d\0a", b"d\0b")
+        assert sorted(dict(records.applied()).values()) == [5, records.head]
+
+    with honu.open(extract("honu-3", tmp_path) / "sqlite") as db:
+        db._store.write(check)
 
 
 def test_an_engine_whose_rows_are_elsewhere_is_converted(tmp_path, monkeypatch, caplog):

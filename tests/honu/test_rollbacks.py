@@ -10,7 +10,10 @@ from concur import honu
 from concur.crdts import Counter
 from concur.honu.replication.driver import Core
 from concur.node import SECOND
+from concur.parts.engine import LOST
+from concur.protocols.honu import plans
 from concur.protocols.honu.history import DISCARDED_S
+from concur.protocols.honu.pulls import Pulling
 from tests.lifecycle.files import read_image, write_image
 from tests.lifecycle.honu.cluster import Cluster
 from tests.lifecycle.honu.schedule import Schedule
@@ -88,9 +91,10 @@ def test_sites_keep_and_report_the_writes_that_two_histories_cost(fork, caplog, 
 
 def test_a_discarded_write_can_be_put_again_and_expires(fork, monkeypatch):
     fork.split(lambda db: db.put("x", b"1"), lambda db: db.put("y", b"2"))
-    fork.run(*fork.sites)
+    fork.run(fork.b, fork.c)
     fork.system.sleep(2)
     (lost,) = fork.b.db.history("x")
+    assert [each.version for each in fork.b.db.lost_writes()] == [lost.version]
     fork.b.db.put("x", lost.value)
     fork.run(*fork.sites)
     assert [site.db.get("x") for site in fork.sites] == [b"1"] * 3
@@ -189,3 +193,63 @@ def test_the_warning_precedes_the_commit_that_settles_the_evidence(
     monkeypatch.setattr(Core, "_transact", commit_and_lose_reports)
     fork.run(a, fork.b)
     assert caplog.text.count("may have replaced each other") == 1
+
+
+@pytest.mark.parametrize("witnesses_meet_first", [False, True])
+@pytest.mark.parametrize("first", [{"x": b"1"}, {"old": b"1"}, {"old": None}])
+def test_writes_to_distinct_keys_all_survive(fork, first, witnesses_meet_first):
+    fork.split(lambda db: db.batch(first), lambda db: db.put("y", b"2"))
+    if witnesses_meet_first:
+        fork.run(fork.b, fork.c)
+        fork.system.sleep(2)
+    fork.run(*fork.sites)
+    expected = {"old": b"0", "y": b"2"} | first
+    for site in fork.sites:
+        assert {key: site.db.get(key) for key in expected} == expected
+
+
+@pytest.mark.parametrize("slow", [0, 1])
+def test_a_wait_includes_both_halves_of_the_audit(fork, monkeypatch, slow):
+    a, b, due_audits = fork.a, fork.b, plans.due_audits
+    replica = fork.sites[slow].db.replica
+
+    def delayed(records, peer):
+        return () if records.settings.replica == replica else due_audits(records, peer)
+
+    fork.split(lambda db: db.put("x", b"1"), lambda db: db.put("y", b"2"))
+    with monkeypatch.context() as patch:
+        patch.setattr(plans, "due_audits", delayed)
+        fork.cluster.open(a), fork.cluster.open(b)
+        with pytest.raises(honu.PeerTimeout):
+            a.db.wait_for_peers(b.address, timeout_s=5)
+    a.db.wait_for_peers(b.address, timeout_s=30)
+    assert (a.db.get("x"), b.db.get("y")) == (b"1", b"2")
+
+
+def test_a_watch_fails_if_a_restored_site_loses_a_key_whose_delete_was_collected(fork, monkeypatch):
+    cluster, a = fork.cluster, fork.a
+    image = cluster.take_image(a, by_backup=True)
+    fork.b.db.delete("old")
+    fork.system.sleep(5)
+    fork.b.db.maintain()
+    assert not fork.b.db.siblings("old")
+    fork.run()
+    cluster.replace_disk(a, image)
+    cluster.open(a)
+    with monkeypatch.context() as patch:  # only `b` pulls, after which it can repair `a`
+        patch.setattr(Pulling, "defers", lambda node, *_: node.id == a.address)
+        cluster.open(fork.b)
+        fork.system.sleep(5)
+    assert a.db.get("old") == b"0"
+    watch = a.db.watch()
+    a.machine.is_damaged = True
+    a.db._store.write(lambda records: records.table.delete(b"d\0old"))
+    a.db._store.write(lambda records: records.table.put(LOST + b"d\0o", b"d\0p"))
+    fork.run(a, fork.b)
+    assert a.db.get("old") is None
+    for resume in (watch.poll, lambda: a.db.watch(after=watch.position)):
+        with pytest.raises(honu.FeedTruncated):
+            resume()
+    fresh = a.db.watch(after=a.db.status().position)
+    a.db.put("new", b"1")
+    assert fresh.poll().key == "new"

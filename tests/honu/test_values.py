@@ -310,5 +310,6 @@ def test_sites_take_a_prefix_off_the_clock_one_by_one(site):
     converge(a, b := site("b", a, **new))
     assert {each.value for each in a.siblings("q/1")} == {b"a", b"b"}
     a.delete("q/1")
-    until(lambda: (a.maintain(), not a.siblings("q/1"))[1])
+    converge(a, b)
+    a.maintain()
     assert b.get("q/1", ticket=a.put("q/1", b"new"), timeout_s=DEADLINE_S) == b"new"

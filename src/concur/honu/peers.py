@@ -17,7 +17,9 @@ from concur.honu.store import Store
 from concur.messages import decode, encode
 from concur.parts.engine import Table
 from concur.parts.swim import MEMBERS_MAX, Member
+from concur.protocols.honu.plans import ready_audits
 from concur.protocols.honu.records import Records
+from concur.protocols.honu.stability import Audits
 from concur.protocols.honu.versions import Vector, covers, meet
 
 if TYPE_CHECKING:
@@ -34,7 +36,8 @@ class Contact(NamedTuple):
 
     Its `writer` had seen `known`, and its feed ended at `head`. `answered` is the number of this
     site's latest greeting that the writer has answered. If it `is_skipping` the writes of lost
-    keys, `known` may cover writes that it does not hold.
+    keys, `known` may cover writes that it does not hold. It has heard of `audits`, and has
+    compared its keys with this site's for those in `audited`.
     """
 
     address: str
@@ -45,6 +48,8 @@ class Contact(NamedTuple):
     answered: int
     at_s: float
     is_skipping: bool = False
+    audits: Audits = ()
+    audited: Audits = ()
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
@@ -260,6 +265,16 @@ def remove_member(records: Records, driver: "Core | None", replica: str) -> None
     records.remove_member(replica, len(in_touch), identity.host.wall_ns())
 
 
+def _awaits_audit(records: Records, name: str, contact: Contact) -> bool:
+    """Return whether this site or the member `name` has yet to compare keys with the other.
+
+    Until both have, their vectors may cover writes that they lack.
+    """
+    here = set(ready_audits(contact.audits, contact.known)) - set(records.cursor(name).audited)
+    there = set(ready_audits(records.state.audits, records.known())) - set(contact.audited)
+    return bool((here or there) and records.scope_shared_with(name))
+
+
 class CatchUp:
     """A wait until some peers and `store` have what the other holds now.
 
@@ -302,7 +317,7 @@ class CatchUp:
             if contact.answered > self._greetings and name not in records.state.removed:
                 wanted = contact.writer, self._wanted.setdefault(contact.writer, contact.head)
                 has_ours = covers(dict(contact.known), self._own) and not contact.is_skipping
-                if has_ours and covers(known, wanted):
+                if has_ours and covers(known, wanted) and not _awaits_audit(records, name, contact):
                     self._confirmed |= {name, contact.address}
         self._behind = [
             peer

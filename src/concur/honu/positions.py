@@ -55,8 +55,17 @@ class Positions:
                 return max(position - offset, 0)
         raise UnknownPosition(
             f"after: {position}, expected a position of this database; it may come from another "
-            "site or from before a restore: start a new watch, and read the keys again"
+            "site or from before a restore or repair: start a new watch, and read the keys again"
         )
+
+    @property
+    def origin(self) -> int:
+        """The position before the first entry. Only `revoke` raises it."""
+        return self.of(0)
+
+    def revoke(self) -> None:
+        """Make all positions so far unknown, so that every watcher reads the keys again."""
+        self.jump(after=-1)
 
     def jump(self, after: int | None = None) -> None:
         """Give the entries after `after`, by default all further ones, positions that are new."""

@@ -53,14 +53,14 @@ class Watch:
     """
 
     def __init__(self, store: Access, prefix: bytes, after: int | None) -> None:
-        def start(records: Records) -> tuple[int, int]:
+        def start(records: Records) -> tuple[int, int, int]:
             positions = Positions(records)
             number = records.head if after is None else positions.number(after)
-            return number, positions.of(number)
+            return number, positions.of(number), positions.origin
 
         if after is not None:
             whole("after", after, 0, 2**63)
-        self._scanned, self.position = store.read(start)
+        self._scanned, self.position, self._origin = store.read(start)
         self._store = store
         self._prefix = prefix
         self._page: deque[Change] = deque()
@@ -114,14 +114,20 @@ class Watch:
             return True
 
     def _read_page(self, records: Records) -> tuple[list[feed.Change], Positions]:
+        positions = Positions(records)
+        if positions.origin > self._origin:
+            raise FeedTruncated(
+                "the change feed may lack deletes of keys that were damaged: read the keys again "
+                f"and go on from {positions.of(records.head)}"
+            )
         try:
-            return records.changes(self._scanned, PAGE_CHANGES), Positions(records)
+            return records.changes(self._scanned, PAGE_CHANGES), positions
         except FeedTruncated:  # its message has numbers, which are not positions
             behind, kept = records.head - self._scanned, records.settings.feed_max
             raise FeedTruncated(
                 f"the change feed {f'keeps {kept} entries' if behind > kept else 'is damaged'}, "
                 f"and position {self.position} is {behind} behind: read the keys again "
-                f"and go on from {Positions(records).of(records.head)}"
+                f"and go on from {positions.of(records.head)}"
             ) from None
 
     def _take(self) -> Change:

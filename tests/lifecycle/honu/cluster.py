@@ -245,7 +245,9 @@ class Cluster:
         true_ns = EPOCH_NS + self.system.clock.now
         for write in made:
             if site.oracle.by_clock and write.key in LATEST:
-                site.oracle.check_time(site.disk, write, true_ns, site.machine.clock_error_ns)
+                lead_ns = site.db._store.read(lambda records: records.state.lead_ns)
+                error_ns = site.machine.clock_error_ns
+                site.oracle.check_time(site.disk, write, true_ns, error_ns, lead_ns)
         self.note(f"{site}: {made!s:.200}")
         self.counts["processes: writes by a guest"] += not site.db.store.folder
         return True

@@ -158,16 +158,18 @@ class Oracle:
             merged = [each for each in disk.shown[write.key] if each.words <= write.words]
             write.buried = frozenset().union(*[each.buried for each in merged]) - write.words
 
-    def check_time(self, disk, write, true_ns, error_ns):
+    def check_time(self, disk, write, true_ns, error_ns, lead_ns):
         """Require the writer's time as the counter, unless a wrong clock has touched the key.
 
         A clock that has stepped back may still count on from the highest time that it has shown.
+        Once a clock has been wrong, a site may subtract the lead that it has measured.
         """
         now_us = (true_ns + error_ns) // 1000
         limit = (true_ns + disk.lead_ns_max) // 1000 + SKEW_US_MAX * self.has_wrong_clocks
         past = [old for each in write.batch or [write] for old in each.past]
         is_ahead = any(old.counter > now_us + SKEW_US_MAX for old in past)
-        if write.counter < now_us or (write.counter > limit + TICKS_MAX and not is_ahead):
+        least = (true_ns + error_ns - lead_ns * self.has_wrong_clocks) // 1000
+        if write.counter < least or (write.counter > limit + TICKS_MAX and not is_ahead):
             raise Violation("wrong time", f"{write} is {write.counter - now_us} us from its clock")
         self.counts[f"clock policy: writes {'beyond' if is_ahead else 'within'} the skew"] += 1
 

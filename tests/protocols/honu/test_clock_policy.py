@@ -177,7 +177,7 @@ def test_an_unreplicated_key_leaves_the_clock_and_its_counter_never_goes_back(po
     settle(a, b)
     a.maintain(NOW)
     a.reload()
-    assert not data(a)
+    assert a.write(Y, b"unaffected", NOW).counter == 1
     assert a.write(X, b"again", NOW).counter > delete.counter
     settle(a, b)
     assert values([a, b]) == [b"again"] * 2

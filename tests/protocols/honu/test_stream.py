@@ -350,19 +350,44 @@ def test_a_comparison_ends_although_the_source_appends_faster_than_it_sends():
     assert sites.nodes["r2"].records.satisfies(ticket)
 
 
-def test_published_writes_that_two_histories_numbered_alike_stay_in_the_history():
+def forked(first, second):
+    """Return the sites after two histories of r1 have published writes to the given keys."""
     sites = Sites()
     image = copy.deepcopy(sites.images["r1"])
-    for key, pair in (("a", "12"), ("b", "13")):
+    for keys, pair in ((first, "12"), (second, "13")):
         sites.roll_back("r1", image)
-        sites.store("r1", key)
+        sites.store("r1", *keys, value=pair.encode())
         sites.meet(pair)
     sites.meet("12")
-    sites.meet("23")
+    sites.meet("23", "12")
     assert sites.saw("rolled_back")
     assert sites.agree()
-    for at, key in (("r2", "a"), ("r3", "b")):
-        assert [each.value for each in history(sites.nodes[at].table, qualify(key))] == [b"v"]
+    return sites
+
+
+def test_published_writes_that_two_histories_numbered_alike_survive():
+    sites = forked("a", "b")
+    assert (sites.get("r3", "a"), sites.get("r2", "b")) == (b"12", b"13")
+
+
+@pytest.mark.parametrize("second", ["ba", "aa"])
+def test_a_write_that_loses_to_the_other_history_is_counted_and_kept(second):
+    records = forked("a", second).nodes["r2"].records
+    found = [(each.value, each.lost) for each in history(records.table, qualify("a"))]
+    assert (found, records.state.conflicts) == ([(b"13", False), (b"12", True)], 1)
+
+
+def test_a_restore_does_not_revive_a_deleted_key_of_a_fork():
+    sites = forked("a", "b")
+    image = copy.deepcopy(sites.images["r3"])
+    sites.store("r2", "a", value=None)
+    sites.meet("12", "23", "13")
+    for at in ("r1", "r2"):
+        sites.edit(at, lambda r: r.maintain(0))
+    sites.roll_back("r3", image)
+    sites.meet("13", "23", "12")
+    assert sites.agree()
+    assert list(data(sites.nodes["r3"].records)) == [qualify("b")]
 
 
 def test_an_empty_replica_joins_without_an_audit():
@@ -445,3 +470,19 @@ def test_a_repair_announces_the_skipped_writes_and_no_others():
     sites.meet("12", times=8)
     assert (sites.get("r1", "a"), sites.get("r1", "unchanged")) == (b"new", b"v")
     assert [each.key for each in sites.nodes["r1"].records.changes(head, 9)] == [qualify("a")]
+
+
+def test_a_skipped_delete_is_not_collected_before_the_repair_announces_it(monkeypatch):
+    sites = Sites()
+    sites.store("r2", "a", "b")
+    sites.meet("12", "23", "13")
+    sites.lose("r1", "a"), sites.lose("r2", "b")
+    sites.store("r2", "a", value=None)
+    head = sites.nodes["r1"].records.head
+    with monkeypatch.context() as patch:
+        patch.setattr(plans, "plan_repair", lambda *_: [])
+        sites.meet("12", "23", "13", times=6)
+        sites.edit("r3", lambda r: r.maintain(0))
+    sites.meet("13")
+    (change,) = sites.nodes["r1"].records.changes(head, 9)
+    assert (change.key, change.version.tombstone) == (qualify("a"), True)

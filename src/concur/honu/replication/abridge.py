@@ -16,7 +16,7 @@ from concur.protocols.honu.stability import State
 from concur.protocols.honu.versions import Vector, join, member_of
 
 VECTORS = ("known", "stable", "low")
-LISTS = ("members", "removed", "removals", "upgraded", "skipped", "audits")
+LISTS = ("members", "removed", "removals", "upgraded", "skipped", "audits", "forks")
 
 
 def split(state: State) -> tuple[State, State]:

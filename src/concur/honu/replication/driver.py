@@ -34,8 +34,9 @@ from concur.errors import ConcurError
 from concur.honu.maintenance import FIRST_SWEEP_S, PAUSE_FACTOR
 from concur.honu.peers import Contact, load_members, prepare_to_replicate, save_members
 from concur.honu.replication.network import Network, log
-from concur.honu.replication.options import Options
+from concur.honu.replication.options import DIAL_ONLY, Options
 from concur.honu.replication.site import Site
+from concur.honu.replication.skew import PeerClocks
 from concur.honu.store import Store
 from concur.messages import Message
 from concur.node import SECOND, Config
@@ -45,6 +46,7 @@ from concur.protocols.honu.cursors import Sent
 from concur.protocols.honu.messages import Hello, HelloReply, RequestId
 from concur.protocols.honu.pull_messages import Fetch, Pull, PullReply
 from concur.protocols.honu.records import Records, Ticket
+from concur.protocols.honu.stability import Audits
 from concur.protocols.honu.versions import Vector, member_of, show
 from concur.serve.system.environment import env
 from concur.values import Map
@@ -124,6 +126,8 @@ class Core:
         self.greetings = 0
         """How many exchanges this site has begun. Read it under the store's writer lock."""
         self._numbers: dict[RequestId, int] = {}  # of the latest among those
+        self._sent_s: dict[RequestId, float] = {}  # when they were sent
+        self._clocks = PeerClocks()
         self._store = store
         self._sweep_s = sweep_s
         self._inputs = Inputs()
@@ -273,6 +277,9 @@ class Core:
             for effect in effects:
                 if isinstance(effect, Send) and isinstance(effect.message, Hello):
                     self._number(effect.message.exchange)
+                elif isinstance(effect, Observe) and effect.name == "admitted":
+                    assert isinstance(event, Deliver)
+                    self._compare_clocks(node, Records(table), event.message)
                 elif isinstance(effect, Observe):
                     self._report_rollback(effect)
             return effects
@@ -360,8 +367,22 @@ class Core:
 
     def _number(self, exchange: RequestId) -> None:
         self._numbers[exchange] = self.greetings = self.greetings + 1
+        self._sent_s[exchange] = env.monotonic()
         if len(self._numbers) > GREETINGS_MAX:
-            del self._numbers[next(iter(self._numbers))]
+            oldest = next(iter(self._numbers))
+            del self._numbers[oldest], self._sent_s[oldest]
+
+    def _compare_clocks(self, node: Site, records: Records, message: Message) -> None:
+        if isinstance(message, HelloReply) and message.exchange in self._sent_s:
+            peer = message.summary
+            self._clocks.note(peer.settings.replica, peer.time_ns, self._sent_s[message.exchange])
+        reachable = (
+            name
+            for name, address in node.members
+            if name != records.settings.replica
+            and (self.options.listen or not DIAL_ONLY.fullmatch(address))
+        )
+        self._clocks.update_lead(records, reachable)
 
     def _note_contact(self, node: Site, address: str, message: Hello | HelloReply) -> None:
         peer, members = message.summary, dict(node.members)
@@ -369,8 +390,12 @@ class Core:
         answered = self._numbers.get(message.exchange, 0) if isinstance(message, HelloReply) else 0
         self._was_greeted |= isinstance(message, Hello)
         last = self.contacts.get(name)
+        audited: Audits = ()
         if last is not None and last.writer == writer:
             answered = max(answered, last.answered)
+            audited = last.audited
+        if isinstance(message, HelloReply):
+            audited = tuple([each for each in peer.state.audits if each not in message.unaudited])
         head = max(peer.head, last.head) if last and last.writer == writer else peer.head
         contact = Contact(
             address,
@@ -381,6 +406,8 @@ class Core:
             answered,
             env.monotonic(),
             is_skipping=peer.damaged and bool(peer.state.skipped),
+            audits=peer.state.audits,
+            audited=audited,
         )
         self.contacts = {k: v for k, v in self.contacts.items() if k in members} | {name: contact}
         self._store.notify()

@@ -130,6 +130,9 @@ class Site(AntiEntropy):
         super().fork_writer()
         Positions(self.records).jump(began)  # the two histories may part anywhere after it
 
+    def on_feed_gap(self) -> None:
+        Positions(self.records).revoke()
+
     def save_sent(self, puller: str, issued: Sent) -> None:
         self.observe("sent", puller, issued)  # the step reads a snapshot, so the driver saves it
 

@@ -180,7 +180,9 @@ class AntiEntropy(Pulling):
             pending = self.plan_pull(source, m.summary)
             # Ahead of the pull, which the initiator answers only once it has admitted this replica.
             summary = self.summary_for(source, [m.summary.settings.replica])
-            self.send(source, HelloReply(m.exchange, summary, bool(pending)))
+            audited = self.records.cursor(m.summary.settings.replica).audited
+            unaudited = tuple([each for each in summary.state.audits if each not in audited])
+            self.send(source, HelloReply(m.exchange, summary, bool(pending), unaudited))
             if pending:
                 self.begin_pull(source, m, pending)
 
@@ -258,7 +260,7 @@ class AntiEntropy(Pulling):
         if name == own:
             return f"two stores have the id {own}: the younger one takes a new id"
         state = peer.state
-        if state.round > PEER_COUNT_MAX or not all(map(has_room, (state.floor, state.clock_floor))):
+        if max(state.floor, state.round) > PEER_COUNT_MAX or not has_room(state.clock_floor):
             return f"replica {name} has a counter out of range: remove it, and start empty"
         if len(dict(records.state.members + peer.state.members)) > MEMBERS_MAX + 1:
             return f"with those of replica {name}, there are over {MEMBERS_MAX} other members"

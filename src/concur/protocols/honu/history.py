@@ -25,6 +25,8 @@ from concur.protocols.honu.versions import (
 
 DISCARDED_S = 30 * 86_400
 """A version that was discarded without a successor stays this long, whatever the retention."""
+MAY_RETURN = b"?"
+"""Marks a discarded version that no delete explains. It returns if a fork turns out to."""
 
 
 class Past(Revision, frozen=True, gc=False):
@@ -74,10 +76,32 @@ def past_address(key: bytes, version: Version) -> bytes:
     return b"h%b\0%b%b" % (key, inverted, version.writer.encode())
 
 
-def keep_discarded(table: Table, key: bytes, revision: Revision, now_ns: int) -> None:
+def keep_discarded(
+    table: Table, key: bytes, revision: Revision, now_ns: int, may_return: bool = False
+) -> None:
     """Store `revision` as a past version that was lost, for at least `DISCARDED_S`."""
     archive(table, key, revision, now_ns, lost=True)
-    table.put(b"k" + _address(key, revision.version.id), b"1")
+    table.put(b"k" + _address(key, revision.version.id), MAY_RETURN if may_return else b"1")
+
+
+def discarded(table: Table) -> Iterator[tuple[bytes, Version]]:
+    """Yield the discarded versions that may return, with their keys."""
+    for address, kind in walk(table, b"k"):
+        if kind == MAY_RETURN and (row := table.get(b"h" + address[1:])):
+            version = _revision(row).version
+            yield address[1 : -len(_address(b"", version.id))], version
+
+
+def take_discarded(table: Table, key: bytes, version: Version) -> Revision:
+    """Remove one of the `discarded` versions from the history, and return it."""
+    address = _address(key, version.id)
+    row = table.get(b"h" + address) or b""
+    (past,) = _load(table, key, [row])
+    if link := _revision(row).link:
+        chains.release(table, key, link)
+    table.delete(b"h" + address)
+    table.delete(b"k" + address)
+    return Revision(version, past.value)
 
 
 def archived(table: Table, key: bytes, version: VersionId) -> Revision | None:

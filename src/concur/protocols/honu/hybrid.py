@@ -2,7 +2,8 @@
 
 A counter is the clock's time in microseconds plus its logical count. It exceeds the counter of the
 version that it replaces, whatever the wall clock says. The clock is stored nowhere else, so a
-restart cannot lose it, and a wrong wall clock affects only the keys that its site writes.
+restart cannot lose it, and a wrong wall clock affects only the keys that its site writes. A site
+that has found its clock ahead of the cluster's by more than the bound on skew subtracts that lead.
 
 A counter that is further ahead than the bound on skew is not taken as the time. It cannot go back,
 since every replica must rank a write above its ancestors. It advances slowly instead, until the
@@ -22,9 +23,14 @@ DELAY_S_MAX = 3600
 """The time in a peer's summary may be this old when a pull ends."""
 
 
+def skew_bounds(settings: Settings) -> list[float]:
+    """Return the bounds on skew of the "clock" policies, in seconds."""
+    return [each.skew_s_max for _, each in settings.conflicts if each.resolve == "clock"]
+
+
 def describe_skew(settings: Settings, peer_ns: int, now_ns: int) -> str:
     """Return a warning if a peer's wall clock is out of bounds for a "clock" policy, or ""."""
-    bounds = [each.skew_s_max for _, each in settings.conflicts if each.resolve == "clock"]
+    bounds = skew_bounds(settings)
     if not bounds or -DELAY_S_MAX - min(bounds) <= (peer_ns - now_ns) / 1e9 <= min(bounds):
         return ""
     return (

@@ -1,20 +1,24 @@
 """The part of the record layer that tracks identity and members, and collects tombstones."""
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
 from msgspec.structs import replace
 
 from concur.errors import BadInput
 from concur.messages import COUNT_MAX, decode, encode
+from concur.parts.engine import RowsLost
 from concur.protocols.honu.batches import keep, load, name_of, release
 from concur.protocols.honu.cursors import CURSOR, SENT, Following
 from concur.protocols.honu.feed import STEP_ROWS_MAX
-from concur.protocols.honu.history import prune
+from concur.protocols.honu.forks import FORKS_MAX, Forks, is_reused
+from concur.protocols.honu.history import discarded, prune, take_discarded
 from concur.protocols.honu.ranges import END, Range, contains, intersect, ranges_of, scan, subtract
 from concur.protocols.honu.removals import Removal, Removed
 from concur.protocols.honu.settings import Settings, disputed, shared_scope
 from concur.protocols.honu.stability import State
 from concur.protocols.honu.versions import (
+    TIME_US_MIN,
     Dot,
     Revision,
     Vector,
@@ -66,6 +70,7 @@ class Members(Following):
         """
         old, published = self.settings.writer, self.cursors.published
         known = join(self.state.known, [(old, published)])
+        forks = self._reused_dots()
         self.begin_writer(epoch)
         self.save(replace(self.state, known=known))
 
@@ -94,8 +99,32 @@ class Members(Following):
             self._announce(key, min(kept, key=lambda each: each.version.tombstone).version)
         for batch in moved.values():
             keep(self.table, batch)
+        self._add_forks(forks)
         self.rewind_cursors()
         self.request_audit()
+
+    def _reused_dots(self) -> Forks:
+        """Return the dots that this writer may have sent to a peer since its histories parted.
+
+        A peer that follows the other history has confirmed no mark of this one since then.
+        """
+        positions = [self.cursors.published]
+        for name in dict(self.state.members).keys() - {self.settings.replica}:
+            positions += [mark.position for mark in self.sent(name).marks] or [0]
+        after, upto = max(min(positions), self.cursors.began), max(positions)
+        return ((self.settings.writer, after, upto),) if after < upto else ()
+
+    def _add_forks(self, forks: Forks) -> None:
+        """Record `forks`, and restore the keys that were discarded before they were known."""
+        kept = tuple(sorted({*self.state.forks, *forks})[-FORKS_MAX:])
+        if not (new := tuple([each for each in kept if each not in self.state.forks])):
+            return
+        self.save(replace(self.state, forks=kept))
+        with suppress(RowsLost):  # the rest stay listed as lost
+            for key, version in discarded(self.table):
+                if is_reused(new, version) and not current(self.table, key):
+                    self._store(key, [take_discarded(self.table, key, version)])
+                    self._announce(key, version)
 
     def request_audit(self) -> None:
         """Make all pairs of replicas compare their keys, once they have seen what this one has."""
@@ -176,6 +205,7 @@ class Members(Following):
 
     def admit(self, peer: Settings, state: State) -> None:
         """Record the members that a peer knows, and which keys it may pull."""
+        self._add_forks(state.forks)
         self.expose(peer)
         ours = self.state.with_members(state.members, state.removals, state.upgraded)
         identities = [each for each in (ours.cluster, state.cluster) if each]
@@ -269,7 +299,9 @@ class Members(Following):
     def sign(self, now_ns: int = 0) -> None:
         """Sign the current round of stability. Only a store with tombstones begins a round."""
         if self.state.signed or self.table.scan(b"t", b"u", 1):
-            self.save(self.state.signed_by(self.settings.replica, self.known(), now_ns))
+            # The peers must keep a skipped tombstone, so that the repair can announce it.
+            held = meet(self.known(), self.applied())
+            self.save(self.state.signed_by(self.settings.replica, held, now_ns))
 
     def collectable(self) -> Vector:
         """Return the writes that this store and every other member have seen."""
@@ -317,6 +349,11 @@ class Members(Following):
                         continue
                     if state.ids <= own:  # no peer holds the tombstone, or has checked this clock
                         counter = 0
+                elif counter >= TIME_US_MIN:
+                    # The key has left "clock". Its tombstone stays, because a time as the floor
+                    # would outrank the counts of all other keys.
+                    self.table.delete(address)
+                    continue
                 for each in held:
                     self._retire(key, each, now_ns)
                 release(self.table, key, held)

@@ -8,6 +8,7 @@ from concur.messages import decode, encode
 from concur.parts.engine import prefix_end
 from concur.protocols.honu.batches import Batch, keep, load, name_of, release
 from concur.protocols.honu.feed import Feed
+from concur.protocols.honu.forks import NO_DOUBTS, Doubts, doubtful, is_reused
 from concur.protocols.honu.history import archive, archived, is_marked, keep_discarded
 from concur.protocols.honu.incarnations import outlived, overruled
 from concur.protocols.honu.losses import note_loss
@@ -56,6 +57,7 @@ class Merging(Feed):
         peer_known: Vector,
         now_ns: int,
         batches: Sequence[Batch] = (),
+        doubts: Doubts = NO_DOUBTS,
     ) -> list[tuple[bytes, Revision]]:
         """Merge a peer's current versions of some keys, and return those that were new here.
 
@@ -74,9 +76,10 @@ class Merging(Feed):
         for batch in batches:
             for key, write in [each for each in batch.writes if each[1].version.dot not in beaten]:
                 # The write need not be current at the peer, so it says nothing about other ones.
-                arrived += [(key, each) for each in self._merge(key, [write], ours, {}, now_ns)]
+                new = self._merge(key, [write], ours, {}, now_ns, doubts)
+                arrived += [(key, each) for each in new]
         for key, offered in offers:
-            for each in self._merge(key, offered, ours, theirs, now_ns):
+            for each in self._merge(key, offered, ours, theirs, now_ns, doubts):
                 arrived.append((key, each))
         for batch in batches:
             keep(self.table, batch)
@@ -133,30 +136,35 @@ class Merging(Feed):
         ours: Mapping[str, int],
         theirs: Mapping[str, int],
         now_ns: int,
+        doubts: Doubts = NO_DOUBTS,
     ) -> list[Revision]:
         held = current(self.table, key)
+        unseen_there = doubtful(doubts.theirs, held, offered) if doubts.theirs else ()
         if len(offered) == 1 and len(held) < 2 and not (self._has_dropped and self.dropped(key)):
             # The common case: a new key, or a successor of the only version.
             version, old = offered[0].version, held[0].version if held else None
             is_new = version.seq > ours.get(version.writer, 0)
-            if is_new and (old is None or _follows(version, old)):
+            if is_new and not unseen_there and (old is None or _follows(version, old)):
                 new = [Revision(version, offered[0].value)]
                 self.replace_row(key, pack(new), now_ns, old)
                 return new
         held_dots, offered_dots = dots(held), dots(offered)
+        unseen_here = doubtful(doubts.ours, offered, held) if doubts.ours else ()
         # A version that one side has seen and no longer holds was replaced there, perhaps by a
         # tombstone that has been collected since. It must not return.
         new = [
             Revision(each.version, each.value)
             for each in offered
-            if each.version.dot not in held_dots and not covers(ours, each.version.dot)
+            if each.version.dot not in held_dots
+            and (each.version.dot in unseen_here or not covers(ours, each.version.dot))
         ]
         for gone in self.dropped(key) if new else ():
             new = [r for r in new if r.version != gone and not gone.supersedes(r.version.dot)]
         valid = [
             each
             for each in held
-            if each.version.dot in offered_dots or not covers(theirs, each.version.dot)
+            if each.version.dot in (*offered_dots, *unseen_there)
+            or not covers(theirs, each.version.dot)
         ]
         # Two histories of one writer may have given the key the same dot. The later write stays.
         times = {each.version.dot: each.version.time_ns for each in held}
@@ -165,9 +173,14 @@ class Merging(Feed):
             valid = [each for each in valid if each.version.dot not in dots(twins)]
             new += [Revision(each.version, each.value) for each in twins]
         winners = self.winners(key, valid + new)
+        # Between two reused dots, a context cannot tell an ancestor from the other history's write.
+        is_contested = unseen_there and any(is_reused(doubts.theirs, r.version) for r in winners)
         for each in (*held, *new):
             if each not in valid + new and not _is_replaced(each.version, winners):
-                self._discard(key, each, offered, now_ns)
+                self._discard(key, each, offered, now_ns, may_return=not doubts.is_late)
+            elif is_contested and each not in winners:
+                if each in held:
+                    self._discard(key, each, offered, now_ns, may_return=False)
             elif each not in winners and archived(self.table, key, each.version.id) is None:
                 collected = each.version.tombstone and each not in valid + new
                 follows = any(winner.version.supersedes(each.version.dot) for winner in winners)
@@ -208,7 +221,12 @@ class Merging(Feed):
         note_loss(self.table, self.state.conflicts, key, version, now_ns)
 
     def _discard(
-        self, key: bytes, revision: Revision, offered: Sequence[Revision], now_ns: int
+        self,
+        key: bytes,
+        revision: Revision,
+        offered: Sequence[Revision],
+        now_ns: int,
+        may_return: bool,
     ) -> None:
         """Keep a live version that the peer claims to have seen, and has no successor for.
 
@@ -218,7 +236,7 @@ class Merging(Feed):
         version = revision.version
         if version.id in [each.version.id for each in offered]:  # the history goes by id
             revision = replace(revision, version=replace(version, epoch=version.epoch[:23] + "~"))
-        keep_discarded(self.table, key, revision, now_ns)
+        keep_discarded(self.table, key, revision, now_ns, may_return)
         self._count_loss(key, revision.version, now_ns)
         self.discarded += (key,)
 
@@ -260,7 +278,11 @@ class Merging(Feed):
         if len(revisions) < 2:
             return revisions
         policy = self.settings.conflicts_of(key)
-        ranked = sorted(revisions, key=lambda each: policy.rank(key, each.version), reverse=True)
+        ranked = sorted(  # only two histories of one writer make equal ranks
+            revisions,
+            key=lambda r: (policy.rank(key, r.version), r.version.time_ns, r.version.seq),
+            reverse=True,
+        )
         if policy.resolve != "siblings":
             return ranked[:1]
         return [r for r in ranked if not any(o.version.supersedes(r.version.dot) for o in ranked)]

@@ -9,7 +9,7 @@ from concur.parts.routing import Enqueue
 from concur.protocols.honu.cursors import Mark
 from concur.protocols.honu.removals import Removal
 from concur.protocols.honu.settings import Settings
-from concur.protocols.honu.stability import State
+from concur.protocols.honu.stability import Audits, State
 from concur.protocols.honu.tickets import Ticket
 from concur.protocols.honu.versions import Key, ReplicaId, Revision, Vector
 
@@ -54,11 +54,15 @@ class Hello(Message, frozen=True):
 
 
 class HelloReply(Message, frozen=True):
-    """The initiator now pulls too. If the sender is `pulling`, it will report with `Pulled`."""
+    """The initiator now pulls too. If the sender is `pulling`, it will report with `Pulled`.
+
+    `unaudited` are the summary's audits for which it has not compared its keys with the initiator.
+    """
 
     exchange: RequestId
     summary: Summary
     pulling: bool
+    unaudited: Audits = ()
 
 
 class Refusal(Message, frozen=True):

@@ -15,6 +15,7 @@ from typing import Literal
 import msgspec
 
 from concur.messages import digest, encode
+from concur.protocols.honu.forks import Doubts
 from concur.protocols.honu.messages import Summary
 from concur.protocols.honu.pull_messages import Span
 from concur.protocols.honu.ranges import END, Range, intersect, ranges_of, slices
@@ -58,14 +59,41 @@ def lacks(records: Records, peer: Summary, writes: Vector) -> bool:
     return lag(records.known(), meet(writes, records.vouched(peer.settings, peer.state.known))) > 0
 
 
+def has_seen_all(records: Records, peer: Summary) -> bool:
+    """Return whether `known` covers all that a pull from `peer` would add to it."""
+    vouched = records.vouched(peer.settings, peer.state.known)
+    return not lag(records.known(), join(vouched, [(peer.settings.writer, peer.head)]))
+
+
+def doubts(records: Records, peer: Summary) -> Doubts:
+    """Return the forks whose versions each store may lack although its vector covers them.
+
+    A store that lacks stable writes may hold deleted keys, which the other's vector must refuse.
+    """
+    forks = records.state.forks
+    stable = join(records.state.stable, peer.state.stable)
+    is_late = lag(records.known(), stable) > 0
+    return Doubts(
+        ours=() if lag(peer.state.known, stable) else forks,
+        theirs=() if is_late else forks,
+        is_late=is_late,
+    )
+
+
+def ready_audits(audits: Audits, known: Vector) -> Audits:
+    """Return the `audits` that a comparison with a store that has seen `known` satisfies."""
+    return tuple([(number, dot) for number, dot in audits if covers(dict(known), dot)])
+
+
 def due_audits(records: Records, peer: Summary) -> Audits:
     """Return the audits that a comparison with `peer` would satisfy, if one of them is new."""
     if not peer.state.audits or peer.damaged or records.lost():
         return ()
     cursor = records.cursor(peer.settings.replica)
-    known = dict(peer.state.known)
-    due = tuple([(number, dot) for number, dot in peer.state.audits if covers(known, dot)])
-    return due if cursor.missed is None and set(due) - set(cursor.audited) else ()
+    if cursor.missed is not None and not has_seen_all(records, peer):
+        return ()
+    due = ready_audits(peer.state.audits, peer.state.known)
+    return due if set(due) - set(cursor.audited) else ()
 
 
 def plan(records: Records, peer: Summary) -> tuple[Mode, list[Span]]:
@@ -76,8 +104,7 @@ def plan(records: Records, peer: Summary) -> tuple[Mode, list[Span]]:
     if not shared:
         return "check", []
     must_audit = bool(due_audits(records, peer))
-    vouched = records.vouched(peer.settings, peer.state.known)
-    if not lag(records.known(), join(vouched, [(peer.settings.writer, peer.head)])):
+    if has_seen_all(records, peer):
         return "check", everything if must_audit else []
     # In the order of the keys, a first sync writes each page of the engine once.
     is_first = cursor.position == 0 and peer.head - records.head > LAG_MAX

@@ -81,6 +81,9 @@ class Pulling(Transferring):
     def on_applied(self, offers: tuple[Offer, ...], arrived: list[tuple[bytes, Revision]]) -> None:
         """Hook: a peer's `offers` were merged, or its knowledge. `arrived` were new here."""
 
+    def on_feed_gap(self) -> None:
+        """Hook: keys may have been deleted without an entry in the feed."""
+
     def objection(self, peer: Summary) -> str:
         """Return why this replica must not exchange records with `peer`, or ""."""
         raise NotImplementedError
@@ -423,7 +426,8 @@ class Pulling(Transferring):
         records, peer = self.records, transfer.peer
         conflicts = records.state.conflicts
         head = records.head
-        arrived = records.apply(offers, peer.state.known, self.wall_ns(), batches)
+        doubts = plans.doubts(records, peer)
+        arrived = records.apply(offers, peer.state.known, self.wall_ns(), batches, doubts)
         transfer = replace(transfer, changes=transfer.changes + records.head - head)
         if records.state.conflicts > conflicts:
             self.observe("conflict")
@@ -443,6 +447,8 @@ class Pulling(Transferring):
         planned = plans.plan_repair(records, self.transfers[address].peer, head)
         if lost != tuple(records.lost()) or span.start not in [each.start for each in planned]:
             return False
+        if lag(records.applied(), self.transfers[address].peer.state.stable):
+            self.on_feed_gap()  # neither store can name a lost key whose tombstone was collected
         records.repair((span.start, span.stop), offers, self.wall_ns())
         self.damage = tuple(records.lost()), head
         self.observe("repaired", address, span.start)

@@ -36,7 +36,7 @@ from concur.protocols.honu.history import (
     keep_discarded,
     mark,
 )
-from concur.protocols.honu.hybrid import next_counter
+from concur.protocols.honu.hybrid import follow, next_counter
 from concur.protocols.honu.incarnations import CRDT_START, built_in, stale, successor, undone_by
 from concur.protocols.honu.members import Members
 from concur.protocols.honu.removals import Removal
@@ -246,6 +246,8 @@ class Records(Members):
         if settings.conflicts:
             policy = settings.conflicts_of(key)
             if policy.resolve == "clock":
+                if state.lead_ns:
+                    return self._write(key, value, now_ns)
                 counter = next_counter(policy, (old,) if old else (), state.clock_floor, now_ns)
             elif policy.resolve == "siblings" and value.startswith(CRDT_START):
                 return self._write(key, value, now_ns)
@@ -295,7 +297,7 @@ class Records(Members):
         # A peer may still hold the tombstone that was collected here, and must not prefer it. A
         # peer's version may also be below it, and counting on from there would reuse an id.
         if policy.resolve == "clock":
-            counter = counter or next_counter(policy, seen, self.state.clock_floor, now_ns)
+            counter = counter or self._next_time(policy, seen, now_ns)
         elif not counter:
             counter = max(held[0].version.counter if held else 0, (parent or (0,))[0]) + 1
             if not held or held[0].version.writer != settings.writer:
@@ -345,6 +347,16 @@ class Records(Members):
         self._announce(key, live[0] if live else version)
         return version
 
+    def _next_time(self, policy: Conflicts, held: Sequence[Version], now_ns: int) -> int:
+        """Return a counter under "clock", by the cluster's time if the wall clock is ahead."""
+        floor = self.state.clock_floor
+        if lead_ns := self.state.lead_at(now_ns):
+            # A key that is already beyond the cluster's time suggests that the peers are wrong.
+            latest = max([floor, *[version.counter for version in held]])
+            if counter := follow(policy, latest, now_ns - lead_ns):
+                return counter
+        return next_counter(policy, held, floor, now_ns)
+
     def write_batch(self, writes: Sequence[tuple[bytes, bytes | None]], now_ns: int) -> Ticket:
         """Make all of `writes` or, if one is invalid, none. Return their ticket.
 
@@ -379,7 +391,7 @@ class Records(Members):
         held = [each.version for key in batch for each in current(self.table, key)]
         counter, first = max([self.state.floor, *(v.counter for v in held)]) + 1, self.head + 1
         if policies and (policy := policies.pop()).resolve == "clock":
-            counter = next_counter(policy, held, self.state.clock_floor, now_ns)
+            counter = self._next_time(policy, held, now_ns)
         made = [
             (key, Revision(self._write(key, value, now_ns, None, counter, first), value or b""))
             for key, value in batch.items()

@@ -84,8 +84,9 @@ class Conflicts(msgspec.Struct, frozen=True, array_like=True):
         Regions or replica ids that win when counters are equal, the strongest first. Other ties go
         by a hash of key, counter and replica, so that no replica always wins. Only for "latest".
     skew_s_max : float, default 5
-        Seconds by which a version may be ahead of a site's wall clock and still be taken as the
-        time. One that is further ahead is stored, but affects only its own key. Only for "clock".
+        Seconds by which a site's wall clock may be ahead. A site that finds itself further ahead
+        of its peers orders its writes by their time. A version that it wrote before then is
+        stored, but affects only its own key. Only for "clock".
 
     Examples
     --------

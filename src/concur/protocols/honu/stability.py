@@ -14,9 +14,10 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.messages import Count
+from concur.protocols.honu.forks import Forks
 from concur.protocols.honu.removals import Removal, removed_by
 from concur.protocols.honu.settings import Conflicts
-from concur.protocols.honu.versions import Counter, Dot, ReplicaId, Vector, join, meet
+from concur.protocols.honu.versions import TIME_US_MIN, Counter, Dot, ReplicaId, Vector, join, meet
 
 AUDITS_MAX = 4
 
@@ -61,12 +62,17 @@ class State(msgspec.Struct, frozen=True, array_like=True):
         them although they never entered the feed.
     audits : Audits
         The latest `AUDITS_MAX` that the store has heard of.
+    forks : Forks
+        The dots that a rollback with memory may have given to two writes.
+    lead_ns, lead_since_ns : int
+        How far this store's wall clock was ahead of the cluster's, if that exceeded the bound on
+        skew, and what it showed then.
     """
 
     members: tuple[tuple[ReplicaId, str], ...] = ()
     removed: tuple[ReplicaId, ...] = ()
     known: Vector = ()
-    floor: Counter = 0  # a time, once a key that has left the "clock" policy is collected
+    floor: Count = 0
     stable: Vector = ()
     round: Count = 0
     signed: tuple[ReplicaId, ...] = ()
@@ -81,6 +87,9 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     low_ns: int = 0
     skipped: Vector = ()
     audits: Audits = ()
+    forks: Forks = ()
+    lead_ns: int = 0
+    lead_since_ns: int = 0
 
     @property
     def ids(self) -> set[str]:
@@ -91,6 +100,10 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     def is_upgraded(self) -> bool:
         """Whether every member is known to use the current format."""
         return dict(self.members).keys() <= set(self.upgraded)
+
+    def lead_at(self, now_ns: int) -> int:
+        """Return the lead of the wall clock, or 0 if it has been set back since its measurement."""
+        return self.lead_ns if now_ns >= self.lead_since_ns else 0
 
     def with_members(
         self,
@@ -118,7 +131,8 @@ class State(msgspec.Struct, frozen=True, array_like=True):
         """Return the state after a version with `counter` has gone. `floor` becomes positive."""
         if policy.resolve == "clock":
             return replace(self, floor=self.floor or 1, clock_floor=max(self.clock_floor, counter))
-        return replace(self, floor=max(self.floor, counter))
+        is_time = counter >= TIME_US_MIN  # the key has left the "clock" policy
+        return replace(self, floor=max(self.floor, 1 if is_time else counter))
 
     def with_audits(self, audits: Audits) -> "State":
         """Return the state with further audits."""

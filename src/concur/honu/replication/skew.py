@@ -1,0 +1,58 @@
+"""Measures how far this site's wall clock is ahead of its cluster's, for the "clock" policy.
+
+The cluster's time is the median of the members' clocks. Of two middle ones it is the earlier,
+because a counter that is behind does no lasting harm, while one that is ahead cannot go back.
+"""
+
+from collections.abc import Iterable
+from statistics import median_high
+
+from msgspec.structs import replace
+
+from concur.honu.replication.network import log
+from concur.node import SECOND, seconds
+from concur.protocols.honu.hybrid import skew_bounds
+from concur.protocols.honu.records import Records
+from concur.serve.system.environment import env
+
+READING_S = 60.0
+"""How long a reading of a peer's clock counts."""
+TOLERANCE_NS = SECOND // 2
+"""A smaller change of the lead is not stored."""
+
+
+class PeerClocks:
+    """The last reading of each member's wall clock."""
+
+    def __init__(self) -> None:
+        self._readings: dict[str, tuple[int, float]] = {}
+
+    def note(self, replica: str, wall_ns: int, asked_s: float) -> None:
+        """Record the time in the reply to a greeting that was sent at monotonic `asked_s`.
+
+        The peer read its clock later than that, so a slow link never makes this site seem ahead.
+        """
+        self._readings[replica] = wall_ns, asked_s
+
+    def update_lead(self, records: Records, peers: Iterable[str]) -> None:
+        """Store this site's lead over `peers` if it exceeds the bound on skew, and else 0."""
+        if not (bounds := skew_bounds(records.settings)):
+            return
+        state, now_ns, now_s = records.state, env.wall_ns(), env.monotonic()
+        leads = {
+            name: now_ns - wall_ns - seconds(now_s - asked_s)
+            for name, (wall_ns, asked_s) in self._readings.items()
+            if now_s - asked_s < READING_S
+        }
+        # A silent member votes for no change, so a minority cannot set this site's time.
+        lead_ns = median_high([0, *[leads.get(name, state.lead_at(now_ns)) for name in peers]])
+        if lead_ns <= max(seconds(min(bounds)), TOLERANCE_NS):
+            records.save(replace(state, lead_ns=0, lead_since_ns=0))
+        elif abs(lead_ns - state.lead_at(now_ns)) > TOLERANCE_NS:
+            if not state.lead_ns:
+                log.warning(
+                    "this site's clock is %.0f s ahead of its peers', so its writes are ordered "
+                    "by their time; correct the clock that is wrong",
+                    lead_ns / SECOND,
+                )
+            records.save(replace(state, lead_ns=lead_ns, lead_since_ns=now_ns))
