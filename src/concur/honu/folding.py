@@ -20,8 +20,6 @@ FOLD_BYTES = 16 << 20
 """The tail's memory at which a fold begins."""
 FULL_RATIO = 1.5
 """Writers wait for the fold once the tail is this many times as large."""
-TURN_S = 100e-6
-"""How long a fold keeps the GIL while a writer syncs. Python itself would let it have 5 ms."""
 FOLD_INTERVAL_S = 30.0
 KEPT_BYTES_MAX = 64 << 20
 """The most folded log that is kept for peers and repairs."""
@@ -47,7 +45,6 @@ class Folder:
         self.upkeep: Callable[[], object] = lambda: None
         """Called by the folding thread, once in each `FOLD_INTERVAL_S`."""
         self._scrubbed = tail.pages.root.scrubbed
-        self._turn_ends_s = 0.0
         self._tail = tail
         self._engine = engine
         self._check = check
@@ -118,11 +115,6 @@ class Folder:
             if pages.repaired:
                 self.fold()
 
-    def _give_way(self) -> None:
-        if self._tail.is_syncing and monotonic() > self._turn_ends_s:
-            sleep(0)
-            self._turn_ends_s = monotonic() + TURN_S
-
     def fold(self, purge: bool = False) -> None:
         """Move the tail into the engine in one commit, replace damaged pages, and clean the log.
 
@@ -157,7 +149,6 @@ class Folder:
         self._tail.log.sync()  # the engine must never be ahead of the log
         try:
             writer = PageWriter(self._tail.pages, self._engine.begin())
-            writer.give_way = self._give_way
             _write(writer, writes)
             kept = self._clean(writer, now, purge)
             _replace_damaged(writer)
@@ -205,7 +196,6 @@ def _write(writer: PageWriter, writes: dict[bytes, Any]) -> None:
     def rows(keys: list[bytes]) -> Iterator[tuple[bytes, bytes | None]]:
         for key in keys:
             row = writes[key]
-            writer.give_way()
             if type(row) is int:
                 row = derive(key, row, writer.get)
                 if row is None:  # damage has destroyed the version since it was replaced

@@ -180,8 +180,6 @@ class Tail(Layer):
         self.views: list[View] = []
         self.recent: dict[bytes, Any] | None = None
         """During a fold, the writes that it does not include."""
-        self.is_syncing = False
-        """Whether a writer is in a durable append, after which it needs the GIL at once."""
         self.restart()
 
     def restart(self) -> None:
@@ -311,11 +309,7 @@ class View(Layer, ChangeLog):
                 changed.append((key, version or unpack(row)[0].version))
         logged = writes | edited if edited else writes
         payload = HEADER.pack(self._head, len(changed)) + entries.encode((logged, changed))
-        try:
-            tail.is_syncing = tail.log.durable
-            end = tail.log.append(payload)
-        finally:
-            tail.is_syncing = False
+        end = tail.log.append(payload)
         tail.apply(writes, self._head + len(changed), size + len(payload), end)
         self._read_bytes = 0
         self.replace_writes({})

@@ -1,7 +1,7 @@
 """Change the rows in pages, splitting those that overflow and deleting those that become empty."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import accumulate
 from math import ceil
 
@@ -46,8 +46,6 @@ class PageWriter(Pages):
         self._leaves, self._inner = pages._leaves, pages._inner
         self.logged = pages.logged
         self.repaired = pages.repaired.copy()
-        self.give_way: Callable[[], object] = lambda: None
-        """Called between small pieces of work."""
         self._table = table
         self._growth_bytes = 0
 
@@ -107,7 +105,6 @@ class PageWriter(Pages):
         """Write the parts of `page`, except one with the hash `stored`. Return their entries."""
         entries = {}
         for first, sums, data in _split(page):
-            self.give_way()
             entries[first] = hash = checksum(data) + checksum(sums)
             for address in addresses(level, first) if hash != stored else ():
                 self._table.put(address, data)
