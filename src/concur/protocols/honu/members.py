@@ -1,7 +1,6 @@
 """The part of the record layer that tracks identity and members, and collects tombstones."""
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -120,11 +119,13 @@ class Members(Following):
         if not (new := tuple([each for each in kept if each not in self.state.forks])):
             return
         self.save(replace(self.state, forks=kept))
-        with suppress(RowsLost):  # the rest stay listed as lost
+        try:
             for key, version in discarded(self.table):
                 if is_reused(new, version) and not current(self.table, key):
                     self._store(key, [take_discarded(self.table, key, version)])
                     self._announce(key, version)
+        except RowsLost:
+            return  # the rest stay listed as lost
 
     def request_audit(self) -> None:
         """Make all pairs of replicas compare their keys, once they have seen what this one has."""
