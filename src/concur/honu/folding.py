@@ -16,7 +16,7 @@ from concur.honu.tail import Tail, released
 from concur.parts.engine import LOST, Table
 from concur.protocols.honu.feed import Feed, Ring
 
-FOLD_BYTES = 16 << 20
+FOLD_BYTES = 12 << 20
 """The tail's memory at which a fold begins."""
 FULL_RATIO = 1.5
 """Writers wait for the fold once the tail is this many times as large."""
