@@ -43,7 +43,7 @@ class Clocks:
         shared = self._map(node)
         env.wall_ns = lambda: time.time_ns() + OFFSET.unpack_from(shared)[0]
         if (self.folder / UNCOMPARED).exists():
-            from concur.serve.bounded_clock import BoundedClock
+            from concur.serve.clocks.bounded_clock import BoundedClock
 
             BoundedClock._update = lambda self: None  # type: ignore[method-assign]
 

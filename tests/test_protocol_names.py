@@ -5,7 +5,7 @@ from hypothesis import find
 
 from concur.protocols import as_protocol
 from concur.protocols.raft import Raft
-from concur.serve.description import Description
+from concur.serve.members.description import Description
 from concur.simulate.campaign import campaign
 from concur.testing import Cluster, Mutant, Subject, Walk, check_protocol, parametrize_with_checks
 from concur.testing import check as checks

@@ -25,7 +25,7 @@ BURST = 100_000
 
 WITHOUT_DIGESTS = """
 from concur.cli import main
-from concur.serve.divergence import Divergence
+from concur.serve.replica.divergence import Divergence
 Divergence.start = lambda self: None
 main()
 """

@@ -8,8 +8,8 @@ import pytest
 from concur.errors import BadInput
 from concur.protocols.raft import Raft
 from concur.serve.config import Listen, read, read_own
-from concur.serve.description import describe
 from concur.serve.local import make
+from concur.serve.members.description import describe
 from tests.cli.helpers import concur_json, refused
 from tests.serve.backup.test_file import STORED
 

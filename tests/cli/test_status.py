@@ -15,8 +15,8 @@ from concur.compiled import BUILD
 from concur.features import LATEST
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
+from concur.serve.lifecycle.releases import own_release
 from concur.serve.lifecycle.remedies import Remedy
-from concur.serve.releases import own_release
 from tests.cli.helpers import concur, concur_json, refused
 from tests.serve.endpoints import InMemoryServers
 from tests.serve.memory import GENEROUS_S

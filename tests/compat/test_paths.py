@@ -24,7 +24,7 @@ from concur import histories, honu
 from concur.errors import ConcurError
 from concur.explorer import Exploration
 from concur.faults import Crash, Schedule
-from concur.serve.description import describe
+from concur.serve.members.description import describe
 from concur.simulate import Case, Costs, Shrunk
 from concur.verify import Counterexample
 from tests.tidy.public import public

@@ -9,9 +9,9 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from concur.machines.batch import Batch, Malformed
-from concur.serve import upgrades
+from concur.serve.lifecycle import upgrades
+from concur.serve.lifecycle.releases import UNANNOUNCED, Release
 from concur.serve.net.handshake import Identity
-from concur.serve.releases import UNANNOUNCED, Release
 
 
 def lower_levels(simulation):

@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from concur.errors import BadInput
 from concur.serve.backup import restore, seed
-from concur.serve.cluster_id import seed_of
-from concur.serve.gate import Gate
 from concur.serve.lifecycle import admission, lineage, newcomer, startup, table, twins
+from concur.serve.lifecycle.cluster_id import seed_of
+from concur.serve.lifecycle.upgrades import Upgrades
 from concur.serve.lifecycle.witness import Witness
+from concur.serve.pipeline.gate import Gate
 from concur.serve.storage.disk import Disk
 from concur.serve.storage.reserve import Reserve
-from concur.serve.upgrades import Upgrades
 from tests.lifecycle import advice
 
 FAULTS = {}

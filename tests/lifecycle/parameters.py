@@ -6,7 +6,7 @@ from unittest.mock import patch
 import concur
 from concur._internal.text import toml_text
 from concur.serve.lifecycle.remedies import Remedy
-from concur.serve.settings import Settings
+from concur.serve.lifecycle.settings import Settings
 from tests.lifecycle import advice
 from tests.lifecycle.actions import action, halt, serving, some
 from tests.lifecycle.faults import fault

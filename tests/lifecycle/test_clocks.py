@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from concur.serve.clock import Clock
+from concur.serve.clocks.clock import Clock
 from tests.lifecycle.files import scratch
 from tests.lifecycle.schedule import Schedule, found
 from tests.lifecycle.simulation import Simulation

@@ -18,7 +18,7 @@ from concur.machines.digest import digest_of
 from concur.machines.redis import collections, streams, tree
 from concur.machines.redis.snapshot import MAGIC, MAGIC_3
 from concur.messages import decode, encode
-from concur.serve.gate import Gate
+from concur.serve.pipeline.gate import Gate
 from concur.serve.redis.growth import NEAR, submit_lifting
 from concur.simulate.trace import FileRecorder, replay
 from tests.machines.level_2_transcript import transcript

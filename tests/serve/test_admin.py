@@ -23,11 +23,11 @@ from concur.protocols.paxos import Paxos
 from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Unreplicated
 from concur.protocols.viewstamped_replication import ViewstampedReplication
+from concur.serve.net.routing import Router
 from concur.serve.ops import readiness
 from concur.serve.ops.admin import Admin
 from concur.serve.ops.http import BODY_BYTES_MAX, HEAD_BYTES_MAX, Limits
 from concur.serve.redis.startup import TickPolicy
-from concur.serve.routing import Router
 from concur.serve.server import Server
 from concur.sessions import IN_FLIGHT_MAX
 from concur.status import ReplicaStatus

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from concur.serve.batch_pacer import REACHED_MIN, Lane
+from concur.serve.pipeline.batch_pacer import REACHED_MIN, Lane
 
 
 @pytest.mark.parametrize(

@@ -14,8 +14,8 @@ from concur.serve.backup.stopped import Storage
 from concur.serve.config import runs_on_tcp
 from concur.serve.lifecycle.agreement import how_to_change
 from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.lifecycle.settings import Settings, configured
 from concur.serve.local import node_names, with_local_defaults
-from concur.serve.settings import Settings, configured
 from tests.serve.backup.clusters import connect, play, restore
 from tests.serve.named import Named
 

@@ -8,9 +8,9 @@ import pytest
 
 from concur.machines.kv import Get, KeyValue, Put
 from concur.protocols import protocol
-from concur.serve import cluster_id
 from concur.serve.client import AsyncClient
-from concur.serve.cluster_id import Announcement, Record, committed_id, conflict
+from concur.serve.lifecycle import cluster_id
+from concur.serve.lifecycle.cluster_id import Announcement, Record, committed_id, conflict
 from concur.serve.lifecycle.peers import Peers
 from concur.serve.lifecycle.remedies import Remedy, WrongCluster
 from concur.serve.local import make

@@ -13,7 +13,7 @@ from concur.machines.batch import RESULT_BYTES_MAX
 from concur.machines.kv import Get, Put
 from concur.serve import local
 from concur.serve.client import AsyncClient, Client
-from concur.serve.submission import submit_singly
+from concur.serve.pipeline.submission import submit_singly
 from tests.cli.helpers import concur
 from tests.serve.endpoints import ask
 from tests.serve.servers import nodes

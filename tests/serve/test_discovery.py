@@ -12,7 +12,7 @@ from concur.errors import BadInput
 from concur.machines import Batch
 from concur.machines.kv import KeyValue
 from concur.serve.client import Client, describe
-from concur.serve.description import Received
+from concur.serve.members.description import Received
 
 
 @pytest.fixture

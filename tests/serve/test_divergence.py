@@ -19,15 +19,15 @@ from concur.machines.sampling import Sampler
 from concur.messages import Command, digest, encode
 from concur.protocols import all_protocols
 from concur.protocols.multi_paxos import MultiPaxos
-from concur.serve import digests, divergence
 from concur.serve.client import AsyncClient
-from concur.serve.digests import BARRIER, Digester
-from concur.serve.divergence import StateDigest
+from concur.serve.lifecycle.releases import Known
 from concur.serve.ops.metrics import registry_of
-from concur.serve.releases import Known
+from concur.serve.ops.switching import switch
+from concur.serve.replica import digests, divergence
+from concur.serve.replica.digests import BARRIER, Digester
+from concur.serve.replica.divergence import StateDigest
 from concur.serve.storage import snapshots
 from concur.serve.storage.store import SET_ASIDE
-from concur.serve.switching import switch
 from concur.serve.system.environment import env
 from concur.sessions import Sessions, opening
 from concur.values import Map

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from concur.errors import DefiniteError
 from concur.machines.kv import Put
 from concur.messages import decode, encode
-from concur.serve import divergence
 from concur.serve.backup.capture import open_backup
 from concur.serve.config import Listen
-from concur.serve.findings import Finding
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.net.addresses import split_address
 from concur.serve.ops import health
+from concur.serve.ops.findings import Finding
+from concur.serve.replica import divergence
 from concur.serve.shards import service as shards
 from tests.cli.helpers import concur, concur_json, refused
 from tests.serve.endpoints import ask, parsed, send

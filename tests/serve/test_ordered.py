@@ -18,10 +18,10 @@ from concur.parts.client import FULL
 from concur.serve import local
 from concur.serve.backup.capture import write_backup
 from concur.serve.client import AsyncClient
+from concur.serve.lifecycle.preflight import protocol_warnings
 from concur.serve.ops.metrics import registry_of
 from concur.serve.ops.readiness import Readiness
-from concur.serve.preflight import protocol_warnings
-from concur.serve.submission import Window
+from concur.serve.pipeline.submission import Window
 from concur.serve.system.environment import env
 from tests.serve.named import Named
 from tests.serve.sites import playing_on, until

@@ -8,9 +8,10 @@ from concur.errors import BadInput
 from concur.machines.kv import Get, Put
 from concur.parts.membership import ClaimLeadership
 from concur.protocols import as_protocol
-from concur.serve import config, preferred_leader
+from concur.serve import config
 from concur.serve.client import AsyncClient
 from concur.serve.local import make
+from concur.serve.members import preferred_leader
 from tests.protocols.harness import Table, apart
 from tests.serve.servers import nodes
 from tests.serve.sites import playing_on, until

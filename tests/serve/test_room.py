@@ -16,11 +16,11 @@ from concur.machines.transactions import Write
 from concur.messages import encode
 from concur.protocols import protocol
 from concur.serve.backup.capture import write_backup
-from concur.serve.capacity import Capacity
 from concur.serve.client import AsyncClient
-from concur.serve.maintenance import OwnNode
-from concur.serve.room import VALID_S, Report, Room
-from concur.serve.submission import PART_BYTES_MIN
+from concur.serve.pipeline.room import VALID_S, Report, Room
+from concur.serve.pipeline.submission import PART_BYTES_MIN
+from concur.serve.replica.maintenance import OwnNode
+from concur.serve.storage.capacity import Capacity
 from concur.serve.system.environment import env
 from concur.serve.system.memory import OVERRIDE, memory_limit
 from tests.cli.helpers import concur
@@ -170,7 +170,7 @@ def test_a_client_can_say_what_deletes_from_a_machine_that_does_not(tmp_path, fu
 
 def test_a_sharded_store_with_full_memory_resumes_after_deletes(tmp_path, monkeypatch):
     monkeypatch.setenv(OVERRIDE, str(8 << 20))
-    monkeypatch.setattr("concur.serve.capacity.BLOCK_BYTES", 0)  # the tests share this process
+    monkeypatch.setattr("concur.serve.storage.capacity.BLOCK_BYTES", 0)  # tests share a process
 
     async def put(transaction, key, value):
         transaction.put(str(key), value)
@@ -396,7 +396,7 @@ def test_an_embedded_queue_drains_after_a_restart_with_full_memory(tmp_path, mon
 @pytest.mark.parametrize("declares", [True, False])
 def test_a_machine_without_a_size_is_measured_by_its_snapshot(tmp_path, monkeypatch, declares):
     monkeypatch.setenv(OVERRIDE, str(40 << 20))
-    monkeypatch.setattr("concur.serve.capacity.BLOCK_BYTES", 0)  # the tests share this process
+    monkeypatch.setattr("concur.serve.storage.capacity.BLOCK_BYTES", 0)  # tests share a process
     if not declares:
         monkeypatch.setattr(kv.KeyValue, "may_grow", Machine.may_grow)
 

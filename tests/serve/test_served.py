@@ -12,9 +12,9 @@ from concur.machines.batch import Malformed
 from concur.machines.kv import Cas, Get, Put
 from concur.protocols.unreplicated import Unreplicated
 from concur.serve.client import AsyncClient, DefiniteError
-from concur.serve.gate import ClientGate
 from concur.serve.local import make
-from concur.serve.submission import batch_submitter, submit_gated
+from concur.serve.pipeline.gate import ClientGate
+from concur.serve.pipeline.submission import batch_submitter, submit_gated
 from tests.cli.helpers import concur
 from tests.core.test_serves import Plain
 from tests.serve.servers import nodes

@@ -12,14 +12,13 @@ from concur.errors import BadInput, ConcurError
 from concur.machines.kv import Get, Put
 from concur.parts.switching import SwitchOrder
 from concur.protocols import protocol
-from concur.serve import cluster_id
 from concur.serve.client import AsyncClient
 from concur.serve.config import Group
-from concur.serve.description import describe
-from concur.serve.lifecycle import agreement
+from concur.serve.lifecycle import agreement, cluster_id
 from concur.serve.lifecycle.remedies import Remedy, WrongCluster
+from concur.serve.lifecycle.settings import Basis, Settings
 from concur.serve.local import make
-from concur.serve.settings import Basis, Settings
+from concur.serve.members.description import describe
 from concur.serve.storage.disk import Damaged, Disk
 from concur.serve.storage.records import RecordFile
 from tests.serve.named import Named

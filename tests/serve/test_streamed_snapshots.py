@@ -12,9 +12,9 @@ from concur.machines import Batch
 from concur.machines.coordination import Coordination, Delete, Put, Txn
 from concur.messages import encode
 from concur.parts import snapshot_decoder
-from concur.serve import upgrades
 from concur.serve.backup.capture import write_backup
-from concur.serve.releases import Release
+from concur.serve.lifecycle import upgrades
+from concur.serve.lifecycle.releases import Release
 from concur.serve.storage import snapshots
 from concur.serve.storage.disk import Disk
 from concur.sessions import Sessions

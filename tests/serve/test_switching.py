@@ -13,8 +13,8 @@ from concur.features import ANNOUNCED
 from concur.machines.kv import Get, Put
 from concur.protocols.virtual_log import VirtualLog
 from concur.serve.client import AsyncClient
+from concur.serve.ops.switching import specification, switch
 from concur.serve.server import Server
-from concur.serve.switching import specification, switch
 from tests.scale import scaled
 from tests.serve.memory import GENEROUS_S
 from tests.serve.named import Named

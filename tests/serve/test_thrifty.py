@@ -14,7 +14,7 @@ from concur.protocols.pig_paxos import PigPaxos
 from concur.protocols.raft import Raft
 from concur.protocols.viewstamped_replication import ViewstampedReplicationOnDisk
 from concur.serve.local import make
-from concur.serve.thrifty import ThriftySender
+from concur.serve.net.thrifty import ThriftySender
 from tests.serve.memory import GENEROUS_S, Cluster
 from tests.serve.test_host import Note
 

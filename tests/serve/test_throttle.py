@@ -10,9 +10,9 @@ from concur.errors import CommandRefused, DefiniteError
 from concur.machines.coordination import Delete, Grant, Put, Range, Renew
 from concur.parts.client import FULL
 from concur.protocols import protocol
-from concur.serve import throttle
+from concur.serve.pipeline import throttle
+from concur.serve.pipeline.submission import Window
 from concur.serve.storage.snapshots import Saver
-from concur.serve.submission import Window
 from tests.serve.etcd.wire import Failed, served
 from tests.serve.servers import nodes
 from tests.serve.sites import until

@@ -17,11 +17,11 @@ from concur.machines.redis import Get, HashLength, HashSet, Set
 from concur.machines.redis.snapshot import MAGIC
 from concur.messages import encode
 from concur.protocols.raft.messages import AppendEntries
-from concur.serve import releases
 from concur.serve.client import AsyncClient
-from concur.serve.gate import ClientGate
+from concur.serve.lifecycle import releases
+from concur.serve.lifecycle.releases import Known, Release, own_release
 from concur.serve.net.handshake import Identity
-from concur.serve.releases import Known, Release, own_release
+from concur.serve.pipeline.gate import ClientGate
 from concur.serve.server import Server
 from concur.serve.storage.disk import Damaged, Disk, Mismatch
 from concur.sessions import NotUnderstood

@@ -18,7 +18,7 @@ from concur.embedded.store import Data, Event, Item, Page, TxnResult
 from concur.machines.coordination import Compare
 from concur.machines.coordination import commands as c
 from concur.machines.coordination.commands import Operation
-from concur.serve.description import TlsFiles, Where
+from concur.serve.members.description import TlsFiles, Where
 
 _T = TypeVar("_T")
 

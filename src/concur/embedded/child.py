@@ -30,8 +30,8 @@ from concur.serve.backup.seed import move_into_storage
 from concur.serve.lifecycle.remedies import WrongCluster
 from concur.serve.members.book import State
 from concur.serve.ops.readiness import Readiness
+from concur.serve.ops.switching import switch
 from concur.serve.server import Server
-from concur.serve.switching import switch
 from concur.serve.system.fd_limits import raise_files_max
 from concur.serve.system.process import EXIT_FAILED, serve
 

@@ -20,9 +20,9 @@ from concur.embedded.tcp import TcpConnection
 from concur.errors import BadInput, ConcurError, DefiniteError, IndefiniteError, NoQuorum, between
 from concur.serve.client import DEADLINE_S_MAX, AsyncClient
 from concur.serve.config import NodeConfig
-from concur.serve.description import Description, NoNodeAnswers, TlsFiles, Where, discover
+from concur.serve.members.description import Description, NoNodeAnswers, TlsFiles, Where, discover
+from concur.serve.ops.switching import specification
 from concur.serve.storage import layout
-from concur.serve.switching import specification
 
 log = get_logger("concur.embed")
 

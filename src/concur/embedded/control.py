@@ -11,7 +11,7 @@ import msgspec
 from concur.embedded.objects.execution import CodeMismatch
 from concur.errors import BadInput, ConcurError, DefiniteError, IndefiniteError
 from concur.serve.config import NodeConfig
-from concur.serve.description import Description
+from concur.serve.members.description import Description
 
 ERRORS: dict[str, type[ConcurError]] = {
     kind.__name__: kind for kind in (CodeMismatch, BadInput, DefiniteError, IndefiniteError)

@@ -7,7 +7,7 @@ from concur.base import Protocol
 from concur.embedded.cluster import AsyncConnectedNode, AsyncEmbeddedNode
 from concur.embedded.settings import node_config
 from concur.protocols import as_protocol
-from concur.serve.description import TlsFiles, Where
+from concur.serve.members.description import TlsFiles, Where
 
 
 def embed(

@@ -21,7 +21,7 @@ from concur._internal.loggers import get_logger
 from concur.embedded import control
 from concur.embedded.control import Answer, Call, Launch, Notice, Ready, Stalled, Stopped, Waiting
 from concur.errors import BadInput, ConcurError, DefiniteError, IndefiniteError
-from concur.serve.description import Description
+from concur.serve.members.description import Description
 
 log = get_logger("concur.embed")
 

@@ -16,9 +16,9 @@ from concur.embedded.machine import Embedded
 from concur.errors import BadInput
 from concur.protocols import as_protocol, split_settings
 from concur.serve.config import DERIVED_FIELDS, NodeConfig, check, runs_on_tcp
-from concur.serve.description import TlsFiles
+from concur.serve.lifecycle.preflight import check_etcd
 from concur.serve.local import explicit_parameters, free_ports
-from concur.serve.preflight import check_etcd
+from concur.serve.members.description import TlsFiles
 from concur.serve.storage.disk import Disk, replace
 
 log = get_logger("concur.serve")

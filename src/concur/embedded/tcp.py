@@ -9,7 +9,7 @@ from typing import Any
 
 from concur.errors import CommandRefused, ConcurError, DefiniteError, IndefiniteError
 from concur.serve.client import AsyncClient
-from concur.serve.direct import ProbeResult
+from concur.serve.replica.direct import ProbeResult
 from concur.serve.system.uptime import uptime_ns
 
 

@@ -182,7 +182,8 @@ class Machine(Generic[S, C]):
     maintenance: "Callable[[Any, Callable[[], bool]], Coroutine[Any, Any, None]] | None" = None
     """A coroutine function that each replica of a real cluster runs, for example to expire leases.
 
-    It gets a `concur.serve.maintenance.OwnNode`, and a function that says whether the node leads.
+    It gets a `concur.serve.replica.maintenance.OwnNode`, and a function that says whether the node
+    leads.
     """
 
     _has_steps: ClassVar[bool] = False

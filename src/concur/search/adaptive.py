@@ -15,7 +15,7 @@ from concur.protocols.adaptive_log.epochs import OBJECTIVES
 from concur.protocols.virtual_log import CLIENT_PARAMETERS
 from concur.protocols.virtual_log.replica import LOGLETS
 from concur.search.results import SearchResult
-from concur.serve.switching import specification
+from concur.serve.ops.switching import specification
 from concur.tables.text import warn
 
 EXPECTED = "the output of concur search --json"

@@ -30,7 +30,7 @@ from concur.parts.membership import leader_candidates
 from concur.runtime.tolerance import tiers_of
 from concur.search.space import Deployment
 from concur.search_hints import is_chain, two_digits
-from concur.serve.topology import host_regions
+from concur.serve.members.topology import host_regions
 from concur.workloads import Recorded, Workload
 from concur.workloads.recorded import OPERATIONS_MAX
 

@@ -34,7 +34,7 @@ def check_gateway(given: Setting) -> None:
 def has_gateway(protocol: Protocol, given: Setting) -> bool:
     """Return whether the node files enable a gateway, for Redis or etcd clients."""
     from concur.serve.config import runs_on_tcp
-    from concur.serve.preflight import check_etcd_protocol
+    from concur.serve.lifecycle.preflight import check_etcd_protocol
 
     try:
         runs_on_tcp(protocol)

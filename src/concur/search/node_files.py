@@ -21,8 +21,8 @@ from concur.search.recommendation import client_paths
 from concur.search.results import SearchResult, Trial
 from concur.search.space import Deployment
 from concur.serve.config import runs_on_tcp
-from concur.serve.preflight import check_etcd_protocol
-from concur.serve.topology import host_regions
+from concur.serve.lifecycle.preflight import check_etcd_protocol
+from concur.serve.members.topology import host_regions
 
 PEER_PORT, REDIS_PORT, ETCD_PORT, ADMIN_PORT = 7101, 6401, 2379, 8001
 """The first node's ports. Each node has its own, so that all can be tried on one machine."""

@@ -38,10 +38,11 @@ from concur.messages import Codec, Message, decode, encode
 from concur.node import Config
 from concur.parts import batching
 from concur.parts.routing import with_routing
-from concur.serve import direct, releases, room
-from concur.serve.batch_pacer import Lane
-from concur.serve.cluster_id import seed_of
-from concur.serve.description import (
+from concur.serve.host import Host
+from concur.serve.lifecycle import releases
+from concur.serve.lifecycle.cluster_id import seed_of
+from concur.serve.members.book import ROUTE, Book, Gossip
+from concur.serve.members.description import (
     Configured,
     Description,
     Question,
@@ -50,28 +51,29 @@ from concur.serve.description import (
     ask,
     discover,
 )
-from concur.serve.description import describe as describe
-from concur.serve.gate import ClientGate
-from concur.serve.host import Host
-from concur.serve.members.book import ROUTE, Book, Gossip
+from concur.serve.members.description import describe as describe
+from concur.serve.members.topology import as_seen_by_clients, reconfigure, replicas_among
 from concur.serve.net.frames import Hello
 from concur.serve.net.query import NoAnswer
 from concur.serve.net.tls import client_context
 from concur.serve.net.transport import Transport
-from concur.serve.redis.ticks import Timekeeper, expires_keys, is_timed, tick
-from concur.serve.rejections import rejection_message
-from concur.serve.shards import blocking
-from concur.serve.shards.layout import full_name, is_interactive, shards_of
-from concur.serve.shards.session import AsyncSnapshot, AsyncTransaction, Session
-from concur.serve.submission import (
+from concur.serve.pipeline import room
+from concur.serve.pipeline.batch_pacer import Lane
+from concur.serve.pipeline.gate import ClientGate
+from concur.serve.pipeline.rejections import rejection_message
+from concur.serve.pipeline.submission import (
     Window,
     batch_submitter,
     divert_growth,
     node_machine,
     submit_to_shards,
 )
+from concur.serve.redis.ticks import Timekeeper, expires_keys, is_timed, tick
+from concur.serve.replica import direct
+from concur.serve.shards import blocking
+from concur.serve.shards.layout import full_name, is_interactive, shards_of
+from concur.serve.shards.session import AsyncSnapshot, AsyncTransaction, Session
 from concur.serve.system.environment import env
-from concur.serve.topology import as_seen_by_clients, reconfigure, replicas_among
 from concur.sessions import IN_FLIGHT_MAX
 
 T = TypeVar("T")

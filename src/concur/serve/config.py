@@ -61,10 +61,7 @@ from concur.parts.transactions.protocol import ShardedProtocol
 from concur.protocols import protocol as protocol_named
 from concur.runtime.addresses import placement, server_hosts
 from concur.runtime.tolerance import tiers_of
-from concur.serve.net.addresses import split_address
-from concur.serve.shared_file import check_unshared, specialise
-from concur.serve.system.paths import expand
-from concur.serve.topology import (
+from concur.serve.members.topology import (
     companion,
     end_hosts,
     in_order,
@@ -73,7 +70,10 @@ from concur.serve.topology import (
     replicas_among,
     topology_of,
 )
-from concur.serve.topology import universe as universe
+from concur.serve.members.topology import universe as universe
+from concur.serve.net.addresses import split_address
+from concur.serve.system.paths import expand
+from concur.serve.system.shared_file import check_unshared, specialise
 from concur.status import status_problem
 
 FILE_BYTES_MAX = 1 << 20
@@ -84,7 +84,7 @@ NAME = r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}"
 
 CLUSTER_HAS = ("synchronized_clock", "bounded_clock")
 """The `Tags.needs` that a cluster meets. An error of the first costs only speed, and the second is
-`concur.serve.bounded_clock`.
+`concur.serve.clocks.bounded_clock`.
 """
 
 DERIVED_FIELDS = ("group", "base", "init", "ephemeral")

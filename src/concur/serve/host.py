@@ -59,10 +59,10 @@ from concur.node import Config, Node
 from concur.parts.transfer import Lent, TakeSnapshot
 from concur.runtime.addresses import recipients
 from concur.runtime.durable import restored
+from concur.serve.net.thrifty import ThriftySender
 from concur.serve.ops.profiler import framed
 from concur.serve.ops.watchdog import Watchdog
 from concur.serve.system.environment import env
-from concur.serve.thrifty import ThriftySender
 from concur.status import OVERLOADED
 
 log = get_logger("concur.serve.host")
@@ -216,7 +216,7 @@ class Host:
 
         `observe` is called with each `Decide` and `Observe` once it is visible. `seed` determines
         jitter and choices; None draws a random one. A positive `thrifty_s` enables
-        `concur.serve.thrifty`.
+        `concur.serve.net.thrifty`.
         """
         self.network = network
         self.disk = disk

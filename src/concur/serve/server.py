@@ -23,70 +23,70 @@ from concur.node import Config, Node
 from concur.parts.membership import Order
 from concur.parts.switching import SwitchOrder
 from concur.runtime.committed import Committed, committed_of
-from concur.serve.announcements import Commits
 from concur.serve.backup import seed
-from concur.serve.bounded_clock import BoundedClock
-from concur.serve.capacity import Capacity
-from concur.serve.clock import Clock
+from concur.serve.clocks.bounded_clock import BoundedClock
+from concur.serve.clocks.clock import Clock
 from concur.serve.config import NodeConfig
-from concur.serve.description import Description, Report
-from concur.serve.direct import (
-    ReadServer,
-)
-from concur.serve.divergence import Divergence
 from concur.serve.host import Host
 from concur.serve.lifecycle import startup
 from concur.serve.lifecycle.admission import Admission
 from concur.serve.lifecycle.agreement import Agreement
 from concur.serve.lifecycle.lineage import Lineage
 from concur.serve.lifecycle.peers import Peers
-from concur.serve.lifecycle.remedies import Remedy
-from concur.serve.maintenance import OwnNode
-from concur.serve.members import book
-from concur.serve.members.changes import Changes
-from concur.serve.members.gossip import Directory
-from concur.serve.net.addresses import CannotListen, split_address
-from concur.serve.net.resolve import await_own_name
-from concur.serve.net.tls import client_context, endpoint_context, server_context
-from concur.serve.net.transport import Limits, Transport
-from concur.serve.ops.health import Health
-from concur.serve.ops.status import status_of
-from concur.serve.preferred_leader import keep_leadership
-from concur.serve.preflight import (
+from concur.serve.lifecycle.preflight import (
     check_etcd,
     check_security,
     identity_of,
     protocol_warnings,
     roles_of,
 )
-from concur.serve.releases import own_release
-from concur.serve.routing import Router, reply_direct
+from concur.serve.lifecycle.releases import own_release
+from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.lifecycle.shutdown import drain
+from concur.serve.lifecycle.upgrades import Upgrades
+from concur.serve.members import book
+from concur.serve.members.changes import Changes
+from concur.serve.members.description import Description, Report
+from concur.serve.members.gossip import Directory
+from concur.serve.members.preferred_leader import keep_leadership
+from concur.serve.members.topology import (
+    as_seen_by_clients,
+    reconfigure,
+    replicas_among,
+    topology_of,
+)
+from concur.serve.net.addresses import CannotListen, split_address
+from concur.serve.net.resolve import await_own_name
+from concur.serve.net.routing import Router, reply_direct
+from concur.serve.net.tls import client_context, endpoint_context, server_context
+from concur.serve.net.transport import Limits, Transport
+from concur.serve.ops.health import Health
+from concur.serve.ops.status import status_of
+from concur.serve.pipeline.submission import node_machine
+from concur.serve.replica.announcements import Commits
+from concur.serve.replica.direct import (
+    ReadServer,
+)
+from concur.serve.replica.divergence import Divergence
+from concur.serve.replica.maintenance import OwnNode
 from concur.serve.service import Service
 from concur.serve.shards.layout import full_name, needs_bound, shards_of, stored_machine
 from concur.serve.shards.service import Shards
-from concur.serve.shutdown import drain
 from concur.serve.storage import snapshots
+from concur.serve.storage.capacity import Capacity
 from concur.serve.storage.disk import Disk, Mismatch
 from concur.serve.storage.fullness import Fullness
 from concur.serve.storage.identity import was_handed
 from concur.serve.storage.layout import NODES
 from concur.serve.storage.store import SET_ASIDE, Identity, Store
 from concur.serve.storage.syncer import Syncer
-from concur.serve.submission import node_machine
 from concur.serve.system.environment import env
 from concur.serve.system.fd_limits import gateway_share, peers_share
-from concur.serve.topology import (
-    as_seen_by_clients,
-    reconfigure,
-    replicas_among,
-    topology_of,
-)
-from concur.serve.upgrades import Upgrades
 from concur.status import ReplicaStatus
 
 if TYPE_CHECKING:
-    from concur.serve.batch_pacer import Pacer
     from concur.serve.etcd.listener import EtcdServer
+    from concur.serve.pipeline.batch_pacer import Pacer
     from concur.serve.redis.server import RedisServer
 
 log = get_logger("concur.serve")

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from concur.serve.findings import Finding
+from concur.serve.ops.findings import Finding
 
 if TYPE_CHECKING:
     from concur.serve.server import Server

@@ -8,10 +8,10 @@ import pytest
 
 from concur.errors import BadInput, DefiniteError
 from concur.machines import machine
-from concur.serve import bounded_clock
 from concur.serve.backup import seed
 from concur.serve.backup.recovery import Recovery
 from concur.serve.backup.stopped import Storage
+from concur.serve.clocks import bounded_clock
 from concur.serve.system import kernel_clock
 from concur.serve.system.environment import env
 from tests.cli.helpers import concur_json, refused

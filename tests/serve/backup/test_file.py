@@ -7,8 +7,8 @@ import pytest
 from concur.errors import BadInput
 from concur.machines import machine
 from concur.machines.redis import Get
-from concur.serve import cluster_id
 from concur.serve.backup import file as files
+from concur.serve.lifecycle import cluster_id
 from concur.serve.storage.disk import Disk
 from tests.cli.helpers import concur, concur_json, refused
 from tests.serve.backup.clusters import backup_of

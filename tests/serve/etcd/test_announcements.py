@@ -7,8 +7,8 @@ import json
 import pytest
 
 from concur.protocols import protocol
-from concur.serve import announcements
 from concur.serve.net.addresses import split_address
+from concur.serve.replica import announcements
 from tests.serve.etcd.clusters import etcd_nodes
 
 DEADLINE_S = 30

@@ -17,8 +17,8 @@ import concur
 from concur.errors import BadInput
 from concur.protocols import as_protocol
 from concur.protocols.raft import Raft
-from concur.serve import preflight
 from concur.serve.config import Security, read
+from concur.serve.lifecycle import preflight
 from concur.serve.local import directory, free_ports, make
 from concur.serve.net.addresses import split_address
 from concur.serve.net.tls import client_context

@@ -13,8 +13,8 @@ from concur.protocols import all_protocols
 from concur.protocols.virtual_log import VirtualLog
 from concur.serve.config import runs_on_tcp
 from concur.serve.etcd.members import numeric_id
+from concur.serve.lifecycle.preflight import check_etcd
 from concur.serve.net.transport import Transport
-from concur.serve.preflight import check_etcd
 from tests.serve.etcd.programs import txn
 from tests.serve.etcd.remote import (
     EVERYTHING,

@@ -223,7 +223,7 @@ def _placed(
 
 def _delays(config: "NodeConfig", network: "Network", report: Callable[[str], None]) -> "Delays":
     from concur.serve.local.delays import Delays, client_name
-    from concur.serve.topology import host_regions, topology_of
+    from concur.serve.members.topology import host_regions, topology_of
 
     protocol = config.make_protocol()
     topology = topology_of(protocol, config.founders, config.replicas)
@@ -248,9 +248,9 @@ def _election_warnings(config: "NodeConfig", network: "Network") -> list[str]:
 
 async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | None" = None) -> int:
     from concur.protocols.adaptive_log import AdaptiveLog
+    from concur.serve.lifecycle.preflight import protocol_warnings
     from concur.serve.local import Cluster
     from concur.serve.local.delays import client_name
-    from concur.serve.preflight import protocol_warnings
 
     console = err()
 

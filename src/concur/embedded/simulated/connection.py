@@ -15,7 +15,7 @@ from concur.embedded.simulated.reads import Reads
 from concur.embedded.simulated.recording import Recording, Sent
 from concur.errors import BadInput, CommandRefused, ConcurError, DefiniteError, IndefiniteError
 from concur.machines import MachineError
-from concur.serve.direct import ReadClient
+from concur.serve.replica.direct import ReadClient
 from concur.simulate.world import World
 
 TIMEOUT_S = 10.0

@@ -14,7 +14,7 @@ from concur.embedded.objects.worker import Worker
 from concur.embedded.simulated.loop import VirtualLoop
 from concur.machines import Batch
 from concur.runtime.committed import committed_of
-from concur.serve.direct import ReadServer
+from concur.serve.replica.direct import ReadServer
 from concur.simulate.hosts import NodeSlot, Task
 from concur.simulate.world import World
 

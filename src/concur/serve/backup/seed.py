@@ -34,12 +34,12 @@ from concur.machines.base import Machine
 from concur.machines.batch import Batch
 from concur.machines.lock import Lock
 from concur.messages import encode
-from concur.serve import cluster_id
 from concur.serve.backup import file as files
 from concur.serve.backup.file import Backup
 from concur.serve.config import NodeConfig
-from concur.serve.description import Question
+from concur.serve.lifecycle import cluster_id
 from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.members.description import Question
 from concur.serve.net.query import NoAnswer, query
 from concur.serve.net.tls import client_context
 from concur.serve.shards.layout import is_interactive

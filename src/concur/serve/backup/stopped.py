@@ -12,23 +12,22 @@ from concur.errors import BadInput
 from concur.logs import Log
 from concur.machines import Batch, Machine
 from concur.machines import machine as machine_named
-from concur.serve import cluster_id, releases
 from concur.serve.backup import seed
 from concur.serve.config import NodeConfig, read_chosen
-from concur.serve.lifecycle import lineage
+from concur.serve.lifecycle import cluster_id, lineage, releases
 from concur.serve.lifecycle.agreement import read_current
+from concur.serve.lifecycle.preflight import roles_of
 from concur.serve.lifecycle.remedies import Outdated
+from concur.serve.lifecycle.settings import configured
 from concur.serve.members import book as books
-from concur.serve.preflight import roles_of
-from concur.serve.settings import configured
+from concur.serve.members.topology import in_order, replicas_among, topology_of
+from concur.serve.pipeline.submission import node_machine
 from concur.serve.shards.layout import parameters_in, stored_machine
 from concur.serve.storage import identity as identities
 from concur.serve.storage import layout, snapshots
 from concur.serve.storage.disk import Damaged, Disk, Locked
 from concur.serve.storage.fields import Fields
 from concur.serve.storage.journal import Journal
-from concur.serve.submission import node_machine
-from concur.serve.topology import in_order, replicas_among, topology_of
 from concur.values import Map
 
 

@@ -7,5 +7,6 @@ A request passes these modules, from the socket to the protocol:
 * `batching` submits the commands that arrive together as one batch.
 * `replica` is the local copy of the store, from which `ranges` serves long lists and `watches`
   serves events. Both work in short slices, so that the node keeps sending heartbeats.
-* `concur.serve.announcements` has the leader keep that copy current while clients wait for it.
+* `concur.serve.replica.announcements` has the leader keep that copy current while clients wait for
+  it.
 """

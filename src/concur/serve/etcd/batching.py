@@ -13,13 +13,13 @@ from concur.effects import Definite, Ok, Outcome
 from concur.errors import BadInput
 from concur.machines import Batch, MachineError
 from concur.machines.coordination import Coordination
-from concur.serve.batch_pacer import Lane
 from concur.serve.etcd import errors
 from concur.serve.etcd.calls import Call
 from concur.serve.etcd.errors import Error
 from concur.serve.etcd.limits import Limits
-from concur.serve.gate import Gate
-from concur.serve.submission import Submit, divert_growth
+from concur.serve.pipeline.batch_pacer import Lane
+from concur.serve.pipeline.gate import Gate
+from concur.serve.pipeline.submission import Submit, divert_growth
 from concur.sessions import IN_FLIGHT_MAX
 from concur.status import OVERLOADED
 

@@ -11,7 +11,6 @@ from concur.errors import BadInput
 from concur.machines import Refused
 from concur.machines.coordination import State
 from concur.machines.coordination.machine import KeepsStore
-from concur.serve.announcements import Announcements
 from concur.serve.etcd import errors
 from concur.serve.etcd.api import Method
 from concur.serve.etcd.batching import MACHINE, Batcher, Request
@@ -23,6 +22,7 @@ from concur.serve.etcd.replica import LocalReplica
 from concur.serve.etcd.schema import pb
 from concur.serve.etcd.slices import SLICE_S, Slicer
 from concur.serve.etcd.watches import WatchHub, WatchStream
+from concur.serve.replica.announcements import Announcements
 
 if TYPE_CHECKING:
     from concur.serve.server import Server

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, cast
 
 from concur._internal.loggers import get_logger
 from concur.machines.coordination.machine import KeepsStore
-from concur.serve.announcements import SUBSCRIBE
 from concur.serve.etcd import errors
 from concur.serve.etcd.gateway import Gateway
 from concur.serve.etcd.grpc import GrpcConnection
@@ -17,6 +16,7 @@ from concur.serve.etcd.members import ClientUrls
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.net.resolve import bindable
 from concur.serve.net.tls import on_bad_certificate, server_context
+from concur.serve.replica.announcements import SUBSCRIBE
 
 if TYPE_CHECKING:
     from concur.serve.server import Server

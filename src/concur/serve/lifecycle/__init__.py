@@ -1,7 +1,9 @@
-"""Decide which cluster a node belongs to, and whether its storage may be used there.
+"""Start, upgrade and stop a node: which cluster it is in, and whether its storage fits there.
 
 | module | job |
 | --- | --- |
+| `preflight` | check the configuration before anything is opened |
+| `cluster_id`, `settings` | store the cluster's ID, and the parameters that all nodes share |
 | `table` | whether a node starts, waits or stops, given its storage, its file and its peers |
 | `startup`, `newcomer` | gather those facts from the disk and the peers, and act on them |
 | `lineage` | recognise a copy or an older state of a node's storage |
@@ -9,5 +11,7 @@
 | `peers` | agree on the cluster ID, and keep other clusters away from the protocol |
 | `agreement` | find the cluster's settings, and report files and peers that differ |
 | `twins` | find a second cluster that was restored from the same backup |
+| `releases`, `upgrades` | track the nodes' releases, and find the cluster's feature level |
+| `shutdown` | hand the node's work over before it stops |
 | `remedies` | the errors that stop a node, and the advice in them |
 """

@@ -10,7 +10,7 @@ its namesake. Both sides see both credentials. Evidence against this node goes t
 
 Clients and earlier releases present no credentials, so only the first case applies to them.
 Marks do not count on the links of an end host, such as a sequencer, whose storage holds no state.
-A peer that passes must also be at a feature level that `concur.serve.upgrades` admits.
+A peer that passes must also be at a feature level that `concur.serve.lifecycle.upgrades` admits.
 """
 
 from typing import TYPE_CHECKING
@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from concur.messages import decode, encode
-from concur.serve.cluster_id import Id
+from concur.serve.lifecycle.cluster_id import Id
 from concur.serve.lifecycle.lineage import History, Mark
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.lifecycle.table import Met
+from concur.serve.members.topology import end_hosts
 from concur.serve.net.frames import CONTROL_BYTES_MAX, Hello
 from concur.serve.system.environment import env
-from concur.serve.topology import end_hosts
 
 if TYPE_CHECKING:
     from concur.serve.server import Server

@@ -1,4 +1,4 @@
-"""Make every node of a cluster run with the same settings (`concur.serve.settings`).
+"""Make every node of a cluster run with the same settings (`concur.serve.lifecycle.settings`).
 
 A cluster is founded with `FIXED` settings, which override later edits of a node's file. A node that
 has none, after a loss or an upgrade, asks its peers before it opens its storage, and takes the
@@ -22,19 +22,19 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.features import QUOTAS
 from concur.messages import decode, encode
-from concur.serve import cluster_id, releases
 from concur.serve.backup.seed import check_protocol
-from concur.serve.cluster_id import Record
 from concur.serve.config import check
-from concur.serve.description import Question, Report, ask, ask_all
-from concur.serve.findings import Finding
+from concur.serve.lifecycle import cluster_id, releases
+from concur.serve.lifecycle.cluster_id import Record
 from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.lifecycle.settings import Basis, Settings, changes, configured, difference
 from concur.serve.lifecycle.table import Action, Situation, Storage, decide, is_majority
 from concur.serve.members.book import State
+from concur.serve.members.description import Question, Report, ask, ask_all
 from concur.serve.net.frames import Hello
 from concur.serve.net.query import NoAnswer
+from concur.serve.ops.findings import Finding
 from concur.serve.service import Service
-from concur.serve.settings import Basis, Settings, changes, configured, difference
 from concur.serve.storage import identity
 from concur.serve.storage.disk import Damaged, Disk
 from concur.serve.system.environment import env

@@ -23,9 +23,9 @@ from concur._internal.loggers import get_logger
 from concur.errors import ConcurError
 from concur.messages import Count, decode, encode
 from concur.serve.config import NODES_MAX
-from concur.serve.findings import Finding
 from concur.serve.lifecycle.remedies import Outdated, Remedy
 from concur.serve.lifecycle.witness import Witness, displacement_note
+from concur.serve.ops.findings import Finding
 from concur.serve.service import Service
 from concur.serve.storage.disk import Damaged, Disk, Displaced, Steps, SyncFailed, run_steps
 from concur.serve.storage.layout import LINEAGE as FILE

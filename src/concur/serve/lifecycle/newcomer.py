@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.messages import decode, encode
-from concur.serve.cluster_id import seed_of
-from concur.serve.description import Question, Report, ask
+from concur.serve.lifecycle.cluster_id import seed_of
 from concur.serve.lifecycle.peers import REMEMBER_S
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.lifecycle.table import (
@@ -21,6 +20,7 @@ from concur.serve.lifecycle.table import (
 )
 from concur.serve.members import book as books
 from concur.serve.members.book import State
+from concur.serve.members.description import Question, Report, ask
 from concur.serve.net.frames import Hello
 from concur.serve.net.query import NoAnswer
 from concur.serve.system.environment import env

@@ -33,17 +33,17 @@ from concur._internal.loggers import get_logger
 from concur.errors import ConcurError
 from concur.messages import Codec, encode
 from concur.parts.client import Request
-from concur.serve import cluster_id
-from concur.serve.cluster_id import Announcement, Record, committed_id, conflict
-from concur.serve.findings import Finding
+from concur.serve.lifecycle import cluster_id
+from concur.serve.lifecycle.cluster_id import Announcement, Record, committed_id, conflict
 from concur.serve.lifecycle.remedies import Outdated, WrongCluster
 from concur.serve.lifecycle.table import Action, Evidence, Met, first_rule, is_majority
 from concur.serve.lifecycle.twins import look_for_twins
+from concur.serve.members.topology import processes
+from concur.serve.ops.findings import Finding
 from concur.serve.service import Service
 from concur.serve.shards.layout import replica_groups
 from concur.serve.storage.disk import SyncFailed
 from concur.serve.system.environment import env
-from concur.serve.topology import processes
 from concur.sessions import opening
 
 if TYPE_CHECKING:

@@ -10,10 +10,8 @@ from msgspec.structs import replace
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput, DefiniteError
 from concur.messages import decode, encode
-from concur.serve import cluster_id
 from concur.serve.backup import seed
-from concur.serve.description import Question, ask, ask_all
-from concur.serve.lifecycle import agreement, lineage
+from concur.serve.lifecycle import agreement, cluster_id, lineage
 from concur.serve.lifecycle.newcomer import Newcomer
 from concur.serve.lifecycle.remedies import Outdated
 from concur.serve.lifecycle.table import (
@@ -27,6 +25,7 @@ from concur.serve.lifecycle.table import (
 from concur.serve.lifecycle.witness import displacement_note
 from concur.serve.members import book as books
 from concur.serve.members.book import Book, Stored
+from concur.serve.members.description import Question, ask, ask_all
 from concur.serve.net.query import NoAnswer
 from concur.serve.net.tls import client_context
 from concur.serve.storage import identity, layout

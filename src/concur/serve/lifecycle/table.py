@@ -28,13 +28,13 @@ from typing import Any, NamedTuple
 
 from concur.base import Protocol
 from concur.errors import BadInput, ConcurError
-from concur.serve.cluster_id import Record, seed_of
 from concur.serve.config import NodeConfig
-from concur.serve.description import Report
+from concur.serve.lifecycle.cluster_id import Record, seed_of
 from concur.serve.lifecycle.remedies import AlreadyRunning, Remedy, removed
+from concur.serve.lifecycle.settings import Basis, difference
 from concur.serve.members.book import Book, Entry, State
-from concur.serve.settings import Basis, difference
-from concur.serve.topology import in_order
+from concur.serve.members.description import Report
+from concur.serve.members.topology import in_order
 
 FOUND_ANEW = "permit a new, empty cluster: delete"
 

@@ -9,8 +9,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from concur.serve.backup.seed import Seed, left_out
-from concur.serve.cluster_id import seed_of
-from concur.serve.description import Question, ask
+from concur.serve.lifecycle.cluster_id import seed_of
+from concur.serve.members.description import Question, ask
 from concur.serve.net.query import NoAnswer
 
 if TYPE_CHECKING:

@@ -29,6 +29,8 @@ from concur.runtime.addresses import server_hosts
 from concur.serve.backup import seed
 from concur.serve.config import NODES_MAX, NodeConfig, read
 from concur.serve.lifecycle.agreement import how_to_change
+from concur.serve.lifecycle.preflight import check_etcd
+from concur.serve.lifecycle.settings import Settings
 from concur.serve.local.parameters import (
     THRIFTY_S,
     explicit_parameters,
@@ -36,13 +38,11 @@ from concur.serve.local.parameters import (
 )
 from concur.serve.local.ports import free_ports
 from concur.serve.members import book
+from concur.serve.members.topology import is_numbered, universe
 from concur.serve.net.addresses import join_address, split_address
-from concur.serve.preflight import check_etcd
 from concur.serve.server import Server
-from concur.serve.settings import Settings
 from concur.serve.storage import layout
 from concur.serve.storage.disk import Damaged, Disk, make_directories, replace
-from concur.serve.topology import is_numbered, universe
 
 PLAN, LOCK = "cluster.toml", "lock"
 WRITTEN_AT_START = (layout.CLUSTER_ID, layout.LINEAGE, layout.TOKEN)

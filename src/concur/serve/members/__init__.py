@@ -1,5 +1,6 @@
 """Which nodes a cluster has, where they are, and how that changes.
 
-`book` is the stored address book, `gossip` spreads it, `bootstrap` takes a node with empty storage
-into a cluster, and `changes` adds, moves and removes nodes.
+`book` is the stored address book, `gossip` spreads it, and `changes` adds, moves and removes nodes.
+`topology` derives the protocol's ids, `description` discovers the cluster for a client, and
+`preferred_leader` moves leadership to the configured node.
 """

@@ -16,8 +16,8 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.errors import BadInput, ConcurError
-from concur.serve.cluster_id import Id
 from concur.serve.config import NAME, NODES_MAX, NodeConfig
+from concur.serve.lifecycle.cluster_id import Id
 from concur.serve.net.addresses import split_address
 from concur.serve.storage.disk import Disk
 from concur.serve.storage.layout import NODES as FILE

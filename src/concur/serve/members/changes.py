@@ -22,12 +22,12 @@ from concur.features import COLLECTIONS
 from concur.parts.membership import Order, TransferLeadership
 from concur.parts.switching import SwitchOrder
 from concur.serve.config import NODES_MAX, check_address, check_name, check_replica
-from concur.serve.description import Question, ask
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.members.book import ENTRIES_MAX, Entry, State
+from concur.serve.members.description import Question, ask
+from concur.serve.members.topology import in_order
 from concur.serve.net.addresses import split_address
 from concur.serve.net.query import NoAnswer
-from concur.serve.topology import in_order
 
 if TYPE_CHECKING:
     from concur.serve.members.gossip import Directory

@@ -17,9 +17,9 @@ from concur.serve.lifecycle.remedies import removed
 from concur.serve.lifecycle.table import Met
 from concur.serve.members import book as books
 from concur.serve.members.book import ROUTE, Book, Entry, Gossip, State, Stored
+from concur.serve.members.topology import companion
 from concur.serve.storage.disk import SyncFailed
 from concur.serve.storage.layout import NODES
-from concur.serve.topology import companion
 
 if TYPE_CHECKING:
     from concur.serve.server import Server

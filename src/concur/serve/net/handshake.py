@@ -9,8 +9,8 @@ in either.
 import msgspec
 
 from concur.features import LATEST
+from concur.serve.members.topology import is_numbered
 from concur.serve.net.frames import VERSION, Hello
-from concur.serve.topology import is_numbered
 
 HOSTED_MAX = 256
 """The maximum number of node ids that one process may host."""

@@ -42,16 +42,16 @@ from concur.features import LATEST
 from concur.parts.membership import ChangeMembers, Order, TransferLeadership
 from concur.parts.transfer import Snapshots, TakeSnapshot
 from concur.serve.backup.capture import open_backup
-from concur.serve.findings import Finding, why_unready
 from concur.serve.members.book import State
 from concur.serve.members.changes import Unsupported
 from concur.serve.net.addresses import canonical_host, is_loopback, is_numeric, split_address
 from concur.serve.net.tls import check_exposure, listener_context
 from concur.serve.ops import metrics
+from concur.serve.ops.findings import Finding, why_unready
 from concur.serve.ops.http import HttpServer, Limits, Request, Response
 from concur.serve.ops.status import health_status
+from concur.serve.ops.switching import checked_order
 from concur.serve.storage import layout
-from concur.serve.switching import checked_order
 from concur.serve.system.environment import env
 
 if TYPE_CHECKING:

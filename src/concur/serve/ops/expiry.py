@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
-from concur.serve.findings import Finding
 from concur.serve.net.tls import Renewing
+from concur.serve.ops.findings import Finding
 from concur.serve.system.environment import env
 
 NOTICE_S = 30 * 86400

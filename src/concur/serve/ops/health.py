@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING
 
 from concur._internal.loggers import get_logger
 from concur.effects import Outcome
-from concur.serve.batch_pacer import Done
-from concur.serve.findings import Finding, Severity, lines_of, why_unready
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.net.addresses import canonical_host
 from concur.serve.net.dialler import Failure
 from concur.serve.net.tls import Renewing
 from concur.serve.ops.expiry import certificate_findings
+from concur.serve.ops.findings import Finding, Severity, lines_of, why_unready
 from concur.serve.ops.histogram import DurationHistogram
 from concur.serve.ops.readiness import Readiness
+from concur.serve.pipeline.batch_pacer import Done
+from concur.serve.pipeline.submission import Submit
 from concur.serve.service import Service
-from concur.serve.submission import Submit
 from concur.serve.system.environment import env
 
 if TYPE_CHECKING:

@@ -14,10 +14,10 @@ from prometheus_client.core import (
 from prometheus_client.registry import Collector
 
 from concur.parts.transfer import SNAPSHOT_BYTES_MAX
-from concur.serve.findings import Finding, why_unready
+from concur.serve.lifecycle.releases import own_release
 from concur.serve.ops import profiler
+from concur.serve.ops.findings import Finding, why_unready
 from concur.serve.ops.histogram import DurationHistogram
-from concur.serve.releases import own_release
 
 if TYPE_CHECKING:
     from concur.serve.server import Server

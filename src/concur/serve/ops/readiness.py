@@ -22,10 +22,10 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from concur.effects import Ok, Outcome
-from concur.serve.batch_pacer import Done
-from concur.serve.findings import Finding, why_unready
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.members.book import State
+from concur.serve.ops.findings import Finding, why_unready
+from concur.serve.pipeline.batch_pacer import Done
 from concur.serve.system.environment import env
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from concur._internal.inputs import ANSWER_BYTES_MAX
 from concur.errors import BadInput
 from concur.messages import decode, encode
-from concur.serve.description import Question, Report
+from concur.serve.members.description import Question, Report
 from concur.serve.net.addresses import split_address
 from concur.serve.net.frames import HEADER_BYTES, Answer, Query, control, decode_control
 from concur.serve.net.query import ANSWER_S_MAX

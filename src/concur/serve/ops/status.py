@@ -4,10 +4,10 @@ from typing import TYPE_CHECKING, Any
 
 from concur.base import Protocol
 from concur.serve.config import flat_parameters
-from concur.serve.findings import Finding, lines_of
 from concur.serve.members import book
 from concur.serve.ops import profiler
-from concur.serve.switching import chain_status
+from concur.serve.ops.findings import Finding, lines_of
+from concur.serve.ops.switching import chain_status
 
 if TYPE_CHECKING:
     from concur.serve.server import Server

@@ -7,8 +7,8 @@ from concur.errors import BadInput
 from concur.machines.base import INT_MAX
 from concur.machines.coordination.commands import Configure
 from concur.machines.coordination.machine import KeepsStore
-from concur.serve.maintenance import OwnNode
 from concur.serve.members.changes import Unsupported
+from concur.serve.replica.maintenance import OwnNode
 
 if TYPE_CHECKING:
     from concur.serve.server import Server

@@ -18,8 +18,10 @@ from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import BadInput
 from concur.machines import Batch, MachineError, Redis
 from concur.machines.redis.keyspace import Keyspace, key_total
-from concur.serve.batch_pacer import Lane, Later, Soon
 from concur.serve.ops.profiler import framed
+from concur.serve.pipeline.batch_pacer import Lane, Later, Soon
+from concur.serve.pipeline.rejections import rejection_message
+from concur.serve.pipeline.room import Room
 from concur.serve.redis.connection import RespConnection
 from concur.serve.redis.limits import Limits
 from concur.serve.redis.pubsub import PubSub
@@ -28,8 +30,6 @@ from concur.serve.redis.resp import error
 from concur.serve.redis.scripts import ScriptRunner
 from concur.serve.redis.ticks import tick
 from concur.serve.redis.waiters import Attempt, Waiters
-from concur.serve.rejections import rejection_message
-from concur.serve.room import Room
 
 MACHINE = Batch(Redis())
 """The state machine that a cluster behind a gateway must replicate."""

@@ -16,9 +16,9 @@ from concur.machines.redis.collections import length_at
 from concur.machines.redis.keyspace import Keyspace, database
 from concur.machines.redis.transactions import bodies_of, member
 from concur.messages import encode
-from concur.serve.batch_pacer import Done
-from concur.serve.gate import Gate
-from concur.serve.submission import Submit, prepended
+from concur.serve.pipeline.batch_pacer import Done
+from concur.serve.pipeline.gate import Gate
+from concur.serve.pipeline.submission import Submit, prepended
 
 NEAR = m.ELEMENTS_MAX // 8
 """The length at which to lift the limit. The margin is for a local replica that lags."""

@@ -31,9 +31,9 @@ from concur.machines.redis import (
 from concur.machines.redis.commands import LongExec
 from concur.machines.redis.keyspace import Keyspace, advance, due
 from concur.machines.redis.transactions import bodies_of, member
-from concur.serve.batch_pacer import Done
-from concur.serve.gate import Gate
-from concur.serve.submission import Submit, prepended
+from concur.serve.pipeline.batch_pacer import Done
+from concur.serve.pipeline.gate import Gate
+from concur.serve.pipeline.submission import Submit, prepended
 
 SLACK_MS = 200
 """How far the log's time may lag when it is checked, and for how long a check holds."""

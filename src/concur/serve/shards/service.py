@@ -9,7 +9,7 @@ import msgspec
 from concur.features import QUOTAS
 from concur.messages import decode, encode
 from concur.parts.transactions.server import Server as ShardServer
-from concur.serve.findings import Finding, why_unready
+from concur.serve.ops.findings import Finding, why_unready
 from concur.serve.service import Service
 from concur.serve.shards.layout import shards_of
 from concur.serve.system.environment import env

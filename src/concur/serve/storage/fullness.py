@@ -6,7 +6,8 @@ the files have a *budget* of twice the snapshots, three times the journal, and a
 The `Reserve` holds the part of it that they do not use at present.
 
 The disk is *full* when less than a *headroom* is free beyond the budget. That absorbs the commands
-in flight. `concur.serve.capacity` announces the room that is left to whoever submits commands.
+in flight. `concur.serve.storage.capacity` announces the room that is left to whoever submits
+commands.
 """
 
 import asyncio
@@ -14,7 +15,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from concur.parts.transfer import TakeSnapshot, snapshot_takers
-from concur.serve.findings import Finding
+from concur.serve.ops.findings import Finding
 from concur.serve.service import Service
 from concur.serve.storage.disk import SyncFailed
 from concur.serve.system.environment import env

@@ -42,7 +42,7 @@ from concur.errors import BadInput
 from concur.machines.base import Machine
 from concur.node import Node, Parts
 from concur.runtime.durable import start_kind
-from concur.serve import cluster_id
+from concur.serve.lifecycle import cluster_id
 from concur.serve.storage import identity as identities
 from concur.serve.storage import layout, snapshots
 from concur.serve.storage.disk import (

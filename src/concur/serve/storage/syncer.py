@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 
 from concur.effects import Synced
 from concur.runtime.durable import FAST_SYNC_NS, STUCK_SYNC_NS
-from concur.serve.findings import Finding
+from concur.serve.ops.findings import Finding
 from concur.serve.service import Service
 from concur.serve.storage.disk import Steps, SyncFailed, run_steps, throw_into
 from concur.serve.system.environment import env

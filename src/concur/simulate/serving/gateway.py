@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING, Any
 
 from concur.effects import Invoke, Ok, Outcome
 from concur.machines import Batch
-from concur.serve.batch_pacer import Done, Lane
+from concur.serve.pipeline.batch_pacer import Done, Lane
+from concur.serve.pipeline.submission import batch_submitter
 from concur.serve.redis.limits import Limits
-from concur.serve.submission import batch_submitter
 from concur.simulate.hosts import NodeSlot, Task
 from concur.simulate.serving.loop import Loop
 

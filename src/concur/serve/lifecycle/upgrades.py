@@ -27,16 +27,16 @@ from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, QUOTAS, SNAPS
 from concur.machines.coordination.machine import KeepsStore
 from concur.messages import Command, Message, encode
 from concur.parts.transfer import LARGE_BYTES, TakeSnapshot
-from concur.serve import releases
-from concur.serve.findings import Finding
-from concur.serve.gate import Gate
+from concur.serve.lifecycle import releases
+from concur.serve.lifecycle.releases import UNANNOUNCED, Announcement, Known, Release, own_release
+from concur.serve.members.topology import processes
 from concur.serve.net.frames import Hello
-from concur.serve.releases import UNANNOUNCED, Announcement, Known, Release, own_release
+from concur.serve.ops.findings import Finding
+from concur.serve.pipeline.gate import Gate
+from concur.serve.pipeline.submission import Submit, Window, batch_submitter
 from concur.serve.service import Service
 from concur.serve.storage.disk import Damaged, Mismatch, SyncFailed
 from concur.serve.storage.layout import RELEASES
-from concur.serve.submission import Submit, Window, batch_submitter
-from concur.serve.topology import processes
 from concur.sessions import NotUnderstood
 
 if TYPE_CHECKING:

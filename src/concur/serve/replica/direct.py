@@ -36,7 +36,7 @@ NO_RESULT = msgspec.msgpack.encode([msgspec.msgpack.encode(None)])
 """The encoded result of a batch whose only command returned None."""
 
 Standing = Literal["agreed", "disputed", "unknown"]
-"""What a node knows of its time, from comparing clocks (`concur.serve.clock`)."""
+"""What a node knows of its time, from comparing clocks (`concur.serve.clocks.clock`)."""
 DISPUTED = (
     "the nodes' clocks differ by over a minute and no majority agrees, so no expiry can be set; "
     "correct the clocks, or start the missing nodes"

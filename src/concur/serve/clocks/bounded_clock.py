@@ -25,9 +25,9 @@ import msgspec
 from concur._internal.loggers import get_logger
 from concur.messages import decode, encode
 from concur.node import seconds
-from concur.serve.findings import Finding
 from concur.serve.host import UNKNOWN_ERROR_NS
 from concur.serve.net.addresses import is_loopback, split_address
+from concur.serve.ops.findings import Finding
 from concur.serve.service import Service
 from concur.serve.system.environment import env
 

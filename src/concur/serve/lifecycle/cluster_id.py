@@ -14,7 +14,7 @@ from msgspec.structs import asdict, astuple
 
 from concur.messages import Message
 from concur.serve.config import NODES_MAX
-from concur.serve.settings import Settings, difference
+from concur.serve.lifecycle.settings import Settings, difference
 from concur.serve.storage.disk import Damaged, Disk, replace
 from concur.serve.storage.identity import ADVICE, read_versioned
 from concur.serve.storage.layout import CLUSTER_ID as FILE

@@ -18,11 +18,11 @@ from concur.messages import encode
 from concur.node import Node
 from concur.parts.parameters import LOG_ENTRIES_MAX
 from concur.parts.transfer import Snapshots
-from concur.serve.findings import Finding
-from concur.serve.room import EXPANSION_MAX, ROUTE, Report
+from concur.serve.ops.findings import Finding
+from concur.serve.pipeline.room import EXPANSION_MAX, ROUTE, Report
+from concur.serve.pipeline.throttle import LOG
 from concur.serve.service import Service
 from concur.serve.system.environment import env
-from concur.serve.throttle import LOG
 
 if TYPE_CHECKING:
     from concur.serve.server import Server

@@ -32,13 +32,13 @@ from concur.machines import Machine
 from concur.machines import machine as machine_named
 from concur.messages import Count, decode, encode
 from concur.protocols import as_protocol
-from concur.serve.cluster_id import Record, seed_of
 from concur.serve.config import NodeConfig, check_address, read_any
+from concur.serve.lifecycle.cluster_id import Record, seed_of
+from concur.serve.lifecycle.settings import Basis, Settings, changes, configured, difference
 from concur.serve.members.book import Book, Name
 from concur.serve.net.frames import Hello
 from concur.serve.net.query import NoAnswer, query
 from concur.serve.net.tls import client_context, verifying_context
-from concur.serve.settings import Basis, Settings, changes, configured, difference
 from concur.serve.system.paths import expand
 
 log = get_logger("concur.serve")

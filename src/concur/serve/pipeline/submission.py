@@ -6,8 +6,8 @@ protocol that orders commands treats a batch as one opaque command. A protocol t
 key. Its nodes therefore run the plain machine, and receive a batch's commands one at a time.
 
 A command that the protocol does not serve (`Protocol.serves`), or that a node is too old or too
-full for (`concur.serve.gate`), never reaches it. The command gets an error result, and the rest of
-its batch runs.
+full for (`concur.serve.pipeline.gate`), never reaches it. The command gets an error result, and the
+rest of its batch runs.
 """
 
 import asyncio
@@ -30,8 +30,8 @@ from concur.machines.redis.transactions import member
 from concur.messages import decode, encode
 from concur.parts.client import FULL
 from concur.parts.transactions import steps
-from concur.serve.batch_pacer import Done, Lane, Later
-from concur.serve.gate import Gate
+from concur.serve.pipeline.batch_pacer import Done, Lane, Later
+from concur.serve.pipeline.gate import Gate
 
 Submit = Callable[[bytes, Done], None]
 

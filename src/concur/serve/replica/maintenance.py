@@ -8,7 +8,7 @@ from concur.effects import Ok, Outcome
 from concur.errors import CommandRefused, IndefiniteError
 from concur.machines import Batch, MachineError
 from concur.parts.transfer import TakeSnapshot
-from concur.serve.direct import Delegate
+from concur.serve.replica.direct import Delegate
 from concur.serve.system.environment import env
 
 if TYPE_CHECKING:

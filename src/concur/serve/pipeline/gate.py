@@ -9,9 +9,9 @@ from typing import Any
 from concur.features import ANNOUNCED, FIRST, LATEST, QUOTAS
 from concur.machines import Batch, Redis
 from concur.messages import Codec, Message, decode
+from concur.serve.lifecycle.releases import Announcement, Known, release_of
 from concur.serve.net.frames import Hello
-from concur.serve.releases import Announcement, Known, release_of
-from concur.serve.room import Room
+from concur.serve.pipeline.room import Room
 
 
 class Gate:

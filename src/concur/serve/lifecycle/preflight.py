@@ -11,10 +11,10 @@ from concur.machines import Machine
 from concur.node import Config
 from concur.parts.transactions.protocol import ShardedProtocol
 from concur.serve.config import NodeConfig, check_sharing
+from concur.serve.members.topology import processes
 from concur.serve.net.tls import check_exposure
 from concur.serve.shards.layout import check_layout, full_name
 from concur.serve.storage.store import Identity
-from concur.serve.topology import processes
 
 if TYPE_CHECKING:
     from concur.machines.coordination.machine import KeepsStore

@@ -4,9 +4,9 @@ The process that first submits a command decides, before it sends anything. A re
 definite, and a retry, whose command may be committed, is never refused. Replicas apply whatever is
 committed, so a limit can be exceeded by the batches in flight.
 
-Nodes announce their disk and memory (`concur.serve.capacity`). The quota refuses only after a
-linearizable read of the store's size, so that a write succeeds right after a deletion, however far
-the local replica lags. Each such read gives *credit* for a share of the room that it found.
+Nodes announce their disk and memory (`concur.serve.storage.capacity`). The quota refuses only after
+a linearizable read of the store's size, so that a write succeeds right after a deletion, however
+far the local replica lags. Each such read gives *credit* for a share of the room that it found.
 """
 
 from collections.abc import Callable
@@ -15,8 +15,8 @@ from typing import Any, Literal
 import msgspec
 
 from concur.messages import decode
+from concur.serve.pipeline.throttle import LOG, Throttle
 from concur.serve.system.environment import env
-from concur.serve.throttle import LOG, Throttle
 
 ROUTE = "/room"
 """Appended to a group's name on frames that carry a `Report`."""

@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING
 from concur.effects import LinkDown, LinkUp
 from concur.errors import BadInput
 from concur.messages import Message, encode
-from concur.serve.direct import DIRECT_SUFFIX, LOCAL_CODEC, Nodes, ReadRequest, WhoIsThere
 from concur.serve.members import book
+from concur.serve.replica.direct import DIRECT_SUFFIX, LOCAL_CODEC, Nodes, ReadRequest, WhoIsThere
 
 if TYPE_CHECKING:
     from concur.serve.server import Server

@@ -1,7 +1,7 @@
 """Compare the replicas' states, and act on a difference (docs/explanation/divergence.md).
 
 The leader submits a barrier at intervals. Every member sends the digest of its state at that
-barrier (`concur.serve.digests`) to all nodes, and each node draws its own conclusions:
+barrier (`concur.serve.replica.digests`) to all nodes, and each node draws its own conclusions:
 
 * Two members with different digests are an alarm, until the same two agree at a later barrier.
 * A replica stops if a majority of the members agrees on a digest other than its own, and if the
@@ -21,9 +21,9 @@ from concur.effects import Decide, Observe
 from concur.features import ANNOUNCED
 from concur.machines.digest import DIGEST_BYTES, digest_of
 from concur.messages import Codec, Message, encode
-from concur.serve.digests import BARRIER, CPU_SHARE, FAILED, Digester
-from concur.serve.findings import Finding
+from concur.serve.ops.findings import Finding
 from concur.serve.ops.readiness import Readiness
+from concur.serve.replica.digests import BARRIER, CPU_SHARE, FAILED, Digester
 from concur.serve.service import Service
 from concur.serve.system.environment import env
 

@@ -17,11 +17,11 @@ from concur.effects import Definite
 from concur.features import ANNOUNCED
 from concur.messages import Count, decode, encode
 from concur.parts.parameters import LogProtocol
-from concur.serve.batch_pacer import Done
-from concur.serve.direct import DISPUTED, Standing
-from concur.serve.findings import Finding
+from concur.serve.ops.findings import Finding
+from concur.serve.pipeline.batch_pacer import Done
+from concur.serve.pipeline.submission import Submit
+from concur.serve.replica.direct import DISPUTED, Standing
 from concur.serve.service import Service
-from concur.serve.submission import Submit
 from concur.serve.system.environment import env
 
 if TYPE_CHECKING:

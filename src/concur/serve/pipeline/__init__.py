@@ -1,0 +1,1 @@
+"""The path of a client's commands to the protocol: admission, batching and submission."""

@@ -1,0 +1,9 @@
+"""Work on the state of this node's replica, beside the protocol.
+
+| module | job |
+| --- | --- |
+| `direct` | answer clients' local reads and watches |
+| `announcements` | keep a follower's state current while its clients wait |
+| `maintenance` | give a machine's background task access to the node |
+| `digests`, `divergence` | compare the replicas' states, and act on a difference |
+"""
