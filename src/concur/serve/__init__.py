@@ -1,7 +1,8 @@
 """The real cluster: runs the same protocol code as the simulator, on real disks and sockets.
 
-`server` assembles one node from `storage`, `net` (the transport), `host` (the driver), `redis` (the
-gateway) and `ops` (the admin endpoint). Applications use `client`.
+`server` assembles one node from `storage`, `net` (the transport), `host` (the driver), `redis` and
+`etcd` (the gateways) and `ops` (the admin endpoint). Those parts see the server through
+`interfaces`. Applications use `client`.
 
 The package logs to the `concur.serve` logger. Only `concur serve` installs a handler for it.
 """

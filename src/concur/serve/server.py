@@ -130,14 +130,14 @@ class Server:
         self.host: Host
         self.peers = Peers(self)
         self.agreement = Agreement(self)
-        self.upgrades = Upgrades(self)
+        self.upgrades = Upgrades(self, self._batch)
         self.divergence = Divergence(self)
         self.lineage = Lineage(self)
         self.clock = Clock(self)
         self.commits = Commits(self)
-        self.space = Fullness(self)
         self.health = Health(self)
-        self.capacity = Capacity(self)
+        self.capacity = Capacity(self, lambda: self._first.started, self._memory_of_groups)
+        self.space = Fullness(self, self.capacity)
         self.services: tuple[Service, ...] = (
             self.peers, self.agreement, self.lineage, self.capacity, self.upgrades, self.divergence,
             self.clock, self.commits, self.space, self.health,
@@ -213,6 +213,9 @@ class Server:
         kinds = {id: role.node for id, role in self.roles}
         directory = self.config.path(self.config.directory)
         return directory, self.identity, kinds, stored_machine(self.protocol, self.machine)
+
+    def _memory_of_groups(self) -> int:
+        return sum([each.capacity.memory for each in self._first.groups.values()])
 
     def make_store(self, group: str | None = None) -> None:
         """Create this node's storage for a new cluster, or only for the new `group`.
@@ -416,7 +419,11 @@ class Server:
         for server in self.groups.values():
             if server._claiming is not None:
                 server._claiming.cancel()
-        await asyncio.gather(*map(drain, self.groups.values()))
+        await asyncio.gather(*(drain(each, each._finish_clients) for each in self.groups.values()))
+
+    async def _finish_clients(self) -> None:
+        if gateway := self.redis or self.etcd:
+            await gateway.finish()
 
     def halt(self, error: ConcurError) -> None:
         """Stop all groups at once, for a reason that needs no traceback."""
@@ -432,6 +439,8 @@ class Server:
     def _observe(self, id: str, effect: Decide | Observe) -> None:
         self.reads.on_progress()
         self.commits.on_progress()
+        if self.redis is not None and self.redis.gateway.waiters.count:
+            self.redis.gateway.waiters.wake()
         if self.etcd is not None:
             self.etcd.on_progress()
         self.divergence.observe(id, effect)
@@ -446,7 +455,7 @@ class Server:
         """
         return [server.host.failed for server in self.groups.values()]
 
-    # --- used by the gateway and the admin endpoint -----------------------------------------------
+    # --- used through `concur.serve.interfaces` ---------------------------------------------------
 
     @property
     def client(self) -> str:
@@ -494,6 +503,11 @@ class Server:
     def nodes(self) -> dict[str, str]:
         """The name and address of every current node. The configuration's may be outdated."""
         return self.directory.nodes
+
+    @property
+    def cluster_id(self) -> str:
+        """The cluster's ID, or "" until this node knows it."""
+        return self.peers.record.id
 
     @property
     def restored(self) -> str:

@@ -1,12 +1,10 @@
 """The base class of the parts of a server that talk to its peers beside the protocol."""
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
+from concur.serve.interfaces import Core
 from concur.serve.ops.findings import Finding
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 
 class Service:
@@ -18,7 +16,7 @@ class Service:
     A release that does not know the route drops those frames, and keeps the link.
     """
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Core) -> None:
         self.server = server
 
     def load(self) -> None:

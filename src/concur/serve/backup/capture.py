@@ -6,26 +6,36 @@ forked child then encodes the state, as it does for a snapshot.
 
 import asyncio
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import Any, BinaryIO, Protocol
 
 from concur.effects import Ok
 from concur.errors import DefiniteError
 from concur.serve.backup import file as files
 from concur.serve.backup.file import Backup, Header
 from concur.serve.backup.seed import check_protocol
+from concur.serve.interfaces import Monitored
+from concur.serve.members.description import Description
 from concur.serve.ops.readiness import Readiness
+from concur.serve.replica.divergence import Divergence
 from concur.serve.storage import layout
 from concur.serve.storage.snapshots import Job, Output, Saver
+from concur.serve.storage.store import Identity
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 CATCH_UP_S_MAX = 10.0
 POLL_S = 0.01
 
 
-async def write_backup(server: "Server", path: Path, *, overwrite: bool = False) -> Backup:
+class Source(Monitored, Protocol):
+    """A group from which a backup is taken."""
+
+    identity: Identity
+    divergence: Divergence
+
+    def describe(self) -> Description: ...
+
+
+async def write_backup(server: Source, path: Path, *, overwrite: bool = False) -> Backup:
     """Write a backup of the cluster of `server` to `path`, on this machine.
 
     Raises
@@ -46,13 +56,13 @@ async def write_backup(server: "Server", path: Path, *, overwrite: bool = False)
     return backup
 
 
-async def open_backup(server: "Server") -> BinaryIO:
+async def open_backup(server: Source) -> BinaryIO:
     """Return a new backup as an open file without a name. Raises as `write_backup` does."""
     check_protocol(server.protocol, "backed up")
     if server.shards is not None:
         from concur.serve.shards import backup  # other nodes need not load the client
 
-        return await backup.open_backup(server)
+        return await backup.open_backup(server, server.describe)
     config, readiness = server.config, Readiness(server)
     if config.node not in (*server.members, *server.learners):
         raise DefiniteError(f"{config.node} is not a member, and has no current state; ask another")
@@ -68,7 +78,7 @@ async def open_backup(server: "Server") -> BinaryIO:
     if why := server.divergence.why_disputed():
         raise DefiniteError(f"{config.node} takes no backup: {why}; see concur status")
     header = Header(
-        cluster=server.identity.cluster, cluster_id=server.peers.record.id, node=config.node,
+        cluster=server.identity.cluster, cluster_id=server.cluster_id, node=config.node,
         protocol=config.protocol, machine=config.machine, executed=server.committed.executed,
         other_groups=tuple(config.groups), nodes=server.nodes,
         followers=server.directory.book.added,
@@ -95,7 +105,7 @@ async def open_backup(server: "Server") -> BinaryIO:
         disk.discard((name, f"{name}.part"))
 
 
-async def _catch_up(server: "Server", readiness: Readiness) -> bool:
+async def _catch_up(server: Source, readiness: Readiness) -> bool:
     """Wait until the replica has executed all that was acknowledged. Return False to try again.
 
     The first probe is ordered after those commands, even in a partial order, because it conflicts

@@ -25,7 +25,7 @@ from contextlib import suppress
 from datetime import datetime
 from operator import eq
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from concur._internal.loggers import get_logger
 from concur.base import Protocol
@@ -37,6 +37,7 @@ from concur.messages import encode
 from concur.serve.backup import file as files
 from concur.serve.backup.file import Backup
 from concur.serve.config import NodeConfig
+from concur.serve.interfaces import Starting
 from concur.serve.lifecycle import cluster_id
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.members.description import Question
@@ -45,9 +46,6 @@ from concur.serve.net.tls import client_context
 from concur.serve.shards.layout import is_interactive
 from concur.serve.storage import layout
 from concur.serve.storage.disk import Damaged, Disk, Mismatch, make_directories
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 log = get_logger("concur.serve")
 
@@ -156,7 +154,7 @@ def find(directory: Path) -> Backup | None:
     return files.verify(directory / FILE) if (directory / FILE).exists() else None
 
 
-async def obtain(server: "Server", disk: Disk, wiped: bool) -> Seed | None:
+async def obtain(server: Starting, disk: Disk, wiped: bool) -> Seed | None:
     """Return the seed of the node's cluster, after fetching it if necessary; None if it has none.
 
     The address book must be loaded. `wiped` says that the node has no storage yet.
@@ -185,14 +183,14 @@ async def obtain(server: "Server", disk: Disk, wiped: bool) -> Seed | None:
         raise Mismatch(
             f"{backup.path}: this node's cluster was not restored from that backup; {Remedy.REJOIN}"
         )
-    check_fits(backup, server.protocol, server.config.machine, bool(server.others))
+    check_fits(backup, server.protocol, server.config.machine, bool(server.config.groups))
     return Seed(id, backup)
 
 
-async def _fetch(server: "Server", digest: str, directory: Path) -> Backup:
+async def _fetch(server: Starting, digest: str, directory: Path) -> Backup:
     """Ask the other nodes in turn for the seed `digest`, until one has sent all of it."""
     config = server.config
-    peers = {name: at for name, at in server.nodes.items() if name != config.node}
+    peers = {name: at for name, at in server.directory.nodes.items() if name != config.node}
     if not peers:
         raise BadInput(f"{directory / FILE}: missing or damaged; copy the restored backup there")
     tls = client_context(*paths) if (paths := config.tls_files()) else None

@@ -18,7 +18,7 @@ the new time has lasted.
 
 import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -26,13 +26,11 @@ from concur._internal.loggers import get_logger
 from concur.messages import decode, encode
 from concur.node import seconds
 from concur.serve.host import UNKNOWN_ERROR_NS
+from concur.serve.interfaces import Core
 from concur.serve.net.addresses import is_loopback, split_address
 from concur.serve.ops.findings import Finding
 from concur.serve.service import Service
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 log = get_logger("concur.serve")
 
@@ -68,7 +66,7 @@ class BoundedClock(Service):
 
     route = "/clock-bound"
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Core) -> None:
         super().__init__(server)
         self._machine = env.machine_id()
         self._on_loopback = False

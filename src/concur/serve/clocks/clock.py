@@ -11,21 +11,18 @@ loses nothing, and no new expiry can be set, since it would pass at once if that
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from concur.effects import Definite
 from concur.features import ANNOUNCED
 from concur.messages import Count, decode, encode
 from concur.parts.parameters import LogProtocol
+from concur.serve.interfaces import Core
 from concur.serve.ops.findings import Finding
 from concur.serve.pipeline.batch_pacer import Done
 from concur.serve.pipeline.submission import Submit
 from concur.serve.replica.direct import DISPUTED, Standing
 from concur.serve.service import Service
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 ASK_S = 1.0
 ROUND_TRIP_MS_MAX = 1000
@@ -50,7 +47,7 @@ class Clock(Service):
 
     route = "/clock"
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Core) -> None:
         super().__init__(server)
         self.settled = asyncio.Event()
         """Set once this process has compared its clock with as many others as it can."""

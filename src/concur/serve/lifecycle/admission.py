@@ -13,11 +13,10 @@ Marks do not count on the links of an end host, such as a sequencer, whose stora
 A peer that passes must also be at a feature level that `concur.serve.lifecycle.upgrades` admits.
 """
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from concur.messages import decode, encode
+from concur.serve.interfaces import Member
 from concur.serve.lifecycle.cluster_id import Id
 from concur.serve.lifecycle.lineage import History, Mark
 from concur.serve.lifecycle.remedies import Remedy
@@ -25,9 +24,6 @@ from concur.serve.lifecycle.table import Met
 from concur.serve.members.topology import end_hosts
 from concur.serve.net.frames import CONTROL_BYTES_MAX, Hello
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 GROUPS_SHOWN_MAX, RUNS_SHOWN_MAX = 40, 400
 """How many groups, and how many runs of all of them together, fit into a handshake."""
@@ -52,7 +48,7 @@ class Standing(msgspec.Struct, frozen=True, array_like=True):
 class Admission:
     """The handshake's checks for all groups of one process."""
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Member) -> None:
         self.server = server
         self._namesakes: dict[str, tuple[float, int]] = {}  # by peer: since when, and its `heard`
 
@@ -64,7 +60,7 @@ class Admission:
             return values if len(values) <= CONTROL_BYTES_MAX // 2 else b""
         return encode({name: self._standing(group, peer) for name, group in groups})
 
-    def _standing(self, group: "Server", peer: str) -> Standing:
+    def _standing(self, group: Member, peer: str) -> Standing:
         lineage, runs = group.lineage, max(RUNS_SHOWN_MAX // len(self.server.groups), 1)
         return Standing(
             group.peers.record.id, lineage.record.history.latest(runs), lineage.marks.get(peer),
@@ -98,7 +94,7 @@ class Admission:
                 return why
         return ""
 
-    def _judge(self, group: "Server", hello: Hello, theirs: Standing) -> str:
+    def _judge(self, group: Member, hello: Hello, theirs: Standing) -> str:
         node, peer, lineage = group.config.node, hello.hosted[0], group.lineage
         id, mark = group.peers.record.id, theirs.mark
         if group is self.server:

@@ -13,7 +13,7 @@ are unsafe beside ours is refused, except while the upgraded nodes are a minorit
 import asyncio
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -24,6 +24,7 @@ from concur.features import QUOTAS
 from concur.messages import decode, encode
 from concur.serve.backup.seed import check_protocol
 from concur.serve.config import check
+from concur.serve.interfaces import Member, Starting
 from concur.serve.lifecycle import cluster_id, releases
 from concur.serve.lifecycle.cluster_id import Record
 from concur.serve.lifecycle.remedies import Remedy
@@ -38,9 +39,6 @@ from concur.serve.service import Service
 from concur.serve.storage import identity
 from concur.serve.storage.disk import Damaged, Disk
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 log = get_logger("concur.serve")
 
@@ -68,16 +66,17 @@ def how_to_change(protocol: Protocol, names: set[str]) -> Remedy:
     return Remedy.SWITCH if protocol.tags.loglets and names == {"loglet"} else Remedy.NEW_CLUSTER
 
 
-async def settle(first: "Server", member: Report | None, founds: bool) -> None:
+async def settle(
+    first: Starting, groups: "list[Agreement]", member: Report | None, founds: bool
+) -> None:
     """Give each group its cluster's settings. This may wait for peers. Raises BadInput.
 
     `member` is the report through which an empty node has found its cluster. `founds` says that the
     node is about to create a founder's storage.
     """
-    config, book = first.config, first.directory.book
-    groups = [server.agreement for server in first.groups.values()]
+    config, book, nodes = first.config, first.directory.book, first.directory.nodes
     voters = tuple(n for n in book.nodes if n in book.founders + book.named(State.JOINED))
-    others = [at for name, at in first.nodes.items() if name != config.node]
+    others = [at for name, at in nodes.items() if name != config.node]
     situation = Situation(
         replace(config, init=False), first.protocol, first.report(), Storage.INTACT
     )
@@ -109,7 +108,7 @@ async def settle(first: "Server", member: Report | None, founds: bool) -> None:
                     (config.node,), answer=answer, greet=greet, receive=lambda *frame: None
                 )
                 stack.push_async_callback(transport.close)
-                await first.await_names(address := config.listen.peers or first.nodes[config.node])
+                await first.await_names(address := config.listen.peers or nodes[config.node])
                 await transport.listen(address)
             first.waiting = why
             await asyncio.sleep(ASK_AGAIN_S)
@@ -120,9 +119,10 @@ async def settle(first: "Server", member: Report | None, founds: bool) -> None:
 class Agreement(Service):
     """One group's settings. `Peers` stores and announces them, as part of the node's record."""
 
+    server: Member
     route = "/settings"
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Member) -> None:
         super().__init__(server)
         self.file = Settings.of(server.protocol, len(server.topology.members))
         self.earlier: dict[str, Record] = {}
@@ -144,7 +144,7 @@ class Agreement(Service):
 
     def read(self, members: list[Report], founds: bool) -> None:
         """Take the settings of the storage, or else those with which the cluster is founded."""
-        server, disk = self.server, Disk(self.server._storage[0])
+        server, disk = self.server, Disk(self.server.config.path(self.server.config.directory))
         # A joining node has only now learnt the cluster's size.
         self.own = self.file = Settings.of(server.protocol, len(server.topology.members))
         handed, record = identity.was_handed(disk), read_current(disk, server.config.node)

@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ from concur._internal.loggers import get_logger
 from concur.errors import ConcurError
 from concur.messages import Count, decode, encode
 from concur.serve.config import NODES_MAX
+from concur.serve.interfaces import Member
 from concur.serve.lifecycle.remedies import Outdated, Remedy
 from concur.serve.lifecycle.witness import Witness, displacement_note
 from concur.serve.ops.findings import Finding
@@ -31,9 +32,6 @@ from concur.serve.storage.disk import Damaged, Disk, Displaced, Steps, SyncFaile
 from concur.serve.storage.layout import LINEAGE as FILE
 from concur.serve.storage.records import RecordFile
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 log = get_logger("concur.serve")
 
@@ -138,9 +136,10 @@ class Update(msgspec.Struct, frozen=True, array_like=True):
 class Lineage(Service):
     """The history of one group's storage, and the marks of its peers."""
 
+    server: Member
     route = "/lineage"
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Member) -> None:
         super().__init__(server)
         self.record: Record
         self._witness: Witness

@@ -2,11 +2,11 @@
 
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.messages import decode, encode
+from concur.serve.interfaces import Starting
 from concur.serve.lifecycle.cluster_id import seed_of
 from concur.serve.lifecycle.peers import REMEMBER_S
 from concur.serve.lifecycle.remedies import Remedy
@@ -25,9 +25,6 @@ from concur.serve.net.frames import Hello
 from concur.serve.net.query import NoAnswer
 from concur.serve.system.environment import env
 
-if TYPE_CHECKING:
-    from concur.serve.server import Server
-
 log = get_logger("concur.serve")
 
 POLL_S, POLL_S_MAX = 0.02, 0.25
@@ -40,7 +37,7 @@ second, and those that it does not list can only be found this way.
 class Newcomer:
     """A node that does not know its cluster yet. It answers queries, and polls the other nodes."""
 
-    def __init__(self, server: "Server", situation: Situation) -> None:
+    def __init__(self, server: Starting, situation: Situation) -> None:
         config = server.config
         self.server, self.config, self.situation = server, config, situation
         self.report = situation.own

@@ -33,6 +33,7 @@ from concur._internal.loggers import get_logger
 from concur.errors import ConcurError
 from concur.messages import Codec, encode
 from concur.parts.client import Request
+from concur.serve.interfaces import Member
 from concur.serve.lifecycle import cluster_id
 from concur.serve.lifecycle.cluster_id import Announcement, Record, committed_id, conflict
 from concur.serve.lifecycle.remedies import Outdated, WrongCluster
@@ -49,7 +50,6 @@ from concur.sessions import opening
 if TYPE_CHECKING:
     import asyncio
 
-    from concur.serve.server import Server
 
 log = get_logger("concur.serve")
 
@@ -66,9 +66,10 @@ _CODEC = Codec([Announcement])
 class Peers(Service):
     """One group's view of its peers: what they announced, and whose messages are dropped."""
 
+    server: Member
     route = ROUTE
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Member) -> None:
         super().__init__(server)
         self.record = Record("legacy")
         self.announced: dict[str, Announcement] = {}

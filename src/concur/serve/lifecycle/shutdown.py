@@ -1,33 +1,27 @@
 """Hand a node's work over before it stops."""
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from functools import partial
 
 from concur.parts.membership import TransferLeadership
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
+from concur.serve.interfaces import Core
 
 POLL_S = 0.01
 DRAIN_S_MAX = 1.0
 """Limit for each phase of a graceful shutdown: draining clients, and transferring leadership."""
 
 
-async def drain(server: "Server") -> None:
+async def drain(server: Core, finish_clients: Callable[[], Awaitable[None]]) -> None:
     """Send one group's pending replies to its clients, then transfer its leadership."""
-    for phase in (_finish_clients, _transfer_leadership):
+    for phase in (finish_clients, partial(_transfer_leadership, server)):
         with suppress(TimeoutError):
             async with asyncio.timeout(DRAIN_S_MAX):
-                await phase(server)
+                await phase()
 
 
-async def _finish_clients(server: "Server") -> None:
-    if gateway := server.redis or server.etcd:
-        await gateway.finish()
-
-
-async def _transfer_leadership(server: "Server") -> None:
+async def _transfer_leadership(server: Core) -> None:
     """Transfer leadership to a reachable member, if this node is the leader."""
 
     def reaches(id: str) -> bool:

@@ -118,7 +118,7 @@ async def prepare(server: "Server") -> Arrival | None:
         stored = None
     stored, founds = stored or Stored(Book.of(config)), action in (Action.FOUND, Action.FOLLOW)
     server.load_book(stored)
-    await agreement.settle(server, member, founds)
+    await agreement.settle(server, [g.agreement for g in server.groups.values()], member, founds)
     if founds:
         _create_storage(server)
     arrival = Arrival(member.incarnation) if member and action is Action.RECOVER else None

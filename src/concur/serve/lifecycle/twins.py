@@ -6,20 +6,17 @@ times. They never dial each other, so each asks the old cluster's other addresse
 
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from concur.serve.backup.seed import Seed, left_out
+from concur.serve.interfaces import Member
 from concur.serve.lifecycle.cluster_id import seed_of
 from concur.serve.members.description import Question, ask
 from concur.serve.net.query import NoAnswer
 
-if TYPE_CHECKING:
-    from concur.serve.server import Server
-
 ASK_S = 5.0
 
 
-async def look_for_twins(server: "Server", seed: Seed) -> None:
+async def look_for_twins(server: Member, seed: Seed) -> None:
     """Report any node that this cluster leaves out, and that runs an earlier twin of it."""
     config, own = server.config, seed.cluster_id
     while nodes := left_out(seed.backup, config, server.nodes):

@@ -15,7 +15,7 @@ import asyncio
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -24,9 +24,11 @@ from concur._internal.loggers import get_logger
 from concur.compiled import BUILD
 from concur.errors import BadInput
 from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, QUOTAS, SNAPSHOTS
+from concur.machines import Batch
 from concur.machines.coordination.machine import KeepsStore
-from concur.messages import Command, Message, encode
+from concur.messages import Codec, Command, Message, encode
 from concur.parts.transfer import LARGE_BYTES, TakeSnapshot
+from concur.serve.interfaces import Monitored
 from concur.serve.lifecycle import releases
 from concur.serve.lifecycle.releases import UNANNOUNCED, Announcement, Known, Release, own_release
 from concur.serve.members.topology import processes
@@ -35,24 +37,32 @@ from concur.serve.ops.findings import Finding
 from concur.serve.pipeline.gate import Gate
 from concur.serve.pipeline.submission import Submit, Window, batch_submitter
 from concur.serve.service import Service
+from concur.serve.storage.capacity import Capacity
 from concur.serve.storage.disk import Damaged, Mismatch, SyncFailed
 from concur.serve.storage.layout import RELEASES
 from concur.sessions import NotUnderstood
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 log = get_logger("concur.serve")
 
 POLL_S = 1.0
 
 
+class Upgraded(Monitored, Protocol):
+    """A group whose messages and protocol nodes follow the feature level."""
+
+    codec: Codec
+    capacity: Capacity
+
+    def reconfigure(self) -> None: ...
+
+
 class Upgrades(Service, Gate):
     """One group's view of its members' releases. `level` is the cluster's feature level."""
 
+    server: Upgraded
     route = releases.ROUTE
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Upgraded, batch: Batch[Any]) -> None:
         Service.__init__(self, server)
         self._node = server.config.node
         self._timer: asyncio.TimerHandle | None = None
@@ -62,7 +72,7 @@ class Upgrades(Service, Gate):
         self._skipped: dict[str, str] = {}
         self.clients: dict[str, int] = {}
         """The level of each connected client."""
-        Gate.__init__(self, server._batch, server.nodes)
+        Gate.__init__(self, batch, server.nodes)
         self.room.is_linked = self._is_linked
 
     def load(self) -> None:

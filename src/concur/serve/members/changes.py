@@ -22,6 +22,7 @@ from concur.features import COLLECTIONS
 from concur.parts.membership import Order, TransferLeadership
 from concur.parts.switching import SwitchOrder
 from concur.serve.config import NODES_MAX, check_address, check_name, check_replica
+from concur.serve.interfaces import Member
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.members.book import ENTRIES_MAX, Entry, State
 from concur.serve.members.description import Question, ask
@@ -31,7 +32,6 @@ from concur.serve.net.query import NoAnswer
 
 if TYPE_CHECKING:
     from concur.serve.members.gossip import Directory
-    from concur.serve.server import Server
 
 log = get_logger("concur.serve")
 
@@ -59,7 +59,7 @@ class Changes:
     IndefiniteError if it is recorded but not complete after `timeout_s`; it then continues.
     """
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Member) -> None:
         self.server = server
         self._unlocated: set[str] = set()
 

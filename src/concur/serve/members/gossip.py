@@ -6,13 +6,13 @@ It stores a book before it sends it, so a peer's `Gossip` also acknowledges all 
 
 import asyncio
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.messages import decode, encode
+from concur.serve.interfaces import Member
 from concur.serve.lifecycle.remedies import removed
 from concur.serve.lifecycle.table import Met
 from concur.serve.members import book as books
@@ -20,9 +20,6 @@ from concur.serve.members.book import ROUTE, Book, Entry, Gossip, State, Stored
 from concur.serve.members.topology import companion
 from concur.serve.storage.disk import SyncFailed
 from concur.serve.storage.layout import NODES
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 log = get_logger("concur.serve")
 
@@ -33,7 +30,7 @@ LEAVE_S = 0.2
 class Directory:
     """The address book of one process. All replica groups share it."""
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Member) -> None:
         self.server = server
         self.stored = Stored(Book.of(server.config))
         self.nodes = self.stored.nodes
@@ -67,7 +64,7 @@ class Directory:
 
     def refresh(self) -> None:
         """Label the book with the cluster ID, and repeat what a full link may have dropped."""
-        self._adopt(replace(self.book, id=self.book.id or self.server.peers.record.id))
+        self._adopt(replace(self.book, id=self.book.id or self.server.cluster_id))
         for peer, theirs in self.heard.items():
             if theirs != self.book:
                 self._send(peer)
@@ -86,7 +83,7 @@ class Directory:
                 self._clients.add(source)
                 self._send(source)
             return
-        id, known = server.peers.record.id, source in self.nodes
+        id, known = server.cluster_id, source in self.nodes
         if theirs.id not in ("", id) and source not in self.book.entries:
             server.peers.meet(source, Met(theirs.id, calls=server.config.node in theirs.nodes))
             if server.peers.record.origin == "new" and theirs.id != self.book.id:

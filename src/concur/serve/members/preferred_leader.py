@@ -6,14 +6,11 @@ leadership. A change of leader pauses requests briefly, so repeated attempts bac
 """
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from concur._internal.loggers import get_logger
 from concur.parts.membership import ClaimLeadership, Order, TransferLeadership
+from concur.serve.interfaces import Monitored
 from concur.serve.ops.readiness import Readiness
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 log = get_logger("concur.serve")
 
@@ -21,7 +18,7 @@ CHECK_S = 0.5
 BACK_OFF_S_MAX = 60.0
 
 
-async def keep_leadership(server: "Server") -> None:
+async def keep_leadership(server: Monitored) -> None:
     """Run on the preferred leader until cancelled."""
     node, readiness = server.config.node, Readiness(server)
     followed, back_off_s = "", CHECK_S

@@ -5,10 +5,10 @@ import logging
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING
 
 from concur._internal.loggers import get_logger
 from concur.effects import Outcome
+from concur.serve.interfaces import Monitored
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.net.addresses import canonical_host
 from concur.serve.net.dialler import Failure
@@ -21,9 +21,6 @@ from concur.serve.pipeline.batch_pacer import Done
 from concur.serve.pipeline.submission import Submit
 from concur.serve.service import Service
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 log = get_logger("concur.serve.health")
 
@@ -43,9 +40,10 @@ _OF_FAILURE = {
 class Health(Service):
     """Collects the findings of all checks, and logs their changes."""
 
+    server: Monitored
     route = "/health"
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Monitored) -> None:
         super().__init__(server)
         self.readiness = Readiness(server)
         self.request_times = DurationHistogram()

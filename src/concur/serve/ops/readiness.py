@@ -19,17 +19,14 @@ value.
 """
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from concur.effects import Ok, Outcome
+from concur.serve.interfaces import Monitored
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.members.book import State
 from concur.serve.ops.findings import Finding, why_unready
 from concur.serve.pipeline.batch_pacer import Done
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 PROBE = b"\xc1"
 """The one byte that MessagePack never uses."""
@@ -45,7 +42,7 @@ PROBE_AGAIN_S = 5.0
 class Readiness:
     """The readiness check of one server."""
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Monitored) -> None:
         self.server = server
         self._has_log = server.protocol.tags.ordering in ("total", "partial")
         self.caught_up = not self._has_log
@@ -153,7 +150,7 @@ class Readiness:
             return Remedy.AWAIT_MAJORITY
         if server.shards is not None:
             return "start them, or if their disks are lost, restore a backup"
-        has_groups = server.config.group or server.others  # `concur recover` refuses those
+        has_groups = server.config.group or server.config.groups  # `concur recover` refuses those
         return Remedy.RECOVER_GROUP if has_groups else Remedy.RECOVER
 
     def _at(self, member: str) -> str:

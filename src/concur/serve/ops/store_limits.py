@@ -1,22 +1,19 @@
 """Read and change the limits of a cluster's coordination store."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from concur.errors import BadInput
 from concur.machines.base import INT_MAX
 from concur.machines.coordination.commands import Configure
 from concur.machines.coordination.machine import KeepsStore
+from concur.serve.interfaces import Core
 from concur.serve.members.changes import Unsupported
 from concur.serve.replica.maintenance import OwnNode
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 NAMES = Configure.__struct_fields__
 
 
-async def configure(server: "Server", query: Mapping[str, str]) -> dict[str, int]:
+async def configure(server: Core, query: Mapping[str, str]) -> dict[str, int]:
     """Set the limits that `query` names, and return all of them.
 
     Raises BadInput, Unsupported, CommandRefused or IndefiniteError.

@@ -3,14 +3,12 @@
 import asyncio
 import json
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from concur.effects import Definite, Ok
 from concur.errors import BadInput, DefiniteError, IndefiniteError
 from concur.parts.switching import SwitchOrder
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
+from concur.serve.interfaces import Core
 
 
 def specification(protocol: str, parameters: Mapping[str, Any]) -> str:
@@ -33,7 +31,7 @@ def specification(protocol: str, parameters: Mapping[str, Any]) -> str:
 
 
 def checked_order(
-    server: "Server", protocol: str, members: Iterable[str] = (), leader: str = ""
+    server: Core, protocol: str, members: Iterable[str] = (), leader: str = ""
 ) -> SwitchOrder:
     """Return the order for a switch. Raises BadInput if it is invalid for the present members."""
     if not server.protocol.tags.loglets:
@@ -50,7 +48,7 @@ def checked_order(
 
 
 async def switch(
-    server: "Server",
+    server: Core,
     protocol: str,
     parameters: Mapping[str, Any] | None = None,
     *,
@@ -61,7 +59,7 @@ async def switch(
 
     Parameters
     ----------
-    server : Server
+    server : Core
         Any running node of a cluster whose protocol is `virtual-log`.
     protocol : str
         The name of a loglet, such as "epaxos".
@@ -92,7 +90,7 @@ async def switch(
         raise (DefiniteError if isinstance(outcome, Definite) else IndefiniteError)(outcome.error)
 
 
-def chain_status(server: "Server") -> dict[str, Any]:
+def chain_status(server: Core) -> dict[str, Any]:
     """Return the keys that `/status` has for a virtual log: its untrimmed segments, in order."""
     if not server.protocol.tags.loglets:
         return {}

@@ -13,13 +13,10 @@ protocol does not handle the message, the next heartbeat brings the commit.
 import asyncio
 import math
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from concur.parts.leader_liveness import AnnounceCommit
+from concur.serve.interfaces import Core
 from concur.serve.service import Service
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 SUBSCRIBE = b"subscribe"
 """The frame that subscribes its sender for `VALID_S`."""
@@ -37,9 +34,7 @@ class Announcements:
     `position` returns numbers that change with the state. The first counts the changes.
     """
 
-    def __init__(
-        self, server: "Server", route: str, position: Callable[[], tuple[int, ...]]
-    ) -> None:
+    def __init__(self, server: Core, route: str, position: Callable[[], tuple[int, ...]]) -> None:
         self._server, self._position, self._name = server, position, server.config.node
         self._route = server.config.group + route
         self._loop = asyncio.get_running_loop()
@@ -115,11 +110,9 @@ class Commits(Service):
             self.announcements.on_subscribe(source)
 
     def on_progress(self) -> None:
-        """Announce what the replica has executed, and wake this node's blocked clients."""
+        """Announce what the replica has executed."""
         if self._started and self.announcements.subscribers:
             self.announcements.on_progress()
-        if (redis := self.server.redis) is not None and redis.gateway.waiters.count:
-            redis.gateway.waiters.wake()
 
     def stop(self) -> None:
         self.announcements.stop()

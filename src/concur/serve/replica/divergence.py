@@ -12,7 +12,7 @@ barrier (`concur.serve.replica.digests`) to all nodes, and each node draws its o
 
 import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -21,14 +21,12 @@ from concur.effects import Decide, Observe
 from concur.features import ANNOUNCED
 from concur.machines.digest import DIGEST_BYTES, digest_of
 from concur.messages import Codec, Message, encode
+from concur.serve.interfaces import Monitored
 from concur.serve.ops.findings import Finding
 from concur.serve.ops.readiness import Readiness
 from concur.serve.replica.digests import BARRIER, CPU_SHARE, FAILED, Digester
 from concur.serve.service import Service
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 log = get_logger("concur.serve")
 
@@ -67,9 +65,10 @@ _CODEC = Codec([StateDigest])
 class Divergence(Service):
     """One group's comparison of digests."""
 
+    server: Monitored
     route = "/digest"
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Monitored) -> None:
         super().__init__(server)
         self.agreed_at_s: float | None = None
         """The Unix time at which all members last agreed."""
@@ -154,9 +153,7 @@ class Divergence(Service):
         server = self.server
         if server.host.failed.done():
             return
-        own = StateDigest(
-            server.peers.record.id, self._scheme, barrier, digest, min(cost_s, COST_S_MAX)
-        )
+        own = StateDigest(server.cluster_id, self._scheme, barrier, digest, min(cost_s, COST_S_MAX))
         self._record(self._node, own)
         for peer in server.nodes:
             self.link_up(peer)
@@ -175,7 +172,7 @@ class Divergence(Service):
         assert isinstance(theirs, StateDigest)
         if not self._scheme or server.host.failed.done() or source == self._node:
             return
-        ours = (theirs.cluster_id, theirs.scheme) == (server.peers.record.id, self._scheme)
+        ours = (theirs.cluster_id, theirs.scheme) == (server.cluster_id, self._scheme)
         if ours and source in server.members:
             self._record(source, theirs)
             self._stop_if_outvoted()

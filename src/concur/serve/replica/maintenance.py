@@ -2,17 +2,15 @@
 
 import asyncio
 from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from concur.effects import Ok, Outcome
 from concur.errors import CommandRefused, IndefiniteError
 from concur.machines import Batch, MachineError
 from concur.parts.transfer import TakeSnapshot
+from concur.serve.interfaces import Core
 from concur.serve.replica.direct import Delegate
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 POLL_S, SETTLE_S = 0.05, 0.5
 LAG_ENTRIES, LAG_ENTRIES_MAX = 256, 10_000
@@ -21,7 +19,7 @@ LAG_ENTRIES, LAG_ENTRIES_MAX = 256, 10_000
 class OwnNode:
     """Proposes commands through a server's client node, and reads its replica's state."""
 
-    def __init__(self, server: "Server", batch: Batch[Any]) -> None:
+    def __init__(self, server: Core, batch: Batch[Any]) -> None:
         self._server, self._machine = server, batch.inner
         self.name = server.config.node
         self._submit = server.upgrades.submitter()

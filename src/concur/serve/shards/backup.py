@@ -5,35 +5,34 @@ of shards, or one with a single log. The items pass through a temporary file, no
 """
 
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
 
 from msgspec import Raw, msgpack
 
 from concur.errors import DefiniteError, SnapshotTooOld
 from concur.serve.backup import file as files
 from concur.serve.client import AsyncClient
+from concur.serve.interfaces import Core
+from concur.serve.members.description import Description
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 ATTEMPTS_MAX = 3
 """A change of leader can end a snapshot."""
 ARRAY_32 = b"\xdd"
 
 
-async def open_backup(server: "Server") -> BinaryIO:
+async def open_backup(server: Core, describe: Callable[[], Description]) -> BinaryIO:
     """Return a new backup as an open file without a name. Raises DefiniteError."""
     config, directory = server.config, server.store.disk.directory
     header = files.Header(
-        cluster=config.cluster, cluster_id=server.peers.record.id, node=config.node,
+        cluster=config.cluster, cluster_id=server.cluster_id, node=config.node,
         protocol=config.protocol, machine=config.machine, executed=0, nodes=server.nodes,
     )  # fmt: skip
     try:
         with tempfile.TemporaryFile(dir=directory) as state, ExitStack() as on_error:
-            count = await _read_all(server, state)
+            count = await _read_all(server, describe, state)
             out = on_error.enter_context(tempfile.TemporaryFile(dir=directory))
 
             def pieces() -> Iterator[bytes]:
@@ -51,12 +50,10 @@ async def open_backup(server: "Server") -> BinaryIO:
         ) from None
 
 
-async def _read_all(server: "Server", file: BinaryIO) -> int:
+async def _read_all(server: Core, describe: Callable[[], Description], file: BinaryIO) -> int:
     """Write the encoded (key, value) pairs of one snapshot to `file`, and return their number."""
     config, attempts = server.config, 0
-    async with AsyncClient(
-        server.describe(), server.protocol, config.tls_files(), config.node
-    ) as client:
+    async with AsyncClient(describe(), server.protocol, config.tls_files(), config.node) as client:
         await client.wait_for_links()
         while True:
             count, attempts = 0, attempts + 1

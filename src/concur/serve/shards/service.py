@@ -2,20 +2,18 @@
 
 import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
 from concur.features import QUOTAS
 from concur.messages import decode, encode
 from concur.parts.transactions.server import Server as ShardServer
+from concur.serve.interfaces import Monitored
 from concur.serve.ops.findings import Finding, why_unready
 from concur.serve.service import Service
 from concur.serve.shards.layout import shards_of
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 REPORT_S = 1.0
 UNSERVED_S = 3.0
@@ -34,9 +32,10 @@ class Report(msgspec.Struct, frozen=True):
 class Shards(Service):
     """Adds the layout of the cluster, and the sizes of this node's shard, to its status."""
 
+    server: Monitored
     route = "/shards"
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Monitored) -> None:
         super().__init__(server)
         self._ready_s: dict[str, float] = {}  # when each node last said that it was ready
         self._reasons: dict[str, str] = {}
@@ -71,11 +70,11 @@ class Shards(Service):
 
     def admits(self, source: str) -> bool:
         """Return False for a client, while this node may belong to another cluster's shard."""
-        return bool(self.server.peers.record.id) or ":" not in source
+        return bool(self.server.cluster_id) or ":" not in source
 
     def findings(self) -> Iterator[Finding]:
         node = self.server.replica
-        if not self.server.peers.record.id:
+        if not self.server.cluster_id:
             first = self.server.topology.members[0]
             why = f"it has no cluster ID yet, which takes {first} and a majority of every shard"
             yield Finding("shards", "unready", why)

@@ -9,8 +9,8 @@ the log has grown to the size of the state, or that process restores the state a
 
 import asyncio
 import sys
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from concur.features import QUOTAS
 from concur.machines import Machine, Redis
@@ -18,14 +18,12 @@ from concur.messages import encode
 from concur.node import Node
 from concur.parts.parameters import LOG_ENTRIES_MAX
 from concur.parts.transfer import Snapshots
+from concur.serve.interfaces import Core
 from concur.serve.ops.findings import Finding
 from concur.serve.pipeline.room import EXPANSION_MAX, ROUTE, Report
 from concur.serve.pipeline.throttle import LOG
 from concur.serve.service import Service
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 POLL_S, POLLS_PER_LIMIT = 0.25, 20
 STEP_BYTES = 256 << 10
@@ -51,8 +49,12 @@ class Capacity(Service):
 
     route = ROUTE
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(
+        self, server: Core, started: Callable[[], bool], memory: Callable[[], int]
+    ) -> None:
+        """`started` and `memory` describe the process: all of its groups together."""
         super().__init__(server)
+        self._all_started, self._all_memory = started, memory
         self.lacks_memory = False
         self.memory = self.used = self.quota = 0
         self._total = self._budget = 0  # of all groups in this process
@@ -84,7 +86,7 @@ class Capacity(Service):
         server, before = self.server, self._report
         self._rooms[resource] = size
         scarce = {name: left for name, left in self._rooms.items() if left < AMPLE_BYTES}
-        is_spare = server._first.started and server.protocol.tags.membership and not server.gets_log
+        is_spare = self._all_started() and server.protocol.tags.membership and not server.gets_log
         gated = self.quota and isinstance(server.upgrades.machine.inner, Redis)
         quota = min(self.quota - self.used, AMPLE_BYTES) if gated else None
         self._report = Report(1, {}, None) if is_spare else Report(1, scarce, quota)
@@ -151,7 +153,7 @@ class Capacity(Service):
             server.upgrades.use(QUOTAS)  # the quota came with a backup
         if memory is not None or is_poll:
             self.memory = self._estimated() if memory is None else memory
-        self._total = sum([each.capacity.memory for each in server._first.groups.values()])
+        self._total = self._all_memory()
         if type(machine).may_grow is Machine.may_grow:
             return  # refusing all writes would leave no way to delete
         was_full, self.lacks_memory = self.lacks_memory, self._total > self._budget

@@ -12,16 +12,15 @@ commands.
 
 import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from concur.parts.transfer import TakeSnapshot, snapshot_takers
+from concur.serve.interfaces import Core
 from concur.serve.ops.findings import Finding
 from concur.serve.service import Service
+from concur.serve.storage.capacity import Capacity
 from concur.serve.storage.disk import SyncFailed
 from concur.serve.system.environment import env
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 POLL_S = 0.25
 JOURNAL_COPIES, PREALLOCATIONS = 3, 4
@@ -41,8 +40,9 @@ class Fullness(Service):
 
     route = "/space"
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Core, capacity: Capacity) -> None:
         super().__init__(server)
+        self._capacity = capacity
         self._free = self._headroom = 0
         self._spare = AMPLE_BYTES  # free beyond the budget and the headroom; negative when full
         self._measured = range(0)  # the journal sizes for which that measurement holds
@@ -121,7 +121,7 @@ class Fullness(Service):
         if self._spare <= 0:
             room = 0
             store.compact()  # deletes, probes and some reads still go through the journal
-        server.capacity.report("disk", room)
+        self._capacity.report("disk", room)
 
     # --- freeing space ----------------------------------------------------------------------------
 
@@ -143,7 +143,7 @@ class Fullness(Service):
 
     @property
     def _is_low(self) -> bool:
-        return self._spare < self._headroom or self.server.capacity.lacks_memory
+        return self._spare < self._headroom or self._capacity.lacks_memory
 
     async def _compact(self) -> None:
         """Replace the log with a snapshot, and the journal with a checkpoint."""

@@ -17,18 +17,15 @@ ends. It then takes on no more data, and if it leads, it is replaced as in a par
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
 
 from concur.effects import Synced
 from concur.runtime.durable import FAST_SYNC_NS, STUCK_SYNC_NS
+from concur.serve.interfaces import Core
 from concur.serve.ops.findings import Finding
 from concur.serve.service import Service
 from concur.serve.storage.disk import Steps, SyncFailed, run_steps, throw_into
 from concur.serve.system.environment import env
 from concur.serve.system.worker import FOREVER
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 WAIT_S = 0.003
 IN_LINE_S = 0.05
@@ -43,7 +40,7 @@ class Syncer(Service):
 
     route = "/sync"
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Core) -> None:
         super().__init__(server)
         self._running: Steps | None = None
         self._queued: Steps | None = None
@@ -143,7 +140,7 @@ class Syncer(Service):
         """Return whether the leader keeps a quorum while all replicas that return True block."""
         server, leader, node = self.server, self._slot.leader, self._slot.id
         members = server.members
-        if len(server._first.groups) > 1:  # this process may lead another group
+        if server.config.group or server.config.groups:  # this process may lead another group
             return False
         if members == (node,):
             return True
