@@ -108,6 +108,7 @@ class Member(Core, Protocol):
     agreement: Agreement
     lineage: Lineage
     syncer: Syncer
+    services: tuple[Service, ...]
     seed: Seed | None
 
     @property

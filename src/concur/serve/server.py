@@ -113,7 +113,7 @@ class Server:
         self.machine = node_machine(self.protocol, self._batch)
         if self._batch.pure:
             self._batch.lookahead = Lookahead(self._batch, env.monotonic)
-        self.directory = Directory(self)
+        self.directory: Directory = Directory(self)
         self.changes = Changes(self)
         self.waiting = ""
         """What `start` is waiting for, while the node has not found its cluster."""
@@ -164,11 +164,11 @@ class Server:
         """Closes the open resources, in reverse order. All groups share it."""
         self._claiming: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._first = self
+        self._first: Server = self
         self.others = tuple(map(Server, config.others()))
         for other in self.others:
             other.directory, other._first = self.directory, self
-        self.groups = {server.config.group: server for server in (self, *self.others)}
+        self.groups: dict[str, Server] = {each.config.group: each for each in (self, *self.others)}
 
     def use_config(self, config: NodeConfig) -> None:
         """Take a configuration with other parameters, before starting. Raises BadInput."""
@@ -189,7 +189,7 @@ class Server:
                 f"nodes {', '.join(replicas)}, but the cluster has {', '.join(founders)}, and "
                 f"{self.protocol.label} never changes its members; {Remedy.LIST_MEMBERS}"
             )
-        self.topology = topology_of(self.protocol, founders, replicas)
+        self.topology: Config = topology_of(self.protocol, founders, replicas)
         self.roles = roles_of(self.config, self.topology)
         self.identity = identity_of(self.config, len(founders))
 

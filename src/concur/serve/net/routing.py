@@ -18,7 +18,7 @@ class Router:
     def __init__(self, first: "Server") -> None:
         self.first, self.groups, self.directory = first, first.groups, first.directory
         self._services = {
-            name + service.route: service
+            name + service.route: (service, server.peers)
             for name, server in self.groups.items()
             for service in server.services
         }
@@ -46,8 +46,8 @@ class Router:
             self.first.transport.counters["dropped: other cluster"] += 1
             return
         if server is None:
-            if service := self._services.get(group):
-                peers = service.server.peers
+            if found := self._services.get(group):
+                service, peers = found
                 if service is peers or source not in peers.blocked:
                     service.receive(source, bytes(message))
                 return
