@@ -1,24 +1,16 @@
 cimport cython
 
 from concur.serve.pipeline.batch_pacer cimport Lane
+from concur.serve.pipeline.batching cimport PendingBatch, Pipeline
 from concur.serve.redis.connection cimport RespConnection
 
-@cython.final
-cdef class PendingBatch:
-    cdef readonly list bodies, segments
-    cdef public bint ticked, writes
-
-cdef class Gateway:
-    cdef dict __dict__
-    cdef readonly Lane reads, writes
-
-    @cython.locals(connection=RespConnection, bodies=list, keys=list)
-    @cython.locals(keys_left=Py_ssize_t, bytes_left=Py_ssize_t, count=Py_ssize_t)
-    cdef PendingBatch _fill_batch(self, Lane lane)
-    cdef _submit(self, Lane lane, PendingBatch batch)
-    @cython.locals(connection=RespConnection, results=list, replies=list, at=Py_ssize_t)
-    cdef _deliver(self, PendingBatch batch, result)
+cdef class Gateway(Pipeline):
+    cdef _keys_for(self, Lane lane)
+    @cython.locals(connection=RespConnection, bodies=list, keys=list, count=Py_ssize_t)
+    cdef _take(self, client, PendingBatch batch, bint diverts)
+    @cython.locals(connection=RespConnection, replies=list, at=Py_ssize_t)
+    cdef _deliver(self, PendingBatch batch, list results)
     @cython.locals(connection=RespConnection)
-    cdef _fail(self, PendingBatch batch, failure)
+    cdef _fail(self, PendingBatch batch, outcome)
     @cython.locals(connection=RespConnection)
     cdef _put_back(self, PendingBatch batch, missing)

@@ -99,9 +99,11 @@ class Batch(Machine[S, tuple[Any, ...]]):
 
     def checked(self, body: bytes, level: int) -> bytes:
         """Return the batch `body`, which has no malformed command, with `Checked` appended."""
-        commands = self.recall(body)
-        elements = memoryview(body)[{0xDC: 3, 0xDD: 5}.get(body[0], 1) :]
-        body = b"".join((_header(len(commands) + 1), elements, _encode(Checked(level))))
+        return self.assemble([*map(bytes, _elements(body))], self.recall(body), level)
+
+    def assemble(self, bodies: list[bytes], commands: tuple[Any, ...], level: int | None) -> bytes:
+        """Join `bodies`, and have `recall` return `commands`. A `level` makes the batch checked."""
+        body = self.join(bodies if level is None else [*bodies, _encode(Checked(level))])
         self._cache.append((body, commands))
         return body
 

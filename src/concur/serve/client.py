@@ -22,7 +22,6 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, Self, TypeVar
 
-import msgspec
 from msgspec.structs import replace
 
 from concur._internal.loop_thread import Call, LoopThread
@@ -33,6 +32,7 @@ from concur.errors import CommandRefused as CommandRefused
 from concur.errors import DefiniteError as DefiniteError
 from concur.errors import IndefiniteError as IndefiniteError
 from concur.machines import Batch, Machine, MachineError
+from concur.machines.coordination.commands import Renew
 from concur.machines.redis import DbSize
 from concur.messages import Codec, Message, decode, encode
 from concur.node import Config
@@ -58,17 +58,15 @@ from concur.serve.net.query import NoAnswer
 from concur.serve.net.tls import client_context
 from concur.serve.net.transport import Transport
 from concur.serve.pipeline import room
-from concur.serve.pipeline.batch_pacer import Lane
+from concur.serve.pipeline.batching import Pipeline, Request
 from concur.serve.pipeline.gate import ClientGate
 from concur.serve.pipeline.rejections import rejection_message
 from concur.serve.pipeline.submission import (
-    Window,
-    batch_submitter,
-    divert_growth,
+    Submitter,
     node_machine,
     submit_to_shards,
 )
-from concur.serve.redis.ticks import Timekeeper, expires_keys, is_timed, tick
+from concur.serve.redis.ticks import RedisPreamble, expires_keys, is_timed
 from concur.serve.replica import direct
 from concur.serve.shards import blocking
 from concur.serve.shards.layout import full_name, is_interactive, shards_of
@@ -84,7 +82,7 @@ WAITING_MAX = 100_000
 WRITES_MAX, READS_MAX = IN_FLIGHT_MAX // 2, IN_FLIGHT_MAX // 2
 """Write batches and read batches that may be in flight."""
 BATCH_BYTES_MAX = 1 << 20
-"""Size limit of a batch that has more than one command."""
+"""The size at which a batch ends. A larger command is sent alone."""
 BATCH_COMMANDS_MAX = 512
 """A replica executes a batch in one step and sends no messages meanwhile, so batches must be
 short.
@@ -113,16 +111,6 @@ class NoStorage:
 
     def save(self, place: str, save: SaveSnapshot, done: Any, lost: Any = None) -> None:
         raise AssertionError(f"{place} saves a snapshot, but clients have no storage")
-
-
-class Request(msgspec.Struct, eq=False):
-    """A command that is waiting for a batch or is in flight."""
-
-    body: bytes
-    read: bool
-    timed: bool  # may set a TTL
-    future: "asyncio.Future[bytes]"
-    sent: bool = False
 
 
 class AsyncClient:
@@ -174,9 +162,6 @@ class AsyncClient:
         self._codec = Codec(self.protocol.messages())
         self._id = f"{name}:{env.token(8)}"  # unique across clients and restarts
         soon, later, now = self._loop.call_soon, self._loop.call_later, self._loop.time
-        self._writes: Lane[Request] = Lane(self._send_writes, soon, later, WRITES_MAX, now)
-        self._reads: Lane[Request] = Lane(self._send_reads, soon, later, READS_MAX, now)
-        self._slowed: Lane[Request] = Lane(lambda: self._send(self._slowed), soon, later, 1)
         self._closed = False
         self._book: Book | None = None
         self._cluster_id = ""  # the first that a majority of the replicas has reported
@@ -184,7 +169,7 @@ class AsyncClient:
         self._foreign: set[str] = set()  # the nodes that report another ID
         self.local = direct.ReadClient(self._send_direct, getattr(self.protocol, "retry_s", 1.0))
         self._clock_lock = asyncio.Lock()
-        self._gate = ClientGate(self._batch, description.nodes)
+        self._gate = ClientGate(self._batch, description.nodes, room.Room(env.monotonic, later))
         role = next(role for role in self.protocol.roles() if role.place == "client")
         self._transport = Transport(
             cluster=full_name(description.cluster, self.protocol), hosted=(self._id,),
@@ -199,8 +184,13 @@ class AsyncClient:
             node_machine(self.protocol, self._batch), Start("new", 1),
         )  # fmt: skip
         invoke = partial(self._host.invoke, self._id)
-        held = Window(self._invoke_if_open, later).submit
-        self._invoke = batch_submitter(self.protocol, self._batch, held, self._gate)
+        gate = self._gate
+        submitter = Submitter(self.protocol, self._batch, self._invoke_if_open, gate, soon, later)
+        submitter.preamble = RedisPreamble(self.protocol, gate, self._now_ms)
+        self._pipeline = Pipeline(
+            submitter.submit, gate, soon, later, BATCH_COMMANDS_MAX, BATCH_BYTES_MAX, WRITES_MAX,
+            READS_MAX, now,
+        )  # fmt: skip
         node: Any = self._host.slots[self._id].node
         self._session: Session | None = None
         if shards := shards_of(self.protocol, node.config):
@@ -210,8 +200,6 @@ class AsyncClient:
                 len(shards), node.in_flight_max_,
             )  # fmt: skip
         self._expires = expires_keys(self.protocol, self._batch)
-        if self._expires:
-            self._invoke = Timekeeper(self._invoke, self.protocol, self._gate, self._now_ms).submit
         for name, address in description.nodes.items():
             self._transport.connect(name, address)
         self._searching = self._loop.create_task(self._search(description.nodes))
@@ -567,14 +555,16 @@ class AsyncClient:
             timeout_s -= await self._sync_clock(timeout_s)
         if timed and self.local.disputed:
             raise DefiniteError(direct.DISPUTED)
-        lane = self._reads if read else self._writes
-        if len(lane.waiting) + (0 if read else len(self._slowed.waiting)) >= WAITING_MAX:
+        pipeline, future = self._pipeline, self._loop.create_future()
+        lane = pipeline.reads if read else pipeline.writes
+        if len(lane.waiting) + (0 if read else len(pipeline.slowed.waiting)) >= WAITING_MAX:
             raise DefiniteError(f"the client's queue is full: {WAITING_MAX:,} commands")
-        request = Request(body, read, timed, self._loop.create_future())
-        lane.join(request)
+        done = partial(self._resolve, future, read)
+        request = Request(body, done, future.done, timed=timed, ordered=type(command) is not Renew)
+        pipeline.add(request, read)
         timer = self._loop.call_later(timeout_s, self._on_deadline, request, timeout_s)
         try:
-            return self.decode_result(await request.future)
+            return self.decode_result(await future)
         finally:
             timer.cancel()
 
@@ -621,72 +611,26 @@ class AsyncClient:
         return now_ms + (env.uptime_ns() - at_ns) // 1_000_000
 
     def _on_deadline(self, request: Request, timeout_s: float) -> None:
-        if not request.future.done():
-            error = IndefiniteError if request.sent and not request.read else DefiniteError
-            request.future.set_exception(error(f"no answer within {timeout_s:g} s"))
+        failure = Indefinite if request.sent else Definite
+        request.done(failure(f"no answer within {timeout_s:g} s"))
 
-    # --- batches ----------------------------------------------------------------------------------
+    def _resolve(self, future: asyncio.Future[bytes], read: bool, answer: bytes | Outcome) -> None:
+        if future.done():  # it has timed out or was cancelled
+            return
+        if isinstance(answer, bytes):
+            future.set_result(answer)
+        elif isinstance(answer, Ok):  # the machine's error for the whole batch
+            future.set_result(answer.result)
+        elif isinstance(answer, Definite):
+            future.set_exception(DefiniteError(rejection_message(answer, self._batch)))
+        else:
+            future.set_exception((DefiniteError if read else IndefiniteError)(answer.error))
 
     def _invoke_if_open(self, batch: bytes, done: Callable[[Outcome], None]) -> None:
         if self._closed:  # the batch has waited for room in the log or in the session
             done(Definite("the client was closed"))
         else:
             self._host.invoke(self._id, batch, done)
-
-    def _send_writes(self) -> None:
-        self._send(self._writes)
-
-    def _send_reads(self) -> None:
-        self._send(self._reads)
-
-    def _send(self, lane: Lane[Request]) -> None:
-        """Send one batch with as many waiting commands as fit."""
-        batch: list[Request] = []
-        left = BATCH_BYTES_MAX
-        if lane is self._writes:
-            divert_growth(self._gate, lane, self._slowed, in_order=True)
-        while lane.waiting and len(batch) < BATCH_COMMANDS_MAX:
-            if batch and left < len(lane.waiting[0].body):
-                break
-            request = lane.waiting.popleft()
-            if not request.future.done():  # otherwise it timed out or was cancelled
-                request.sent = True
-                batch.append(request)
-                left -= len(request.body)
-        if batch:
-            bodies = [request.body for request in batch]
-            ticks = any(request.timed for request in batch)
-            if ticks:
-                bodies.insert(0, tick(self._now_ms()))
-            done = lane.pacer.track(partial(self._on_outcome, lane, batch, int(ticks)))
-            self._invoke(Batch.join(bodies), done)
-        if lane.waiting:
-            lane.pacer.request_batch()
-
-    def _on_outcome(
-        self, lane: Lane[Request], batch: list[Request], ticks: int, outcome: Outcome
-    ) -> None:
-        if type(outcome) is Ok:
-            results = Batch.split(outcome.result)[ticks:]
-            for request, result in zip(batch, results, strict=False):
-                if not request.future.done():
-                    request.future.set_result(result)
-            rest = batch[len(results) :]  # not executed, because the results filled up
-            for request in rest:
-                request.sent = False
-            lane.waiting.extendleft(reversed(rest))
-        else:
-            assert isinstance(outcome, Definite | Indefinite)
-            if isinstance(outcome, Definite):
-                definite, message = True, rejection_message(outcome, self._batch)
-            else:
-                definite, message = batch[0].read, outcome.error
-            error = DefiniteError if definite else IndefiniteError
-            for request in batch:
-                if not request.future.done():
-                    request.future.set_exception(error(message))
-        if lane.waiting:
-            lane.pacer.request_batch()
 
     # --- local reads ------------------------------------------------------------------------------
 
@@ -742,9 +686,9 @@ class AsyncClient:
             return
         self._closed = True
         self._searching.cancel()
-        for request in (*self._writes.waiting, *self._slowed.waiting, *self._reads.waiting):
-            if not request.future.done():
-                request.future.set_exception(DefiniteError("the client was closed"))
+        for lane in (self._pipeline.writes, self._pipeline.slowed, self._pipeline.reads):
+            for request in lane.waiting:
+                request.done(Definite("the client was closed"))
         self._host.stop()
         for slot in self._host.slots.values():
             for done in list(slot.waiting.values()):

@@ -467,7 +467,7 @@ class Server:
         """The pacer of the gateway's writes, if the node has a gateway that is serving."""
         if self.redis is not None:
             return self.redis.gateway.writes.pacer
-        return self.etcd.gateway.batcher.writes.pacer if self.etcd and self.etcd.serves else None
+        return self.etcd.gateway.pipeline.writes.pacer if self.etcd and self.etcd.serves else None
 
     @property
     def replica(self) -> Node[Any]:

@@ -12,14 +12,11 @@ import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 
-from concur.effects import Definite
 from concur.features import ANNOUNCED
 from concur.messages import Count, decode, encode
 from concur.parts.parameters import LogProtocol
 from concur.serve.interfaces import Core
 from concur.serve.ops.findings import Finding
-from concur.serve.pipeline.batch_pacer import Done
-from concur.serve.pipeline.submission import Submit
 from concur.serve.replica.direct import DISPUTED, Standing
 from concur.serve.service import Service
 from concur.serve.system.environment import env
@@ -68,30 +65,24 @@ class Clock(Service):
         agreed_ms = _uptime_ms() + self._agreed_ms
         return now_ms if abs(now_ms - agreed_ms) <= ERROR_MS_MAX else agreed_ms
 
-    def guard(self, submit: Submit, has_time: Callable[[bytes], bool]) -> Submit:
-        """Return a `submit` that waits until `settled`, and rejects batches with a wrong time."""
+    def guard(self, timed: bool, done: Callable[[str], None]) -> None:
+        """Call `done`, once `settled`, with the reason to reject a batch, or with ""."""
+        if self.settled.is_set():
+            done(DISPUTED if timed and self.disputed else "")
+        else:
+            self.server.spawn(self._hold(timed, done, self._error_ms()))
 
-        async def hold(batch: bytes, done: Done, error_ms: int) -> None:
-            with suppress(TimeoutError):
-                deadline_s = getattr(self.server.protocol, "deadline_s", LogProtocol.deadline_s)
-                async with asyncio.timeout(deadline_s):
-                    await self.settled.wait()
-            if not self.settled.is_set():
-                done(Definite("this node has not reached a voter since it started"))
-            elif abs(self._error_ms() - error_ms) > ERROR_MS_MAX // 2 and has_time(batch):
-                done(Definite("this node's clock differs from its peers'"))
-            else:
-                guarded(batch, done)
-
-        def guarded(batch: bytes, done: Done) -> None:
-            if not self.settled.is_set():
-                self.server.spawn(hold(batch, done, self._error_ms()))
-            elif self.disputed and has_time(batch):
-                self.server.host.loop.call_soon(done, Definite(DISPUTED))
-            else:
-                submit(batch, done)
-
-        return guarded
+    async def _hold(self, timed: bool, done: Callable[[str], None], error_ms: int) -> None:
+        with suppress(TimeoutError):
+            deadline_s = getattr(self.server.protocol, "deadline_s", LogProtocol.deadline_s)
+            async with asyncio.timeout(deadline_s):
+                await self.settled.wait()
+        if not self.settled.is_set():
+            done("this node has not reached a voter since it started")
+        elif timed and abs(self._error_ms() - error_ms) > ERROR_MS_MAX // 2:
+            done("this node's clock differs from its peers'")
+        else:
+            self.guard(timed, done)
 
     def start(self) -> None:
         self.server.spawn(self._run())

@@ -10,11 +10,11 @@ from concur.machines.coordination import State
 from concur.machines.coordination import commands as c
 from concur.machines.digest import entries
 from concur.serve.etcd import errors, translation
-from concur.serve.etcd.batching import MACHINE
 from concur.serve.etcd.calls import Call
 from concur.serve.etcd.errors import Code, Error, Rejected
 from concur.serve.etcd.members import numeric_id
 from concur.serve.etcd.ranges import in_parts, serve_parts, serve_range
+from concur.serve.etcd.results import MACHINE
 from concur.serve.etcd.schema import pb
 from concur.serve.etcd.watches import WatchStream
 

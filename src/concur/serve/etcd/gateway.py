@@ -7,21 +7,23 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from concur._internal.loggers import get_logger
+from concur.effects import Outcome
 from concur.errors import BadInput
 from concur.machines import Refused
 from concur.machines.coordination import State
 from concur.machines.coordination.machine import KeepsStore
 from concur.serve.etcd import errors
 from concur.serve.etcd.api import Method
-from concur.serve.etcd.batching import MACHINE, Batcher, Request
 from concur.serve.etcd.calls import Call, Connection
 from concur.serve.etcd.errors import Error, Rejected
 from concur.serve.etcd.limits import Limits
 from concur.serve.etcd.members import ClientUrls, numeric_id
 from concur.serve.etcd.replica import LocalReplica
+from concur.serve.etcd.results import MACHINE, result_of
 from concur.serve.etcd.schema import pb
 from concur.serve.etcd.slices import SLICE_S, Slicer
 from concur.serve.etcd.watches import WatchHub, WatchStream
+from concur.serve.pipeline.batching import Pipeline, Request
 from concur.serve.replica.announcements import Announcements
 
 if TYPE_CHECKING:
@@ -43,7 +45,10 @@ class Gateway:
     ) -> None:
         self.server, self.urls, self.limits = server, urls, limits
         self.loop = asyncio.get_running_loop()
-        self.batcher = Batcher(server.upgrades.submitter(), limits, server.upgrades)
+        self.pipeline = Pipeline(
+            server.upgrades.submitter().submit, server.upgrades, self.loop.call_soon,
+            self.loop.call_later, limits.batch_keys_max, limits.batch_bytes_max,
+        )  # fmt: skip
 
         def state() -> State:
             return machine.store_of(server.committed.machine_state)
@@ -52,7 +57,7 @@ class Gateway:
             server, ClientUrls.route, lambda: (state().revision, state().history.compacted)
         )
         self.replica = LocalReplica(
-            state, self.batcher, limits, self.announcements.subscribe, server.host.failed.done
+            state, self.pipeline, limits, self.announcements.subscribe, server.host.failed.done
         )
         self.slicer = Slicer(self._on_failed_job)
         self.watches = WatchHub(self)
@@ -107,7 +112,7 @@ class Gateway:
         return call.open
 
     def _is_overloaded(self) -> bool:
-        pending = self.batcher.pending + len(self.replica.waiting) + self._jobs
+        pending = self.pipeline.pending + len(self.replica.waiting) + self._jobs
         return pending >= self.limits.pending_max or self.is_full()
 
     def _guarded(self, call: Call, function: Callable[..., Any], *arguments: Any) -> None:
@@ -127,8 +132,8 @@ class Gateway:
     ) -> None:
         """Execute `command`, which visits about `keys`. If it fails, `call` ends with the error."""
 
-        def done(result: Any) -> None:
-            if type(result) is Error:
+        def done(answer: bytes | Outcome) -> None:
+            if type(result := result_of(answer)) is Error:
                 call.finish(result)
             elif call.open:
                 self._guarded(call, on_result, result)
@@ -137,8 +142,8 @@ class Gateway:
             raise Rejected(errors.NO_LEADER)
         if call.stream is not None and self._is_overloaded():
             raise Rejected(errors.TOO_MANY_REQUESTS)
-        request = Request(MACHINE.encode(command), keys, call, done)
-        self.batcher.add(request, MACHINE.read_only(command))
+        request = Request(MACHINE.encode(command), done, lambda: not call.open, keys)
+        self.pipeline.add(request, MACHINE.read_only(command))
 
     def synchronize(self, done: Callable[[Error | None], None]) -> None:
         """Call `done` when the replica is current, or at once if it has long had no leader."""
@@ -292,7 +297,7 @@ class Gateway:
 
     def is_full(self) -> bool:
         """Return whether requests and responses fill the memory that the gateway may use."""
-        held = self._held_bytes + self.building_bytes + self.batcher.pending_bytes
+        held = self._held_bytes + self.building_bytes + self.pipeline.pending_bytes
         return held >= self.limits.held_bytes_max
 
     def account(self, connection: Connection, held_bytes: int) -> None:

@@ -9,13 +9,14 @@ notes each revision that it returns, and does not read from a copy that is older
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Any
 
+from concur.effects import Outcome
 from concur.machines.coordination import State, Status
 from concur.serve.etcd import errors
-from concur.serve.etcd.batching import MACHINE, Batcher, Request
 from concur.serve.etcd.errors import Error
 from concur.serve.etcd.limits import Limits
+from concur.serve.etcd.results import MACHINE, result_of
+from concur.serve.pipeline.batching import Pipeline, Request
 
 Done = Callable[[Error | None], None]
 
@@ -26,7 +27,7 @@ class LocalReplica:
     def __init__(
         self,
         state: Callable[[], State],
-        batcher: Batcher,
+        pipeline: Pipeline,
         limits: Limits,
         hurry: Callable[[], object],
         has_failed: Callable[[], bool],
@@ -43,7 +44,7 @@ class LocalReplica:
         """Whether the state has caught up since the node started. A wiped one is empty at first."""
         self.hurry = hurry
         """Asks the leader to report its commits at once, for the next seconds."""
-        self._batcher, self._limits = batcher, limits
+        self._pipeline, self._limits = pipeline, limits
         self._loop = asyncio.get_running_loop()
         self._synchronizing = 0
         self.waiting: deque[tuple[int, int, float, Done]] = deque()
@@ -61,9 +62,9 @@ class LocalReplica:
     def synchronize(self, done: Done) -> None:
         """Call `done` when the state has every write that was acknowledged before this call."""
 
-        def on_status(result: Any) -> None:
+        def on_status(answer: bytes | Outcome) -> None:
             self._synchronizing -= 1
-            if type(result) is Error:
+            if type(result := result_of(answer)) is Error:
                 done(result)
                 return
             self.revision = max(self.revision, result[0])
@@ -76,7 +77,7 @@ class LocalReplica:
             done(errors.NO_LEADER)
             return
         self._synchronizing += 1
-        self._batcher.add(Request(MACHINE.encode(Status()), 1, None, on_status), read_only=True)
+        self._pipeline.add(Request(MACHINE.encode(Status()), on_status), read_only=True)
 
     def check(self) -> None:
         """Resume the calls that the state has caught up with, and fail those that are overdue."""

@@ -20,10 +20,10 @@ from concur.machines.coordination import PagedChanges, State
 from concur.machines.coordination.commands import upper_bound
 from concur.machines.coordination.history import Event, weight
 from concur.serve.etcd import errors
-from concur.serve.etcd.batching import MACHINE
 from concur.serve.etcd.calls import Call, Codec
 from concur.serve.etcd.errors import Rejected
 from concur.serve.etcd.ranges import PART_BYTES, in_parts
+from concur.serve.etcd.results import MACHINE
 from concur.serve.etcd.schema import pb
 from concur.serve.etcd.translation import add_events
 

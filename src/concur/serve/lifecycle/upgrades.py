@@ -35,11 +35,13 @@ from concur.serve.members.topology import processes
 from concur.serve.net.frames import Hello
 from concur.serve.ops.findings import Finding
 from concur.serve.pipeline.gate import Gate
-from concur.serve.pipeline.submission import Submit, Window, batch_submitter
+from concur.serve.pipeline.room import Room
+from concur.serve.pipeline.submission import Submitter
 from concur.serve.service import Service
 from concur.serve.storage.capacity import Capacity
 from concur.serve.storage.disk import Damaged, Mismatch, SyncFailed
 from concur.serve.storage.layout import RELEASES
+from concur.serve.system.environment import env
 from concur.sessions import NotUnderstood
 
 log = get_logger("concur.serve")
@@ -72,7 +74,8 @@ class Upgrades(Service, Gate):
         self._skipped: dict[str, str] = {}
         self.clients: dict[str, int] = {}
         """The level of each connected client."""
-        Gate.__init__(self, batch, server.nodes)
+        room = Room(env.monotonic, lambda delay_s, then: server.host.loop.call_later(delay_s, then))
+        Gate.__init__(self, batch, server.nodes, room)
         self.room.is_linked = self._is_linked
 
     def load(self) -> None:
@@ -105,12 +108,13 @@ class Upgrades(Service, Gate):
         if self._timer is not None:
             self._timer.cancel()
 
-    def submitter(self) -> Submit:
-        """Return a function that submits a batch through this gate and the server's client node."""
-        server = self.server
-        invoke = partial(server.host.invoke, server.client)
-        held = Window(invoke, server.host.loop.call_later).submit
-        return server.health.timed(batch_submitter(server.protocol, self.machine, held, self))
+    def submitter(self) -> Submitter:
+        """Return a submitter of batches through this gate and the server's client node."""
+        server, loop = self.server, self.server.host.loop
+        invoke, soon = partial(server.host.invoke, server.client), loop.call_soon
+        submitter = Submitter(server.protocol, self.machine, invoke, self, soon, loop.call_later)
+        submitter.stopwatch = server.health.time_request
+        return submitter
 
     def require(self, level: int) -> None:
         """Mark `level` as used. Raises BadInput, which names the nodes to upgrade, if it cannot."""

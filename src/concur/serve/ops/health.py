@@ -4,10 +4,9 @@ import asyncio
 import logging
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from concur._internal.loggers import get_logger
-from concur.effects import Outcome
 from concur.serve.interfaces import Monitored
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.net.addresses import canonical_host
@@ -17,8 +16,6 @@ from concur.serve.ops.expiry import certificate_findings
 from concur.serve.ops.findings import Finding, Severity, lines_of, why_unready
 from concur.serve.ops.histogram import DurationHistogram
 from concur.serve.ops.readiness import Readiness
-from concur.serve.pipeline.batch_pacer import Done
-from concur.serve.pipeline.submission import Submit
 from concur.serve.service import Service
 from concur.serve.system.environment import env
 
@@ -119,19 +116,10 @@ class Health(Service):
             cause = f"an election needs {needed} nodes (phase1_quorum), and {names} lost its state"
             yield Finding("majority", "alarm", cause, f"if this lasts, {Remedy.RECOVER}")
 
-    def timed(self, submit: Submit) -> Submit:
-        """Return a `submit` that records in `request_times` how long each batch takes."""
-        record, now_ns = self.request_times.record, env.uptime_ns
-
-        def timing(batch: bytes, done: Done) -> None:
-            def on_outcome(outcome: Outcome) -> None:
-                record(now_ns() - start_ns)
-                done(outcome)
-
-            start_ns = now_ns()
-            submit(batch, on_outcome)
-
-        return timing
+    def time_request(self) -> Callable[[], None]:
+        """Return a function that records in `request_times` the time since this call."""
+        start_ns = env.uptime_ns()
+        return lambda: self.request_times.record(env.uptime_ns() - start_ns)
 
     async def _run(self) -> None:
         while True:

@@ -173,7 +173,7 @@ class NodeCollector(Collector):
             yield _counters("gateway_events", "Redis gateway events.", "event", gateway.counters)
         if self.server.etcd is not None and self.server.etcd.serves:
             etcd = self.server.etcd.gateway
-            events = {"batches": etcd.batcher.batches, "commands": etcd.batcher.commands}
+            events = etcd.pipeline.counters
             yield _gauge("etcd_connections", "Connected etcd clients.", len(etcd.connections))
             yield _gauge("etcd_watchers", "Watchers of etcd clients.", etcd.watches.count)
             yield _counters(

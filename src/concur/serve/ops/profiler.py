@@ -19,7 +19,7 @@ LAYERS = {
     "concur.serve.redis": "gateway",
     "concur.serve.etcd": "gateway",
     "concur.serve.redis.resp": "gateway",
-    "concur.serve.pipeline.batch_pacer": "gateway",
+    "concur.serve.pipeline": "gateway",
     "concur.machines": "machine",
     "concur.sessions": "machine",
     "concur.parts.client": "client node",

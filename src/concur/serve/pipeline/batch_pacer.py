@@ -1,4 +1,4 @@
-"""Decide when the Redis gateway or the Python client sends its next batch of commands.
+"""Decide when a gateway or the Python client sends its next batch of commands.
 
 With short round trips, one batch in flight is best: the next batch grows meanwhile, and each sync
 and message is shared by as many commands as possible. With wide-area round trips, a command should
@@ -25,6 +25,7 @@ from concur.effects import Outcome
 from concur.sessions import IN_FLIGHT_MAX
 
 W = TypeVar("W")
+R = TypeVar("R")
 Done = Callable[[Outcome], None]
 Soon = Callable[[Callable[[], None]], object]
 Later = Callable[[float, Callable[[], None]], object]
@@ -120,7 +121,7 @@ class Pacer:
     def in_flight(self) -> int:
         return len(self._in_flight)
 
-    def track(self, done: Done) -> Done:
+    def track(self, done: Callable[[R], None]) -> Callable[[R], None]:
         """Record a batch as in flight, and return the callback for its outcome.
 
         The callback calls `done`, which must call `request_batch` if more commands are waiting.
@@ -131,7 +132,7 @@ class Pacer:
         if self._now is not None:
             self._sent_s = self._now()
 
-        def on_outcome(outcome: Outcome) -> None:
+        def on_outcome(outcome: R) -> None:
             del self._in_flight[number]
             done(outcome)
 

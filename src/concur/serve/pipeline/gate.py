@@ -17,9 +17,8 @@ from concur.serve.pipeline.room import Room
 class Gate:
     """One process's view of the feature level of a cluster that runs `machine`."""
 
-    def __init__(self, machine: Batch[Any], nodes: Iterable[str]) -> None:
-        self.machine = machine
-        self.room = Room()
+    def __init__(self, machine: Batch[Any], nodes: Iterable[str], room: Room) -> None:
+        self.machine, self.room = machine, room
         self.commands = frozenset(map(_tag, machine.commands))
         self.lacking: dict[str, frozenset[str]] = {}
         """The tags of the commands that a node's machine does not have, for each such node."""

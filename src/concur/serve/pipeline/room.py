@@ -15,8 +15,8 @@ from typing import Any, Literal
 import msgspec
 
 from concur.messages import decode
+from concur.serve.pipeline.batch_pacer import Clock, Later
 from concur.serve.pipeline.throttle import LOG, Throttle
-from concur.serve.system.environment import env
 
 ROUTE = "/room"
 """Appended to a group's name on frames that carry a `Report`."""
@@ -41,7 +41,8 @@ class Report(msgspec.Struct, frozen=True, array_like=True):
 class Room:
     """One process's view of its cluster's room. Its owner sets the two functions."""
 
-    def __init__(self) -> None:
+    def __init__(self, now: Clock, later: Later) -> None:
+        self._now = now
         self.is_linked: Callable[[str], bool] = lambda node: True
         self.read_usage: Callable[[Callable[[Any], None]], None] = lambda done: done(None)
         """Passes the result of the command `Usage` to its argument, or None if it fails."""
@@ -54,7 +55,7 @@ class Room:
         self.owed: list[Any] = []
         """Commands that are never refused, because they put back what was just taken."""
         self._scarce: dict[str, tuple[float, dict[str, int]]] = {}
-        self.throttle = Throttle(self.log_left)
+        self.throttle = Throttle(self.log_left, now, later)
 
     @property
     def is_ample(self) -> bool:
@@ -68,7 +69,7 @@ class Room:
             self.throttle.reset()
         self._scarce.pop(node, None)
         if report.scarce:
-            self._scarce[node] = env.monotonic() + VALID_S, report.scarce
+            self._scarce[node] = self._now() + VALID_S, report.scarce
         if report.quota is not None:  # it may be stale, so it gives no credit
             self.credit = min(self.credit or 0, report.quota // EXPANSION_MAX)
 
@@ -83,7 +84,7 @@ class Room:
         return min([max(left[LOG], 0) for *_, left in self._rooms(of_log=True)], default=None)
 
     def _rooms(self, of_log: bool = False) -> list[tuple[str, str, dict[str, int]]]:
-        now_s, reports = env.monotonic(), self._scarce.items()
+        now_s, reports = self._now(), self._scarce.items()
         self._scarce = {n: each for n, each in reports if now_s < each[0] and self.is_linked(n)}
         rooms = [(node, name, left) for node, (_, left) in self._scarce.items() for name in left]
         return [room for room in rooms if (room[1] == LOG) == of_log]
@@ -98,6 +99,10 @@ class Room:
         for _, name, left in rooms:
             left[name] -= size
         return ""
+
+    def reserve(self, size: int, done: Callable[[str], None]) -> None:
+        """Like `admit`, after waiting for room in the log."""
+        self.throttle.admit(size, lambda why: done(why) if why else self.admit(size, done))
 
     def admit(self, size: int, done: Callable[[str], None]) -> None:
         """Call `done`, now or later, with the reason to refuse `size` more bytes, or with ""."""

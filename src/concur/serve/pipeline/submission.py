@@ -1,21 +1,22 @@
-"""Submit batches of client commands to a protocol, in the form that its ordering calls for.
+"""Submit a batch of commands to a protocol's client node, and return their results.
 
-The Redis gateway and the Python client collect commands into batches (`concur.machines.batch`). A
-protocol that orders commands treats a batch as one opaque command. A protocol that declares
-`ordering="none"` has no log entry to share, and must inspect each command, for example to find its
-key. Its nodes therefore run the plain machine, and receive a batch's commands one at a time.
+A batch is decoded once, and stays a list of commands through these steps:
 
-A command that the protocol does not serve (`Protocol.serves`), or that a node is too old or too
-full for (`concur.serve.pipeline.gate`), never reaches it. The command gets an error result, and the
-rest of its batch runs.
+1. `guard` holds or rejects it while the node's clock cannot be trusted.
+2. The `Preamble` puts commands ahead of it, such as a tick.
+3. A command that the protocol does not serve (`Protocol.serves`), or that a node is too full or too
+   old for, gets an error result. The others go on, after any wait for the log or the quota.
+4. A protocol that orders commands gets them as one opaque command (`concur.machines.batch`). One
+   that declares `ordering="none"` has no log entry to share, and must inspect each command, for
+   example to find its key. Its nodes run the plain machine, and get the commands one at a time.
 """
 
-import asyncio
+import typing
 from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from msgspec import Raw, msgpack
+import msgspec
 
 from concur.base import Protocol
 from concur.effects import Definite, Indefinite, Ok, Outcome
@@ -24,16 +25,19 @@ from concur.features import ANNOUNCED, QUOTAS
 from concur.machines import Machine, Redis, Refused
 from concur.machines.base import Full
 from concur.machines.batch import RESULT_BYTES_MAX, Batch, Malformed
-from concur.machines.coordination.commands import Renew
-from concur.machines.redis import DeleteOverdue, InDatabase, LiftLimits, Tick, Usage
-from concur.machines.redis.transactions import member
+from concur.machines.redis import Usage
 from concur.messages import decode, encode
 from concur.parts.client import FULL
 from concur.parts.transactions import steps
-from concur.serve.pipeline.batch_pacer import Done, Lane, Later
+from concur.serve.pipeline.batch_pacer import Done, Later, Soon
 from concur.serve.pipeline.gate import Gate
+from concur.serve.pipeline.room import Room
 
 Submit = Callable[[bytes, Done], None]
+Results = list[bytes] | Outcome
+"""The encoded results of a batch's first commands; any others were not executed. Or the outcome of
+a batch that has failed as a whole, which is `Ok` if the machine's result is not a list.
+"""
 
 HOLD_S = 0.02
 """How often a held batch tries its session again."""
@@ -86,108 +90,204 @@ class Window:
             self.submit(*each)
 
 
-def divert_growth(gate: Gate, writes: Lane[Any], to: Lane[Any], in_order: bool = False) -> None:
-    """While growth is slowed down, move it to a lane of its own, so that other writes pass it.
+class Preamble(typing.Protocol):
+    """The commands that a machine needs ahead of a batch. Clients never see their results."""
 
-    With `in_order`, the writes that are queued behind it follow it, except renewals of leases.
-    """
-    if not gate.room.throttle.is_active:
-        while to.waiting:  # later writes must not overtake these
-            writes.waiting.appendleft(to.waiting.pop())
-        return
-    follows = False
-    for _ in range(len(writes.waiting)):
-        request = writes.waiting.popleft()
-        commands = gate.machine.recall(Batch.join([request.body]))
-        if gate.machine.may_grow(commands) or (follows and type(commands[0]) is not Renew):
-            to.join(request)
-            follows = in_order
+    def before(self, commands: tuple[Any, ...], size: int, timed: bool) -> list[Any]:
+        """Return what precedes `commands`, which have `size` bytes, and if `timed` set a TTL."""
+
+    def confirm(self, preamble: tuple[Any, ...], results: list[bytes]) -> bool:
+        """Return whether the results stand. If not, the batch is repeated as a timed one."""
+
+
+class Submission(msgspec.Struct):
+    """A batch on its way through a `Submitter`. Its first `ahead` commands are the preamble."""
+
+    bodies: list[bytes]
+    commands: tuple[Any, ...]
+    joined: bytes
+    """The encoded batch as the caller gave it."""
+    done: Callable[[Results], None]
+    stop: Callable[[], None] | None = None
+    may_set_quota: bool = False
+    ahead: int = 0
+    errors: dict[int, bytes] = {}
+    """The results of the refused commands, by position."""
+
+    def accepted(self, items: Any) -> Any:
+        """Return `items`, which are `bodies` or `commands`, without the refused ones."""
+        return [x for at, x in enumerate(items) if at not in self.errors] if self.errors else items
+
+
+class Submitter:
+    """Submits batches through `invoke`, which calls a client node. Its owner may set the hooks."""
+
+    def __init__(
+        self, protocol: Protocol, machine: Batch[Any], invoke: Submit, gate: Gate | None,
+        soon: Soon, later: Later,
+    ) -> None:  # fmt: skip
+        self._protocol, self._machine, self.gate, self._soon = protocol, machine, gate, soon
+        self._invoke = Window(invoke, later).submit
+        self._ordered = protocol.tags.ordering != "none"
+        self.guard: Callable[[bool, Callable[[str], None]], None] = lambda timed, then: then("")
+        """Passes on, now or later, the reason to reject a batch, or ""."""
+        self.preamble: Preamble | None = None
+        self.stopwatch: Callable[[], Callable[[], None]] | None = None
+        """Called as a batch starts. It returns the function to call at its end."""
+        if gate and self._ordered and not protocol.unserved(machine.inner.name, (Usage,)):
+            gate.room.read_usage = self._read_usage
+
+    def submit(self, bodies: list[bytes], timed: bool, done: Callable[[Results], None]) -> None:
+        """Submit the encoded commands `bodies`, which may set a TTL if `timed`."""
+        self.guard(timed, partial(self._start, bodies, timed, done))
+
+    def _start(
+        self, bodies: list[bytes], timed: bool, done: Callable[[Results], None], why: str = ""
+    ) -> None:
+        if why:
+            self._soon(partial(done, Definite(why)))
+            return
+        machine, gate, joined = self._machine, self.gate, Batch.join(bodies)
+        batch = Submission(bodies, machine.recall(joined), joined, done)
+        batch.stop = self.stopwatch() if self.stopwatch else None
+        if self.preamble and (ahead := self.preamble.before(batch.commands, len(joined), timed)):
+            batch.bodies, batch.commands = [*map(encode, ahead), *bodies], (*ahead, *batch.commands)
+            batch.ahead = len(ahead)
+        if self._protocol.serves is not None:
+            self._refuse(batch, self._unserved)
+        if not gate or gate.room.is_ample or not machine.may_grow(batch.accepted(batch.commands)):
+            self._send(batch)
         else:
-            writes.waiting.append(request)
+            gate.room.reserve(len(joined), partial(self._on_room, gate.room, batch))
 
-
-def prepended(bodies: list[bytes], batch: bytes) -> bytes:
-    """Return `batch` with the encoded commands `bodies` at its start."""
-    return msgpack.encode([*map(Raw, bodies), *msgpack.decode(batch, type=list[Raw])])
-
-
-def batch_submitter(
-    protocol: Protocol, machine: Batch[Any], invoke: Submit, gate: Gate | None = None
-) -> Submit:
-    """Return a function that submits a batch through `invoke`, which calls a client node."""
-    ordered = protocol.tags.ordering != "none"
-    submit = invoke if ordered else partial(submit_singly, invoke)
-    if gate is not None:
-        submit = partial(submit_gated, gate, ordered, submit)
-        if ordered and not protocol.unserved(machine.inner.name, (Usage,)):
-            gate.room.read_usage = partial(_read_usage, machine, submit)
-        submit = partial(submit_fitting, gate, submit)
-    if protocol.serves is None:
-        return submit
-
-    def unserved(command: Any) -> str:
-        why = protocol.unserved(machine.inner.name, (type(command),))
-        if why and type(machine.inner) is Redis:  # its clients do not know the machine's names
-            why += "; for other commands, scripts and databases, use a protocol such as raft"
-        return f"{protocol.label} {why}" if why else ""
-
-    return partial(submit_except, machine, unserved, submit)
-
-
-def submit_fitting(gate: Gate, submit: Submit, batch: bytes, done: Done) -> None:
-    """Submit a batch, without the commands that add data if the cluster has no room for it."""
-    machine, room = gate.machine, gate.room
-
-    def grows(each: Any) -> bool:
-        return machine.may_grow((each,)) and each not in room.owed
-
-    def on_verdict(why: str) -> None:
-        part = batch
+    def _on_room(self, room: Room, batch: Submission, why: str) -> None:
         if room.credit is not None and room.credit <= 0:
-            part = _first_part(machine, batch, room.quota_left)
+            end = self._decidable(batch, room.quota_left)
+            batch.bodies, batch.commands = batch.bodies[:end], batch.commands[:end]
         if why:
-            submit_except(machine, lambda each: why * grows(each), submit, part, done, Full)
+            grows = self._machine.inner.may_grow
+            self._refuse(batch, lambda c: why if grows(c) and c not in room.owed else "", Full)
+        self._send(batch)
+
+    def _decidable(self, batch: Submission, quota_left: int) -> int:
+        """Count the commands of `batch` that one read of the quota can decide.
+
+        They end where the store may have become full, or where a full one may have room again. The
+        caller submits the rest anew, as after any batch that was cut short.
+        """
+        size, may_have_freed = 0, False
+        for at, command in enumerate(batch.commands[batch.ahead :], batch.ahead):
+            if self._machine.may_grow((command,)):
+                if may_have_freed if quota_left < 0 else size > max(quota_left, PART_BYTES_MIN):
+                    return at
+                size += len(batch.bodies[at])
+            elif not self._machine.read_only((command,)):
+                may_have_freed = True
+        return len(batch.commands)
+
+    def _send(self, batch: Submission) -> None:
+        mark = self._pass_gate(self.gate, batch) if self.gate else None
+        bodies = batch.accepted(batch.bodies)
+        if not bodies:  # callers expect the results in a later turn of the loop
+            self._soon(partial(self._finish, batch, 0, []))
+        elif not self._ordered:
+            submit_singly(self._invoke, bodies, partial(self._finish, batch, len(bodies)))
         else:
-            submit(part, done)
+            body = batch.joined
+            if mark or batch.ahead or len(bodies) != Batch.length(body):
+                body = self._machine.assemble(bodies, tuple(batch.accepted(batch.commands)), mark)
+            self._invoke(body, lambda outcome: self._finish(batch, len(bodies), split(outcome)))
 
-    def on_paced(why: str) -> None:
-        if why:
-            on_verdict(why)
-        else:
-            room.admit(len(batch), on_verdict)
+    def _pass_gate(self, gate: Gate, batch: Submission) -> int | None:
+        """Refuse what a node could not execute. Return the level to mark the rest with, if any."""
+        inner, commands = self._machine.inner, batch.accepted(batch.commands)
+        needed = inner.level_of(commands)
+        if Malformed in map(type, commands) or gate.refusal(needed, commands):
+            self._refuse(batch, gate.refusal_of)
+            needed = inner.level_of(commands := batch.accepted(batch.commands))
+        # Every release that knows the mark understands the Redis commands that preceded it.
+        marks = gate.level >= ANNOUNCED and (needed >= ANNOUNCED or type(inner) is not Redis)
+        if not (marks or needed > gate.used) or self._machine.read_only(commands):
+            return None
+        if needed > gate.used:
+            gate.use(needed)
+        batch.may_set_quota = needed >= QUOTAS and isinstance(inner, Redis)
+        return needed if marks else None
 
-    if room.is_ample or not machine.may_grow(machine.recall(batch)):
-        submit(batch, done)
-    else:
-        room.throttle.admit(len(batch), on_paced)
+    def _finish(self, batch: Submission, sent: int, results: Results) -> None:
+        if batch.stop:
+            batch.stop()
+        if batch.may_set_quota and self.gate:
+            self.gate.room.credit = 0
+        if isinstance(results, list):
+            del results[sent:]  # a replica of an earlier release also answers the mark
+            for at in sorted(batch.errors):
+                if at <= len(results):  # otherwise the batch was cut short before it
+                    results.insert(at, batch.errors[at])
+            if (ahead := batch.ahead) and self.preamble:
+                if not self.preamble.confirm(batch.commands[:ahead], results):
+                    self._start(batch.bodies[ahead:], True, batch.done)
+                    return
+                del results[:ahead]
+        batch.done(results)
+
+    def _refuse(
+        self, batch: Submission, refusal: Callable[[Any], str], kind: type[Refused] = Refused
+    ) -> None:
+        """Give an error result to each command that is malformed or has a `refusal`."""
+        for at, command in enumerate(batch.commands):
+            if type(command) is Malformed:
+                batch.errors[at] = self._machine.encode_error(BadInput(command.words))
+            elif at not in batch.errors and (why := refusal(command)):
+                batch.errors[at] = self._machine.encode_error(kind(why))
+
+    def _unserved(self, command: Any) -> str:
+        inner = self._machine.inner
+        why = self._protocol.unserved(inner.name, (type(command),))
+        if why and type(inner) is Redis:  # its clients do not know the machine's names
+            why += "; for other commands, scripts and databases, use a protocol such as raft"
+        return f"{self._protocol.label} {why}" if why else ""
+
+    def _read_usage(self, done: Callable[[Any], None]) -> None:
+        def on_results(results: Results) -> None:
+            done(self._machine.decode_result(results[0]) if isinstance(results, list) else None)
+
+        bodies = [encode(Usage())]
+        self._send(Submission(bodies, (Usage(),), Batch.join(bodies), on_results))
 
 
-def _first_part(machine: Batch[Any], batch: bytes, quota_left: int) -> bytes:
-    """Return the commands of `batch` that one read of the quota can decide.
+def split(outcome: Outcome, skip: int = 0) -> Results:
+    """Return the results in the outcome of a batch, without the first `skip`."""
+    try:
+        return Batch.split(outcome.result)[skip:] if type(outcome) is Ok else outcome
+    except BadInput:
+        return outcome
 
-    They end where the store may have become full, or where a full one may have room again. The
-    caller submits the rest anew, as after any batch that was cut short.
+
+def submit_singly(invoke: Submit, bodies: list[bytes], done: Callable[[Results], None]) -> None:
+    """Submit the commands of a non-empty batch in order, and report on all of them at once.
+
+    As in `Batch`, the rest is skipped once the results reach `RESULT_BYTES_MAX`. A failure after
+    the first command is indefinite, because a part of the batch has taken effect.
     """
-    bodies, size, may_have_freed = msgpack.decode(batch, type=list[Raw]), 0, False
-    for position, command in enumerate(machine.recall(batch)):
-        if machine.may_grow((command,)):
-            if may_have_freed if quota_left < 0 else size > max(quota_left, PART_BYTES_MIN):
-                return msgpack.encode(bodies[:position])
-            size += len(bodies[position])
-        elif not (machine.read_only((command,)) or _is_preamble(machine, command)):
-            may_have_freed = True
-    return batch
+    results: list[bytes] = []
 
+    def on_outcome(size: int, outcome: Outcome) -> None:
+        if not isinstance(outcome, Ok):
+            done(Indefinite(outcome.error) if results else outcome)
+            return
+        results.append(outcome.result)
+        size += len(outcome.result)
+        if len(results) < len(bodies) and size < RESULT_BYTES_MAX:
+            invoke(bodies[len(results)], partial(on_outcome, size))
+        else:
+            done(results)
 
-def _is_preamble(machine: Batch[Any], command: Any) -> bool:
-    """Return whether a submitter prepends `command`, so that a cut after it makes no progress."""
-    if type(command) is InDatabase:
-        _, command = member(machine.inner, command.body)
-    return type(command) in (Tick, DeleteOverdue, LiftLimits)
+    invoke(bodies[0], partial(on_outcome, 0))
 
 
 def submit_to_shards(gate: Gate, invoke: Submit, body: bytes, done: Done) -> None:
-    """Like `submit_fitting`, for a command or a step of a sharded store."""
+    """Submit a command or a step of a sharded store, unless the cluster has no room for it."""
     if gate.room.is_ample:
         grows = False
     elif body.startswith(steps.PREFIX):
@@ -199,101 +299,3 @@ def submit_to_shards(gate: Gate, invoke: Submit, body: bytes, done: Done) -> Non
         done(Definite(why))
     else:
         invoke(body, done)
-
-
-def _read_usage(machine: Batch[Any], submit: Submit, done: Callable[[Any], None]) -> None:
-    def on_outcome(outcome: Outcome) -> None:
-        done(machine.decode_result(Batch.split(outcome.result)[0]) if type(outcome) is Ok else None)
-
-    submit(machine.encode((Usage(),)), on_outcome)
-
-
-def submit_gated(gate: Gate, ordered: bool, submit: Submit, batch: bytes, done: Done) -> None:
-    """Submit the commands of a batch that pass `gate`, and give the others error results."""
-    machine = gate.machine
-    commands = machine.recall(batch)
-    needed = machine.inner.level_of(commands)
-    if Malformed in map(type, commands) or gate.refusal(needed, commands):
-        rest = partial(submit_gated, gate, ordered, submit)
-        submit_except(machine, gate.refusal_of, rest, batch, done)
-        return
-    # Every release that knows the mark understands the Redis commands that preceded it.
-    mark = gate.level >= ANNOUNCED and (needed >= ANNOUNCED or type(machine.inner) is not Redis)
-    if (mark or needed > gate.used) and not machine.read_only(commands):
-        gate.use(needed)
-        if needed >= QUOTAS and isinstance(machine.inner, Redis):  # it may set the quota
-            done = partial(_without_credit, gate, done)
-        if mark and ordered:
-            batch = machine.checked(batch, needed)
-            done = partial(_without_result_of_mark, len(commands), done)
-    submit(batch, done)
-
-
-def _without_credit(gate: Gate, done: Done, outcome: Outcome) -> None:
-    gate.room.credit = 0
-    done(outcome)
-
-
-def _without_result_of_mark(count: int, done: Done, outcome: Outcome) -> None:
-    """Pass on at most `count` results. A replica of an earlier release also answers the mark.
-
-    A new node marks its batches until it has heard that the cluster has such a replica.
-    """
-    if isinstance(outcome, Ok) and Batch.length(outcome.result) > count:
-        outcome = Ok(msgpack.encode(Batch.split(outcome.result)[:count]))
-    done(outcome)
-
-
-def submit_except(
-    machine: Batch[Any], refusal: Callable[[Any], str], submit: Submit, batch: bytes, done: Done,
-    kind: type[Refused] = Refused,
-) -> None:  # fmt: skip
-    """Submit the valid commands of a batch that have no `refusal`. The others get error results."""
-    served, errors = [], {}
-    commands = zip(machine.recall(batch), msgpack.decode(batch, type=list[Raw]), strict=True)
-    for position, (command, body) in enumerate(commands):
-        if type(command) is Malformed:
-            errors[position] = machine.encode_error(BadInput(command.words))
-        elif why := refusal(command):
-            errors[position] = machine.encode_error(kind(why))
-        else:
-            served.append(bytes(body))
-
-    def on_outcome(outcome: Outcome) -> None:
-        if isinstance(outcome, Ok):
-            results = Batch.split(outcome.result)
-            for position, error in errors.items():
-                if position <= len(results):  # otherwise the batch was cut short before it
-                    results.insert(position, error)
-            outcome = Ok(msgpack.encode(results))
-        done(outcome)
-
-    if not errors:
-        submit(batch, done)
-    elif served:
-        submit(Batch.join(served), on_outcome)
-    else:  # callers expect the outcome in a later turn of the loop
-        asyncio.get_running_loop().call_soon(done, Ok(msgpack.encode(list(errors.values()))))
-
-
-def submit_singly(invoke: Submit, batch: bytes, done: Done) -> None:
-    """Submit the commands of a non-empty batch in order, and report one outcome for all of them.
-
-    As in `Batch`, the rest is skipped once the results reach `RESULT_BYTES_MAX`. A failure after
-    the first command is indefinite, because a part of the batch has taken effect.
-    """
-    bodies = msgpack.decode(batch, type=list[Raw])
-    results: list[bytes] = []
-
-    def on_outcome(size: int, outcome: Outcome) -> None:
-        if not isinstance(outcome, Ok):
-            done(Indefinite(outcome.error) if results else outcome)
-            return
-        results.append(outcome.result)
-        size += len(outcome.result)
-        if len(results) < len(bodies) and size < RESULT_BYTES_MAX:
-            invoke(bytes(bodies[len(results)]), partial(on_outcome, size))
-        else:
-            done(Ok(msgpack.encode(results)))
-
-    invoke(bytes(bodies[0]), partial(on_outcome, 0))

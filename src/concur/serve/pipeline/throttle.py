@@ -4,12 +4,11 @@ They wait here, before they enter a session. At the leader they would hold up ev
 that session, including renewals of leases and deletes, for which the log keeps a reserve.
 """
 
-import asyncio
 import math
 from collections import deque
 from collections.abc import Callable
 
-from concur.serve.system.environment import env
+from concur.serve.pipeline.batch_pacer import Clock, Later
 
 LOG = "log"
 """The resource in a `Report`."""
@@ -25,8 +24,8 @@ POLL_S = 0.01
 class Throttle:
     """One process's queue of batches. `left` returns the room in the log, or None if ample."""
 
-    def __init__(self, left: Callable[[], int | None]) -> None:
-        self._left = left
+    def __init__(self, left: Callable[[], int | None], now: Clock, later: Later) -> None:
+        self._left, self._now, self._later = left, now, later
         self._waiting: deque[tuple[int, float, Callable[[str], None]]] = deque()
         self._next_s = -math.inf
         self._full_since_s = math.inf
@@ -38,19 +37,19 @@ class Throttle:
 
     def admit(self, size: int, done: Callable[[str], None]) -> None:
         """Call `done`, now or later, with "" if `size` bytes may go, or else with `LOG_FULL`."""
-        self._waiting.append((size, env.monotonic(), done))
+        self._waiting.append((size, self._now(), done))
         if len(self._waiting) == 1:  # otherwise a poll is due
             self._poll()
 
     def _poll(self) -> None:
-        left, now_s = self._left(), env.monotonic()
+        left, now_s = self._left(), self._now()
         self._full_since_s = min(self._full_since_s, now_s) if left == 0 else math.inf
         decided = []
         while self._waiting:
             size, since_s, done = self._waiting[0]
             is_early = left is not None and (left == 0 or now_s < self._next_s)
             if is_early and now_s < min(since_s, self._full_since_s) + WAIT_S_MAX:
-                asyncio.get_running_loop().call_later(POLL_S, self._poll)
+                self._later(POLL_S, self._poll)
                 break
             if left:
                 start_s = min(max(self._next_s, now_s - POLL_S), now_s)

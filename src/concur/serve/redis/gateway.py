@@ -1,9 +1,7 @@
 """The Redis gateway, which merges the commands of all connections into batches.
 
-The commands that arrive in one iteration of the event loop become a single `Invoke`. With any
-protocol, that costs one log entry, one execution on each replica and one reply. Reads are batched
-separately, because protocols have faster paths for them. While batches are in flight, the next ones
-grow.
+It is a `Pipeline` whose lanes hold connections, so that a command needs no object of its own. A
+connection has at most one segment of its commands in flight, which keeps them in order.
 
 The gateway does not depend on the host: its caller supplies callbacks. Only scripts, which run in a
 child process, need an event loop.
@@ -18,10 +16,12 @@ from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import BadInput
 from concur.machines import Batch, MachineError, Redis
 from concur.machines.redis.keyspace import Keyspace, key_total
-from concur.serve.ops.profiler import framed
+from concur.messages import encode
 from concur.serve.pipeline.batch_pacer import Lane, Later, Soon
+from concur.serve.pipeline.batching import PendingBatch, Pipeline
 from concur.serve.pipeline.rejections import rejection_message
 from concur.serve.pipeline.room import Room
+from concur.serve.pipeline.submission import Results, Submit, Submitter, split
 from concur.serve.redis.connection import RespConnection
 from concur.serve.redis.limits import Limits
 from concur.serve.redis.pubsub import PubSub
@@ -41,18 +41,6 @@ it copies about eight pages of memory.
 
 Segment = tuple[RespConnection, list[bytes], list[int], list[Reply | bytes]]
 """One connection's share of a batch: connection, commands, key counts and reply functions."""
-
-
-class PendingBatch:
-    """A batch that is being assembled or is in flight."""
-
-    __slots__ = ("bodies", "segments", "ticked", "writes")
-
-    def __init__(self) -> None:
-        self.segments: list[Segment] = []
-        self.bodies: list[bytes] = []
-        self.writes = False
-        self.ticked = False
 
 
 class _Caller:
@@ -79,14 +67,14 @@ class _Caller:
         pass
 
 
-class Gateway:
+class Gateway(Pipeline):
     """Batch the commands of Redis connections, submit them, and distribute the results.
 
     Parameters
     ----------
     invoke : callable
         `invoke(body, done)` submits an encoded command of `MACHINE`, and later calls `done`
-        with its outcome.
+        with its outcome. A server passes its `Submitter` instead.
     soon : callable
         `soon(f)` calls `f` at the end of this iteration of the event loop, like `call_soon`.
     later : callable
@@ -115,7 +103,7 @@ class Gateway:
 
     def __init__(
         self,
-        invoke: Callable[[bytes, Callable[[Outcome], None]], None],
+        invoke: Submit | Submitter,
         soon: Soon,
         later: Later,
         *,
@@ -129,6 +117,14 @@ class Gateway:
         follow: Callable[[], bool] = lambda: False,
         gets_log: Callable[[], bool] | None = None,
     ) -> None:
+        if isinstance(invoke, Submitter):
+            submit, gate = invoke.submit, invoke.gate
+        else:
+            submit, gate = partial(_submit_unchecked, invoke, clock_ms), None
+        Pipeline.__init__(
+            self, submit, gate, soon, later, limits.batch_keys_max, limits.batch_bytes_max,
+            limits.writes_max, limits.reads_max,
+        )  # fmt: skip
         self.info = info
         self.clock_ms = clock_ms
         self.password = password
@@ -136,28 +132,20 @@ class Gateway:
         self.log = log
         self.held = 0
         self.connections: dict[int, RespConnection] = {}
-        self.counters = {
-            "commands": 0, "batches": 0, "connections": 0, "refused_connections": 0, "evicted": 0,
+        self.counters |= {
+            "connections": 0, "refused_connections": 0, "evicted": 0,
             "local_commands": 0, "script_retries": 0, "unknown_commands": 0,
             "returned_elements": 0, "lost_elements": 0,
         }  # fmt: skip
         self.soon = soon
         self.later = later
-        self._invoke = invoke
         self._due = due
-        self._tick = False
-        write, read = framed(self._send_writes, __name__), framed(self._send_reads, __name__)
-        self.writes: Lane[RespConnection] = Lane(write, soon, later, limits.writes_max)
-        self.reads: Lane[RespConnection] = Lane(read, soon, later, limits.reads_max)
-        self._slowed: Lane[RespConnection] = Lane(self._send_slowed, soon, later, 1)
-        """The connections that add data while that is slowed down. Other writes pass them."""
-        self._framed_on_outcome = framed(self._on_outcome, __name__)
         self.has_replica = state is not None
         self.state = state or MACHINE.initial
         self.follow = follow
         self.gets_log = gets_log
         """Returns whether the replica gets the log, unlike a spare. None: it always does."""
-        self.room = Room()
+        self.room = Room(lambda: 0.0, later) if gate is None else gate.room
         """What `invoke` knows of the cluster's room. By default there is always enough."""
         self.takes_long: Callable[[], bool] = lambda: False
         """Returns whether the cluster understands long transactions, and slices them."""
@@ -233,92 +221,43 @@ class Gateway:
             self._tick = True
             self.writes.pacer.request_batch()
 
-    def _send_writes(self) -> None:
-        batch = self._fill_batch(self.writes)
-        if self._tick or batch.ticked:
-            self._tick = False
-            batch.writes = batch.ticked = True
-            batch.bodies.insert(0, tick(self.clock_ms()))
-        self._submit(self.writes, batch)
+    def _keys_for(self, lane: Lane[Any]) -> int:
+        is_slow = lane is not self.reads and key_total(self.state()) >= LARGE_STORE_KEYS
+        return (self._keys_max + 1) // 2 if is_slow else self._keys_max
 
-    def _send_slowed(self) -> None:
-        batch = self._fill_batch(self._slowed)
-        if batch.ticked:
-            batch.bodies.insert(0, tick(self.clock_ms()))
-        self._submit(self._slowed, batch)
-
-    def _send_reads(self) -> None:
-        self._submit(self.reads, self._fill_batch(self.reads))
-
-    def _fill_batch(self, lane: Lane[RespConnection]) -> PendingBatch:
-        """Fill one batch from the waiting connections. Those that do not fit stay queued."""
-        batch, waiting = PendingBatch(), lane.waiting
-        keys_left, bytes_left = self.limits.batch_keys_max, self.limits.batch_bytes_max
-        diverts = lane is self.writes and self.room.log_left() is not None
-        if lane is not self.reads and key_total(self.state()) >= LARGE_STORE_KEYS:
-            keys_left -= keys_left // 2
-        while waiting and keys_left > 0 and bytes_left > 0:
-            connection = waiting.popleft()
-            if not connection.bodies or connection.blocked:
-                # Closed, or not reading its replies. It queues again when it resumes reading.
-                connection.waiting = False
-            elif connection.writes and lane is self.reads:  # a write arrived after it queued
-                self.writes.join(connection)
-            elif diverts and any(map(_may_grow, connection.bodies)):
-                self._slowed.join(connection)
-            else:
-                if connection.writes:
-                    batch.writes = True
-                    batch.ticked |= connection.timed
-                before = connection.bytes
-                bodies, keys, replies = connection.take_segment(keys_left, bytes_left)
-                for count in keys:
-                    keys_left -= count
-                bytes_left -= before - connection.bytes
-                batch.segments.append((connection, bodies, keys, replies))
-                batch.bodies += bodies
-        return batch
-
-    def _submit(self, lane: Lane[RespConnection], batch: PendingBatch) -> None:
-        if batch.bodies:
-            self.counters["batches"] += 1
-            self.counters["commands"] += len(batch.bodies)
-            done = lane.pacer.track(partial(self._framed_on_outcome, lane, batch))
-            self._invoke(Batch.join(batch.bodies), done)
-        if lane.waiting:
-            lane.pacer.request_batch()
+    def _take(self, client: Any, batch: PendingBatch, diverts: bool) -> None:
+        connection: RespConnection = client
+        if not connection.bodies or connection.blocked:
+            # Closed, or not reading its replies. It queues again when it resumes reading.
+            connection.waiting = False
+        elif connection.writes and batch.lane is self.reads:  # a write arrived after it queued
+            self.writes.join(connection)
+        elif diverts and any(map(self._may_grow, connection.bodies)):
+            self.slowed.join(connection)
+        else:
+            batch.timed |= connection.writes and connection.timed
+            before = connection.bytes
+            bodies, keys, replies = connection.take_segment(batch.keys_left, batch.bytes_left)
+            for count in keys:
+                batch.keys_left -= count
+            batch.bytes_left -= before - connection.bytes
+            batch.shares.append((connection, bodies, keys, replies))
+            batch.bodies += bodies
 
     # --- outcomes --------------------------------------------------------------------------------
 
-    def _on_outcome(
-        self, lane: Lane[RespConnection], batch: PendingBatch, outcome: Outcome
-    ) -> None:
-        if type(outcome) is Ok:
-            if lane is not self.reads:  # reads gain nothing from group commit
-                lane.expect(len(batch.segments))
-                if self.pubsub.polling:  # a message precedes the reply to its PUBLISH if it can
-                    self.pubsub.deliver()
-                self.waiters.wake()
-            self._deliver(batch, outcome.result)
-        else:
-            if type(outcome) is Indefinite:
-                _report_pops(batch)
-            self._fail(batch, _failure_reply(outcome, batch.writes))
-        if lane.waiting or (self._tick and lane is self.writes):
-            lane.pacer.request_batch()
-
-    def _deliver(self, batch: PendingBatch, result: bytes) -> None:
-        try:
-            results = Batch.split(result)
-        except BadInput:
-            self._fail(batch, _non_batch_reply(result))
-            return
-        at, end = (1 if batch.ticked else 0), len(results)
+    def _deliver(self, batch: PendingBatch, results: list[bytes]) -> None:
+        writes = batch.lane is not self.reads
+        if writes:
+            if self.pubsub.polling:  # a message precedes the reply to its PUBLISH if it can
+                self.pubsub.deliver()
+            self.waiters.wake()
+        at, end = 0, len(results)
         if end < len(batch.bodies):
             self._put_back(batch, len(batch.bodies) - end)
-        for connection, bodies, keys, replies in batch.segments:
+        for connection, bodies, keys, replies in batch.shares:
             if len(replies) == 1:
-                connection.deliver(replies[0](results[at]))  # type: ignore[operator]
+                connection.deliver(replies[0](results[at]))
                 at += 1
                 continue
             data: list[bytes] = []
@@ -326,44 +265,54 @@ class Gateway:
                 if type(reply) is bytes:
                     data.append(reply)
                 elif at < end:
-                    data.append(reply(results[at]))  # type: ignore[operator]
+                    data.append(reply(results[at]))
                     at += 1
                 else:  # the batch's results filled up, so the rest was not executed: retry it
                     done = sum(type(each) is not bytes for each in replies[:number])
-                    connection.put_back(bodies[done:], keys[done:], replies[number:], batch.writes)
+                    connection.put_back(bodies[done:], keys[done:], replies[number:], writes)
                     break
             connection.deliver(b"".join(data))
 
     def _put_back(self, batch: PendingBatch, missing: int) -> None:
         """Requeue the connections that got no result, ahead of the one that filled the batch."""
         left_out: list[Segment] = []
-        while batch.segments and len(batch.segments[-1][1]) <= missing:
-            left_out.append(batch.segments.pop())
+        while batch.shares and len(batch.shares[-1][1]) <= missing:
+            left_out.append(batch.shares.pop())
             missing -= len(left_out[-1][1])
         for connection, bodies, keys, replies in reversed(left_out):
-            connection.put_back(bodies, keys, replies, batch.writes)
+            connection.put_back(bodies, keys, replies, batch.lane is not self.reads)
             connection.deliver(b"")
 
-    def _fail(self, batch: PendingBatch, failure: bytes) -> None:
-        for connection, _, _, replies in batch.segments:
+    def _fail(self, batch: PendingBatch, outcome: Outcome) -> None:
+        if type(outcome) is Indefinite:
+            _report_pops(batch.shares)
+        failure = _failure_reply(outcome, batch.lane is not self.reads)
+        for connection, _, _, replies in batch.shares:
             if Attempt in map(type, replies):  # the error ends its wait
                 self.waiters.forget(connection)
             connection.deliver(b"".join([r if type(r) is bytes else failure for r in replies]))
 
 
-def _may_grow(body: bytes) -> bool:
-    return MACHINE.may_grow(MACHINE.decode(Batch.join([body])))
+def _submit_unchecked(
+    invoke: Submit, clock_ms: Callable[[], int], bodies: list[bytes], timed: bool,
+    done: Callable[[Results], None],
+) -> None:  # fmt: skip
+    """Stand in for `Submitter.submit` if the cluster behind `invoke` is unknown."""
+    body = Batch.join([encode(tick(clock_ms())), *bodies] if timed else bodies)
+    invoke(body, lambda outcome: done(split(outcome, timed)))
 
 
-def _report_pops(batch: PendingBatch) -> None:
-    for _, _, _, replies in batch.segments:
+def _report_pops(segments: list[Segment]) -> None:
+    for _, _, _, replies in segments:
         for reply in replies:
             if type(reply) is Attempt:
                 reply.on_indefinite()
 
 
-def _failure_reply(outcome: Definite | Indefinite | Any, writes: bool) -> bytes:
+def _failure_reply(outcome: Outcome, writes: bool) -> bytes:
     """Return the error reply for a failed batch. Reads have no effect, so they fail definitely."""
+    if isinstance(outcome, Ok):
+        return _non_batch_reply(outcome.result)
     if type(outcome) is Indefinite and writes:
         return error(f"INDEFINITE the command may have been executed: {outcome.error}")
     if type(outcome) is Definite and outcome.chosen is not None:

@@ -5,20 +5,15 @@ release. `LiftLimits` needs level 3, after which a cluster cannot go back to lev
 therefore sent only when a collection is on its way to that size, unless the node cannot tell.
 """
 
-from collections.abc import Callable
+from typing import Any
 
-from concur.effects import Ok, Outcome
-from concur.errors import BadInput
 from concur.features import ANNOUNCED
-from concur.machines import Batch
 from concur.machines import redis as m
 from concur.machines.redis.collections import length_at
 from concur.machines.redis.keyspace import Keyspace, database
 from concur.machines.redis.transactions import bodies_of, member
 from concur.messages import encode
-from concur.serve.pipeline.batch_pacer import Done
 from concur.serve.pipeline.gate import Gate
-from concur.serve.pipeline.submission import Submit, prepended
 
 NEAR = m.ELEMENTS_MAX // 8
 """The length at which to lift the limit. The margin is for a local replica that lags."""
@@ -31,34 +26,11 @@ _NESTING = frozenset((m.Exec, m.ExecIf, m.Commit, m.InDatabase))
 _RELEVANT = _GROWING | _NESTING
 
 
-def submit_lifting(
-    submit: Submit,
-    gate: Gate,
-    state: Callable[[], Keyspace],
-    batch: bytes,
-    done: Done,
-    near: int = NEAR,
-) -> None:
-    """Submit `batch`, after a `LiftLimits` if it grows a collection of `state()` beyond `near`."""
-
-    def on_outcome(outcome: Outcome) -> None:
-        try:
-            if type(outcome) is Ok:
-                outcome = Ok(encode(Batch.split(outcome.result)[1:]))
-        except BadInput:
-            pass  # the whole batch was refused, which the caller reports
-        done(outcome)
-
-    if gate.level >= ANNOUNCED and not state().lifted and _exceeds(near, gate, state(), batch):
-        submit(prepended([encode(m.LiftLimits())], batch), on_outcome)
-    else:
-        submit(batch, done)
-
-
-def _exceeds(near: int, gate: Gate, state: Keyspace, batch: bytes) -> bool:
-    commands, added = gate.machine.recall(batch), 0
-    if _RELEVANT.isdisjoint(map(type, commands)):
+def needs_lift(gate: Gate, state: Keyspace, commands: tuple[Any, ...], near: int = NEAR) -> bool:
+    """Return whether `commands` grow a collection beyond `near`, and the limit can be lifted."""
+    if gate.level < ANNOUNCED or state.lifted or _RELEVANT.isdisjoint(map(type, commands)):
         return False
+    added = 0
     for outer in commands:
         inside = [(0, outer)]
         if type(outer) in _NESTING:

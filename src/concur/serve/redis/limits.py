@@ -2,8 +2,11 @@
 
 import msgspec
 
+from concur.serve.pipeline.batching import READS_MAX, WRITES_MAX
 from concur.serve.redis.resp import RequestLimits
-from concur.sessions import IN_FLIGHT_MAX
+
+BATCH_KEYS_MAX = 1024
+"""A server's `batch_keys_max`, twice the etcd gateway's: Redis's commands are cheaper."""
 
 
 class Limits(msgspec.Struct, frozen=True):
@@ -57,8 +60,8 @@ class Limits(msgspec.Struct, frozen=True):
     output_low_bytes: int = 256 << 10
     output_bytes_max: int = 64 << 20
     held_bytes_max: int = 512 << 20
-    writes_max: int = IN_FLIGHT_MAX // 2
-    reads_max: int = IN_FLIGHT_MAX // 2 - 1
+    writes_max: int = WRITES_MAX
+    reads_max: int = READS_MAX
     batch_keys_max: int = 512
     batch_bytes_max: int = 4 << 20
     subscriptions_max: int = 100_000

@@ -3,7 +3,6 @@
 import asyncio
 import ssl
 from contextlib import AsyncExitStack
-from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -12,24 +11,20 @@ from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.features import QUOTAS
 from concur.machines import Redis
-from concur.machines.redis import Tick
 from concur.machines.redis.keyspace import Keyspace, due, has_ttls
 from concur.parts.execution import SlicedExecution
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.redis.gateway import Gateway
-from concur.serve.redis.growth import NEAR, submit_lifting
-from concur.serve.redis.limits import Limits
+from concur.serve.redis.growth import NEAR, needs_lift
+from concur.serve.redis.limits import BATCH_KEYS_MAX, Limits
 from concur.serve.redis.server import RedisServer
-from concur.serve.redis.ticks import Timekeeper, expires_keys
+from concur.serve.redis.ticks import RedisPreamble, expires_keys
 from concur.serve.system.fd_limits import files_max
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
 log = get_logger("concur.serve")
-
-BATCH_KEYS_MAX = 1024
-"""Twice the default of `Limits`, which the etcd gateway shares: Redis's commands are cheaper."""
 
 CLOCK_AHEAD_S = 60
 """Warn when the replicated time is this far ahead of the local clock."""
@@ -57,16 +52,16 @@ async def serve_redis(
         found: Keyspace = server.committed.machine_state
         return found
 
-    clock_ms = server.clock.now_ms
-    submit = server.upgrades.submitter()
+    clock_ms, gate, submitter = server.clock.now_ms, server.upgrades, server.upgrades.submitter()
+    # Any node may lose its vote, and then knows no lengths. Level 2 had no such protocol.
+    near = 0 if server.protocol.moves_members else NEAR
+    submitter.preamble = RedisPreamble(
+        server.protocol, gate, clock_ms, lambda commands: needs_lift(gate, state(), commands, near)
+    )
     if expires_keys(server.protocol, batch):
-        # Any node may lose its vote, and then knows no lengths. Level 2 had no such protocol.
-        near = 0 if server.protocol.moves_members else NEAR
-        submit = partial(submit_lifting, submit, server.upgrades, state, near=near)
-        submit = Timekeeper(submit, server.protocol, server.upgrades, clock_ms).submit
-        submit = server.clock.guard(submit, lambda body: type(batch.recall(body)[0]) is Tick)
+        submitter.guard = server.clock.guard
     gateway = Gateway(
-        submit,
+        submitter,
         loop.call_soon,
         loop.call_later,
         info=lambda: {
@@ -83,7 +78,6 @@ async def serve_redis(
         gets_log=(lambda: server.gets_log) if server.protocol.tags.membership else None,
         follow=server.commits.announcements.subscribe,
     )
-    gateway.room = server.upgrades.room
     gateway.takes_long = lambda: (
         server.upgrades.level >= QUOTAS
         and any(

@@ -4,11 +4,12 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any
 
-from concur.effects import Ok, Outcome
+from concur.effects import Ok
 from concur.errors import CommandRefused, IndefiniteError
 from concur.machines import Batch, MachineError
 from concur.parts.transfer import TakeSnapshot
 from concur.serve.interfaces import Core
+from concur.serve.pipeline.submission import Results
 from concur.serve.replica.direct import Delegate
 from concur.serve.system.environment import env
 
@@ -22,16 +23,16 @@ class OwnNode:
     def __init__(self, server: Core, batch: Batch[Any]) -> None:
         self._server, self._machine = server, batch.inner
         self.name = server.config.node
-        self._submit = server.upgrades.submitter()
+        self._submit = server.upgrades.submitter().submit
 
     async def propose(self, command: Any) -> Any:
         """Execute `command`, and return its result. Raises CommandRefused or IndefiniteError."""
-        done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        self._submit(Batch.join([self._machine.encode(command)]), done.set_result)
-        outcome = await asyncio.shield(done)
-        if not isinstance(outcome, Ok):
-            raise IndefiniteError(outcome.error)
-        (data,) = Batch.split(outcome.result)
+        done: asyncio.Future[Results] = asyncio.get_running_loop().create_future()
+        self._submit([self._machine.encode(command)], False, done.set_result)
+        results = await asyncio.shield(done)
+        if not isinstance(results, list | Ok):
+            raise IndefiniteError(results.error)
+        data = results.result if isinstance(results, Ok) else results[0]
         if type(result := self._machine.decode_result(data)) is MachineError:
             raise CommandRefused(result)
         return result

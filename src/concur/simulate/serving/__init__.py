@@ -5,9 +5,9 @@
     thrifty.py      delays a leader's proposals to the followers beyond a majority
     loop.py         the callbacks of an event loop, in virtual time
 
-The decisions are made by the real cluster's code: `concur.serve.pipeline.batch_pacer`,
-`concur.serve.pipeline.submission` and `concur.serve.net.thrifty`. The history has each client's own
-commands, so a checked run tests that code too.
+The decisions are made by the real cluster's code: `concur.serve.pipeline` and
+`concur.serve.net.thrifty`. The history has each client's own commands, so a checked run tests that
+code too.
 """
 
 from collections import Counter
