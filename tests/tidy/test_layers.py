@@ -100,3 +100,24 @@ def test_no_module_imports_from_a_later_row(imports, rows):
 )
 def test_an_import_from_a_later_row_is_found(source, rows):
     assert upward({"concur.serve.host": set(imported_at_run_time(tree(source)))}, rows)
+
+
+SEE_THE_WHOLE_SERVER = {
+    # These create one.
+    "embedded.child", "rehearsal.files", "serve.local.directory", "serve.system.process",
+    # These open its storage, and connect its parts to the transport.
+    "serve.lifecycle.startup", "serve.net.routing",
+    # These are its admin endpoint.
+    "serve.ops.admin", "serve.ops.metrics", "serve.ops.status", "serve.ops.waiting",
+}  # fmt: skip
+
+
+def test_only_its_owners_import_the_server_even_for_typing():
+    importers = {
+        module.removeprefix("concur.")
+        for module, path in modules().items()
+        for node in ast.walk(tree(text(path)))
+        if isinstance(node, ast.Import | ast.ImportFrom)
+        and "concur.serve.server" in imported_at_run_time(node)
+    }
+    assert importers == SEE_THE_WHOLE_SERVER, "take an interface from concur.serve.interfaces"

@@ -150,7 +150,7 @@ class Server:
             keeps_store = check_etcd(self.protocol, self._batch.inner, "listen.etcd")
             from concur.serve.etcd import listener
 
-            self.etcd = listener.EtcdServer(self, keeps_store)
+            self.etcd = listener.EtcdServer(self, keeps_store, self.divergence.alarms)
             self.services += (self.etcd,)
         self.syncer = Syncer(self)
         self.services += (self.syncer,)  # the first to stop: its last sync reports to the others
@@ -387,9 +387,11 @@ class Server:
         if maintenance is not None and config.node in self.topology.universe:
             self.spawn(maintenance(OwnNode(self, self._batch), self.coordinates))
         if config.listen.redis:
-            from concur.serve.redis.startup import serve_redis
+            from concur.serve.redis.startup import make_redis, serve_redis
 
-            await serve_redis(self, tls, clients_max, opened)
+            self.redis = make_redis(self, clients_max, self.commits.announcements.subscribe)
+            opened.push_async_callback(self.redis.close)
+            self.addresses["redis"] = await serve_redis(self.redis, config.listen.redis, tls)
         if self.etcd is not None:
             await self.etcd.listen(clients_max, opened)
         if config.listen.admin:

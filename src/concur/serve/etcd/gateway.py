@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from concur._internal.loggers import get_logger
 from concur.effects import Outcome
@@ -17,17 +17,15 @@ from concur.serve.etcd.api import Method
 from concur.serve.etcd.calls import Call, Connection
 from concur.serve.etcd.errors import Error, Rejected
 from concur.serve.etcd.limits import Limits
-from concur.serve.etcd.members import ClientUrls, numeric_id
+from concur.serve.etcd.members import numeric_id
 from concur.serve.etcd.replica import LocalReplica
 from concur.serve.etcd.results import MACHINE, result_of
 from concur.serve.etcd.schema import pb
 from concur.serve.etcd.slices import SLICE_S, Slicer
 from concur.serve.etcd.watches import WatchHub, WatchStream
+from concur.serve.interfaces import Backend
 from concur.serve.pipeline.batching import Pipeline, Request
 from concur.serve.replica.announcements import Announcements
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 log = get_logger("concur.serve")
 
@@ -41,8 +39,12 @@ class Gateway:
     """Runs the calls of etcd's clients on a server whose machine has a coordination store."""
 
     def __init__(
-        self, server: "Server", machine: KeepsStore, urls: dict[str, str], limits: Limits
-    ) -> None:
+        self, server: Backend, machine: KeepsStore, urls: dict[str, str], limits: Limits,
+        announce: Callable[[Callable[[], tuple[int, ...]]], Announcements],
+        has_failed: Callable[[], bool], alarms: Callable[[], list[str]],
+    ) -> None:  # fmt: skip
+        """`announce` takes the store's position. `alarms` reports replicas that differ."""
+        self._alarms = alarms
         self.server, self.urls, self.limits = server, urls, limits
         self.loop = asyncio.get_running_loop()
         self.pipeline = Pipeline(
@@ -53,11 +55,9 @@ class Gateway:
         def state() -> State:
             return machine.store_of(server.committed.machine_state)
 
-        self.announcements = Announcements(
-            server, ClientUrls.route, lambda: (state().revision, state().history.compacted)
-        )
+        self.announcements = announce(lambda: (state().revision, state().history.compacted))
         self.replica = LocalReplica(
-            state, self.pipeline, limits, self.announcements.subscribe, server.host.failed.done
+            state, self.pipeline, limits, self.announcements.subscribe, has_failed
         )
         self.slicer = Slicer(self._on_failed_job)
         self.watches = WatchHub(self)
@@ -188,7 +188,7 @@ class Gateway:
         call.reply(response)
 
     def _find_id(self) -> int:
-        if id := self.server.peers.record.id:
+        if id := self.server.cluster_id:
             self._cluster_id = numeric_id(id)
         return self._cluster_id
 
@@ -226,12 +226,12 @@ class Gateway:
         return is_full or bool(self.server.upgrades.room.refusal())
 
     def has_diverged(self) -> bool:
-        return bool(self.server.divergence.alarms())
+        return bool(self._alarms())
 
     def problems(self) -> list[str]:
         """Return what makes the node unhealthy, even if it has a leader."""
         full = ["ALARM NOSPACE"] if self.lacks_space() else []
-        return full + self.server.divergence.alarms()
+        return full + self._alarms()
 
     def on_progress(self) -> None:
         """Resume what waits for the replica, after the turn in which it may have executed."""

@@ -2,8 +2,10 @@
 
 import asyncio
 import math
+from collections.abc import Callable
 from contextlib import AsyncExitStack
-from typing import TYPE_CHECKING, cast
+from functools import partial
+from typing import cast
 
 from concur._internal.loggers import get_logger
 from concur.machines.coordination.machine import KeepsStore
@@ -13,13 +15,11 @@ from concur.serve.etcd.grpc import GrpcConnection
 from concur.serve.etcd.http import HttpConnection
 from concur.serve.etcd.limits import Limits
 from concur.serve.etcd.members import ClientUrls
+from concur.serve.interfaces import Core
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.net.resolve import bindable
 from concur.serve.net.tls import on_bad_certificate, server_context
-from concur.serve.replica.announcements import SUBSCRIBE
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
+from concur.serve.replica.announcements import SUBSCRIBE, Announcements
 
 log = get_logger("concur.serve")
 
@@ -35,9 +35,9 @@ class EtcdServer(ClientUrls):
 
     gateway: Gateway
 
-    def __init__(self, server: "Server", machine: KeepsStore) -> None:
+    def __init__(self, server: Core, machine: KeepsStore, alarms: Callable[[], list[str]]) -> None:
         super().__init__(server)
-        self._machine = machine
+        self._machine, self._alarms = machine, alarms
         self.limits = Limits()
         self._warned_s = -math.inf
         self.undecided: dict[asyncio.Transport, None] = {}
@@ -50,7 +50,10 @@ class EtcdServer(ClientUrls):
         tls = server_context(*files) if (files := config.tls_files()) else None
         if tls:  # gRPC offers only h2, and a client that offers both wants JSON
             tls.set_alpn_protocols(["http/1.1", "h2"])
-        self.gateway = Gateway(self.server, self._machine, self.urls, self.limits)
+        announce, failed = partial(Announcements, self.server, self.route), self.server.host.failed
+        self.gateway = Gateway(
+            self.server, self._machine, self.urls, self.limits, announce, failed.done, self._alarms
+        )
         opened.push_async_callback(self._close)
         host, port = split_address(config.listen.etcd, "listen.etcd")
         reporting = on_bad_certificate.set(self.warn)

@@ -1,17 +1,14 @@
 """Tell the other nodes where this one serves etcd's API, since `MemberList` gives every address."""
 
 from ipaddress import ip_address
-from typing import TYPE_CHECKING
 
 from xxhash import xxh64_intdigest
 
 from concur.errors import BadInput
 from concur.serve.config import check_address
+from concur.serve.interfaces import Core
 from concur.serve.net.addresses import join_address, split_address
 from concur.serve.service import Service
-
-if TYPE_CHECKING:
-    from concur.serve.server import Server
 
 
 def numeric_id(name: str) -> int:
@@ -24,7 +21,7 @@ class ClientUrls(Service):
 
     route = "/etcd"
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Core) -> None:
         super().__init__(server)
         self.urls: dict[str, str] = {}
 

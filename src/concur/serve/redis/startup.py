@@ -2,8 +2,7 @@
 
 import asyncio
 import ssl
-from contextlib import AsyncExitStack
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import msgspec
 
@@ -13,6 +12,7 @@ from concur.features import QUOTAS
 from concur.machines import Redis
 from concur.machines.redis.keyspace import Keyspace, due, has_ttls
 from concur.parts.execution import SlicedExecution
+from concur.serve.interfaces import Backend
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.growth import NEAR, needs_lift
@@ -21,21 +21,16 @@ from concur.serve.redis.server import RedisServer
 from concur.serve.redis.ticks import RedisPreamble, expires_keys
 from concur.serve.system.fd_limits import files_max
 
-if TYPE_CHECKING:
-    from concur.serve.server import Server
-
 log = get_logger("concur.serve")
 
 CLOCK_AHEAD_S = 60
 """Warn when the replicated time is this far ahead of the local clock."""
 
 
-async def serve_redis(
-    server: "Server", tls: ssl.SSLContext | None, clients_max: int, opened: AsyncExitStack
-) -> None:
-    """Set `server.redis` and listen for clients until `opened` closes. Raises BadInput."""
+def make_redis(server: Backend, clients_max: int, follow: Callable[[], None]) -> RedisServer:
+    """Return the node's Redis endpoint. `follow` keeps the replica current. Raises BadInput."""
     config = server.config
-    batch = server._batch
+    batch = server.upgrades.machine
     if not isinstance(batch.inner, Redis):
         raise BadInput(
             f"listen.redis: the machine is {config.machine}, expected redis for Redis clients"
@@ -67,7 +62,7 @@ async def serve_redis(
         info=lambda: {
             "node": config.node,
             "protocol": server.protocol.label,
-            "leader": server.leader,
+            "leader": server.replica_status().leader or "",
         },
         clock_ms=clock_ms,
         password=config.secret(config.security.password_file) or None,
@@ -76,7 +71,7 @@ async def serve_redis(
         log=log.warning,
         state=state,
         gets_log=(lambda: server.gets_log) if server.protocol.tags.membership else None,
-        follow=server.commits.announcements.subscribe,
+        follow=follow,
     )
     gateway.takes_long = lambda: (
         server.upgrades.level >= QUOTAS
@@ -85,20 +80,23 @@ async def serve_redis(
             for node in server.replica.with_descendants()
         )
     )
-    server.redis = RedisServer(gateway)
-    opened.push_async_callback(server.redis.close)
-    host, port = split_address(config.listen.redis, "listen.redis")
+    return RedisServer(gateway)
+
+
+async def serve_redis(redis: RedisServer, address: str, tls: ssl.SSLContext | None) -> str:
+    """Listen for clients, and return the address with its actual port. Raises BadInput."""
+    host, port = split_address(address, "listen.redis")
     try:
-        port = await server.redis.listen(host, port, tls)
+        port = await redis.listen(host, port, tls)
     except OSError as error:
-        raise cannot_listen("redis", config.listen.redis, error) from None
-    server.addresses["redis"] = join_address(host, port)
+        raise cannot_listen("redis", address, error) from None
+    return join_address(host, port)
 
 
 class TickPolicy:
     """Decides when one node proposes a tick to expire keys."""
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Backend) -> None:
         self.server = server
         self._warned_of_clock = False
 
