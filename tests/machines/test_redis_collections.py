@@ -9,21 +9,20 @@ from typing import Any
 import pytest
 
 from concur import Raft, Simulation
-from concur.effects import Ok
 from concur.errors import BadInput
 from concur.features import COLLECTIONS, FIRST
-from concur.machines import Batch, MachineError
+from concur.machines import MachineError
 from concur.machines import redis as m
 from concur.machines.digest import digest_of
 from concur.machines.redis import collections, streams, tree
 from concur.machines.redis.snapshot import MAGIC, MAGIC_3
 from concur.messages import decode, encode
-from concur.serve.pipeline.gate import Gate
-from concur.serve.redis.growth import NEAR, submit_lifting
+from concur.serve.redis.growth import NEAR, needs_lift
 from concur.simulate.trace import FileRecorder, replay
 from tests.machines.level_2_transcript import transcript
 from tests.machines.test_redis import REDIS, results
 from tests.machines.test_redis_transactions import after, call, within
+from tests.serve.pipelines import Driver
 
 DATA = Path(__file__).parent / "data"
 KINDS = ("hash", "set", "zset")
@@ -209,24 +208,11 @@ def test_only_lift_limits_lets_a_hash_or_list_grow_further(kind: str, monkeypatc
 def test_a_gateway_lifts_the_limit_once_when_a_collection_grows_large(
     grow: Any, lifts: bool
 ) -> None:
-    machine, batch = Batch(REDIS), Batch.join([encode(grow), encode(m.DbSize())])
-    gate, near = Gate(machine, ("r1",)), after(add("list", names(1, NEAR)))
-
-    def submitted(state: Any) -> list[bytes]:
-        bodies, outcomes = [], []
-
-        def submit(body: bytes, done: Any) -> None:
-            bodies.append(body)
-            done(Ok(machine.run(state, body)[1]))
-
-        submit_lifting(submit, gate, lambda: state, batch, outcomes.append)
-        assert outcomes == [Ok(machine.run(state, batch)[1])]
-        return bodies
-
-    assert machine.run(near, *submitted(near))[0].lifted == lifts
-    assert submitted(after(m.LiftLimits(), state=near)) == [batch]
+    gate, near, batch = Driver(REDIS).gate, after(add("list", names(1, NEAR))), (grow, m.DbSize())
+    assert needs_lift(gate, near, batch) == lifts
+    assert not needs_lift(gate, after(m.LiftLimits(), state=near), batch)
     gate.level = COLLECTIONS
-    assert submitted(near) == [batch]
+    assert not needs_lift(gate, near, batch)
 
 
 # --- bounds on work -------------------------------------------------------------------------------

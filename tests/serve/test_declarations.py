@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from concur.effects import Definite, Indefinite, Ok
 from concur.errors import BadInput
-from concur.machines import Batch
 from concur.machines.batch import RESULT_BYTES_MAX
 from concur.machines.kv import Get, Put
 from concur.serve import local
@@ -141,7 +140,7 @@ def test_a_batch_submitted_singly_has_one_outcome(outcomes, expected):
         sent.append(body)
         done(outcomes[len(sent) - 1])
 
-    submit_singly(invoke, Batch.join(bodies), reported.append)
+    submit_singly(invoke, bodies, reported.append)
     (outcome,) = reported
     assert sent == bodies[: len(outcomes)]
-    assert (Batch.split(outcome.result) if type(outcome) is Ok else outcome) == expected
+    assert outcome == expected

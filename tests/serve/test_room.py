@@ -416,7 +416,7 @@ def test_a_machine_without_a_size_is_measured_by_its_snapshot(tmp_path, monkeypa
 
 
 def test_a_report_is_spent_and_expires(monkeypatch):
-    stored, room = b"\x93\x01\x81\xa4disk\x64\xc0", Room()
+    stored, room = b"\x93\x01\x81\xa4disk\x64\xc0", Room(lambda: env.monotonic(), None)
     assert encode(Report(1, {"disk": 100}, None)) == stored
     monkeypatch.setattr(env, "monotonic", lambda: 0)
     room.hear("r1", stored)

@@ -1,6 +1,5 @@
 """A cluster and a comparison respect what a protocol serves (docs/contract.md, rule 24)."""
 
-import asyncio
 
 import pytest
 
@@ -10,13 +9,13 @@ from concur.errors import BadInput
 from concur.machines import Batch, KeyValue, MachineError
 from concur.machines.batch import Malformed
 from concur.machines.kv import Cas, Get, Put
+from concur.messages import encode
 from concur.protocols.unreplicated import Unreplicated
 from concur.serve.client import AsyncClient, DefiniteError
 from concur.serve.local import make
-from concur.serve.pipeline.gate import ClientGate
-from concur.serve.pipeline.submission import batch_submitter, submit_gated
 from tests.cli.helpers import concur
 from tests.core.test_serves import Plain
+from tests.serve.pipelines import Driver
 from tests.serve.servers import nodes
 from tests.serve.sites import playing_on
 
@@ -36,32 +35,22 @@ CAS = Cas("x", 1, 2)
     ],
 )
 def test_an_unserved_command_fails_alone_in_its_batch(commands, executed, expected):
-    machine = Batch(KeyValue())
-
-    def invoke(body, done):
-        first = machine.encode(machine.decode(body)[:executed])
-        done(Ok(machine.run(machine.initial(), first)[1]))
-
-    async def main():
-        outcome = asyncio.get_running_loop().create_future()
-        batch_submitter(Plain(), machine, invoke)(machine.encode(commands), outcome.set_result)
-        return await outcome
-
-    results = Batch.split(asyncio.run(main()).result)
-    assert list(map(machine.decode_result, results)) == expected
+    driver, results = Driver(KeyValue(), Plain()), []
+    driver.submitter.submit(list(map(encode, commands)), False, results.extend)
+    if executed:
+        driver.execute(executed)
+    driver.wait()
+    assert list(map(driver.machine.decode_result, results)) == expected
 
 
 def test_the_result_that_an_earlier_release_gives_the_mark_is_dropped():
     """A new node marks a batch before it has heard that the leader runs such a release."""
-    machine, outcomes = Batch(KeyValue()), []
-    put, gate = Put("x", 1), ClientGate(machine, ["r1"])
-
-    def invoke(body, done):
-        assert Batch.length(body) == 2
-        done(Ok(machine.encode_result(machine.apply(machine.initial(), (put, Malformed("?")))[1])))
-
-    submit_gated(gate, True, invoke, machine.encode((put,)), outcomes.append)
-    assert list(map(machine.inner.decode_result, Batch.split(outcomes[0].result))) == [None]
+    driver, put, results = Driver(KeyValue()), Put("x", 1), []
+    driver.submitter.submit([encode(put)], False, results.extend)
+    machine, (body, done) = driver.machine, driver.sent.pop()
+    assert Batch.length(body) == 2
+    done(Ok(machine.encode_result(machine.apply(machine.initial(), (put, Malformed("?")))[1])))
+    assert list(map(machine.inner.decode_result, results)) == [None]
 
 
 def test_the_python_client_fails_definitely_at_the_call(tmp_path):

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from concur.errors import BadInput, CommandRefused, IndefiniteError
 from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST
-from concur.machines import Batch
 from concur.machines.kv import KeyValue, Put
 from concur.machines.redis import Get, HashLength, HashSet, Set
 from concur.machines.redis.snapshot import MAGIC
@@ -66,8 +65,8 @@ def connect(cluster, **how):
 
 async def through_gateway(server, *commands):
     done = asyncio.get_running_loop().create_future()
-    server.upgrades.submitter()(Batch.join(list(map(encode, commands))), done.set_result)
-    return [server._batch.inner.decode_result(each) for each in Batch.split((await done).result)]
+    server.upgrades.submitter().submit(list(map(encode, commands)), False, done.set_result)
+    return [server._batch.inner.decode_result(each) for each in await done]
 
 
 def test_an_old_node_gates_commands_until_it_is_upgraded_even_while_it_is_down(tmp_path, levels):

@@ -117,14 +117,14 @@ def test_a_node_without_a_quorum_refuses_at_once_and_then_recovers(tmp_path):
             for name in ("r2", "r3"):
                 await nodes.cluster.crash(name)
             await until(lambda: gateway._leaderless)
-            commands = gateway.batcher.commands
+            commands = gateway.pipeline.counters["commands"]
             assert await client.start("Put", key=b"k").end() == NO_LEADER
             reader, writer = await nodes.socket()
             writer.write(b"GET /health HTTP/1.0\r\n\r\n")
             assert b'{"health":"false","reason":"etcdserver: no leader"}' in await reader.read()
             assert await client.start("MemberList", linearizable=True).end() == NO_LEADER
             assert len((await client.call("MemberList")).members) == 3
-            assert gateway.batcher.commands <= commands + 1  # its own probe
+            assert gateway.pipeline.counters["commands"] <= commands + 1  # its own probe
             await nodes.cluster.start("r2")
             await until(lambda: not gateway._leaderless)
             assert (await client.call("Range", key=b"k")).count == 0
@@ -261,7 +261,7 @@ def test_a_shutdown_answers_pending_calls_and_ends_streams(tmp_path):
             _, release = hold_batches(gateway)
             put = client.start("Put", key=b"k")
             writer.write(post("/v3/kv/put", {"key": "aw=="}))
-            await until(lambda: gateway.batcher.pending == 2)
+            await until(lambda: gateway.pipeline.pending == 2)
             finished = asyncio.create_task(nodes.cluster.servers["r1"].etcd.finish())
             assert await watch.end() == (14, "etcdserver: server stopped")
             release()

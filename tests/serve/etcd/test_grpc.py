@@ -153,7 +153,7 @@ def test_no_input_fails_a_connection_or_leaves_anything_behind(tmp_path):
                 connection.data_received(piece)
             await asyncio.sleep(rng.choice([0, 0.002]))
         if rng.random() < 0.5:  # the others leave before their answers
-            await until(lambda: not gateway.batcher.pending)
+            await until(lambda: not gateway.pipeline.pending)
         if rng.random() < 0.1 and not connection.transport.closed:
             connection.shut_down()
             await asyncio.sleep(0)

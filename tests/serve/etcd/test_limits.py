@@ -194,13 +194,16 @@ def test_a_stream_that_reads_may_send_many_requests_at_once(tmp_path):
 
 def test_requests_that_arrive_together_share_batches_of_bounded_size(tmp_path):
     async def batches_of(client, gateway, count, value):
-        before, puts = gateway.batcher.batches, framed(pb.PutRequest(key=b"k", value=value))
+        before, puts = (
+            gateway.pipeline.counters["batches"],
+            framed(pb.PutRequest(key=b"k", value=value)),
+        )
         calls = [client.open("Put") for _ in range(count)]
         for call in calls:
             client.http.send_data(call.id, puts, end_stream=True)
         client.flush()
         assert len({(await call.next()).header.revision for call in calls}) == count
-        return gateway.batcher.batches - before
+        return gateway.pipeline.counters["batches"] - before
 
     async def main():
         async with served(tmp_path, batch_keys_max=50, batch_bytes_max=2000) as nodes:
@@ -216,7 +219,7 @@ def test_a_write_with_an_unknown_outcome_is_reported_so_and_never_repeated(tmp_p
     async def main():
         async with served(tmp_path) as nodes:
             client, gateway = await nodes.grpc(), nodes.gateway()
-            submit, (batches, release) = gateway.batcher._submit, hold_batches(gateway)
+            submit, (batches, release) = gateway.pipeline._submit, hold_batches(gateway)
             outcomes = {
                 Indefinite("lost"): TIMED_OUT,
                 Definite("x"): NO_LEADER,
@@ -225,9 +228,9 @@ def test_a_write_with_an_unknown_outcome_is_reported_so_and_never_repeated(tmp_p
             for outcome, status in outcomes.items():
                 call = client.start("Put", key=b"k")
                 await until(lambda: batches)
-                batch, done = batches.pop()
+                *batch, done = batches.pop()
                 if status == TIMED_OUT:  # it is executed, and the reply is lost
-                    submit(batch, lambda _, done=done, outcome=outcome: done(outcome))
+                    submit(*batch, lambda _, done=done, outcome=outcome: done(outcome))
                 else:
                     done(outcome)
                 assert await call.end() == status

@@ -249,13 +249,14 @@ class Served:
 
 def held(etcd):
     """Return each count and collection of a gateway that is not zero or empty."""
-    gateway, hub, batcher = etcd.gateway, etcd.gateway.watches, etcd.gateway.batcher
+    gateway, hub, pipeline = etcd.gateway, etcd.gateway.watches, etcd.gateway.pipeline
     serves = gateway.replica.ready and gateway.leader()  # otherwise it probes the cluster
     values = {
         "undecided": etcd.undecided, "connections": gateway.connections, "streams": gateway.streams,
         "building": gateway.building_bytes, "held": gateway._held_bytes, "jobs": gateway._jobs,
-        "watchers": hub.count, "waiting": gateway.replica.waiting, "queued": batcher.writes.waiting,
-        "pending": serves and (batcher.pending or batcher.pending_bytes),
+        "watchers": hub.count, "waiting": gateway.replica.waiting,
+        "queued": pipeline.writes.waiting,
+        "pending": serves and (pipeline.pending or pipeline.pending_bytes),
     } | {name: value for name, value in vars(hub).items() if hasattr(value, "__len__")}  # fmt: skip
     return {name: value for name, value in values.items() if value}
 
@@ -284,11 +285,11 @@ async def served(directory, replicas=1, spares=0, protocol=None, **limits):
 
 def hold_batches(gateway):
     """Keep batches from the protocol. Return their list, and a function that passes them on."""
-    batches, submit = [], gateway.batcher._submit
-    gateway.batcher._submit = lambda *batch: batches.append(batch)
+    batches, submit = [], gateway.pipeline._submit
+    gateway.pipeline._submit = lambda *batch: batches.append(batch)
 
     def release():
-        gateway.batcher._submit = submit
+        gateway.pipeline._submit = submit
         while batches:
             submit(*batches.pop(0))
 

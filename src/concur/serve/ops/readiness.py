@@ -19,6 +19,7 @@ value.
 """
 
 import asyncio
+from functools import partial
 
 from concur.effects import Ok, Outcome
 from concur.serve.interfaces import Monitored
@@ -26,6 +27,7 @@ from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.members.book import State
 from concur.serve.ops.findings import Finding, why_unready
 from concur.serve.pipeline.batch_pacer import Done
+from concur.serve.pipeline.submission import Window
 from concur.serve.system.environment import env
 
 PROBE = b"\xc1"
@@ -208,7 +210,8 @@ class Readiness:
             on_outcome = pacer.track(on_outcome)
             pacer.request_batch()  # waiting writes are not sent with the probe
             done.add_done_callback(lambda _: pacer.request_batch())
-        self.server.host.invoke(self.server.client, body, on_outcome)
+        invoke = partial(self.server.host.invoke, self.server.client)
+        Window(invoke, self.server.host.loop.call_later).submit(body, on_outcome)
         return done
 
 

@@ -22,7 +22,9 @@ from concur.serve.pipeline.submission import Results
 from concur.sessions import IN_FLIGHT_MAX
 
 WRITES_MAX, READS_MAX = IN_FLIGHT_MAX // 2, IN_FLIGHT_MAX // 2 - 1
-"""A gateway's batches in flight. They leave room in the session for the node's own commands."""
+"""A gateway's batches in flight. The node's own commands and the slowed lane share the last place
+in the session, and wait for it in a `Window`.
+"""
 
 
 class Request(msgspec.Struct, eq=False):

@@ -27,7 +27,7 @@ CLOCK_AHEAD_S = 60
 """Warn when the replicated time is this far ahead of the local clock."""
 
 
-def make_redis(server: Backend, clients_max: int, follow: Callable[[], None]) -> RedisServer:
+def make_redis(server: Backend, clients_max: int, follow: Callable[[], bool]) -> RedisServer:
     """Return the node's Redis endpoint. `follow` keeps the replica current. Raises BadInput."""
     config = server.config
     batch = server.upgrades.machine
