@@ -128,7 +128,7 @@ class Server:
         self.store: Store
         self.transport: Transport
         self.host: Host
-        self.peers = Peers(self)
+        self.peers: Peers = Peers(self)
         self.agreement = Agreement(self)
         self.upgrades = Upgrades(self, self._batch)
         self.divergence = Divergence(self)
