@@ -28,6 +28,7 @@ from concur.serve import local
 from concur.serve.load.resp import RespWire
 from concur.serve.load.wire import MORE, ErrorReply
 from concur.serve.local.delays import Delays
+from concur.serve.net.addresses import split_address
 from concur.simulate.costs import SERVER
 from concur.simulate.metrics import Samples
 from concur.simulate.networks import Network
@@ -63,6 +64,8 @@ async def send(api: str, port: int, idle: list[Any], command: Any) -> None:
 async def measure(api: str, given: Setting, load: str, folder: Path) -> Figures:
     configs = local.make(folder, Raft(), 3, GATEWAYS[api][0], 0, nearby=False)
     ports, workload = local.free_ports(3), load_and_machine(load, None)[0]
+    if api == "redis":  # the supervisor knows these ports
+        ports = [split_address(config.listen.redis)[1] for config in configs]
     for node, port in zip(REGIONS, ports, strict=True):
         values = tomllib.loads((path := folder / node / "node.toml").read_text())
         values["listen"][api] = f"127.0.0.1:{port}"

@@ -1,6 +1,5 @@
 """A cluster and a comparison respect what a protocol serves (docs/contract.md, rule 24)."""
 
-
 import pytest
 
 from concur.comparison.compare import prepare

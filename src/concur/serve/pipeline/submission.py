@@ -106,7 +106,7 @@ class Submission(msgspec.Struct):
     bodies: list[bytes]
     commands: tuple[Any, ...]
     joined: bytes
-    """The encoded batch as the caller gave it."""
+    """The encoded batch, or nothing once `bodies` have changed."""
     done: Callable[[Results], None]
     stop: Callable[[], None] | None = None
     may_set_quota: bool = False
@@ -129,7 +129,7 @@ class Submitter:
         self._protocol, self._machine, self.gate, self._soon = protocol, machine, gate, soon
         self._invoke = Window(invoke, later).submit
         self._ordered = protocol.tags.ordering != "none"
-        self.guard: Callable[[bool, Callable[[str], None]], None] = lambda timed, then: then("")
+        self.guard: Callable[[bool, Callable[[str], None]], None] | None = None
         """Passes on, now or later, the reason to reject a batch, or ""."""
         self.preamble: Preamble | None = None
         self.stopwatch: Callable[[], Callable[[], None]] | None = None
@@ -139,7 +139,10 @@ class Submitter:
 
     def submit(self, bodies: list[bytes], timed: bool, done: Callable[[Results], None]) -> None:
         """Submit the encoded commands `bodies`, which may set a TTL if `timed`."""
-        self.guard(timed, partial(self._start, bodies, timed, done))
+        if self.guard:
+            self.guard(timed, lambda why: self._start(bodies, timed, done, why))
+        else:
+            self._start(bodies, timed, done)
 
     def _start(
         self, bodies: list[bytes], timed: bool, done: Callable[[Results], None], why: str = ""
@@ -149,10 +152,11 @@ class Submitter:
             return
         machine, gate, joined = self._machine, self.gate, Batch.join(bodies)
         batch = Submission(bodies, machine.recall(joined), joined, done)
-        batch.stop = self.stopwatch() if self.stopwatch else None
+        if self.stopwatch:
+            batch.stop = self.stopwatch()
         if self.preamble and (ahead := self.preamble.before(batch.commands, len(joined), timed)):
             batch.bodies, batch.commands = [*map(encode, ahead), *bodies], (*ahead, *batch.commands)
-            batch.ahead = len(ahead)
+            batch.ahead, batch.joined = len(ahead), b""
         if self._protocol.serves is not None:
             self._refuse(batch, self._unserved)
         if not gate or gate.room.is_ample or not machine.may_grow(batch.accepted(batch.commands)):
@@ -164,6 +168,7 @@ class Submitter:
         if room.credit is not None and room.credit <= 0:
             end = self._decidable(batch, room.quota_left)
             batch.bodies, batch.commands = batch.bodies[:end], batch.commands[:end]
+            batch.joined = b""
         if why:
             grows = self._machine.inner.may_grow
             self._refuse(batch, lambda c: why if grows(c) and c not in room.owed else "", Full)
@@ -194,15 +199,15 @@ class Submitter:
             submit_singly(self._invoke, bodies, partial(self._finish, batch, len(bodies)))
         else:
             body = batch.joined
-            if mark or batch.ahead or len(bodies) != Batch.length(body):
+            if mark or batch.errors or not body:
                 body = self._machine.assemble(bodies, tuple(batch.accepted(batch.commands)), mark)
             self._invoke(body, lambda outcome: self._finish(batch, len(bodies), split(outcome)))
 
     def _pass_gate(self, gate: Gate, batch: Submission) -> int | None:
         """Refuse what a node could not execute. Return the level to mark the rest with, if any."""
-        inner, commands = self._machine.inner, batch.accepted(batch.commands)
+        inner, commands = self._machine.inner, batch.commands
         needed = inner.level_of(commands)
-        if Malformed in map(type, commands) or gate.refusal(needed, commands):
+        if batch.errors or Malformed in map(type, commands) or gate.refusal(needed, commands):
             self._refuse(batch, gate.refusal_of)
             needed = inner.level_of(commands := batch.accepted(batch.commands))
         # Every release that knows the mark understands the Redis commands that preceded it.
@@ -221,7 +226,7 @@ class Submitter:
             self.gate.room.credit = 0
         if isinstance(results, list):
             del results[sent:]  # a replica of an earlier release also answers the mark
-            for at in sorted(batch.errors):
+            for at in sorted(batch.errors) if batch.errors else ():
                 if at <= len(results):  # otherwise the batch was cut short before it
                     results.insert(at, batch.errors[at])
             if (ahead := batch.ahead) and self.preamble:
@@ -258,10 +263,13 @@ class Submitter:
 
 def split(outcome: Outcome, skip: int = 0) -> Results:
     """Return the results in the outcome of a batch, without the first `skip`."""
+    if type(outcome) is not Ok:
+        return outcome
     try:
-        return Batch.split(outcome.result)[skip:] if type(outcome) is Ok else outcome
+        results = Batch.split(outcome.result)
     except BadInput:
         return outcome
+    return results[skip:] if skip else results
 
 
 def submit_singly(invoke: Submit, bodies: list[bytes], done: Callable[[Results], None]) -> None:
