@@ -187,7 +187,8 @@ class Oracle:
 
     def observe(self, disk, db):
         """Read every key, and check that nothing is foreign, has returned or is half a batch."""
-        arrived, left, disk.unreadable = [], [], set()
+        arrived, left = [], []
+        destroyed, disk.unreadable = disk.unreadable, set()
         for key in self.keys:
             try:
                 before, now = disk.shown.get(key, frozenset()), frozenset(self._read(disk, db, key))
@@ -215,7 +216,8 @@ class Oracle:
             if all(disk.holds(each.key) for each in write.batch) and not _is_orphan(db, write):
                 self.require(disk, write.batch, "partial batch", f"but shows {write}")
         self.require(disk, left, "lost write", "after showing it")
-        for write in left:
+        # A site cannot name a version that damage has destroyed. The site where it lost lists it.
+        for write in [each for each in left if each.key not in destroyed]:
             if write.value and not any(write in each.past for each in self.writes[write.number :]):
                 self._require_listed(disk, db, write)
 

@@ -96,6 +96,9 @@ REGRESSIONS = {
     "a damaged site does not count its own writes as skipped":
         "sqlite 3 3248 end-process:942 end-process:540 end-process:97 flip:913 delete:627 flip:661 "
         "restore-after-collection:951 rejoin:725 restore-after-collection:1",
+    "a part of a salvaged writer's batch does not stall a site that has all of it":
+        "sqlite 3 7182 flip:842 flip:135 stop:896 stop:635 flip:390 atomic-batch:259 flip:850 "
+        "flip-replicated:516 flip:549 churn:598 atomic-batch:850",
 }  # fmt: skip
 
 

@@ -45,8 +45,11 @@ def load(table: Table, version: Version) -> Batch | None:
 
 
 def keep(table: Table, batch: Batch) -> None:
-    """Store `batch` if any of its writes is current."""
+    """Store `batch` if any of its writes is current, unless the store has more of it."""
     name, writes = name_of(batch.writes[0][1].version), batch.writes
+    stored = load(table, writes[0][1].version) if batch.withheld else None
+    if stored and set(stored.withheld) < set(batch.withheld):
+        batch = stored
     held = [key for key, each in writes if each.version.dot in dots(current(table, key))]
     for key in held:
         table.put(b"c" + name + key, b"1")

@@ -114,8 +114,8 @@ class Merging(Feed):
     def lacking(self, batches: Iterable[Batch]) -> set[bytes]:
         """Return the names of the batches that omit a key of this store, and so have to wait.
 
-        A batch of a removed member does not wait, since its other writes may be lost. One with
-        a key in a lost range waits for the repair.
+        A batch of a removed member does not wait, since its other writes may be lost. Nor does
+        one that this store has already. One with a key in a lost range waits for the repair.
         """
         lost = self.lost()
         return {
@@ -125,6 +125,7 @@ class Merging(Feed):
             if (
                 any(key.startswith(self.settings.scope) for key in batch.withheld)
                 and version.replica not in self.state.removed
+                and load(self.table, version) is None
             )
             or (lost and any(contains(lost, key) for key, _ in batch.writes))
         }
