@@ -14,7 +14,7 @@ such nodes. One that was downgraded or misjudged is shut out until it is upgrade
 import asyncio
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Protocol
 
 import msgspec
@@ -36,7 +36,7 @@ from concur.serve.net.frames import Hello
 from concur.serve.ops.findings import Finding
 from concur.serve.pipeline.gate import Gate
 from concur.serve.pipeline.room import Room
-from concur.serve.pipeline.submission import Submitter
+from concur.serve.pipeline.submission import Submitter, Window
 from concur.serve.service import Service
 from concur.serve.storage.capacity import Capacity
 from concur.serve.storage.disk import Damaged, Mismatch, SyncFailed
@@ -108,11 +108,17 @@ class Upgrades(Service, Gate):
         if self._timer is not None:
             self._timer.cancel()
 
+    @cached_property
+    def _window(self) -> Window:
+        """The queue of all submitters, so that a busy gateway cannot starve the node's commands."""
+        host = self.server.host
+        return Window(partial(host.invoke, self.server.client), host.loop.call_later)
+
     def submitter(self) -> Submitter:
         """Return a submitter of batches through this gate and the server's client node."""
         server, loop = self.server, self.server.host.loop
-        invoke, soon = partial(server.host.invoke, server.client), loop.call_soon
-        submitter = Submitter(server.protocol, self.machine, invoke, self, soon, loop.call_later)
+        soon, later = loop.call_soon, loop.call_later
+        submitter = Submitter(server.protocol, self.machine, self._window, self, soon, later)
         submitter.stopwatch = server.health.time_request
         return submitter
 

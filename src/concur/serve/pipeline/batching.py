@@ -23,7 +23,7 @@ from concur.sessions import IN_FLIGHT_MAX
 
 WRITES_MAX, READS_MAX = IN_FLIGHT_MAX // 2, IN_FLIGHT_MAX // 2 - 1
 """A gateway's batches in flight. The node's own commands and the slowed lane share the last place
-in the session, and wait for it in a `Window`.
+in the session, and take turns for it in one `Window`.
 """
 
 

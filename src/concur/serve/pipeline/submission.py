@@ -120,14 +120,18 @@ class Submission(msgspec.Struct):
 
 
 class Submitter:
-    """Submits batches through `invoke`, which calls a client node. Its owner may set the hooks."""
+    """Submits batches through `invoke`, which calls a client node. Its owner may set the hooks.
+
+    Submitters that share a session must pass one `Window` as `invoke`, so that they take turns.
+    """
 
     def __init__(
-        self, protocol: Protocol, machine: Batch[Any], invoke: Submit, gate: Gate | None,
+        self, protocol: Protocol, machine: Batch[Any], invoke: Submit | Window, gate: Gate | None,
         soon: Soon, later: Later,
     ) -> None:  # fmt: skip
         self._protocol, self._machine, self.gate, self._soon = protocol, machine, gate, soon
-        self._invoke = Window(invoke, later).submit
+        window = invoke if isinstance(invoke, Window) else Window(invoke, later)
+        self._invoke = window.submit
         self._ordered = protocol.tags.ordering != "none"
         self.guard: Callable[[bool, Callable[[str], None]], None] | None = None
         """Passes on, now or later, the reason to reject a batch, or ""."""
