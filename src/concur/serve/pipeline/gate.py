@@ -1,6 +1,6 @@
 """Decide which commands and messages every node of a cluster understands, and has room for.
 
-Whoever submits a command asks its `Gate` first: a server for its gateway, and a client for itself.
+Each submitter asks its `Gate` first: a server for its gateway, and a client for itself.
 """
 
 from collections.abc import Callable, Iterable

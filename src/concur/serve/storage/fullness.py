@@ -6,7 +6,7 @@ the files have a *budget* of twice the snapshots, three times the journal, and a
 The `Reserve` holds the part of it that they do not use at present.
 
 The disk is *full* when less than a *headroom* is free beyond the budget. That absorbs the commands
-in flight. `concur.serve.storage.capacity` announces the room that is left to whoever submits
+in flight. `concur.serve.storage.capacity` announces the free room to each process that submits
 commands.
 """
 
