@@ -195,7 +195,7 @@ class Snapshots(Node[L]):
     saving: tuple[Snapshot, ...] = ()
     postponed: Snapshot | None = None
     unsaved_bytes: int = 0  # of commands executed since the last snapshot was taken
-    unsaved_entries: int = 0  # likewise; counted only while snapshots are postponed
+    unsaved_entries: int = 0  # likewise; counted only where `snapshot_due` needs it
     uncut_bytes: int = 0  # of commands executed since the last snapshot whose save began
     outgoing: Outgoing | None = None
     incoming: Incoming | None = None
@@ -252,13 +252,19 @@ class Snapshots(Node[L]):
         every = self.params.snapshot_every
         self.unsaved_bytes += size
         self.uncut_bytes += size
+        is_long = not index % every  # this bounds a log whose entries hold no commands
+        if self.postpones_snapshots_ and (self.saved_bytes or self._parts is not None):
+            self.unsaved_entries += 1
+            # Batches put the multiples of entries and of commands apart, which doubles the saves.
+            # Drivers without files keep both, because stored traces depend on them.
+            if self._parts is not None:
+                is_long = self.unsaved_entries >= every
         due = (
             self.executed // every != before // every
-            or not index % every
+            or is_long
             or self.unsaved_bytes >= self.params.snapshot_every_bytes
         )
         if self.saved_bytes and self.postpones_snapshots_:
-            self.unsaved_entries += 1
             due = due and not self.saving and self.unsaved_bytes >= self._bytes_between()
             due = due or self.unsaved_entries >= self._entries_between_max()
         if not due:
