@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from concur.serve.ops.findings import why_unready
 from concur.serve.storage import syncer
 from concur.serve.storage.disk import SyncFailed
 from tests.lifecycle.files import scratch
@@ -76,6 +77,8 @@ def test_a_leader_whose_disk_hangs_is_replaced_and_says_why(cluster):
     (finding,) = disk_findings(leader)
     assert finding.severity == "unready"
     assert f"the disk of {leader.name} is stuck" in finding.cause
+    health = leader.process.server.health
+    assert why_unready(health.current()) == str(finding)  # and not that it knows no leader
     assert site.redis(leader, "SET a 3") == OK  # its gateway has found the new leader
     leader.process.sync_s = None
     assert site.wait(20, lambda: not leader.process.server.health.lines("unready"))
