@@ -61,6 +61,7 @@ from concur.serve.net.routing import Router, reply_direct
 from concur.serve.net.tls import client_context, endpoint_context, server_context
 from concur.serve.net.transport import Limits, Transport
 from concur.serve.ops.health import Health
+from concur.serve.ops.stalls import Stalls
 from concur.serve.ops.status import status_of
 from concur.serve.pipeline.submission import node_machine
 from concur.serve.replica.announcements import Commits
@@ -140,7 +141,7 @@ class Server:
         self.space = Fullness(self, self.capacity)
         self.services: tuple[Service, ...] = (
             self.peers, self.agreement, self.lineage, self.capacity, self.upgrades, self.divergence,
-            self.clock, self.commits, self.space, self.health,
+            self.clock, self.commits, self.space, Stalls(self), self.health,
         )  # fmt: skip
         self.bounded_clock = BoundedClock(self) if needs_bound(self.protocol) else None
         self.shards = Shards(self) if shards_of(self.protocol, self.topology) else None

@@ -9,13 +9,25 @@ import asyncio
 
 from concur._internal.loggers import get_logger
 from concur.parts.membership import ClaimLeadership, Order, TransferLeadership
-from concur.serve.interfaces import Monitored
+from concur.serve.interfaces import Core, Monitored
 from concur.serve.ops.readiness import Readiness
 
 log = get_logger("concur.serve")
 
 CHECK_S = 0.5
 BACK_OFF_S_MAX = 60.0
+
+
+async def claim_leadership(server: Core, *, is_chosen: bool = False) -> None:
+    """Try to make this node the leader, if the protocol has a way to.
+
+    With `is_chosen`, the change counts as an operator's choice.
+    """
+    node = server.config.node
+    if server.handles(TransferLeadership):
+        await (server.order(Order(leader=node)) if is_chosen else server.hand_over(node))
+    elif server.handles(ClaimLeadership):
+        server.host.receive(node, node, "", ClaimLeadership())
 
 
 async def keep_leadership(server: Monitored) -> None:
@@ -32,9 +44,6 @@ async def keep_leadership(server: Monitored) -> None:
             if node in server.topology.universe and node not in status.members:
                 continue  # it has no vote at present
             log.info("%s: is the preferred leader, and takes over from %s", node, followed)
-            if server.handles(TransferLeadership):
-                await server.order(Order(leader=node))
-            else:
-                server.host.receive(node, node, "", ClaimLeadership())
+            await claim_leadership(server, is_chosen=True)
             await asyncio.sleep(back_off_s)
             back_off_s = min(2 * back_off_s, BACK_OFF_S_MAX)

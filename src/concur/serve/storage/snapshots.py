@@ -22,6 +22,7 @@ work. If the disk or `env` is not `concurrent`, snapshots are saved synchronousl
 
 import contextlib
 import gc
+import mmap
 import os
 import re
 import signal
@@ -30,7 +31,7 @@ import sys
 import threading
 import warnings
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NoReturn
 from urllib.parse import quote, unquote
 
@@ -93,8 +94,9 @@ def parse_name(name: str) -> tuple[str, str, int] | None:
 class Output:
     """A new file that is written from start to end. It buffers up to `SYNC_BYTES`."""
 
-    def __init__(self, disk: Disk, file: int, name: str) -> None:
+    def __init__(self, disk: Disk, file: int, name: str, call: mmap.mmap | None = None) -> None:
         self._disk, self._file, self._name = disk, file, name
+        self._call, self._calls = call or bytearray(1), 0
         self._buffer, self._flushed = bytearray(), 0
 
     def write(self, pieces: Iterable[bytes]) -> int:
@@ -125,10 +127,18 @@ class Output:
     def flush(self) -> None:
         """Make the contents durable."""
         data, self._buffer = self._buffer, bytearray()
-        self._disk.check_room(len(data))
-        self._disk.write(self._file, data, self._flushed)
-        self._disk.sync(self._file)
+        with self.waiting():
+            self._disk.check_room(len(data))
+            self._disk.write(self._file, data, self._flushed)
+            self._disk.sync(self._file)
         self._flushed += len(data)
+
+    @contextlib.contextmanager
+    def waiting(self) -> Iterator[None]:
+        """Mark a wait for the disk in `Job.disk_call`. The mark of a failed call stays."""
+        self._call[0] = self._calls = self._calls % 255 + 1
+        yield
+        self._call[0] = 0
 
 
 def content(name: str, snapshot: Snapshot, machine: Machine[Any, Any], out: Output) -> None:
@@ -217,6 +227,8 @@ class Job(msgspec.Struct, eq=False):
     check: Callable[[str], object]
     done: Callable[[], None]
     lost: Callable[[], None] | None = None
+    disk_call: mmap.mmap | None = None
+    """A byte that is shared with the child. It numbers the current wait for the disk, or is 0."""
 
 
 class Saver:
@@ -238,10 +250,15 @@ class Saver:
         self.retry_at: float | None = None
         self.error = ""  # of the last finished attempt
         self.failures = 0
+        self._disk_call = mmap.mmap(-1, 1)
 
     @property
     def has_jobs(self) -> bool:
         return bool(self._queue)
+
+    @property
+    def disk_call(self) -> int:
+        return self._disk_call[0] if self._busy else 0
 
     def save(self, job: Job) -> None:
         self._queue.append(job)
@@ -256,6 +273,7 @@ class Saver:
         self.retry_at = None
         self._busy = True
         job = self._queue[0]
+        job.disk_call, self._disk_call[0] = self._disk_call, 0
         scratch = f"{job.name}.part"
         try:
             self.disk.remove(scratch)
@@ -385,11 +403,12 @@ def _write_snapshot(disk: Disk, job: Job, file: int) -> str:
     """Write, sync and rename the snapshot file. Return an error message, or "" on success."""
     assert job.encode is not None
     try:
-        job.encode(out := Output(disk, file, f"{job.name}.part"))
+        job.encode(out := Output(disk, file, f"{job.name}.part", job.disk_call))
         out.flush()
         job.check(f"{job.name}.part")
-        disk.rename(f"{job.name}.part", job.name)
-        disk.sync_names()
+        with out.waiting():
+            disk.rename(f"{job.name}.part", job.name)
+            disk.sync_names()
     except Exception as error:
         return f"{type(error).__name__}: {error}"
     return ""

@@ -492,6 +492,11 @@ class Store:
         return self._saver.has_jobs
 
     @property
+    def snapshot_disk_call(self) -> int:
+        """A number for the call to the disk in which a snapshot waits, or 0 if it is in none."""
+        return self._saver.disk_call
+
+    @property
     def snapshot_error(self) -> str:
         """Why the last attempt to save a snapshot failed; "" if it succeeded."""
         return self._saver.error

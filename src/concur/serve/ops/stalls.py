@@ -1,0 +1,87 @@
+"""Report a node whose snapshot is stuck, and move leadership away from it.
+
+Such a leader's log fills up, and the whole cluster then refuses growth. Replacing it helps only if
+the others do better, so each node tells its peers about a stall long before it counts as stuck. A
+stuck node gives way only to a majority without stalls. Otherwise it raises an alarm and serves on.
+"""
+
+import asyncio
+from collections.abc import Iterator
+from typing import Literal
+
+from concur.features import QUOTAS
+from concur.messages import decode, encode
+from concur.parts.transfer import snapshot_takers
+from concur.serve.members.preferred_leader import claim_leadership
+from concur.serve.ops.findings import Finding
+from concur.serve.service import Service
+from concur.serve.system.environment import env
+
+POLL_S = 1.0
+DISK_POLLS, FULL_POLLS = 10, 60
+"""A snapshot is stuck after so long in one call to the disk, or with the log's allowance used."""
+ANNOUNCED_SHARE = 0.2
+"""The share of those times after which peers are told."""
+SUSPECT_S = 30.0
+"""How long a peer's stall counts against it."""
+HAND_OVER_POLLS = 5
+
+Stall = tuple[Literal[1], str]
+"""A frame: the format, and the node that should take over from the sender, or ""."""
+
+
+class Stalls(Service):
+    """Watches one group's snapshots on this node."""
+
+    route = "/stall"
+
+    def load(self) -> None:
+        self._stall = 0.0  # 1 or more is stuck
+        self._suspect_until_s: dict[str, float] = {}
+
+    def start(self) -> None:
+        self.server.spawn(self._watch())
+
+    def receive(self, source: str, data: bytes) -> None:
+        server, (_, successor) = self.server, decode(data, Stall)
+        if source in server.nodes:
+            self._suspect_until_s[source] = env.monotonic() + SUSPECT_S
+            if successor == server.config.node and source == server.leader:
+                server.spawn(claim_leadership(server))
+
+    def findings(self) -> Iterator[Finding]:
+        if self._stall >= 1:
+            cause = f"the snapshot of {self.server.config.node} is stuck"
+            advice = f"check the volume of {self.server.store.disk}, or replace the node"
+            yield Finding("snapshot", "unready" if self._substitutes() else "alarm", cause, advice)
+
+    def _substitutes(self) -> list[str]:
+        """Return the other members that are known to have no stall, if they are a majority."""
+        server = self.server
+        peers = [p for p in self._peers() if self._suspect_until_s.get(p, 0) <= env.monotonic()]
+        return peers if 2 * len(peers) > len(server.members) else []
+
+    def _peers(self) -> list[str]:
+        """Return the linked members, or none while an earlier release would hide its stalls."""
+        server = self.server
+        members = server.members if server.upgrades.level >= QUOTAS else ()
+        return [p for p in members if p != server.config.node and server.transport.reaches(p)]
+
+    async def _watch(self) -> None:
+        server, node = self.server, self.server.config.node
+        call = waited = full = saved = 0
+        while True:
+            await asyncio.sleep(POLL_S)
+            before, call = call, server.store.snapshot_disk_call
+            waited = waited + 1 if call and call == before else 0
+            logs = snapshot_takers(server.replica).values()
+            before, saved = saved, sum(log.saved.index for log in logs if log.saved)
+            full = full + 1 if saved == before and any(log.log_used() >= 1 for log in logs) else 0
+            self._stall = max(waited / DISK_POLLS, full / FULL_POLLS)
+            if self._stall >= ANNOUNCED_SHARE:
+                attempt, pause = divmod(waited if waited >= DISK_POLLS else full, HAND_OVER_POLLS)
+                able = self._substitutes() if self._stall >= 1 and not pause else []
+                data = encode((1, able[attempt % len(able)] if able else ""))
+                for peer in self._peers():
+                    server.transport.send(server.config.group + self.route, node, peer, "", data)
+                server.transport.flush()

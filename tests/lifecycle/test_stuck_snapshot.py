@@ -1,0 +1,63 @@
+"""A node whose snapshot is stuck gives way, unless the others are no better off."""
+
+from itertools import count as numbers
+
+import pytest
+
+from concur.parts.transfer import Snapshots, snapshot_takers
+from concur.serve.ops.stalls import Stalls
+from concur.serve.storage.store import Store
+from tests.lifecycle import test_slow_disk
+from tests.lifecycle.test_slow_disk import OK, count, leads
+
+cluster = test_slow_disk.cluster
+
+
+@pytest.fixture
+def calls(monkeypatch):
+    """For each store, a function that returns the disk call in which its snapshot waits."""
+    found = {}
+    monkeypatch.setattr(Store, "snapshot_disk_call", property(lambda s: found.get(s, int)()))
+    return found
+
+
+def severities(host):
+    return [f.severity for f in host.process.server.health.current() if f.check == "snapshot"]
+
+
+def test_a_stuck_leader_is_replaced_and_unready_until_it_recovers(cluster, calls):
+    site, leader, *others = cluster
+    calls[leader.process.server.store] = lambda: 1
+    assert site.wait(14, lambda: any(map(leads, others)) and not leads(leader))
+    assert severities(leader) == ["unready"]
+    assert site.redis(others[0], "SET a 2") == OK
+    calls.clear()
+    assert site.wait(2, lambda: not severities(leader))
+
+
+def test_a_leader_whose_log_stays_full_is_replaced(cluster, monkeypatch):
+    site, leader, *others = cluster
+    monkeypatch.setattr(leader.process.server.store, "save", lambda *_: None)
+    full = set(map(id, snapshot_takers(leader.process.server.replica).values()))
+    monkeypatch.setattr(Snapshots, "log_used", lambda log: float(id(log) in full))
+    assert not site.wait(55, lambda: not leads(leader))
+    assert site.wait(20, lambda: any(map(leads, others)))
+
+
+@pytest.mark.parametrize("everywhere", [False, True])
+def test_a_slow_snapshot_or_a_stall_everywhere_moves_nothing(cluster, calls, everywhere):
+    site, *hosts = cluster
+    campaigns = count(hosts, "campaign")
+    for host in hosts if everywhere else hosts[:1]:
+        calls[host.process.server.store] = (lambda: 1) if everywhere else numbers(1).__next__
+        site.wait(2)
+    site.wait(15)
+    assert list(map(severities, hosts)) == [["alarm"] * everywhere] * 3
+    assert (leads(hosts[0]), count(hosts, "campaign")) == (True, campaigns)
+
+
+def test_a_frame_of_format_1_marks_its_sender(cluster):
+    _, leader, follower, _ = cluster
+    (stalls,) = [each for each in leader.process.server.services if type(each) is Stalls]
+    stalls.receive(follower.name, b"\x92\x01\xa0")
+    assert list(stalls._suspect_until_s) == [follower.name]
