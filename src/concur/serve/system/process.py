@@ -4,8 +4,13 @@ import asyncio
 import errno
 import gc
 import logging
+import os
 import signal
 import sys
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from msgspec.structs import replace
@@ -27,6 +32,10 @@ log = get_logger("concur.serve")
 EXIT_FAILED = 1
 """The exit status after a fatal error, such as a failed sync or an exception in a step."""
 
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+STOP_S, IDLE_S = 2.0, 0.5
+"""`STOP_S` after a signal, a process counts as blocked once it uses next to no CPU for `IDLE_S`."""
+
 
 def run(
     config: NodeConfig,
@@ -46,7 +55,38 @@ def run(
     server = Server(replace(config, init=initialise and group is None))
     if initialise and group is not None:
         server.make_store(group)
-    return run_loop(lambda: serve(server, while_stdin))
+    with _exit_if_blocked(server):
+        return run_loop(lambda: serve(server, while_stdin))
+
+
+@contextmanager
+def _exit_if_blocked(server: Server) -> Iterator[None]:
+    """End the process, as a crash would, if a hung disk keeps it from obeying a stop signal.
+
+    A thread receives the signal, because the event loop may already be waiting for that disk.
+    """
+    ended = threading.Event()
+
+    def watch() -> None:
+        number = signal.sigwait(STOP_SIGNALS)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
+        signal.raise_signal(number)  # for its usual handler
+        ended.wait(STOP_S)
+        used_s = time.process_time()
+        while not ended.wait(IDLE_S):
+            before_s, used_s = used_s, time.process_time()
+            if used_s - before_s < IDLE_S / 100:
+                directory = server.config.path(server.config.directory)
+                why = f"its shutdown is blocked; check whether the disk of {directory} is stuck"
+                os._exit(_report_failure(server, ConcurError(why)))
+
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)  # later threads inherit this
+    threading.Thread(target=watch, name="concur-stop", daemon=True).start()
+    try:
+        yield
+    finally:
+        ended.set()
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
 def _may_pass(error: BaseException | None) -> bool:
@@ -72,7 +112,7 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
         if not stop_reason.done():
             stop_reason.set_result(name)
 
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+    for number in STOP_SIGNALS:
         loop.add_signal_handler(number, request_stop, number.name)
     if while_stdin:
         loop.add_reader(0, request_stop, "standard input ended")

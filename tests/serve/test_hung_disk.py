@@ -1,0 +1,59 @@
+"""Real processes whose syncs hang."""
+
+import signal
+import subprocess
+import sys
+import time
+
+import pytest
+
+from concur.serve.storage.disk import Disk
+from concur.serve.storage.snapshots import Job, Saver
+from tests.serve.sites import until
+from tests.serve.test_room import play
+
+NODE = """
+import asyncio, pathlib, sys, time
+from concur.protocols.raft import Raft
+from concur.serve.local.directory import make
+from concur.serve.server import Server
+from concur.serve.system.process import run
+
+def block(server):
+    if sys.argv[2] == "stop":
+        server._opened.callback(time.sleep, 60)
+    print(flush=True)
+    if sys.argv[2] == "loop":
+        time.sleep(60)
+
+async def start(server, start=Server.start):
+    await start(server)
+    asyncio.get_running_loop().call_later(0.1, block, server)
+
+Server.start = start
+sys.exit(run(make(pathlib.Path(sys.argv[1]), Raft(), 1, "kv", 0, 0)[0]))
+"""
+
+
+@pytest.mark.parametrize(("blocked", "status"), [("loop", 1), ("stop", 1), ("nothing", 0)])
+def test_a_signal_stops_a_blocked_node(tmp_path, blocked, status):
+    command = [sys.executable, "-c", NODE, tmp_path / "cluster", blocked]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as node:
+        try:
+            node.stdout.readline()
+            node.send_signal(signal.SIGTERM)
+            _, log = node.communicate(timeout=30)
+        finally:
+            node.kill()
+    assert (node.returncode, log.count(b"its shutdown is blocked")) == (status, status)
+
+
+@pytest.mark.parametrize(("call", "number"), [("sync", 1), ("sync_names", 2)])
+def test_a_node_sees_the_call_in_which_its_snapshot_waits(tmp_path, monkeypatch, call, number):
+    monkeypatch.setattr(Disk, call, lambda *_: time.sleep(60))
+    saver = Saver(Disk(tmp_path))
+    try:
+        saver.save(Job("file", lambda out: out.write([b"state"]), len, list))
+        play(lambda: until(lambda: saver.disk_call == number))
+    finally:
+        saver.close()
