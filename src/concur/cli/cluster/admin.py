@@ -105,6 +105,10 @@ def snapshot(
     """Make nodes save a snapshot now and compact their logs."""
     nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node or None)
     rows = [post(endpoint, "/snapshot" + "?upgrade=1" * upgrade) for endpoint in nodes]
+    for row in rows:
+        if upgrade and row["outcome"] == "ok" and not row.get("upgraded"):
+            why = "its release ignores --upgrade, and saved the old format; upgrade the node first"
+            row.update(outcome="definite", error=why)
     return _report(rows, json, lambda row: f"snapshot of {row['snapshot']:,} commands saved")
 
 

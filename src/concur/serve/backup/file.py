@@ -5,6 +5,9 @@ concur backup 1\\n     the format's name and version
 STATE                 the result of `Machine.snapshot`
 CHECKSUM              32 bytes: SHA-256 of everything before them
 
+Version 4 has the same layout. It marks a coordination store in the format of feature level 4, so
+that earlier releases, which could not start from it, refuse to restore it.
+
 A file that begins with `concur seed 1` has the same layout (`concur.serve.backup.seed`).
 """
 
@@ -24,7 +27,10 @@ from concur._internal.inputs import ANSWER_BYTES_MAX
 from concur._internal.output import AtomicFile
 from concur._internal.steps import finish
 from concur.errors import BadInput
+from concur.features import QUOTAS
 from concur.machines.base import Machine
+from concur.machines.batch import Batch
+from concur.machines.coordination.machine import KeepsStore
 from concur.serve.storage.disk import PIECE_BYTES, Disk
 from concur.serve.storage.snapshots import is_trusted
 from concur.serve.system.environment import env
@@ -99,14 +105,19 @@ def contents(header: Header, machine: Machine[Any, Any], state: Any) -> Iterator
     """Return `encode` in pieces. The size comes first, so a streamed state is encoded twice."""
     pieces = machine._stream(state)
     size = sum(map(len, pieces))
-    return framed(header, size, machine._stream(state) if machine._streams() else pieces)
+    version = FORMAT
+    if isinstance(machine, Batch) and isinstance(machine.inner, KeepsStore):
+        version = QUOTAS if machine.used_level >= QUOTAS else FORMAT
+    return framed(header, size, machine._stream(state) if machine._streams() else pieces, version)
 
 
-def framed(header: Header, size: int, state: Iterable[bytes]) -> Iterator[bytes]:
+def framed(
+    header: Header, size: int, state: Iterable[bytes], version: int = FORMAT
+) -> Iterator[bytes]:
     """Yield the contents of a backup whose state comes in pieces, with `size` bytes in all."""
     created = datetime.fromtimestamp(env.wall_s(), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     header = msgspec.structs.replace(header, created=created, state_bytes=size)
-    head = b"concur backup %d\n%b\n" % (FORMAT, msgspec.json.encode(header))
+    head = b"concur backup %d\n%b\n" % (version, msgspec.json.encode(header))
     return sealed(head, state)
 
 
@@ -141,7 +152,7 @@ def _verify(file: BinaryIO, path: Path, name: object) -> Backup:
     first = re.fullmatch(rb"concur (?:backup|seed) (\d+)\n", file.readline(32))
     if first is None:
         raise BadInput(f"{name}: not a backup, expected a file from concur admin backup")
-    if int(first[1]) != FORMAT:
+    if int(first[1]) not in (FORMAT, QUOTAS):
         raise BadInput(f"{name}: backup format {int(first[1])}, expected {FORMAT}; upgrade Concur")
     line, advice = file.readline(ANSWER_BYTES_MAX), "use another copy"
     try:

@@ -253,7 +253,8 @@ class Admin:
         while env.monotonic() < until:
             saved = node.replica_status().snapshot_index
             if wanted <= saved:
-                return Response.json(200, {"outcome": "ok", "snapshot": saved})
+                confirmed = {"upgraded": True} if upgrade == "1" else {}
+                return Response.json(200, {"outcome": "ok", "snapshot": saved} | confirmed)
             if store.snapshot_failures > failures:
                 return Response.error(503, f"the snapshot was not saved: {store.snapshot_error}")
             if host.failed.done():
