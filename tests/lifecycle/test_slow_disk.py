@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from concur.serve.ops.findings import why_unready
-from concur.serve.storage import syncer
+from concur.serve.storage import journal, large_groups, syncer
 from concur.serve.storage.disk import SyncFailed
 from tests.lifecycle.files import scratch
 from tests.lifecycle.schedule import Schedule, found
@@ -56,6 +56,18 @@ def test_the_followers_commit_while_the_leader_syncs_and_compacts(cluster):
     leader.process.sync_s = 1.0
     assert max(timed(site, leader, f"SET a {n}") for n in range(50)) < 0.5
     assert count([leader], "log_cut") > cuts
+    assert count(site.hosts, "campaign") == campaigns
+
+
+def test_the_pauses_of_a_large_group_do_not_add_up_to_a_stuck_disk(cluster, monkeypatch):
+    site, leader, *_ = cluster
+    campaigns = count(site.hosts, "campaign")
+    for module in (journal, large_groups):
+        monkeypatch.setattr(module, "PIECE_BYTES", 512)
+    for host in site.hosts:
+        host.process.sync_s = 0.1  # also the length of each of about 60 pauses
+    site.wait(0.5)
+    assert 1.0 <= timed(site, leader, f"SET a {'x' * 30_000}") < 3.0
     assert count(site.hosts, "campaign") == campaigns
 
 

@@ -296,6 +296,10 @@ class Disk:
             self.close(file)
 
 
+def pause() -> None:
+    """Do nothing. Steps yield this call to let the event loop run during a long computation."""
+
+
 def run_steps(steps: Steps) -> None:
     """Run `steps` to their end in this thread."""
     call = next(steps, None)

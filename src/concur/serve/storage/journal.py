@@ -49,6 +49,7 @@ from concur.effects import Persist, patch
 from concur.errors import BadInput
 from concur.messages import encode
 from concur.serve.storage.disk import (
+    PIECE_BYTES,
     SECTOR_BYTES,
     Damaged,
     Disk,
@@ -56,10 +57,12 @@ from concur.serve.storage.disk import (
     Mismatch,
     Steps,
     SyncFailed,
+    pause,
     run_steps,
 )
 from concur.serve.storage.fields import Fields, Image, encode_record, encode_state
 from concur.serve.storage.identity import ADVICE, FORMAT, Identity
+from concur.serve.storage.large_groups import seal_steps
 from concur.serve.storage.sectors import BLANK, Broken, checksum_seed, from_format_1, seal, unseal
 
 CHECKPOINT_SHARE = 512
@@ -284,7 +287,7 @@ class Journal:
             self._rotate()
             while self._checkpoint is not None:
                 self._add_checkpoint(START_GROUP_BYTES)
-                run_steps(self._write(f"{name}.part", self._take_group()))
+                run_steps(self._write_group(f"{name}.part"))
             run_steps(self._publish(name))
             for old in self.old:
                 self.disk.remove(old)
@@ -349,7 +352,7 @@ class Journal:
                 self._add_checkpoint(
                     max(self.bytes_max // CHECKPOINT_SHARE, 2 * sum(map(len, self._items)))
                 )
-            yield from self._write(self._name, self._take_group())
+            yield from self._write_group(self._name)
             if self._checkpoint is None and self.old:
                 self._remove_old()
         except (OSError, OverflowError) as error:
@@ -405,21 +408,25 @@ class Journal:
     def segments(self) -> int:
         return len(self.old) + 1
 
-    def _take_group(self) -> bytes:
+    def _write_group(self, name: str) -> Steps:
+        """Take the pending items before the first pause, and make them durable as one group."""
+        is_large = self.pending_bytes > PIECE_BYTES
         items, self._items, self.dirty, self.pending_bytes = self._items, [], False, 0
-        number = self._groups - self._first
-        return seal(items, checksum_seed(self._key, self._number, number, self._at))
-
-    def _write(self, name: str, group: bytes) -> Steps:
         disk, at = self.disk, self._at
+        seed = checksum_seed(self._key, self._number, self._groups - self._first, at)
+        group = (yield from seal_steps(items, seed)) if is_large else seal(items, seed)
+        del items  # free them before the sync
         end = at + len(group)
         if end >= self._reserved:
+            while (piece_end := self._reserved + PIECE_BYTES) < end:
+                self._reserved = self._reserve(self._file, self._reserved, piece_end - 1)
+                yield pause
             self._reserved = self._reserve(self._file, self._reserved, end)
             yield partial(disk.sync, self._file)
-        disk.write(self._file, group, at)
+        disk.write(self._file, group, at)  # in one call, so that a retry repeats all of it
         yield partial(disk.sync, self._file)
         self.check_in_place(name)
-        self._at, self._tail = end, group[-SECTOR_BYTES:]
+        self._at, self._tail = end, bytes(group[-SECTOR_BYTES:])
         self._groups += 1
 
     def _reserve(self, file: int, size: int, end: int) -> int:
@@ -478,6 +485,7 @@ class Journal:
             self._items += (_pack_item(0, _CHECKPOINT_END), b"")
             self._checkpoint = None
         self._checkpoint_bytes += added
+        self.pending_bytes += added
 
     def _remove_old(self) -> None:
         """Remove the older segments, which the complete checkpoint has made obsolete."""

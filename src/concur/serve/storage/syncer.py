@@ -1,7 +1,8 @@
 """Sync the records that a replica writes behind, while it runs on (docs/contract.md, rule 30).
 
 Only the calls that wait for the disk run in a thread. The rest of a sync, with the checks that
-follow it, runs on the event loop, and only then does the replica receive `Synced`.
+follow it, runs on the event loop, and only then does the replica receive `Synced`. A large group
+is prepared over several turns: the thread would wait for the GIL after each of its many writes.
 
 While syncs are fast, the event loop waits for each, so a turn still ends with its acknowledgements.
 It waits for at most `WAIT_S`, because no history of fast syncs rules out a slow one.
@@ -23,7 +24,7 @@ from concur.runtime.durable import FAST_SYNC_NS, STUCK_SYNC_NS
 from concur.serve.interfaces import Core
 from concur.serve.ops.findings import Finding
 from concur.serve.service import Service
-from concur.serve.storage.disk import Steps, SyncFailed, run_steps, throw_into
+from concur.serve.storage.disk import Steps, SyncFailed, pause, run_steps, throw_into
 from concur.serve.system.environment import env
 from concur.serve.system.worker import FOREVER
 
@@ -31,6 +32,8 @@ WAIT_S = 0.003
 IN_LINE_S = 0.05
 BUSY_S = 0.01
 """A replica is busy if a sync ends this soon after the previous one."""
+PAUSING_NS = STUCK_SYNC_NS // 3
+"""The age at which a sync stops pausing, so that a busy loop is not taken for a stuck disk."""
 PENDING_BYTES_MAX = 64 << 20
 """The size of the records behind a running sync at which the replica is cut off."""
 
@@ -156,9 +159,14 @@ class Syncer(Service):
         return node in followers[: len(followers) // 2]
 
     def _advance(self, steps: Steps, error: Exception | None, wait_s: float) -> bool:
-        """Resume `steps` until a call takes over `wait_s`. Return whether they have ended."""
+        """Resume `steps` up to a pause or a call longer than `wait_s`. Return True at their end."""
         self._running = None
         while call := throw_into(steps, error) if error else next(steps, None):
+            if call is pause:
+                if wait_s == FOREVER or env.uptime_ns() - self._began_ns > PAUSING_NS:
+                    error = None
+                    continue
+                wait_s = 0
             self._worker.begin(call)
             if not self._worker.wait(wait_s):
                 self._running = steps
