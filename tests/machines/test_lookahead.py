@@ -29,7 +29,10 @@ def slicing(inner):
 
 
 def filled():
-    commands = m.SortedAdd(b"z", PAIRS), m.HashSet(b"h", PAIRS)
+    commands = (
+        m.SortedAdd(b"z", PAIRS), m.HashSet(b"h", PAIRS), m.SetAdd(b"set", NAMES),
+        m.ListPush(b"l", NAMES[:2] * 5), *[m.StreamAdd(b"x", NAMES[:2], n) for n in range(1, 900)],
+    )  # fmt: skip
     state, _ = PLAIN.apply(PLAIN.initial(), commands)
     return PLAIN.apply(state, tuple(m.Set(name, name) for name in NAMES))[0]
 
@@ -60,6 +63,11 @@ def slices_of(machine, state, command):
         LongExec((PAGE, PAGE)), LongExec((PAGE, encode(m.Get(b"not a page")))),
         m.ExecIf((*INCREMENTS, (encode(m.Get(b"1")), b"other"))),
         LongCommit((((), INCREMENTS),), 0, b"r1", 100),
+        m.MSet(NAMES * 2), m.HashItems(b"h"), m.ListRemove(b"l", -3, b"1"), m.SetMembers(b"set"),
+        m.SetPick(b"set", -9, 1), m.SetPop(b"set", 9, 1), m.SortedScores(b"z", NAMES),
+        m.SortedRange(b"z", "rank", b"0", b"-1", reverse=True, scores=True), m.Scan(0),
+        m.StreamDelete(b"x", NAMES), m.StreamDelete(b"x", (*NAMES, b"bad")), m.StreamRange(b"x"),
+        m.StreamRead((b"x",), (b"0",)),
     ],
     ids=lambda command: type(command).__name__,
 )  # fmt: skip
@@ -125,6 +133,16 @@ class LosesPieces(KeyValue):
 def test_check_machine_compares_the_hooks_that_only_servers_use(kind, hook):
     with pytest.raises(AssertionError, match=hook):
         check_machine(kind, [Put("k", 1)])
+
+
+def test_keys_lists_one_state_in_order_while_writes_go_on():
+    machine, state, body = slicing(Redis()), filled(), PLAIN.encode((m.KeysLike(b"[0-9]*"),))
+    pauses = 0
+    while not machine.lookahead.prepare_read(state, body, "read"):
+        state, _ = PLAIN.apply(state, (m.Rename((NAMES[pauses], b"0%d" % pauses)),))
+        pauses += 1
+    assert pauses > 3
+    assert Batch.split(machine.run(state, body)[1]) == [encode(sorted(set(NAMES)))]
 
 
 def test_a_long_read_sees_one_state_while_writes_go_on():

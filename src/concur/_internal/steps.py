@@ -1,10 +1,11 @@
 """Run a generator that yields between the steps of a long computation, and returns its result."""
 
 import gc
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from typing import TypeVar
 
 T = TypeVar("T")
+R = TypeVar("R")
 
 Steps = Generator[None, None, T]
 
@@ -17,6 +18,18 @@ STEP_ITEMS = 256
 def pages(items: Sequence[T]) -> Iterator[Sequence[T]]:
     """Divide `items` into pages, each of which is small enough for one step."""
     return (items[at : at + STEP_ITEMS] for at in range(0, len(items), STEP_ITEMS))
+
+
+def map_pages(function: Callable[[Sequence[T]], Iterable[R]], items: Sequence[T]) -> Steps[list[R]]:
+    """Concatenate `function` of each page of `items`. If there are several, each is a step."""
+    if len(items) <= STEP_ITEMS:
+        return list(function(items))
+    found: list[R] = []
+    yield
+    for page in pages(items):
+        found += function(page)
+        yield
+    return found
 
 
 def advance(steps: Generator[None, None, T]) -> T | None:

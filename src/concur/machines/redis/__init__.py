@@ -22,7 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from concur import features
-from concur._internal.steps import Steps, finish
+from concur._internal.steps import STEP_ITEMS, Steps, finish
 from concur.errors import BadInput
 from concur.machines.base import Footprint, Machine, Refused
 from concur.machines.redis import (
@@ -36,7 +36,7 @@ from concur.machines.redis import (
     sorted_sets,
     streams,
 )
-from concur.machines.redis.collections import TOO_COSTLY, bounded
+from concur.machines.redis.collections import TOO_COSTLY, SlicedHandlers, bounded, sorted_matches
 from concur.machines.redis.commands import (
     COUNT_MAX,
     DATABASES,
@@ -337,7 +337,7 @@ class Redis(Machine[Keyspace, Any]):
             return self._in_database(state, *unwrap(self, command))
         if type(command) in CONTAINERS:
             return transact(self, state, command)
-        return sorted_sets.STEPS[type(command)](state, command)
+        return _STEPS[type(command)](state, command)
 
     def _in_database(self, state: Keyspace, number: int, command: Any) -> Steps[Any]:
         if type(command) is Watch:
@@ -519,7 +519,6 @@ _KINDS = {
 }
 _KINDS["delete"] = Delete
 _NESTING = frozenset((Exec, ExecIf, Commit, InDatabase))
-_SLICED = CONTAINERS | {InDatabase, *pieces.FIELDS, *sorted_sets.STEPS}
 _LEVEL_VARIES = _NESTING | {Scan, SetWith, Expire, HashItems, Publish}
 
 
@@ -574,7 +573,7 @@ def _size(state: Keyspace, c: DbSize) -> tuple[Keyspace, Any]:
     return state, key_counts(state)[0]
 
 
-def _scan(state: Keyspace, c: Scan) -> tuple[Keyspace, Any]:
+def _scan(state: Keyspace, c: Scan) -> Steps[tuple[Keyspace, Any]]:
     pattern = glob(c.match)
     left = MATCH_COST_MAX
     found: list[bytes] = []
@@ -591,17 +590,19 @@ def _scan(state: Keyspace, c: Scan) -> tuple[Keyspace, Any]:
         if c.kind:
             matching = [key for key in matching if type_name(value_at(state, key)) == c.kind]
         found += matching
+        yield
     return state, (0, *bounded(tuple(found)))
 
 
-def _keys(state: Keyspace, c: KeysLike) -> tuple[Keyspace, Any]:
+def _keys(state: Keyspace, c: KeysLike) -> Steps[tuple[Keyspace, Any]]:
     if key_counts(state)[0] > KEYS_MAX:
         raise Refused(f"KEYS in a store of more than {KEYS_MAX} keys, use SCAN")
-    pattern = glob(c.match)
-    keys = [key for _, group in walk(state, 0) for key in group]
-    if sum(map(pattern.cost, keys)) > MATCH_COST_MAX:
-        raise Refused(f"{TOO_COSTLY}, use SCAN or a simpler one")
-    return state, bounded(tuple(sorted(pattern.matching(keys))))
+    keys: list[bytes] = []
+    for _, group in walk(state, 0):
+        keys += group
+        yield
+    found = yield from sorted_matches(keys, c.match, ", use SCAN or a simpler one")
+    return state, bounded(tuple(found))
 
 
 def _type_of(state: Keyspace, c: TypeOf) -> tuple[Keyspace, Any]:
@@ -626,12 +627,14 @@ def _set_with(state: Keyspace, c: SetWith) -> tuple[Keyspace, Any]:
     return bind(state, c.key, c.value, at_ms), old if c.get else True
 
 
-def _mset(state: Keyspace, c: MSet) -> tuple[Keyspace, Any]:
+def _mset(state: Keyspace, c: MSet) -> Steps[tuple[Keyspace, Any]]:
     keys = c.pairs[::2]
     if c.absent and any(value_at(state, key) is not None for key in keys):
         return state, False
-    for key, value in zip(keys, c.pairs[1::2], strict=True):
+    for count, (key, value) in enumerate(zip(keys, c.pairs[1::2], strict=True), 1):
         state = bind(state, key, value)
+        if not count % STEP_ITEMS:
+            yield
     return state, True
 
 
@@ -764,12 +767,16 @@ _EXPIRE_CONDITIONS: dict[str, Callable[[int | None, int | None], bool]] = {
 }
 _APPLY: dict[type, Callable[[Keyspace, Any], tuple[Keyspace, Any]]] = {
     MGet: _mget, Exists: _exists, StrLen: _strlen, ExpireTime: _expire_time, DbSize: _size,
-    Scan: _scan, KeysLike: _keys, SetWith: _set_with, MSet: _mset, Delete: _delete,
     GetDelete: _get_delete, IncrBy: _incr, Append: _append, Cas: _cas, Expire: _expire,
     Overdue: _overdue, KeyOverdue: _key_overdue, DeleteOverdue: _delete_overdue,
     FlushAll: _flush_all, FlushDb: _flush_db, Tick: _tick, TypeOf: _type_of, GetRange: _get_range,
     IncrByFloat: _incr_float, GetExpire: _get_expire, Rename: _rename, Watch: _watch,
     Stamps: _stamps, Publish: _publish, Published: _published, **collections.APPLY, **hashes.APPLY,
     **lists.APPLY, **sets.APPLY, **sorted_sets.APPLY, **streams.APPLY, **members.APPLY,
-    **quota.APPLY,
+    **quota.APPLY, SetWith: _set_with, Delete: _delete,
 }  # fmt: skip
+_STEPS: SlicedHandlers = {
+    Scan: _scan, KeysLike: _keys, MSet: _mset, **hashes.STEPS, **lists.STEPS, **sets.STEPS,
+    **sorted_sets.STEPS, **streams.STEPS,
+}  # fmt: skip
+_SLICED = CONTAINERS | {InDatabase, *pieces.FIELDS, *_STEPS}

@@ -7,6 +7,7 @@ keeps its TTL, and removing its last element deletes the key, unless it is a str
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from concur._internal.steps import Steps, finish, map_pages
 from concur.machines.base import Refused
 from concur.machines.redis import queue_commands as q
 from concur.machines.redis.commands import ELEMENTS_MAX, MATCH_COST_MAX, REPLY_LENGTH_MAX
@@ -17,6 +18,7 @@ from concur.machines.redis.values import CHECKSUM_BYTES, Collection, Kind, Wrong
 
 Applied = tuple[Keyspace, Any]
 Handlers = dict[type, Callable[[Keyspace, Any], Applied]]
+SlicedHandlers = dict[type, Callable[[Keyspace, Any], Steps[Applied]]]
 
 TOO_COSTLY = "it takes too long to compare so many bytes of keys with this pattern"
 TOO_LONG = f"the reply would be longer than {REPLY_LENGTH_MAX} bytes"
@@ -95,13 +97,22 @@ def length_at(state: Keyspace, key: bytes) -> int:
     return len(value.items) if type(value) is Collection else value is not None
 
 
-def matching(flat: list[bytes], match: bytes) -> dict[bytes, bytes]:
+def sorted_matches(names: list[bytes], match: bytes, advice: str = "") -> Steps[list[bytes]]:
+    """Return the `names` that fit the glob `match`, sorted. Raises Refused if that is too slow."""
+    pattern = glob(match)
+    if sum(map(pattern.cost, names)) > MATCH_COST_MAX:
+        raise Refused(TOO_COSTLY + advice)
+    runs = yield from map_pages(lambda page: sorted(pattern.matching(page)), names)
+    return sorted(runs)  # only merges
+
+
+def matching(flat: list[bytes], match: bytes) -> Steps[dict[bytes, bytes]]:
     """Return the names in `flat` that fit the glob `match`, sorted, with their values."""
     values = {key[CHECKSUM_BYTES:]: value for key, value in zip(flat[::2], flat[1::2], strict=True)}
-    names, pattern = sorted(values), glob(match)
-    if sum(map(pattern.cost, names)) > MATCH_COST_MAX:
-        raise Refused(TOO_COSTLY)
-    return {name: values[name] for name in pattern.matching(names)}
+    yield
+    names = yield from sorted_matches(list(values), match)
+    yield
+    return {name: values[name] for name in names}
 
 
 def scan(tree: Tree, cursor: int, match: bytes, count: int) -> tuple[int, dict[bytes, bytes]]:
@@ -114,7 +125,8 @@ def scan(tree: Tree, cursor: int, match: bytes, count: int) -> tuple[int, dict[b
         cursor = int.from_bytes(tree.slice(stop - 1, stop)[0][:CHECKSUM_BYTES]) + 1
         is_last = cursor >> 8 * CHECKSUM_BYTES
         stop = len(tree) if is_last else tree.rank(cursor.to_bytes(CHECKSUM_BYTES))
-    return cursor if stop < len(tree) else 0, matching(read(tree, range(start, stop)), match)
+    found = finish(matching(read(tree, range(start, stop)), match))
+    return cursor if stop < len(tree) else 0, found
 
 
 APPLY: Handlers = {

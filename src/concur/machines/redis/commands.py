@@ -37,7 +37,7 @@ writes wait for it.
 """
 
 KEYS_MAX = 100_000
-"""Largest store, in keys, on which `KeysLike` runs. It blocks all other commands while it does."""
+"""Largest store, in keys, on which `KeysLike` runs. It sorts them in one step."""
 
 TIME_MAX = 1 << 61
 """Maximum TTL in milliseconds. Added to the current time, it still fits in 64 bits."""

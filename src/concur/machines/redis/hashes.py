@@ -3,10 +3,12 @@
 from collections.abc import Mapping
 from itertools import chain
 
+from concur._internal.steps import Steps
 from concur.machines.redis import commands
 from concur.machines.redis.collections import (
     Applied,
     Handlers,
+    SlicedHandlers,
     bounded,
     length_at,
     limited,
@@ -44,13 +46,13 @@ def is_scan(state: Keyspace, c: commands.HashItems) -> bool:
     return bool(c.cursor) or (c.cursor == 0 and length_at(state, c.key) > ELEMENTS_MAX)
 
 
-def _items(state: Keyspace, c: commands.HashItems) -> Applied:
+def _items(state: Keyspace, c: commands.HashItems) -> Steps[Applied]:
     fields = _fields(state, c.key)
     if is_scan(state, c):
         cursor, found = scan(fields, c.cursor or 0, c.match, c.count)
         return state, (cursor, *bounded(tuple(chain.from_iterable(found.items()))))
     # Not `read`: however large the hash, the part that is asked for may fit in a reply.
-    found = matching(fields.slice(0, limited(len(fields))), c.match)
+    found = yield from matching(fields.slice(0, limited(len(fields))), c.match)
     parts = {"fields": found, "values": found.values(), "both": chain.from_iterable(found.items())}
     return state, bounded(tuple(parts[c.part]))
 
@@ -79,8 +81,9 @@ def _incr_float(state: Keyspace, c: commands.HashIncrByFloat) -> Applied:
 
 
 APPLY: Handlers = {
-    commands.HashGet: _get, commands.HashItems: _items, commands.HashFieldLength: _field_length,
+    commands.HashGet: _get, commands.HashFieldLength: _field_length,
     commands.HashSet: _set, commands.HashIncrBy: _incr, commands.HashIncrByFloat: _incr_float,
     commands.HashLength: lambda state, c: (state, len(_fields(state, c.key))),
     commands.HashDelete: lambda state, c: _change(state, c.key, dict.fromkeys(c.fields)),
 }  # fmt: skip
+STEPS: SlicedHandlers = {commands.HashItems: _items}

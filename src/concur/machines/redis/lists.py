@@ -5,12 +5,14 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from concur._internal.steps import Steps
 from concur.machines.base import Refused
 from concur.machines.redis import commands
 from concur.machines.redis import queue_commands as q
 from concur.machines.redis.collections import (
     Applied,
     Handlers,
+    SlicedHandlers,
     bounded,
     indexes,
     limited,
@@ -100,16 +102,21 @@ def _insert(state: Keyspace, c: q.ListInsert) -> Applied:
     return state, -1 if length else 0
 
 
-def _remove(state: Keyspace, c: q.ListRemove) -> Applied:
+def _remove(state: Keyspace, c: q.ListRemove) -> Steps[Applied]:
     held = load(state, c.key, "list")
     matches = held.items.positions_of(c.item, 0, len(held.items), c.count < 0)
-    found = sorted(islice(matches, min(abs(c.count) or WRITTEN_MAX + 1, WRITTEN_MAX + 1)))
+    found = []
+    for at in islice(matches, min(abs(c.count) or WRITTEN_MAX + 1, WRITTEN_MAX + 1)):
+        found.append(at)
+        yield
+    found.sort()
     count = limited(len(found), WRITTEN_MAX)
     while found:  # from the right, and adjacent ones together
         stop = (start := found.pop()) + 1
         while found and found[-1] == start - 1:
             start = found.pop()
         held = _spliced(held, start, stop)
+        yield
     return store(state, c.key, held) if count else state, count
 
 
@@ -127,5 +134,6 @@ APPLY: Handlers = {
     commands.ListLength: lambda state, c: (state, len(load(state, c.key, "list").items)),
     commands.ListRange: _range, commands.ListPush: _push, commands.ListPop: pop,
     commands.ListTrim: _trim, q.ListPushExisting: _push, q.ListMove: _move, q.ListSet: _set,
-    q.ListInsert: _insert, q.ListRemove: _remove, q.ListFind: _find,
+    q.ListInsert: _insert, q.ListFind: _find,
 }  # fmt: skip
+STEPS: SlicedHandlers = {q.ListRemove: _remove}

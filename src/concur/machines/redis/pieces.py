@@ -15,7 +15,7 @@ from concur.machines.redis.values import WrongType
 FIELDS: dict[type, str] = {
     c.Delete: "keys", c.Exists: "keys", c.MGet: "keys", c.HashGet: "fields",
     c.HashDelete: "fields", c.HashSet: "items", q.SetAdd: "items", q.SortedAdd: "items",
-    q.RemoveMembers: "items",
+    q.RemoveMembers: "items", q.SortedScores: "items", q.StreamDelete: "items",
 }  # fmt: skip
 """The commands whose result is the sum of those of their pieces, and the field to divide."""
 

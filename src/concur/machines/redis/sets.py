@@ -3,12 +3,14 @@
 from collections.abc import Iterable
 from hashlib import blake2b
 
+from concur._internal.steps import Steps, pages
 from concur.machines.base import Refused
 from concur.machines.redis import queue_commands as q
 from concur.machines.redis.collections import (
     TOO_LONG,
     Applied,
     Handlers,
+    SlicedHandlers,
     bounded,
     limited,
     load,
@@ -35,9 +37,9 @@ def _contains(state: Keyspace, c: q.SetContains) -> Applied:
     return state, tuple([each is not None for each in found])
 
 
-def _members(state: Keyspace, c: q.SetMembers) -> Applied:
+def _members(state: Keyspace, c: q.SetMembers) -> Steps[Applied]:
     items = load(state, c.key, "set").items
-    return state, bounded(tuple(matching(read(items, range(len(items))), b"*")))
+    return state, bounded(tuple((yield from matching(read(items, range(len(items))), b"*"))))
 
 
 def _move(state: Keyspace, c: q.SetMove) -> Applied:
@@ -50,7 +52,7 @@ def _move(state: Keyspace, c: q.SetMove) -> Applied:
     return change(after, target, (c.item,), True)[0] if moves else state, bool(count)
 
 
-def _pick(state: Keyspace, c: q.SetPick | q.SetPop) -> Applied:
+def _pick(state: Keyspace, c: q.SetPick | q.SetPop) -> Steps[Applied]:
     """Pick by a partial Fisher-Yates shuffle of the positions, or with repetition."""
     items = load(state, c.key, "set").items
     length, swapped = len(items), dict[int, int]()
@@ -65,16 +67,20 @@ def _pick(state: Keyspace, c: q.SetPick | q.SetPop) -> Applied:
         found.append(items.slice(at, at + 1)[0][CHECKSUM_BYTES:])
         if (size := size + len(found[-1])) > REPLY_LENGTH_MAX:
             raise Refused(TOO_LONG)
+        yield
     return state, tuple(found)
 
 
-def _pop(state: Keyspace, c: q.SetPop) -> Applied:
-    found = _pick(state, c)[1]
-    return change(state, c.key, found, False)[0], found
+def _pop(state: Keyspace, c: q.SetPop) -> Steps[Applied]:
+    _, found = yield from _pick(state, c)
+    for page in pages(found):
+        state, _ = change(state, c.key, page, False)
+        yield
+    return state, found
 
 
 APPLY: Handlers = {
     q.SetAdd: lambda state, c: change(state, c.key, c.items, True),
-    q.SetContains: _contains, q.SetMembers: _members, q.SetMove: _move, q.SetPick: _pick,
-    q.SetPop: _pop,
+    q.SetContains: _contains, q.SetMove: _move,
 }  # fmt: skip
+STEPS: SlicedHandlers = {q.SetMembers: _members, q.SetPick: _pick, q.SetPop: _pop}

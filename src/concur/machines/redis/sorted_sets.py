@@ -6,16 +6,15 @@ A score is stored as eight bytes that sort as the numbers do.
 import math
 import re
 import struct
-from collections.abc import Callable, Iterable
-from itertools import chain
-from typing import Any
+from collections.abc import Iterable, Sequence
 
-from concur._internal.steps import Steps, pages
+from concur._internal.steps import Steps, map_pages, pages
 from concur.machines.base import Refused
 from concur.machines.redis import queue_commands as q
 from concur.machines.redis.collections import (
     Applied,
     Handlers,
+    SlicedHandlers,
     bounded,
     indexes,
     load,
@@ -105,17 +104,23 @@ def _select(
     return held, _positions(held.order, c.by, c.low, c.high, reverse)
 
 
-def _listed(entries: Iterable[bytes], scores: bool) -> tuple[bytes, ...]:
-    if not scores:
-        return bounded(tuple([each[_SCORE_BYTES:] for each in entries]))
-    pairs = [(each[_SCORE_BYTES:], score_text(each)) for each in entries]
-    return bounded(tuple(chain.from_iterable(pairs)))
+def _members(entries: Sequence[bytes]) -> list[bytes]:
+    return [each[_SCORE_BYTES:] for each in entries]
+
+
+def _with_scores(entries: Sequence[bytes]) -> list[bytes]:
+    return [part for each in entries for part in (each[_SCORE_BYTES:], score_text(each))]
+
+
+def _listed(entries: Sequence[bytes], scores: bool) -> Steps[tuple[bytes, ...]]:
+    return bounded(tuple((yield from map_pages(_with_scores if scores else _members, entries))))
 
 
 def _without(held: Collection, positions: range) -> Steps[Collection]:
     if len(positions) == len(held.order):
         return Collection("zset")
-    gone = [placed(each[_SCORE_BYTES:]) for each in read(held.order, positions)[::2]]
+    entries = read(held.order, positions)[::2]
+    gone = yield from map_pages(lambda page: sorted(map(placed, _members(page))), entries)
     items = held.items
     for page in pages(sorted(gone)):
         yield
@@ -174,12 +179,12 @@ def _rank(state: Keyspace, c: q.SortedRank) -> Applied:
     return state, len(held.order) - 1 - rank if c.reverse else rank
 
 
-def _range(state: Keyspace, c: q.SortedRange) -> Applied:
+def _range(state: Keyspace, c: q.SortedRange) -> Steps[Applied]:
     held, found = _select(state, c, c.reverse)
     step = -1 if c.reverse else 1
     found = found[::step][c.offset if c.offset >= 0 else len(found) :]
     found = (found if c.count < 0 else found[: c.count])[::step]
-    return state, _listed(read(held.order, found)[::2][::step], c.scores)
+    return state, (yield from _listed(read(held.order, found)[::2][::step], c.scores))
 
 
 def _remove_range(state: Keyspace, c: q.SortedRemoveRange) -> Steps[Applied]:
@@ -193,18 +198,14 @@ def pop(state: Keyspace, c: q.SortedPop) -> Steps[Applied]:
     length = len(held.order)
     count = min(c.count, length)
     found = range(length - count, length) if c.highest else range(count)
-    listed: list[bytes] = []
-    for page in pages(read(held.order, found)[::2][:: -1 if c.highest else 1]):
-        listed += _listed(page, True)
-        yield
-    taken = bounded(tuple(listed))
+    taken = yield from _listed(read(held.order, found)[::2][:: -1 if c.highest else 1], True)
     return store(state, c.key, (yield from _without(held, found))) if found else state, taken
 
 
 APPLY: Handlers = {
-    q.SortedAdd: _add, q.SortedScores: _scores, q.SortedRank: _rank, q.SortedRange: _range,
+    q.SortedAdd: _add, q.SortedScores: _scores, q.SortedRank: _rank,
     q.SortedCount: lambda state, c: (state, len(_select(state, c)[1])),
 }  # fmt: skip
-STEPS: dict[type, Callable[[Keyspace, Any], Steps[Applied]]] = {
-    q.SortedRemoveRange: _remove_range, q.SortedPop: pop,
+STEPS: SlicedHandlers = {
+    q.SortedRemoveRange: _remove_range, q.SortedPop: pop, q.SortedRange: _range,
 }  # fmt: skip

@@ -9,12 +9,14 @@ from typing import Any
 from msgspec import msgpack
 from msgspec.structs import replace
 
+from concur._internal.steps import STEP_ITEMS, Steps
 from concur.machines.base import Refused
 from concur.machines.redis import queue_commands as q
 from concur.machines.redis.collections import (
     TOO_LONG,
     Applied,
     Handlers,
+    SlicedHandlers,
     limited,
     load,
     read,
@@ -61,7 +63,7 @@ def has_entries_after(value: Collection, after: bytes) -> bool:
     return _rank(value.items, parse_id(after) + 1) < len(value.items)
 
 
-def _entries(ranges: list[tuple[Tree, range]]) -> list[tuple[Any, ...]]:
+def _entries(ranges: list[tuple[Tree, range]]) -> Steps[list[tuple[Any, ...]]]:
     """Return the entries in each range. Raises Refused if one reply cannot hold them all."""
     limited(sum([len(positions) for _, positions in ranges]))
     found, size, count = [], 0, 0
@@ -72,7 +74,10 @@ def _entries(ranges: list[tuple[Tree, range]]) -> list[tuple[Any, ...]]:
         for id, fields in zip(flat[::2], map(_fields, flat[1::2]), strict=True):
             count = limited(count + len(fields) // 2, 2 * ELEMENTS_MAX)
             entries.append((_text(int.from_bytes(id)), fields))
+            if not len(entries) % STEP_ITEMS:
+                yield
         found.append(tuple(entries))
+        yield
     return found
 
 
@@ -133,16 +138,16 @@ def parse_bound(text: bytes, is_high: bool) -> int:
     return id
 
 
-def _range(state: Keyspace, c: q.StreamRange) -> Applied:
+def _range(state: Keyspace, c: q.StreamRange) -> Steps[Applied]:
     low, high = parse_bound(c.low, False), parse_bound(c.high, True)
     held, step = load(state, c.key, "stream"), -1 if c.reverse else 1
     if c.count == 0 and held.last:
         return state, None
     found = range(_rank(held.items, low), _rank(held.items, high + 1))[::step][: c.count][::step]
-    return state, _entries([(held.items, found)])[0][::step]
+    return state, (yield from _entries([(held.items, found)]))[0][::step]
 
 
-def _read(state: Keyspace, c: q.StreamRead) -> Applied:
+def _read(state: Keyspace, c: q.StreamRead) -> Steps[Applied]:
     if len(c.keys) != len(c.after):
         raise Refused("each stream needs one id")
     ids, ranges = [], []
@@ -157,10 +162,9 @@ def _read(state: Keyspace, c: q.StreamRead) -> Applied:
         found = range(_rank(held.items, id + 1), len(held.items))[: c.count or None]
         ids.append(_text(id))
         ranges.append((held.items, found))
-    return state, tuple(zip(ids, _entries(ranges), strict=True))
+        yield
+    return state, tuple(zip(ids, (yield from _entries(ranges)), strict=True))
 
 
-APPLY: Handlers = {
-    q.StreamAdd: _add, q.StreamTrim: _trim, q.StreamDelete: _delete, q.StreamRange: _range,
-    q.StreamRead: _read,
-}  # fmt: skip
+APPLY: Handlers = {q.StreamAdd: _add, q.StreamTrim: _trim, q.StreamDelete: _delete}
+STEPS: SlicedHandlers = {q.StreamRange: _range, q.StreamRead: _read}
