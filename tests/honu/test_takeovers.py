@@ -14,7 +14,7 @@ import pytest
 
 from concur import honu
 from concur.honu import backup, log
-from concur.honu.services import Services
+from concur.honu.services import Services, Wanted
 from concur.honu.sharing import channel, owner
 from concur.honu.sharing.guest import Guest
 from concur.protocols.honu.removals import Removal
@@ -286,3 +286,19 @@ def test_a_writer_that_arrives_while_the_owner_stops_is_sent_on(open_db, tmp_pat
         monkeypatch.setattr(channel, "address", arrive)
         db.close()
     assert channel.address is address
+
+
+@pytest.mark.parametrize("step", [(Guest, "begin_writing"), (Guest, "get"), (Wanted, "cluster")])
+def test_opening_survives_an_owner_that_leaves_at_any_step(open_db, monkeypatch, step):
+    first = open_db(shared=True, durable=True, listen=ANY_PORT)
+    first.put("k", b"v")
+
+    def leave(*arguments):
+        monkeypatch.undo()
+        first.close()
+        raise channel.OwnerGone("it has closed the database")
+
+    monkeypatch.setattr(*step, leave)
+    second = open_db(shared=True, durable=True, listen=ANY_PORT)
+    assert second.get("k") == b"v"
+    assert second._store.is_owner

@@ -75,7 +75,8 @@ def open_exclusively(wanted: Wanted) -> Services:
 def attach(wanted: Wanted, rank: Rank, is_first: bool = True, own_at: float = 0.0) -> Attachment:
     """Open the store as its owner, from the time `own_at` on, or else as a guest.
 
-    Only the first time applies the policies, which another process may change later.
+    Only the first time applies the policies, which another process may change later. Every read
+    that opening needs belongs here, where it is repeated if the owner leaves.
     """
     path = wanted.path
     is_brief = rank == Rank.EXCLUSIVE or (rank < Rank.SHARED and not os.path.exists(path / LOG))
@@ -101,6 +102,10 @@ def attach(wanted: Wanted, rank: Rank, is_first: bool = True, own_at: float = 0.
                 else:
                     store = _open(wanted, rank, is_first, guest)
                     store.resources.push(opened.pop_all())
+                    opened.callback(store.close)
+                    if is_first and wanted.options:  # an owner checks this when it starts
+                        store.read(wanted.cluster)
+                    opened.pop_all()
                     return Attachment(store, guest)
         if monotonic() > started + GIVE_WAY_S:
             if rank != Rank.EXCLUSIVE and any((path / name).exists() for name in (BUILDING, NEXT)):
@@ -194,8 +199,6 @@ class Handle(Access):
             opened.callback(store.close)
             needs_class = self._rank >= Rank.SHARED  # to take over; `kind` raises without it
             self.engine_name = store.files.kind.name if needs_class else store.engine_name
-            if is_first and self.wanted.options:
-                store.read(self.wanted.cluster)
             if isinstance(services, Services):
                 self._children_may_own = store.files.kind.fork_safe
                 if is_first:
