@@ -41,6 +41,21 @@ def test_what_the_engines_log_loses_is_replayed_or_reported(open_db, tmp_path, e
             assert len(dict(open_db(copy).iter())) == COMMITS
 
 
+@pytest.mark.parametrize("engine", LOGS)
+def test_a_bit_flipped_before_synced_records_is_reported_after_a_crash(open_db, tmp_path, engine):
+    script = """
+        db = honu.open(sys.argv[1], engine=sys.argv[2])
+        for number in range(200):
+            db.put(f"k/{number}", b"value %d." % number)
+        os._exit(0)
+    """
+    run(script, tmp_path / "data", engine)
+    (segment,) = tmp_path.glob("data/log/*.seg")
+    segment.write_bytes(segment.read_bytes().replace(b"value 50.", b"value 51."))
+    with pytest.raises(honu.StorageError, match="is damaged"):
+        open_db()
+
+
 OTHER_PROGRAMS = {
     "sqlite": "import sqlite3; sqlite3.connect('data.sqlite', 0).execute('SELECT * FROM pages')",
     "leveldb": "import plyvel; plyvel.DB('.')",
