@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from concur.messages import digest, encode
 from concur.node import seconds
 from concur.parts.engine import walk
+from concur.protocols.honu.batches import Batch, load
 from concur.protocols.honu.cursors import Cursor, Mark
 from concur.protocols.honu.messages import Hello, HelloReply
 from concur.protocols.honu.pull_messages import Piece, Pull
@@ -217,3 +218,24 @@ def test_a_message_that_waits_in_the_saved_image_does_not_hide_a_rollback(monkey
     line.timers["r1"] = {"exchange": line.time_ns}
     pause(line, 10)
     assert node.records.settings.writer != writer
+
+
+def part_of(batch, prefix):
+    """Return `batch` as a site that holds only `prefix` relays it."""
+    writes = {key: each for key, each in batch.writes if key.startswith(qualify(prefix))}
+    withheld = [key for key, _ in batch.writes if key not in writes]
+    return Batch(tuple(writes.items()), withheld=tuple(withheld))
+
+
+def test_the_parts_of_a_removed_members_batch_add_up():
+    line = Line(1e6, 0.02)
+    version = write(line, "r1", dict.fromkeys(KEYS, b"1"))[qualify("p/0")]
+    whole, records = load(line.nodes["r1"].table, version), line.nodes["r2"].records
+    first, second = part_of(whole, "p/"), part_of(whole, "q/")
+    records.apply((), (), 0, [first])
+    assert records.lacking([first]), "it waits again if the removal turns out to be void"
+    assert not records.lacking([second])
+    records.apply((), (), 0, [second])
+    stored = load(records.table, version)
+    assert (dict(stored.writes), stored.withheld) == (dict(whole.writes), ())
+    assert not records.lacking([first])

@@ -44,12 +44,23 @@ def load(table: Table, version: Version) -> Batch | None:
     return None if row is None else _batch(row)
 
 
+def completed(table: Table, batch: Batch) -> Batch:
+    """Return `batch` with what the store already has of its withheld keys."""
+    stored = load(table, batch.writes[0][1].version) if batch.withheld else None
+    if stored is None:
+        return batch
+    found = set(batch.withheld) & {*dict(stored.writes), *stored.collected}
+    return Batch(
+        (*batch.writes, *[(key, write) for key, write in stored.writes if key in found]),
+        (*batch.collected, *[key for key in stored.collected if key in found]),
+        tuple([key for key in batch.withheld if key not in found]),
+    )
+
+
 def keep(table: Table, batch: Batch) -> None:
-    """Store `batch` if any of its writes is current, unless the store has more of it."""
+    """Store `batch` if any of its writes is current, together with its parts stored so far."""
+    batch = completed(table, batch)
     name, writes = name_of(batch.writes[0][1].version), batch.writes
-    stored = load(table, writes[0][1].version) if batch.withheld else None
-    if stored and set(stored.withheld) < set(batch.withheld):
-        batch = stored
     held = [key for key, each in writes if each.version.dot in dots(current(table, key))]
     for key in held:
         table.put(b"c" + name + key, b"1")

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from concur.messages import decode, encode
 from concur.parts.engine import prefix_end
-from concur.protocols.honu.batches import Batch, keep, load, name_of, release
+from concur.protocols.honu.batches import Batch, completed, keep, load, name_of, release
 from concur.protocols.honu.feed import Feed
 from concur.protocols.honu.forks import NO_DOUBTS, Doubts, doubtful, is_reused
 from concur.protocols.honu.history import archive, archived, is_marked, keep_discarded
@@ -115,17 +115,17 @@ class Merging(Feed):
         """Return the names of the batches that omit a key of this store, and so have to wait.
 
         A batch of a removed member does not wait, since its other writes may be lost. Nor does
-        one that this store has already. One with a key in a lost range waits for the repair.
+        one whose rest this store has. One with a key in a lost range waits for the repair.
         """
         lost = self.lost()
+        scope = self.settings.scope
         return {
             name_of(version)
             for batch in batches
             for version in [batch.writes[0][1].version]
             if (
-                any(key.startswith(self.settings.scope) for key in batch.withheld)
+                any(key.startswith(scope) for key in completed(self.table, batch).withheld)
                 and version.replica not in self.state.removed
-                and load(self.table, version) is None
             )
             or (lost and any(contains(lost, key) for key, _ in batch.writes))
         }
