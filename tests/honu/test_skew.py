@@ -1,5 +1,7 @@
 """Three sites under the "clock" policy, one of whose clocks is off by a year."""
 
+import logging
+
 import pytest
 
 from concur.node import SECOND
@@ -48,3 +50,12 @@ def test_one_slow_clock_does_not_set_the_time_of_others(trio):
     trio.a.machine.clock_error_ns = -YEAR_NS
     trio.run(trio.a, trio.b)
     assert_later_write_wins(trio, "t/1", trio.c, trio.b)
+
+
+def test_readings_from_before_a_suspension_do_not_make_a_site_seem_ahead(trio, caplog):
+    logging.getLogger("concur").addHandler(caplog.handler)
+    trio.run(*trio.sites)
+    for site in trio.sites:  # the monotonic clock of a suspended machine stands still
+        site.machine.clock_error_ns = 3600 * SECOND
+    trio.run(trio.a, trio.b)
+    assert "ahead of its peers" not in caplog.text

@@ -21,27 +21,33 @@ TOLERANCE_NS = SECOND // 2
 """A smaller change of the lead is not stored."""
 
 
+def _lead_over(wall_ns: int, at_s: float) -> int:
+    """Return this site's lead over a clock that showed `wall_ns` at monotonic `at_s`."""
+    return env.wall_ns() - wall_ns - seconds(env.monotonic() - at_s)
+
+
 class PeerClocks:
     """The last reading of each member's wall clock."""
 
     def __init__(self) -> None:
-        self._readings: dict[str, tuple[int, float]] = {}
+        self._readings: dict[str, tuple[int, float, int]] = {}
 
     def note(self, replica: str, wall_ns: int, asked_s: float) -> None:
         """Record the time in the reply to a greeting that was sent at monotonic `asked_s`.
 
         The peer read its clock later than that, so a slow link never makes this site seem ahead.
         """
-        self._readings[replica] = wall_ns, asked_s
+        self._readings[replica] = wall_ns, asked_s, _lead_over(wall_ns, asked_s)
 
     def update_lead(self, records: Records, peers: Iterable[str]) -> None:
         """Store this site's lead over `peers` if it exceeds the bound on skew, and else 0."""
         if not (bounds := skew_bounds(records.settings)):
             return
         state, now_ns, now_s = records.state, env.wall_ns(), env.monotonic()
+        # Only a new reading raises a lead, since the monotonic clock stops during a suspension.
         leads = {
-            name: now_ns - wall_ns - seconds(now_s - asked_s)
-            for name, (wall_ns, asked_s) in self._readings.items()
+            name: min(measured_ns, _lead_over(wall_ns, asked_s))
+            for name, (wall_ns, asked_s, measured_ns) in self._readings.items()
             if now_s - asked_s < READING_S
         }
         # A silent member votes for no change, so a minority cannot set this site's time.
