@@ -227,6 +227,7 @@ def test_the_size_of_an_idle_summary_does_not_depend_on_history():
             (writer, 7) for name in ["", *names] for writer in (f"a.{name}", name or "a")
         )
         state = State((("a", "x"),), known=tuple(known), stable=tuple(known))
+        state = state.with_tips(tuple((*dot, 1) for dot in known))
         state = state.with_members(removals=tuple(Removal(name, "a") for name in names))
         summary, ours, theirs = Summary(Settings("a"), state, ()), Abridger(), Abridger()
         for _ in range(2):

@@ -187,7 +187,8 @@ def test_the_warning_precedes_the_commit_that_settles_the_evidence(
         effects = transact(*arguments)
         return [each for each in effects if getattr(each, "name", "") not in reports]
 
-    fork.split(lambda db: db.put("x", b"1"), lambda db: db.put("x", b"2"), witnesses=(fork.b,))
+    longer = {"x": b"1", "y": b"1"}
+    fork.split(lambda db: db.batch(longer), lambda db: db.put("x", b"2"), witnesses=(fork.b,))
     if reopens_as_new_writer:
         a.machine.tokens = set()
     monkeypatch.setattr(Core, "_transact", commit_and_lose_reports)
@@ -253,3 +254,29 @@ def test_a_watch_fails_if_a_restored_site_loses_a_key_whose_delete_was_collected
     fresh = a.db.watch(after=a.db.status().position)
     a.db.put("new", b"1")
     assert fresh.poll().key == "new"
+
+
+@pytest.mark.parametrize("crashes", ["neither", "first", "second"])
+@pytest.mark.parametrize("keys", ["y", "yz"])
+def test_a_wait_delivers_to_a_peer_that_got_the_other_history_from_a_third_site(
+    fork, caplog, keys, crashes
+):
+    a, b, c = fork.sites
+    second = dict.fromkeys(keys, b"2")
+
+    def first(db):
+        db.put("x", b"1")
+        if crashes == "first":
+            fork.cluster.kill(a)
+            fork.cluster.open(a)
+
+    fork.split(first, lambda db: db.batch(second), witnesses=(b,))
+    fork.run(b, c)
+    fork.run(c)
+    if crashes == "second":
+        a.machine.tokens = set()
+    fork.cluster.open(a)
+    a.db.wait_for_peers(c.address, timeout_s=30)
+    assert dict(c.db.iter()) == dict(a.db.iter()) == {"old": b"0", "x": b"1"} | second
+    fork.system.sleep(1)
+    assert caplog.text.count("was rolled back") == 1

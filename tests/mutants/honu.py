@@ -53,7 +53,10 @@ class DeletesTheRow(Records):
 
 
 class TrustsPositions(Records):
-    """A source accepts any mark that is not beyond its head."""
+    """A source accepts any mark or tip that is not beyond its head."""
+
+    def forked_writers(self, tips: Any, pulled: int) -> set[str]:
+        return set()
 
     def is_on_chain(self, mark: Any, sent: Any) -> bool:
         return bool(mark.position <= self.head)

@@ -16,6 +16,7 @@ from concur.protocols.honu.stability import State
 from concur.protocols.honu.versions import Vector, join, member_of
 
 VECTORS = ("known", "stable", "low")
+BY_WRITER = (*VECTORS, "tips")
 LISTS = ("members", "removed", "removals", "upgraded", "skipped", "audits", "forks")
 
 
@@ -24,9 +25,9 @@ def split(state: State) -> tuple[State, State]:
     members = dict(state.members)
     youngest = {member_of(writer): writer for writer, _ in state.known}
     active = {writer for member, writer in youngest.items() if member in members}
-    hot = {name: tuple([d for d in getattr(state, name) if d[0] in active]) for name in VECTORS}
+    hot = {name: tuple([d for d in getattr(state, name) if d[0] in active]) for name in BY_WRITER}
     cold = {
-        name: tuple([d for d in getattr(state, name) if d[0] not in active]) for name in VECTORS
+        name: tuple([d for d in getattr(state, name) if d[0] not in active]) for name in BY_WRITER
     }
     return (
         replace(state, **hot, **dict.fromkeys(LISTS, ())),
@@ -74,7 +75,7 @@ class Abridger:
         hot = summary.state
         vectors = {each: join(getattr(cold, each), getattr(hot, each)) for each in VECTORS}
         lists = {each: getattr(cold, each) for each in LISTS}
-        return replace(summary, state=replace(hot, **vectors, **lists))
+        return replace(summary, state=replace(hot.with_tips(cold.tips), **vectors, **lists))
 
     def abridge_pull(self, address: str, pull: Pull) -> Pull:
         """Return `pull` as it is sent to `address`."""

@@ -167,6 +167,7 @@ class AntiEntropy(Pulling):
         records = self.records
         # `known` must not cover unpublished writes: see `is_rolled_back`.
         state = replace(records.state, known=records.known(records.cursors.published))
+        state = state.with_tips(records.own_tip())
         settings, head = replace(records.settings, retention=()), records.head
         chain, damaged = records.chain(head) or 0, bool(records.lost())
         return Summary(settings, state, head, chain, damaged, time_ns=self.wall_ns())
@@ -228,7 +229,10 @@ class AntiEntropy(Pulling):
         shown, sent = records.own_mark(peer.marks), records.sent(name)
         unknown = shown if shown and records.is_fork(shown, sent) else None
         shares_writer = unknown is not None and unknown.writer == records.settings.writer
-        if shares_writer or records.is_rolled_back(peer.state.known, peer.heard):
+        pulled = shown.position if shown and shown in sent.marks else 0
+        forked = records.forked_writers(peer.state.tips, pulled)
+        if forked or shares_writer or records.is_rolled_back(peer.state.known, peer.heard):
+            records.fork_past_writers(forked)
             self.fork_writer()
         elif unknown is not None:
             self.observe("went_back", address)

@@ -14,6 +14,8 @@ FORKS_MAX = 64
 
 Forks = tuple[tuple[ReplicaId, Count, Count], ...]
 """Writers, each with the positions after which and up to which it may have reused dots."""
+Tips = tuple[tuple[ReplicaId, Count, int], ...]
+"""Writers, each with a position in its feed and the hash of the feed up to there."""
 
 
 class Doubts(NamedTuple):

@@ -10,7 +10,7 @@ from concur.parts.engine import RowsLost
 from concur.protocols.honu.batches import keep, load, name_of, release
 from concur.protocols.honu.cursors import CURSOR, SENT, Following
 from concur.protocols.honu.feed import STEP_ROWS_MAX
-from concur.protocols.honu.forks import FORKS_MAX, Forks, is_reused
+from concur.protocols.honu.forks import FORKS_MAX, Forks, Tips, is_reused
 from concur.protocols.honu.history import discarded, prune, take_discarded
 from concur.protocols.honu.ranges import END, Range, contains, intersect, ranges_of, scan, subtract
 from concur.protocols.honu.removals import Removal, Removed
@@ -31,7 +31,8 @@ from concur.protocols.honu.versions import (
 )
 
 FORMER_MAX = 8
-"""How many earlier ids a store remembers."""
+"""How many earlier ids, and how many earlier writers, a store remembers."""
+WRITERS = b"mwriters"
 APPLIED = b"mapplied"
 """The row with `known` as it was before the first skipped write, until the store is repaired."""
 
@@ -50,11 +51,45 @@ class Members(Following):
         """Return whether a peer's vectors show another history of this store's writer.
 
         `known` may exceed what was published, since a copy of the directory vouches for all of it.
-        Once this history has published as much to another peer, only a mark still tells.
+        Once this history has published as much to another peer, only a hash still tells.
         """
         writer = self.settings.writer
         limits = (known, self.head), (heard, self.cursors.published)
         return any(dict(vector).get(writer, 0) > limit for vector, limit in limits)
+
+    def own_tip(self) -> Tips:
+        """Return the tip of this store's writer, or none if the hash of its feed is not known."""
+        chain = self.chain(self.head)
+        return ((self.settings.writer, self.head, chain),) if chain else ()
+
+    def past_writers(self) -> Forks:
+        """Return the store's last writers without a known fork, and where each began and ended."""
+        found: Forks = decode(self.table.get(WRITERS) or encode(()), Forks)
+        return found
+
+    def forked_writers(self, tips: Tips, pulled: int) -> set[str]:
+        """Return the writers of this store of which a peer's `tips` show another history.
+
+        A tip beyond the end of a past writer proves nothing, since a restore also leaves one. Nor
+        is a tip looked up if the peer has `pulled` that far from this history, because the lookup
+        reads the log while writes wait.
+        """
+        ends = {writer: end for writer, _, end in self.past_writers()}
+        ends[self.settings.writer] = self.head
+        return {
+            writer
+            for writer, position, chain in sorted(set(tips) - set(self.state.tips))
+            if pulled < position <= ends.get(writer, 0)
+            and self.chain(position) not in (None, chain)
+        }
+
+    def fork_past_writers(self, forked: set[str]) -> None:
+        """Record that the past writers in `forked` have reused dots. `fork_writer` must follow."""
+        past = self.past_writers()
+        self.table.put(WRITERS, encode([each for each in past if each[0] not in forked]))
+        for writer, began, end in past:
+            if writer in forked:
+                self._add_forks(((writer, max(min(self._unconfirmed()), began), end),))
 
     def heard(self, replica: str) -> Vector:
         """Return the latest writer of `replica`, with the furthest position that it announced."""
@@ -69,9 +104,12 @@ class Members(Following):
         """
         old, published = self.settings.writer, self.cursors.published
         known = join(self.state.known, [(old, published)])
+        tips = self.state.tips
+        past = self.past_writers()
         forks = self._reused_dots()
         self.begin_writer(epoch)
-        self.save(replace(self.state, known=known))
+        self.save(replace(self.state, known=known, tips=tips))
+        self.table.put(WRITERS, encode(past))
 
         def reissue(revision: Revision) -> Revision:
             version = revision.version
@@ -102,14 +140,19 @@ class Members(Following):
         self.rewind_cursors()
         self.request_audit()
 
-    def _reused_dots(self) -> Forks:
-        """Return the dots that this writer may have sent to a peer since its histories parted.
+    def _unconfirmed(self) -> list[int]:
+        """Return the positions that peers may hold. The histories parted after the least.
 
         A peer that follows the other history has confirmed no mark of this one since then.
         """
         positions = [self.cursors.published]
         for name in dict(self.state.members).keys() - {self.settings.replica}:
             positions += [mark.position for mark in self.sent(name).marks] or [0]
+        return positions
+
+    def _reused_dots(self) -> Forks:
+        """Return the dots that this writer may have sent to a peer since its histories parted."""
+        positions = self._unconfirmed()
         after, upto = max(min(positions), self.cursors.began), max(positions)
         return ((self.settings.writer, after, upto),) if after < upto else ()
 
@@ -187,7 +230,9 @@ class Members(Following):
 
     def _become(self, settings: Settings) -> None:
         if self.head > self.cursors.began:  # a writer that wrote nothing needs no entry
-            self.save(replace(self.state, known=self.known()))
+            self.save(replace(self.state.with_tips(self.own_tip()), known=self.known()))
+            ended = self.settings.writer, self.cursors.began, self.head
+            self.table.put(WRITERS, encode((*self.past_writers(), ended)[-FORMER_MAX:]))
         self._advance(began=self.head)
         self.settings = settings
         self.table.put(b"msettings", encode(settings))
@@ -275,8 +320,10 @@ class Members(Following):
     def learn(self, peer: Settings, state: State, now_ns: int = 0) -> None:
         """Take over what a peer knew, after applying all differences in the shared scope."""
         known = self.vouched(peer, state.known)
-        others = [dot for dot in known if dot[0] != self.settings.writer]
-        self.save(replace(self.state.with_round(state), known=join(self.state.known, others)))
+        others = {writer: seq for writer, seq in known if writer != self.settings.writer}
+        tips = tuple([tip for tip in state.tips if tip[0] in others])
+        learned = self.state.with_round(state).with_tips(tips)
+        self.save(replace(learned, known=join(learned.known, others.items())))
         self.sign(now_ns)
 
     def remove_member(self, replica: str, support: int = 0, now_ns: int = 0) -> None:

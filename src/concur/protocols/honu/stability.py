@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.messages import Count
-from concur.protocols.honu.forks import Forks
+from concur.protocols.honu.forks import Forks, Tips
 from concur.protocols.honu.removals import Removal, removed_by
 from concur.protocols.honu.settings import Conflicts
 from concur.protocols.honu.versions import TIME_US_MIN, Counter, Dot, ReplicaId, Vector, join, meet
@@ -67,6 +67,9 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     lead_ns, lead_since_ns : int
         How far this store's wall clock was ahead of the cluster's, if that exceeded the bound on
         skew, and what it showed then.
+    tips : Tips
+        For the writers in `known`, the furthest state of each that the store has learned of. It
+        lets a writer tell whether its entry in a peer's vector stems from another history.
     """
 
     members: tuple[tuple[ReplicaId, str], ...] = ()
@@ -90,6 +93,7 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     forks: Forks = ()
     lead_ns: int = 0
     lead_since_ns: int = 0
+    tips: Tips = ()
 
     @property
     def ids(self) -> set[str]:
@@ -137,6 +141,14 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     def with_audits(self, audits: Audits) -> "State":
         """Return the state with further audits."""
         return replace(self, audits=tuple(sorted({*self.audits, *audits})[-AUDITS_MAX:]))
+
+    def with_tips(self, tips: Tips) -> "State":
+        """Return the state with those of `tips` that are further than its own."""
+        kept = {writer: (position, chain) for writer, position, chain in self.tips}
+        for writer, position, chain in tips:
+            if writer not in kept or position > kept[writer][0]:
+                kept[writer] = position, chain
+        return replace(self, tips=tuple([(writer, *kept[writer]) for writer in sorted(kept)]))
 
     def with_round(self, other: "State") -> "State":
         """Return the state with the round of a peer, whose members it has already."""
