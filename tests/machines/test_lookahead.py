@@ -4,6 +4,7 @@ from itertools import count
 
 import pytest
 
+from concur._internal.steps import finish
 from concur.embedded.machine import Embedded
 from concur.features import QUOTAS
 from concur.machines import Batch, Redis, check_machine, lookahead
@@ -73,6 +74,23 @@ def slices_of(machine, state, command):
 )  # fmt: skip
 def test_a_large_command_pauses_and_has_the_same_outcome(command):
     assert slices_of(slicing(Redis()), filled(), command) > 3
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        m.HashDelete(b"h", tuple(field for field, _ in PAIRS)), m.SetPop(b"set", 1000, 1),
+        m.RemoveMembers(key=b"set", kind="set", items=NAMES), m.SortedPop(b"z", 1000),
+        m.RemoveMembers(key=b"z", kind="zset", items=NAMES),
+    ],
+    ids=lambda command: type(command).__name__,
+)  # fmt: skip
+def test_emptying_a_watched_collection_gives_the_digest_of_deleting_it(command):
+    machine = Redis()
+    state, _ = machine.apply(filled(), m.Watch((command.key,)))
+    emptied, _ = finish(machine.apply_steps(state, command))
+    deleted, _ = machine.apply(state, m.Delete((command.key,)))
+    assert set(machine.digest_items(emptied)) == set(machine.digest_items(deleted))
 
 
 def test_a_bad_score_is_reported_before_a_wrong_type():

@@ -9,7 +9,7 @@ from concur.machines.base import Machine, Refused
 from concur.machines.redis import commands as c
 from concur.machines.redis import queue_commands as q
 from concur.machines.redis.collections import TOO_LONG, Applied
-from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.keyspace import Keyspace, unbind, value_at
 from concur.machines.redis.values import WrongType
 
 FIELDS: dict[type, str] = {
@@ -43,4 +43,7 @@ def apply_pieces(machine: Machine[Keyspace, Any], state: Keyspace, command: Any)
             yield
     except (Refused, WrongType):  # the whole command may have another error first
         return machine.apply(state, command)
+    if field != "keys" and after is not state and value_at(after, command.key) is None:
+        # Deleting a key keeps its WATCH stamp, which a piece that only shrank it has dropped.
+        after = unbind(state, command.key)
     return after, total

@@ -12,6 +12,7 @@ from concur.machines.redis.collections import (
     Handlers,
     SlicedHandlers,
     bounded,
+    length_at,
     limited,
     load,
     look_up,
@@ -20,7 +21,7 @@ from concur.machines.redis.collections import (
     store,
 )
 from concur.machines.redis.commands import REPLY_LENGTH_MAX, WRITTEN_MAX
-from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.keyspace import Keyspace, unbind
 from concur.machines.redis.values import CHECKSUM_BYTES, Collection, placed
 
 
@@ -73,6 +74,8 @@ def _pick(state: Keyspace, c: q.SetPick | q.SetPop) -> Steps[Applied]:
 
 def _pop(state: Keyspace, c: q.SetPop) -> Steps[Applied]:
     _, found = yield from _pick(state, c)
+    if found and len(found) == length_at(state, c.key):
+        return unbind(state, c.key), found  # shrinking it first would drop its WATCH stamp
     for page in pages(found):
         state, _ = change(state, c.key, page, False)
         yield
