@@ -13,16 +13,24 @@ from tests.serve.sites import until
 from tests.serve.test_room import play
 
 NODE = """
-import asyncio, pathlib, sys, time
+import asyncio, pathlib, subprocess, sys, time
 from concur.protocols.raft import Raft
 from concur.serve.local.directory import make
 from concur.serve.server import Server
+from concur.serve.system import shutdown_guard
 from concur.serve.system.process import run
+
+if sys.argv[2] in ("loop", "stop"):
+    shutdown_guard.STOP_S = 0.1
+if sys.argv[3] == "asyncio":
+    sys.modules["uvloop"] = None
 
 def block(server):
     if sys.argv[2] == "stop":
         server._opened.callback(time.sleep, 60)
-    print(flush=True)
+    child = subprocess.Popen(["sleep", "5"])
+    child.terminate()
+    print(child.wait(), flush=True)
     if sys.argv[2] == "loop":
         time.sleep(60)
 
@@ -36,11 +44,12 @@ sys.exit(run(make(pathlib.Path(sys.argv[1]), Raft(), 1, "kv", 0, 0)[0]))
 
 
 @pytest.mark.parametrize(("blocked", "status"), [("loop", 1), ("stop", 1), ("nothing", 0)])
-def test_a_signal_stops_a_blocked_node(tmp_path, blocked, status):
-    command = [sys.executable, "-c", NODE, tmp_path / "cluster", blocked]
+@pytest.mark.parametrize("loop", ["default", "asyncio"])
+def test_a_signal_stops_a_blocked_node_and_its_child(tmp_path, blocked, status, loop):
+    command = [sys.executable, "-c", NODE, tmp_path / "cluster", blocked, loop]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as node:
         try:
-            node.stdout.readline()
+            assert int(node.stdout.readline()) == -signal.SIGTERM
             node.send_signal(signal.SIGTERM)
             _, log = node.communicate(timeout=30)
         finally:

@@ -5,12 +5,8 @@ import errno
 import gc
 import logging
 import os
-import signal
 import sys
-import threading
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing
 from typing import Any
 
 from msgspec.structs import replace
@@ -26,15 +22,12 @@ from concur.serve.storage.disk import Displaced, SyncFailed
 from concur.serve.storage.reserve import FULL
 from concur.serve.system.fd_limits import raise_files_max
 from concur.serve.system.gc_tuning import collect_periodically
+from concur.serve.system.shutdown_guard import STOP_SIGNALS, ShutdownGuard
 
 log = get_logger("concur.serve")
 
 EXIT_FAILED = 1
 """The exit status after a fatal error, such as a failed sync or an exception in a step."""
-
-STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-STOP_S, IDLE_S = 2.0, 0.5
-"""`STOP_S` after a signal, a process counts as blocked once it uses next to no CPU for `IDLE_S`."""
 
 
 def run(
@@ -55,38 +48,17 @@ def run(
     server = Server(replace(config, init=initialise and group is None))
     if initialise and group is not None:
         server.make_store(group)
-    with _exit_if_blocked(server):
-        return run_loop(lambda: serve(server, while_stdin))
+    with closing(ShutdownGuard(lambda: _exit_blocked(server))) as guard:
+        return run_loop(lambda: serve(server, while_stdin, guard))
 
 
-@contextmanager
-def _exit_if_blocked(server: Server) -> Iterator[None]:
-    """End the process, as a crash would, if a hung disk keeps it from obeying a stop signal.
-
-    A thread receives the signal, because the event loop may already be waiting for that disk.
-    """
-    ended = threading.Event()
-
-    def watch() -> None:
-        number = signal.sigwait(STOP_SIGNALS)
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
-        signal.raise_signal(number)  # for its usual handler
-        ended.wait(STOP_S)
-        used_s = time.process_time()
-        while not ended.wait(IDLE_S):
-            before_s, used_s = used_s, time.process_time()
-            if used_s - before_s < IDLE_S / 100:
-                directory = server.config.path(server.config.directory)
-                why = f"its shutdown is blocked; check whether the disk of {directory} is stuck"
-                os._exit(_report_failure(server, ConcurError(why)))
-
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)  # later threads inherit this
-    threading.Thread(target=watch, name="concur-stop", daemon=True).start()
+def _exit_blocked(server: Server) -> None:
     try:
-        yield
-    finally:
-        ended.set()
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        directory = server.config.path(server.config.directory)
+        why = f"its shutdown is blocked; check whether the disk of {directory} is stuck"
+        _report_failure(server, ConcurError(why))
+    finally:  # standard error may be closed, as after SIGHUP
+        os._exit(EXIT_FAILED)
 
 
 def _may_pass(error: BaseException | None) -> bool:
@@ -104,7 +76,9 @@ def _report_failure(server: Server, reason: BaseException | None) -> int:
     return EXIT_FAILED
 
 
-async def serve(server: Server, while_stdin: bool = False) -> int:
+async def serve(
+    server: Server, while_stdin: bool = False, guard: ShutdownGuard | None = None
+) -> int:
     loop = asyncio.get_running_loop()
     stop_reason: asyncio.Future[str] = loop.create_future()
 
@@ -114,6 +88,8 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
 
     for number in STOP_SIGNALS:
         loop.add_signal_handler(number, request_stop, number.name)
+    if guard is not None:
+        guard.start()
     if while_stdin:
         loop.add_reader(0, request_stop, "standard input ended")
     # A node with empty storage may wait for its peers for any time, so a signal must end that too.
