@@ -6,6 +6,7 @@ import pytest
 
 from concur.cli.cluster import admin
 from concur.machines import Batch, machine
+from concur.machines.redis import SetQuota
 from concur.serve.backup import file as files
 
 STORED = Path(__file__).parent / "data" / "coordination-v4.backup"
@@ -24,6 +25,12 @@ def test_only_an_upgraded_store_gets_the_new_version(name, used, version):
     batch.feature_level, batch.used_level = 4, used
     data = files.encode(files.verify(STORED).header, batch, batch.initial())
     assert data.startswith(b"concur backup %d\n" % version)
+
+
+def test_a_redis_quota_gets_the_new_version():
+    batch = Batch(machine("redis"))
+    state, _ = batch.apply(batch.initial(), (SetQuota(1 << 30),))
+    assert files.encode(files.verify(STORED).header, batch, state).startswith(b"concur backup 4\n")
 
 
 @pytest.mark.parametrize(("answer", "status"), [({}, 1), ({"upgraded": True}, 0)])

@@ -5,8 +5,8 @@ concur backup 1\\n     the format's name and version
 STATE                 the result of `Machine.snapshot`
 CHECKSUM              32 bytes: SHA-256 of everything before them
 
-Version 4 has the same layout. It marks a coordination store in the format of feature level 4, so
-that earlier releases, which could not start from it, refuse to restore it.
+Version 4 has the same layout. It marks a state in a format of feature level 4, so that earlier
+releases, which could not start from it, refuse to restore it.
 
 A file that begins with `concur seed 1` has the same layout (`concur.serve.backup.seed`).
 """
@@ -31,6 +31,7 @@ from concur.features import QUOTAS
 from concur.machines.base import Machine
 from concur.machines.batch import Batch
 from concur.machines.coordination.machine import KeepsStore
+from concur.machines.redis.keyspace import Keyspace
 from concur.serve.storage.disk import PIECE_BYTES, Disk
 from concur.serve.storage.snapshots import is_trusted
 from concur.serve.system.environment import env
@@ -105,10 +106,14 @@ def contents(header: Header, machine: Machine[Any, Any], state: Any) -> Iterator
     """Return `encode` in pieces. The size comes first, so a streamed state is encoded twice."""
     pieces = machine._stream(state)
     size = sum(map(len, pieces))
-    version = FORMAT
-    if isinstance(machine, Batch) and isinstance(machine.inner, KeepsStore):
-        version = QUOTAS if machine.used_level >= QUOTAS else FORMAT
+    version = _version(machine, state)
     return framed(header, size, machine._stream(state) if machine._streams() else pieces, version)
+
+
+def _version(machine: Machine[Any, Any], state: Any) -> int:
+    if isinstance(machine, Batch) and isinstance(machine.inner, KeepsStore):
+        return QUOTAS if machine.used_level >= QUOTAS else FORMAT
+    return QUOTAS if isinstance(state, Keyspace) and state.quota else FORMAT
 
 
 def framed(
