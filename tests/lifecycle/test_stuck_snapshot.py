@@ -4,7 +4,9 @@ from itertools import count as numbers
 
 import pytest
 
+from concur.messages import encode
 from concur.parts.transfer import Snapshots, snapshot_takers
+from concur.serve.members.preferred_leader import keep_leadership
 from concur.serve.ops.stalls import Stalls
 from concur.serve.storage.store import Store
 from tests.lifecycle import test_slow_disk
@@ -54,6 +56,28 @@ def test_a_slow_snapshot_or_a_stall_everywhere_moves_nothing(cluster, calls, eve
     site.wait(15)
     assert list(map(severities, hosts)) == [["alarm"] * everywhere] * 3
     assert (leads(hosts[0]), count(hosts, "campaign")) == (True, campaigns)
+
+
+def test_a_preferred_leader_does_not_take_over_while_it_is_stuck(cluster, calls):
+    site, leader, preferred, other = cluster
+    for host in (preferred, other):
+        calls[host.process.server.store] = lambda: 1
+    assert site.wait(14, lambda: severities(preferred) == ["alarm"])
+    server = preferred.process.server
+    server.host.loop.call_soon(server.spawn, keep_leadership(server))
+    assert not site.wait(5, lambda: not leads(leader))
+    calls.clear()
+    assert site.wait(5, lambda: leads(preferred))
+
+
+def test_a_successor_whose_group_has_not_started_only_marks_the_sender(cluster, monkeypatch):
+    _, leader, follower, _ = cluster
+    stalls = Stalls(follower.process.server)
+    stalls.load()
+    with monkeypatch.context() as patch:
+        patch.delitem(follower.process.server.host.slots, follower.name)
+        stalls.receive(leader.name, encode((1, follower.name)))
+    assert list(stalls._suspect_until_s) == [leader.name]
 
 
 def test_a_frame_of_format_1_marks_its_sender(cluster):

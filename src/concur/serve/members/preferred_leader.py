@@ -43,6 +43,8 @@ async def keep_leadership(server: Monitored) -> None:
         elif followed and followed == before and not await readiness.why_not():
             if node in server.topology.universe and node not in status.members:
                 continue  # it has no vote at present
+            if any(found.check == "snapshot" for found in server.health.current()):
+                continue  # it is stuck, and ready only because the majority needs it
             log.info("%s: is the preferred leader, and takes over from %s", node, followed)
             await claim_leadership(server, is_chosen=True)
             await asyncio.sleep(back_off_s)

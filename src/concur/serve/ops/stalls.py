@@ -25,6 +25,7 @@ ANNOUNCED_SHARE = 0.2
 SUSPECT_S = 30.0
 """How long a peer's stall counts against it."""
 HAND_OVER_POLLS = 5
+"""The polls between two attempts to hand over. Each names the next substitute."""
 
 Stall = tuple[Literal[1], str]
 """A frame: the format, and the node that should take over from the sender, or ""."""
@@ -36,21 +37,24 @@ class Stalls(Service):
     route = "/stall"
 
     def load(self) -> None:
-        self._stall = 0.0  # 1 or more is stuck
+        self._is_started = False  # frames can arrive before the replica exists
+        self._is_stuck = False
         self._suspect_until_s: dict[str, float] = {}
 
     def start(self) -> None:
+        self._is_started = True
         self.server.spawn(self._watch())
 
     def receive(self, source: str, data: bytes) -> None:
-        server, (_, successor) = self.server, decode(data, Stall)
+        server = self.server
+        _, successor = decode(data, Stall)
         if source in server.nodes:
             self._suspect_until_s[source] = env.monotonic() + SUSPECT_S
-            if successor == server.config.node and source == server.leader:
+            if self._is_started and successor == server.config.node and source == server.leader:
                 server.spawn(claim_leadership(server))
 
     def findings(self) -> Iterator[Finding]:
-        if self._stall >= 1:
+        if self._is_stuck:
             cause = f"the snapshot of {self.server.config.node} is stuck"
             advice = f"check the volume of {self.server.store.disk}, or replace the node"
             yield Finding("snapshot", "unready" if self._substitutes() else "alarm", cause, advice)
@@ -68,20 +72,31 @@ class Stalls(Service):
         return [p for p in members if p != server.config.node and server.transport.reaches(p)]
 
     async def _watch(self) -> None:
-        server, node = self.server, self.server.config.node
-        call = waited = full = saved = 0
+        last_call = last_saved = 0
+        disk_polls = full_polls = stuck_polls = 0
         while True:
             await asyncio.sleep(POLL_S)
-            before, call = call, server.store.snapshot_disk_call
-            waited = waited + 1 if call and call == before else 0
-            logs = snapshot_takers(server.replica).values()
-            before, saved = saved, sum(log.saved.index for log in logs if log.saved)
-            full = full + 1 if saved == before and any(log.log_used() >= 1 for log in logs) else 0
-            self._stall = max(waited / DISK_POLLS, full / FULL_POLLS)
-            if self._stall >= ANNOUNCED_SHARE:
-                attempt, pause = divmod(waited if waited >= DISK_POLLS else full, HAND_OVER_POLLS)
-                able = self._substitutes() if self._stall >= 1 and not pause else []
-                data = encode((1, able[attempt % len(able)] if able else ""))
-                for peer in self._peers():
-                    server.transport.send(server.config.group + self.route, node, peer, "", data)
-                server.transport.flush()
+            call = self.server.store.snapshot_disk_call
+            logs = snapshot_takers(self.server.replica).values()
+            saved = sum(log.saved.index for log in logs if log.saved)
+            is_full = any(log.log_used() >= 1 for log in logs)
+            disk_polls = disk_polls + 1 if call and call == last_call else 0
+            full_polls = full_polls + 1 if is_full and saved == last_saved else 0
+            last_call, last_saved = call, saved
+            share = max(disk_polls / DISK_POLLS, full_polls / FULL_POLLS)
+            self._is_stuck = share >= 1
+            if share >= ANNOUNCED_SHARE:
+                self._announce(self._successor(stuck_polls) if self._is_stuck else "")
+            stuck_polls = stuck_polls + 1 if self._is_stuck else 0
+
+    def _successor(self, stuck_polls: int) -> str:
+        """Return the member that should take over now, or ""."""
+        attempt, polls_since = divmod(stuck_polls, HAND_OVER_POLLS)
+        substitutes = self._substitutes()
+        return substitutes[attempt % len(substitutes)] if substitutes and not polls_since else ""
+
+    def _announce(self, successor: str) -> None:
+        config, transport = self.server.config, self.server.transport
+        for peer in self._peers():
+            transport.send(config.group + self.route, config.node, peer, "", encode((1, successor)))
+        transport.flush()

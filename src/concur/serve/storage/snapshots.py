@@ -96,7 +96,8 @@ class Output:
 
     def __init__(self, disk: Disk, file: int, name: str, call: mmap.mmap | None = None) -> None:
         self._disk, self._file, self._name = disk, file, name
-        self._call, self._calls = call or bytearray(1), 0
+        self._call = call or bytearray(1)
+        self._calls = 0
         self._buffer, self._flushed = bytearray(), 0
 
     def write(self, pieces: Iterable[bytes]) -> int:
@@ -273,7 +274,8 @@ class Saver:
         self.retry_at = None
         self._busy = True
         job = self._queue[0]
-        job.disk_call, self._disk_call[0] = self._disk_call, 0
+        self._disk_call[0] = 0
+        job.disk_call = self._disk_call
         scratch = f"{job.name}.part"
         try:
             self.disk.remove(scratch)

@@ -176,7 +176,7 @@ class Syncer(Service):
         return True
 
     def _resume(self, wait_s: float) -> None:
-        """Continue the running steps. Their failure stops the host, whoever waits for them."""
+        """Continue the running steps. A failure stops the host, even if the caller catches it."""
         if self._running is not None and self._worker.wait(wait_s):
             self._host.wake()
             try:
