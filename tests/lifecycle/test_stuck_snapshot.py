@@ -1,6 +1,7 @@
 """A node whose snapshot is stuck gives way, unless the others are no better off."""
 
 from itertools import count as numbers
+from unittest.mock import Mock
 
 import pytest
 
@@ -8,6 +9,8 @@ from concur.messages import encode
 from concur.parts.transfer import Snapshots, snapshot_takers
 from concur.serve.members.preferred_leader import keep_leadership
 from concur.serve.ops.stalls import Stalls
+from concur.serve.pipeline.throttle import HORIZON_S
+from concur.serve.storage import capacity
 from concur.serve.storage.store import Store
 from tests.lifecycle import test_slow_disk
 from tests.lifecycle.test_slow_disk import OK, count, leads
@@ -85,3 +88,17 @@ def test_a_frame_of_format_1_marks_its_sender(cluster):
     (stalls,) = [each for each in leader.process.server.services if type(each) is Stalls]
     stalls.receive(follower.name, b"\x92\x01\xa0")
     assert list(stalls._suspect_until_s) == [follower.name]
+
+
+def test_the_log_lasts_through_a_long_save_at_the_announced_rate(cluster, monkeypatch):
+    site, leader, *_ = cluster
+    allowance = 700e6
+    log = Mock(saving=[Mock(index=1)], log_allowance=lambda: allowance)
+    monkeypatch.setattr(capacity, "_saving", lambda node: [log])
+    used = 0
+    log.log_used = lambda: used / allowance
+    for _ in range(60):  # a bulk load through three gateways
+        site.wait(1)
+        left = leader.process.server.upgrades.room.log_left()
+        used += 20e6 if left is None else min(20e6, 3 * left / HORIZON_S)
+    assert 0.8 < used / allowance < 1

@@ -15,7 +15,7 @@ LOG = "log"
 LOG_FULL = "the log is full until a snapshot is saved; try again later"
 
 HORIZON_S = 2.0
-"""Writes pass at the rate that would use up the remaining room in this time."""
+"""Writes pass at the rate that would use up the announced room in this time."""
 WAIT_S_MAX = 5.0
 """The longest wait of a batch. Once a log has been full for as long, refusals are immediate."""
 POLL_S = 0.01

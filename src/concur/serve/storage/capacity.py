@@ -8,6 +8,7 @@ the log has grown to the size of the state, or that process restores the state a
 """
 
 import asyncio
+import math
 import sys
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -62,6 +63,8 @@ class Capacity(Service):
         self._rooms: dict[str, int] = {}
         self._report = Report(1, {}, None)
         self._journal_bytes = 0
+        self._saves: list[int] = []  # the positions of the snapshots that are being saved
+        self._saving_since_s = 0.0
         self._blocks = sys.getallocatedblocks()
 
     def load(self) -> None:
@@ -122,14 +125,22 @@ class Capacity(Service):
                 await asyncio.sleep(POLL_S)
 
     def _measure_log(self, is_poll: bool = False) -> None:
-        """Announce the room in a leader's log, once a slow snapshot has left less than half."""
-        left = AMPLE_BYTES
-        for log in _saving(self.server.replica):
+        """Announce the room in a leader's log, once a slow snapshot has left less than half.
+
+        Clients use up what is announced within seconds. A save may well take as long again as it
+        has taken, so the room is spread over that time.
+        """
+        left, logs = AMPLE_BYTES, _saving(self.server.replica)
+        if (saves := [log.saving[0].index for log in logs]) != self._saves:
+            self._saves, self._saving_since_s = saves, env.monotonic()
+        saving_s = max(int(env.monotonic() - self._saving_since_s), 1)
+        for log in logs:
             allowance = log.log_allowance()
             steps = LOG_STEPS - int(LOG_STEPS * log.log_used())
             log.reserve_log(max(allowance, LOG_RESERVE_BYTES_MIN))
             if 2 * steps < LOG_STEPS and self.server.coordinates():
-                left = min(left, max(steps, 0) * min(allowance, 2 * AMPLE_BYTES) // LOG_STEPS)
+                room = max(steps, 0) * allowance / LOG_STEPS
+                left = min(left, math.ceil(room / saving_s), AMPLE_BYTES - 1)
         if is_poll or left != self._rooms.get(LOG):
             self.report(LOG, left)
 
