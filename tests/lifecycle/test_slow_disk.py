@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from concur.serve.ops.findings import why_unready
-from concur.serve.storage import journal, large_groups, syncer
+from concur.serve.storage import fullness, journal, large_groups, syncer
 from concur.serve.storage.disk import SyncFailed
 from tests.lifecycle.files import scratch
 from tests.lifecycle.schedule import Schedule, found
@@ -181,3 +181,12 @@ def test_writes_resume_within_an_election_timeout_after_a_kill(cluster):
     site, leader, follower, _ = cluster
     site.kill(leader)
     assert timed(site, follower, "SET a 2") < 0.35
+
+
+def test_a_large_reserve_is_freed_in_steps(cluster, monkeypatch):
+    site, leader, *_ = cluster
+    reserve, changes = leader.process.server.store.disk.reserve, []
+    monkeypatch.setattr(reserve, "adjust", changes.append)
+    monkeypatch.setattr(type(reserve), "size", 3 << 30)
+    site.wait(1)
+    assert set(changes) == {-fullness.RESERVE_STEP_BYTES}

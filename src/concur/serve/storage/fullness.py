@@ -28,7 +28,7 @@ HEADROOM_SHARE, HEADROOM_BYTES_MAX = 8, 64 << 20
 TAIL_SHARE = 8
 """The log that compaction keeps for lagging replicas takes at most this share of the room."""
 RESERVE_STEP_BYTES = 32 << 20
-"""The most by which one measurement grows the reserve. Some file systems allocate slowly."""
+"""The most by which one measurement resizes the reserve. Allocating and freeing block the loop."""
 AMPLE_BYTES = 1 << 40
 """The room of a volume that does not tell its size."""
 REST_FACTOR = 5
@@ -112,7 +112,8 @@ class Fullness(Service):
         disk.reserve.refills = bool(total) and not obtainable
         # What a full disk gives back is gone, and a small excess may be a file in mid-removal.
         if self._spare > 0 or not -budget // 2 < lacking < 0:
-            disk.reserve.adjust(min(lacking, obtainable, RESERVE_STEP_BYTES))
+            change = min(lacking, obtainable, RESERVE_STEP_BYTES)
+            disk.reserve.adjust(max(change, -RESERVE_STEP_BYTES))
         step = max(unit // 4, min(self._spare, usage.journal) // 8)
         self._measured = range(store.bytes_on_disk, store.bytes_on_disk + step)
         for replica in snapshot_takers(server.replica).values():
