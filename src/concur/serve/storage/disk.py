@@ -267,17 +267,21 @@ class Disk:
             self.reserve.adjust(freed)  # before the program that has filled the disk takes it
 
     def discard(self, names: Iterable[str]) -> None:
-        """Remove files in a background thread, at the latest before `release` returns.
+        """Remove files in the background, at the latest before `release` returns."""
+        if pending := tuple(names):
+            self.free(lambda: self._discard(pending))
 
-        Freeing a large file takes long enough to stall the event loop. A disk without free space
-        accepts that, since a thread would leave other programs time to take what it frees.
+    def free(self, work: Callable[[], None]) -> None:
+        """Run `work`, which may free a large file, in a background thread.
+
+        That takes long enough to stall the event loop. A disk without free space accepts the
+        stall, since a thread would leave other programs time to take what it frees.
         """
-        pending = tuple(names)
         if not env.concurrent or self.reserve.refills:
-            self._discard(pending)
-        elif pending:
+            work()
+        else:
             self._removing = [t for t in self._removing if t.is_alive()]
-            self._removing.append(threading.Thread(target=self._discard, args=(pending,)))
+            self._removing.append(threading.Thread(target=work))
             self._removing[-1].start()
 
     def _discard(self, names: tuple[str, ...]) -> None:

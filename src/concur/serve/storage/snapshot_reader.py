@@ -81,5 +81,5 @@ class SnapshotReader:
 
     def _close_file(self, place: str, path: str) -> None:
         found = self._open.pop((place, path), None)
-        if found is not None:
-            os.close(found.file)
+        if found is not None:  # the last descriptor of a replaced snapshot holds its space
+            self.disk.free(lambda: os.close(found.file))
