@@ -13,6 +13,8 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from msgspec.structs import replace
+
 from concur.features import QUOTAS
 from concur.machines import Machine, Redis
 from concur.messages import encode
@@ -76,7 +78,8 @@ class Capacity(Service):
                 server.protocol.set_params(**{name: most})
         name = "log_entries_max"
         declared = server.protocol.parameters.get(name)
-        if declared == LOG_ENTRIES_MAX and name not in server.config.parameters:
+        is_shared = declared is not None and replace(declared, kind=None) == LOG_ENTRIES_MAX
+        if is_shared and name not in server.config.parameters:
             entries = max(getattr(server.protocol, name), self._limit[0] // MEMORY_PER_ENTRY)
             server.protocol.set_params(**{name: entries})
 
