@@ -39,6 +39,7 @@ from typing import Any, NamedTuple
 
 from concur.effects import Persist, SaveSnapshot, Snapshot
 from concur.errors import BadInput
+from concur.logs import Log
 from concur.machines.base import Machine
 from concur.node import Node, Parts
 from concur.runtime.durable import start_kind
@@ -536,6 +537,11 @@ class Store:
 
     def _saved_names(self) -> list[str]:
         return [snapshots.name_of(*owner, index) for owner, index in self._journal.saved.items()]
+
+    def logs(self) -> list[Log[Any]]:
+        """Return the durable fields that are logs, as of the last record."""
+        images = self._journal.images.values()
+        return [value for image in images for value in image.values() if type(value) is Log]
 
     def usage(self) -> Usage:
         """Measure the snapshots and the journal. Raises OSError."""

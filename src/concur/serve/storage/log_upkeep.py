@@ -1,0 +1,53 @@
+"""Do the work of compacting a large log between the replica's turns.
+
+Compaction hashes the entries that it drops, and then frees them. A log grows as large as the state,
+and at a gigabyte that one step would outlast an election timeout. So this service hashes the
+entries ahead, and holds each log until it can free what was dropped in slices.
+"""
+
+import asyncio
+from typing import Any
+
+from concur._internal.steps import SLICE_S, Steps
+from concur.logs import Log
+from concur.serve.replica.digests import free_steps
+from concur.serve.service import Service
+from concur.serve.system.environment import env
+
+POLL_S = 0.25
+LARGE_BYTES = 128 << 20
+"""The size of the journal below which one step is short enough."""
+
+
+class LogUpkeep(Service):
+    """Follows the durable logs of one group on this node."""
+
+    route = "/upkeep"
+
+    def start(self) -> None:
+        self._held: list[Log[Any]] = []
+        self._slice_end_s = 0.0
+        self.server.spawn(self._watch())
+
+    async def _watch(self) -> None:
+        while True:
+            await self._rest(POLL_S)
+            for _ in self._steps():
+                await self._rest(SLICE_S)
+
+    async def _rest(self, delay_s: float) -> None:
+        await asyncio.sleep(delay_s)
+        self._slice_end_s = env.monotonic() + SLICE_S
+
+    def _slice_is_over(self) -> bool:
+        return env.monotonic() > self._slice_end_s
+
+    def _steps(self) -> Steps[None]:
+        store, older = self.server.store, self._held
+        self._held = store.logs() if store.bytes_on_disk >= LARGE_BYTES else []
+        yield from free_steps(older, self._slice_is_over)
+        for log in self._held:
+            for length in range(len(log._buffer.chains), len(log) + 1):
+                log._buffer.chain(length)
+                if self._slice_is_over():
+                    yield
