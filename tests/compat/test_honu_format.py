@@ -16,6 +16,7 @@ from concur.honu.engines.rocksdb import RocksDB
 from concur.honu.engines.sqlite import _OLD_SCAN, SQLite
 from concur.honu.replication.network import Network
 from concur.parts.engine import LOST
+from concur.protocols.honu.forks import Fork
 from concur.protocols.honu.history import discarded
 from tests.honu.helpers import DEADLINE_S, ENGINES, Flat, contents, flip
 from tests.honu.test_engines import Memory
@@ -72,7 +73,7 @@ def test_a_crashed_store_is_read_unchanged_and_then_written(tmp_path, archive, e
 def test_stored_evidence_of_damage_forks_and_skew_is_still_understood(tmp_path):
     def check(records):
         state = records.state
-        assert (state.skipped, state.forks) == ((("peer", 7),), (("peer", 2, 5),))
+        assert (state.skipped, state.forks) == ((("peer", 7),), (Fork("peer", 2, 5),))
         assert (state.lead_ns, state.lead_since_ns) == (9, 8)
         assert [(key, v.dot) for key, v in discarded(records.table)] == [(b"\0forked", ("peer", 6))]
         records.table.put(LOST + b"d\0a", b"d\0b")

@@ -226,8 +226,8 @@ def test_the_size_of_an_idle_summary_does_not_depend_on_history():
         known = sorted(
             (writer, 7) for name in ["", *names] for writer in (f"a.{name}", name or "a")
         )
-        state = State((("a", "x"),), known=tuple(known), stable=tuple(known))
-        state = state.with_tips(tuple((*dot, 1) for dot in known))
+        tips = tuple((writer, ((seq, 1),)) for writer, seq in known)
+        state = State((("a", "x"),), known=tuple(known), stable=tuple(known), tips=tips)
         state = state.with_members(removals=tuple(Removal(name, "a") for name in names))
         summary, ours, theirs = Summary(Settings("a"), state, ()), Abridger(), Abridger()
         for _ in range(2):
@@ -239,6 +239,17 @@ def test_the_size_of_an_idle_summary_does_not_depend_on_history():
         return len(encode(message))
 
     assert sent(1) == sent(500)
+
+
+def test_a_summary_spells_out_only_the_tips_that_the_receiver_needs():
+    members, tips = (("b", "x"), ("c", "y")), ((1, 7), (2, 8), (3, 9))
+    state = State(members, known=(("b", 3), ("c", 3)), tips=(("b", tips), ("c", tips)))
+    behind = Summary(Settings("b"), State(members, known=(("b", 3), ("c", 2))))
+    ours, theirs = Abridger(), Abridger()
+    for _ in range(2):
+        received = theirs.expand("a", ours.abridge("b", Summary(Settings("a"), state)))
+        ours.expand("b", theirs.abridge("a", behind))
+    assert dict(received.state.tips) == {"b": tips, "c": ((2, 0), (3, 9))}
 
 
 def test_a_watch_does_not_report_a_key_with_a_live_sibling_as_deleted(open_db):

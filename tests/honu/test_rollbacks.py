@@ -5,13 +5,17 @@ import logging
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from concur import honu
 from concur.crdts import Counter
 from concur.honu.replication.driver import Core
 from concur.node import SECOND
+from concur.parts.bandits import Bandit
 from concur.parts.engine import LOST
 from concur.protocols.honu import plans
+from concur.protocols.honu.feed import Feed
+from concur.protocols.honu.forks import TIPS_MAX
 from concur.protocols.honu.history import DISCARDED_S
 from concur.protocols.honu.pulls import Pulling
 from tests.lifecycle.files import read_image, write_image
@@ -280,3 +284,150 @@ def test_a_wait_delivers_to_a_peer_that_got_the_other_history_from_a_third_site(
     assert dict(c.db.iter()) == dict(a.db.iter()) == {"old": b"0", "x": b"1"} | second
     fork.system.sleep(1)
     assert caplog.text.count("was rolled back") == 1
+
+
+def relay_both_histories(fork):
+    """Leave `c` with `x` of one history, and `z` but not `y` of the other, all from third sites."""
+    a, b, c = fork.sites
+    fork.sites.append(d := fork.cluster.new_site())
+    d.peers = (a.address,)
+    fork.run(*fork.sites)
+
+    def second(db):
+        for key in "yzzzzz":
+            db.put(key, b"2")
+
+    fork.split(lambda db: db.put("x", b"1"), second, witnesses=(b, d))
+    fork.run(b, c)
+    fork.run(c, d)
+    assert set(dict(c.db.iter())) == {"old", "x", "z"}
+
+
+@pytest.fixture
+def no_scrub(monkeypatch):
+    monkeypatch.setattr(plans, "plan_scrub", lambda records, peer, scrub: (scrub, []))
+
+
+@pytest.mark.usefixtures("no_scrub")
+@pytest.mark.parametrize("relays_again", [False, True])
+def test_a_wait_delivers_to_a_peer_that_got_both_histories_from_third_sites(fork, relays_again):
+    relay_both_histories(fork)
+    peer = fork.c
+    if relays_again:
+        fork.sites.append(peer := fork.cluster.new_site())
+        peer.peers = (fork.c.address,)
+        fork.run(fork.c, peer)
+    fork.run(peer)
+    fork.cluster.open(fork.a)
+    fork.a.db.wait_for_peers(peer.address, timeout_s=30)
+    assert set(dict(peer.db.iter())) == set(dict(fork.a.db.iter())) == {"old", "x", "y", "z"}
+
+
+@pytest.mark.usefixtures("no_scrub")
+@pytest.mark.parametrize("peer_waits", [False, True])
+@pytest.mark.parametrize("cause", ["too many tips", "cleaned feed", "left writer"])
+def test_a_wait_lists_the_losses_behind_an_unproven_tip(
+    fork, caplog, monkeypatch, cause, peer_waits
+):
+    a, b, c = fork.sites
+    if cause == "too many tips":
+        relay_both_histories(fork)
+        monkeypatch.setattr("concur.protocols.honu.stability.TIPS_MAX", 1)
+        furthest = c.db._store.read(lambda r: replace(r.state, known=()).with_tips(r.state.tips))
+        c.db._store.write(lambda r: r.save(replace(r.state, tips=furthest.tips)))
+        monkeypatch.setattr("concur.protocols.honu.stability.TIPS_MAX", TIPS_MAX)
+    else:
+        first, second = ("xvw", "y") if cause == "left writer" else ("x", "yvw")
+        fork.split(
+            lambda db: [db.put(key, b"1") for key in first],
+            lambda db: [db.put(key, b"2") for key in second],
+            witnesses=(b,),
+        )
+        fork.run(b, c)
+    if cause == "left writer":
+        a.machine.tokens = set()
+    elif cause == "cleaned feed":
+        chain = Feed.chain
+        monkeypatch.setattr(Feed, "chain", lambda r, at: chain(r, at) if at == r.head else None)
+    fork.run(c)
+    fork.cluster.open(a)
+    waiter, other = (c, a) if peer_waits else (a, c)
+    waiter.db.wait_for_peers(other.address, timeout_s=30)
+    for site, key in ((a, "y"), (c, "x")):
+        assert [each.key for each in site.db.lost_writes()] == [key]
+        assert f"'{key}'" in caplog.text
+
+
+@pytest.mark.usefixtures("no_scrub")
+def test_a_rollback_is_noticed_many_writers_later(fork):
+    a, b, c = fork.sites
+    fork.split(lambda db: db.put("x", b"1"), lambda db: db.put("y", b"2"), witnesses=(b,))
+    fork.run(b, c)
+    fork.run()
+    for _ in range(10):
+        fork.cluster.open(a)
+        a.db.put("z", b"2")
+        fork.cluster.kill(a)
+    fork.run(a, c)
+    assert (a.db.get("x"), c.db.get("y")) == (b"1", b"2")
+
+
+@pytest.mark.usefixtures("no_scrub")
+def test_a_removed_witness_widens_the_doubted_range(fork):
+    a, b, c = fork.sites
+    witness = b.db.replica
+    fork.split(lambda db: db.put("x", b"1"), lambda db: db.put("y", b"2"))
+    fork.run(a, c)
+    a.db._store.write(lambda records: records.remove_member(witness))
+    assert a.db._store.read(lambda records: min(records._unconfirmed())) <= 1
+
+
+def test_a_relayed_later_state_is_reported_since_it_may_hide_an_overwrite(fork, caplog):
+    a, b, c = fork.sites
+    fork.split(lambda db: [db.put("x", b"1") for _ in "12"], lambda db: db.put("x", b"2"), (b,))
+    fork.run(b, c)
+    a.machine.tokens = set()
+    fork.run(a, c)
+    assert caplog.text.count("a later state") == 1
+
+
+def audits(site):
+    """Return the audits for which `site` has compared its keys with a peer."""
+    return site.db._store.read(lambda r: [a for _, cursor in r.followed() for a in cursor.audited])
+
+
+def test_a_restore_costs_the_pair_that_waits_one_comparison_and_revives_nothing(fork, caplog):
+    cluster, (a, b, c) = fork.cluster, fork.sites
+    image = cluster.take_image(a, by_backup=True)
+    fork.run(a, b)
+    a.db.delete("old")
+    fork.run(a, b)
+    fork.run(b)
+    cluster.replace_disk(a, image)
+    for value in (b"1", b"2", b"3"):
+        cluster.open(a)
+        a.db.put("new", value)
+        fork.run(a, b)
+        fork.run(b)
+    fork.run(a, b)
+    for site in (a, b):
+        assert (dict(site.db.iter()), site.db.lost_writes()) == ({"new": b"3"}, [])
+        assert len(audits(site)) == 1
+    fork.run(b, c)
+    assert not audits(c)
+    assert "rolled back" not in caplog.text
+
+
+def test_relayed_writes_cost_no_comparison_and_leave_one_tip_for_each_writer(fork, monkeypatch):
+    hub = fork.a.address
+    fork.system.sleep(5)  # for SWIM to introduce the others
+    monkeypatch.setattr(Bandit, "select", lambda _, at: fork.b.address if at.id == hub else hub)
+    for _ in range(2 * TIPS_MAX):
+        for site in fork.sites:
+            site.db.put(site.db.replica, b"1")
+        fork.system.sleep(0.1)
+    for _ in range(3):
+        fork.run(*fork.sites)
+    for site in fork.sites:
+        assert not audits(site)
+        assert {len(tips) for _, tips in site.db._store.read(lambda r: r.state.tips)} == {1}

@@ -1,8 +1,6 @@
 """A site answers pulls from a snapshot, and keeps nothing for a member that has left."""
 
-from concur import honu
 from concur.honu.replication.site import Site
-from concur.parts.engine import walk
 from concur.protocols.honu.records import qualify
 from tests.honu.helpers import DEADLINE_S
 
@@ -35,14 +33,11 @@ def test_an_update_counts_as_current_only_until_its_key_is_written_or_collected(
     assert latest() == [3, 4]
 
 
-def test_removing_a_member_deletes_what_it_had_announced(tmp_path):
-    def announced():
-        return a._store.read(lambda records: [key for key, _ in walk(records.table, b"mheard/")])
-
-    with honu.open(tmp_path / "a", listen="127.0.0.1:0") as a:
-        with honu.open(tmp_path / "b", listen="127.0.0.1:0", peers=[a.address]) as b:
-            b.put("x", b"1")
-            b.wait_for_peers(timeout_s=DEADLINE_S)
-        assert announced() == [b"mheard/" + b.replica.encode()]
-        a.remove_member(b.replica)
-        assert announced() == []
+def test_the_hash_of_an_announced_position_needs_no_read_of_the_log(open_db, monkeypatch):
+    db = open_db()
+    db.put("a", b"1")
+    tip = db._store.read(lambda records: records.tip_at(records.head))
+    db.put("a", b"2")
+    monkeypatch.delattr("concur.honu.entries.Entries.changes")
+    assert db._store.read(lambda records: records.tip_at(1)) == tip != (1, 0)
+    monkeypatch.undo()

@@ -55,8 +55,9 @@ class DeletesTheRow(Records):
 class TrustsPositions(Records):
     """A source accepts any mark or tip that is not beyond its head."""
 
-    def forked_writers(self, tips: Any, pulled: int) -> set[str]:
-        return set()
+    def check_tips(self, peer: Any, state: Any) -> Any:
+        own = self.settings.writer
+        return {own} if dict(state.known).get(own, 0) > self.head else set(), (), ()
 
     def is_on_chain(self, mark: Any, sent: Any) -> bool:
         return bool(mark.position <= self.head)

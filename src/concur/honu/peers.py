@@ -37,7 +37,8 @@ class Contact(NamedTuple):
     Its `writer` had seen `known`, and its feed ended at `head`. `answered` is the number of this
     site's latest greeting that the writer has answered. If it `is_skipping` the writes of lost
     keys, `known` may cover writes that it does not hold. It has heard of `audits`, and has
-    compared its keys with this site's for those in `audited`.
+    compared its keys with this site's for those in `audited`. Until the audits in `unproven` are
+    done, either site's vector may stem from another history of the other's writers.
     """
 
     address: str
@@ -50,6 +51,7 @@ class Contact(NamedTuple):
     is_skipping: bool = False
     audits: Audits = ()
     audited: Audits = ()
+    unproven: Audits = ()
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
@@ -265,14 +267,15 @@ def remove_member(records: Records, driver: "Core | None", replica: str) -> None
     records.remove_member(replica, len(in_touch), identity.host.wall_ns())
 
 
-def _awaits_audit(records: Records, name: str, contact: Contact) -> bool:
+def _awaits_audit(records: Records, name: str, contact: Contact, unproven: Audits) -> bool:
     """Return whether this site or the member `name` has yet to compare keys with the other.
 
     Until both have, their vectors may cover writes that they lack.
     """
-    here = set(ready_audits(contact.audits, contact.known)) - set(records.cursor(name).audited)
-    there = set(ready_audits(records.state.audits, records.known())) - set(contact.audited)
-    return bool((here or there) and records.scope_shared_with(name))
+    here = {*ready_audits(contact.audits, contact.known), *unproven}
+    there = {*ready_audits(records.state.audits, records.known()), *unproven}
+    is_done = here <= set(records.cursor(name).audited) and there <= set(contact.audited)
+    return not is_done and bool(records.scope_shared_with(name))
 
 
 class CatchUp:
@@ -287,9 +290,11 @@ class CatchUp:
 
         self._store, self._driver = store, driver
         self._wanted: dict[str, int] = {}  # where each writer's feed ended after the start
+        self._unproven: dict[str, Audits] = {}  # by writer; later writes must not prolong the wait
         self._confirmed: set[str] = set()  # ids and addresses
-        self._own, self._greetings = store.read(
-            lambda r: ((r.settings.writer, r.head), driver.greetings)
+        self._covered: dict[str, int] = {}  # by writer: the greetings before this site had it all
+        self._own, self._known, self._greetings = store.read(
+            lambda r: ((r.settings.writer, r.head), dict(r.state.known), driver.greetings)
         )
         named = {
             each
@@ -317,7 +322,16 @@ class CatchUp:
             if contact.answered > self._greetings and name not in records.state.removed:
                 wanted = contact.writer, self._wanted.setdefault(contact.writer, contact.head)
                 has_ours = covers(dict(contact.known), self._own) and not contact.is_skipping
-                if has_ours and covers(known, wanted) and not _awaits_audit(records, name, contact):
+                if not covers(known, wanted):
+                    continue
+                # The peer must have checked the tips that a third site may have relayed meanwhile.
+                is_direct = len(records.state.ids) <= 2 or covers(self._known, wanted)
+                since = self._covered.setdefault(contact.writer, self._driver.greetings)
+                if not has_ours or not (is_direct or contact.answered > since):
+                    continue
+                if unproven := self._unproven.setdefault(contact.writer, contact.unproven):
+                    self._driver.audit(contact.address, unproven)
+                if not _awaits_audit(records, name, contact, unproven):
                     self._confirmed |= {name, contact.address}
         self._behind = [
             peer

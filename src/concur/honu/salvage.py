@@ -163,7 +163,7 @@ def _blank(remains: Iterator[Rows], choose: Callable[[Settings, bool], Settings]
     )
     if row := kept.get(b"mstate"):
         kept[b"mstate"] = encode(
-            replace(decode(row, State), known=(), stable=(), signed=(), low=())
+            replace(decode(row, State), known=(), stable=(), signed=(), low=(), tips=())
         )
     table.delete(b"mexposed")  # any key may have been replicated
     return sorted((dict(walk(table, b"")) | kept).items())

@@ -27,6 +27,8 @@ SLOTS = 1 << 19
 """Entries in `Tail.written`. Keys that share one only cost a lookup."""
 ROW_BYTES = 150
 """The memory that a row of the tail takes, beyond its key and value."""
+CHAINS_MAX = 1024
+"""Entries in `Tail.chains`."""
 INSERTION_RATIO = 16
 """Inserting keys one by one beats sorting again, if the list has this many times as many."""
 
@@ -190,6 +192,8 @@ class Tail(Layer):
         self.size_bytes = 0
         self.written: array[int] | None = None
         """By the hash of a row's key, a position after which no record that writes it begins."""
+        self.chains: dict[int, int | None] = {}
+        """The feed's hashes that were last asked for, so that a greeting rarely reads the log."""
         self._begins = root.cursor
         self._asked = root.cursor[0]
 
@@ -348,6 +352,13 @@ class View(Layer, ChangeLog):
         return written[crc32(CURRENT + key) % SLOTS] < position
 
     def chain(self, position: int) -> int | None:
-        if position >= self._head:
-            return self._chain if position == self._head else None
-        return super().chain(position)
+        if position > self._head:
+            return None
+        chains = self.tail.chains
+        found = self._chain if position == self._head else chains.get(position)
+        found = super().chain(position) if found is None else found
+        with self.lock:
+            chains[position] = found
+            if len(chains) > CHAINS_MAX:
+                del chains[next(iter(chains))]
+        return found

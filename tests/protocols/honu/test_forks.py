@@ -5,7 +5,9 @@ import copy
 import pytest
 
 from concur.effects import Timer
+from concur.protocols.honu.forks import FORKS_MAX
 from concur.protocols.honu.messages import Hello, HelloReply
+from concur.protocols.honu.plans import ready_audits
 from concur.protocols.honu.pull_messages import Fetch, Piece, Pull, PullReply
 from concur.protocols.honu.records import get, qualify
 from tests.protocols.honu.test_transfer import Line, Quiet, names
@@ -139,3 +141,20 @@ def test_a_reply_that_a_newer_mark_has_overtaken_is_requested_again(line):
     assert not line.nodes["r2"].transfers
     assert all(get(line.nodes["r2"].table, qualify(key)) for key in keys)
     assert not warned(line)
+
+
+def test_the_oldest_fork_is_evicted_whatever_its_name(line):
+    records = line.nodes["r1"].records
+    writers = [f"w{999 - number}" for number in range(FORKS_MAX + 1)]
+    for writer in writers:
+        stale = records.state.forks
+        records._add_forks(records._reused_dots(writer, 0, 9))
+    records._add_forks(stale)
+    assert [fork.writer for fork in records.state.forks] == writers[1:]
+
+
+def test_the_audit_of_a_fork_outlasts_a_writer_that_wrote_nothing(line):
+    records = line.nodes["r1"].records
+    records.fork_writer("forked")
+    records.begin_writer("restarted")
+    assert ready_audits(records.state.audits, records.known()) == records.state.audits != ()

@@ -3,13 +3,15 @@
 The members, the removals and the vector entries of retired writers grow with a cluster's history
 and rarely change. Each summary names that part by a digest, and says which of the receiver's it has
 cached. The sender leaves the part out once the receiver has it. A pull likewise leaves out the
-vector entries that were in the settled part of its sender's last summary.
+vector entries that were in the settled part of its sender's last summary. The tips of third sites
+are collapsed as far as the receiver's vector reaches, since it would not adopt them.
 """
 
 from msgspec.structs import replace
 
 from concur.messages import digest, encode
 from concur.parts.swim import MEMBERS_MAX
+from concur.protocols.honu.forks import collapse
 from concur.protocols.honu.messages import Summary
 from concur.protocols.honu.pull_messages import Pull
 from concur.protocols.honu.stability import State
@@ -42,12 +44,14 @@ class Abridger:
         self._theirs: dict[str, tuple[bytes, State]] = {}
         self._confirmed: dict[str, bytes] = {}
         self._sent: dict[str, tuple[bytes, Vector]] = {}
+        self._covered: dict[str, dict[str, int]] = {}
 
     def forget(self, address: str) -> None:
         """Drop what is cached for `address`, whose link has ended."""
         self._theirs.pop(address, None)
         self._confirmed.pop(address, None)
         self._sent.pop(address, None)
+        self._covered.pop(address, None)
 
     def abridge(self, address: str, summary: Summary) -> Summary:
         """Return `summary` as it is sent to `address`."""
@@ -57,7 +61,9 @@ class Abridger:
             self._sent.clear()
         self._sent[address] = name, cold.known
         if self._confirmed.get(address) == name:
-            return replace(summary, state=hot, settled=name, cached=cached)
+            covered = self._covered[address]
+            tips = tuple([(w, collapse(held, covered.get(w, 0))) for w, held in hot.tips])
+            return replace(summary, state=replace(hot, tips=tips), settled=name, cached=cached)
         return replace(summary, cached=cached)
 
     def expand(self, address: str, summary: Summary) -> Summary | None:
@@ -65,6 +71,8 @@ class Abridger:
         if len(self._confirmed) >= MEMBERS_MAX:
             self.forget(next(iter(self._confirmed)))
         self._confirmed[address] = summary.cached
+        own = summary.settings.replica, *summary.settings.former
+        self._covered[address] = {w: at for w, at in summary.state.known if member_of(w) not in own}
         if not summary.settled:
             cold = split(summary.state)[1]
             self._theirs[address] = digest(encode(cold)), cold
@@ -75,7 +83,8 @@ class Abridger:
         hot = summary.state
         vectors = {each: join(getattr(cold, each), getattr(hot, each)) for each in VECTORS}
         lists = {each: getattr(cold, each) for each in LISTS}
-        return replace(summary, state=replace(hot.with_tips(cold.tips), **vectors, **lists))
+        tips = tuple(sorted(cold.tips + hot.tips))
+        return replace(summary, state=replace(hot, tips=tips, **vectors, **lists))
 
     def abridge_pull(self, address: str, pull: Pull) -> Pull:
         """Return `pull` as it is sent to `address`."""

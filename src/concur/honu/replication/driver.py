@@ -150,6 +150,13 @@ class Core:
             for address in addresses:
                 self._loop.call_soon_threadsafe(self._handle, Timer(("invite", address)))
 
+    def audit(self, address: str, audits: Audits) -> None:
+        """Request `audits` in the next greetings to `address`."""
+        with suppress(RuntimeError):  # the loop has closed
+            # Each step wakes the wait that calls this, so a needless one would make it spin.
+            if (node := self.node) and set(audits) - set(node.requested.get(address, ())):
+                self._loop.call_soon_threadsafe(self._handle, Timer(("audit", address, audits)))
+
     def fetch(self, ticket: Ticket) -> None:
         """Exchange soon with the replicas that made the writes of `ticket`."""
         writers = {dot[0] for _, dot in ticket.writes} | dict(ticket.bounds).keys()
@@ -395,7 +402,7 @@ class Core:
             answered = max(answered, last.answered)
             audited = last.audited
         if isinstance(message, HelloReply):
-            audited = tuple([each for each in peer.state.audits if each not in message.unaudited])
+            audited = tuple([each for each in peer.audits if each not in message.unaudited])
         head = max(peer.head, last.head) if last and last.writer == writer else peer.head
         contact = Contact(
             address,
@@ -408,6 +415,7 @@ class Core:
             is_skipping=peer.damaged and bool(peer.state.skipped),
             audits=peer.state.audits,
             audited=audited,
+            unproven=node.verdicts.get(name, ((), ()))[1] + peer.unproven,
         )
         self.contacts = {k: v for k, v in self.contacts.items() if k in members} | {name: contact}
         self._store.notify()

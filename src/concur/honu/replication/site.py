@@ -21,7 +21,10 @@ from concur.parts.engine import transaction
 from concur.parts.swim import Member
 from concur.protocols.honu.anti_entropy import AntiEntropy
 from concur.protocols.honu.cursors import Sent
+from concur.protocols.honu.forks import TIPS_MAX
 from concur.protocols.honu.messages import Refusal, RequestId, Summary
+from concur.protocols.honu.stability import AUDITS_MAX, Audits
+from concur.protocols.honu.versions import member_of
 from concur.values import Map, Set
 
 OTHER_CLUSTER = (
@@ -41,6 +44,7 @@ class Site(AntiEntropy):
     members: tuple[tuple[str, str], ...] = ()  # `State.members`, for use outside a transaction
     invited: Set[str] = Set()  # addresses that count as if they were in `peers`
     hurried: Map[str, tuple[int, bool]] = Map()  # an exchange's number; whether another is due
+    requested: Map[str, Audits] = Map()  # by address: the latest audits that waits have needed
     was_empty: bool = False  # at the start
     writers: Map[str, tuple[tuple[str, str], ...]] = Map()  # each member's last two, with addresses
 
@@ -52,6 +56,17 @@ class Site(AntiEntropy):
             if self.roster[replica].state == "removed":  # in a store of format 1
                 self.forget_member(replica)
         super().join()
+        self.set_timer("neglected", seconds(self.params.period_s))
+
+    @on(Timer("neglected"))
+    @transaction
+    def greet_neglected(self) -> None:
+        """Have a partner that the bandit avoids check its tips, before they overflow."""
+        counts = {member_of(writer): len(tips) for writer, tips in self.records.state.tips}
+        due = {m.address for m in self.live_members() if counts.get(m.id, 0) > TIPS_MAX // 2}
+        if addresses := sorted(due & self.partners()):
+            self.greet(self.choose(tuple(addresses)))
+        self.set_timer("neglected", seconds(4 * self.params.period_s))
 
     def forget_departed(self) -> None:
         super().forget_departed()
@@ -116,6 +131,12 @@ class Site(AntiEntropy):
             self.end_hurry(address)
         super().end_half(address, name, size_bytes, **half)
 
+    @on(Timer("audit"))
+    def request_audits(self, address: str, audits: Audits) -> None:
+        """Compare all keys with the peer at `address`, unless that was done for `audits`."""
+        latest = tuple(dict.fromkeys(audits + self.requested.get(address, ())))
+        self.requested = self.requested.put(address, latest[:AUDITS_MAX])
+
     @on(Timer("invite"))
     @transaction
     def invite(self, address: str) -> None:
@@ -157,7 +178,7 @@ class Site(AntiEntropy):
         return self.was_empty and len(self.records.state.ids) == 1
 
     def summary(self, address: str = "") -> Summary:
-        summary = super().summary(address)
+        summary = replace(super().summary(address), requested=self.requested.get(address, ()))
         return replace(summary, invitation=self.invitation(address), vacant=self.is_vacant())
 
     def is_related(self, peer: Summary) -> bool:

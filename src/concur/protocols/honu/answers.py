@@ -62,8 +62,8 @@ class Answer:
         self.pull = pull
         self.room = bytes_max
         self.theirs = dict(pull.known)
-        for writer, after, _ in records.state.forks:  # it may know the other history's writes
-            self.theirs[writer] = min(self.theirs.get(writer, 0), after)
+        for fork in records.state.forks:  # it may know the other history's writes
+            self.theirs[fork.writer] = min(self.theirs.get(fork.writer, 0), fork.after)
         self.scope = records.scope_shared_with(pull.puller)
         self.peer = replace(records.settings, conflicts=pull.conflicts)
         self.disputed = tuple(disputed(records.settings, self.peer))

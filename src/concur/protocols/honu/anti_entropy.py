@@ -15,6 +15,7 @@ from concur.node import SECOND, on, seconds
 from concur.parts.bandits import Bandit, paper_reward, priced_reward
 from concur.parts.engine import transaction
 from concur.parts.swim import MEMBERS_MAX, Member
+from concur.protocols.honu.forks import Tips
 from concur.protocols.honu.messages import (
     Hello,
     HelloReply,
@@ -29,6 +30,7 @@ from concur.protocols.honu.settings import (
     Retention,
     Settings,
 )
+from concur.protocols.honu.stability import Audits
 from concur.protocols.honu.versions import PEER_COUNT_MAX, has_room
 from concur.status import RECOVERED
 from concur.values import Map
@@ -58,6 +60,7 @@ class AntiEntropy(Pulling):
     departed: tuple[str, ...] = ()  # `State.removed`, for SWIM's handlers, which have no table
     exchanges: Map[int, Exchange] = Map()
     refusals: Map[str, str] = Map()  # by address: why the two replicas do not replicate
+    verdicts: Map[str, tuple[Tips, Audits]] = Map()  # by peer: from the last `check_tips`
 
     def new_settings(self) -> Settings:
         """Return the settings of an empty store.
@@ -102,6 +105,7 @@ class AntiEntropy(Pulling):
                 self.forget_member(replica)
                 self.scrubs = self.scrubs.discard(replica)
                 self.stalls = self.stalls.discard(replica)
+                self.verdicts = self.verdicts.discard(replica)
 
     def merge_member(self, member: Member, accuser: str = "") -> None:
         # Only `State` spreads removals, because SWIM cannot tell whether their author was a member.
@@ -154,9 +158,11 @@ class AntiEntropy(Pulling):
 
     def summary_for(self, address: str, replicas: Collection[str]) -> Summary:
         """Return the summary for `address`, with what the `replicas` that may be there told us."""
-        heard = tuple([dot for each in replicas for dot in self.records.heard(each)])
+        verdicts = [self.verdicts[each] for each in replicas if each in self.verdicts]
+        aligned = tuple([each for tips, _ in verdicts for each in tips])
+        unproven = tuple([each for _, audits in verdicts for each in audits])
         marks = tuple([mark for each in replicas if (mark := self.records.cursor(each).mark)])
-        return replace(self.summary(address), heard=heard, marks=marks)
+        return replace(self.summary(address), marks=marks, aligned=aligned, unproven=unproven)
 
     def clock(self) -> int:
         """Return the uptime, if peer selection depends on latency."""
@@ -165,9 +171,10 @@ class AntiEntropy(Pulling):
     def summary(self, address: str = "") -> Summary:
         """Return the summary of the store, for the peer at `address`."""
         records = self.records
-        # `known` must not cover unpublished writes: see `is_rolled_back`.
-        state = replace(records.state, known=records.known(records.cursors.published))
-        state = state.with_tips(records.own_tip())
+        own = ((records.settings.writer, (records.tip_at(records.head),)),)
+        # `known` must not cover unpublished writes, which `fork_writer` may move.
+        known = records.known(records.cursors.published)
+        state = replace(records.state.with_tips(own), known=known)
         settings, head = replace(records.settings, retention=()), records.head
         chain, damaged = records.chain(head) or 0, bool(records.lost())
         return Summary(settings, state, head, chain, damaged, time_ns=self.wall_ns())
@@ -181,8 +188,9 @@ class AntiEntropy(Pulling):
             pending = self.plan_pull(source, m.summary)
             # Ahead of the pull, which the initiator answers only once it has admitted this replica.
             summary = self.summary_for(source, [m.summary.settings.replica])
+            summary = replace(summary, requested=m.summary.requested)
             audited = self.records.cursor(m.summary.settings.replica).audited
-            unaudited = tuple([each for each in summary.state.audits if each not in audited])
+            unaudited = tuple([each for each in summary.audits if each not in audited])
             self.send(source, HelloReply(m.exchange, summary, bool(pending), unaudited))
             if pending:
                 self.begin_pull(source, m, pending)
@@ -229,12 +237,15 @@ class AntiEntropy(Pulling):
         shown, sent = records.own_mark(peer.marks), records.sent(name)
         unknown = shown if shown and records.is_fork(shown, sent) else None
         shares_writer = unknown is not None and unknown.writer == records.settings.writer
-        pulled = shown.position if shown and shown in sent.marks else 0
-        forked = records.forked_writers(peer.state.tips, pulled)
-        if forked or shares_writer or records.is_rolled_back(peer.state.known, peer.heard):
+        forked, aligned, unproven = records.check_tips(peer.settings, peer.state)
+        is_new_doubt = unproven and unproven != self.verdicts.get(name, ((), ()))[1]
+        self.verdicts = self.verdicts.put(name, (aligned, unproven))
+        records.save(records.state.without_ancestors(peer.aligned))
+        if forked or shares_writer:
+            records.save(records.state.with_members(peer.state.members))  # any may be a witness
             records.fork_past_writers(forked)
             self.fork_writer()
-        elif unknown is not None:
+        elif unknown is not None or (is_new_doubt and records.went_back(peer.state.known)):
             self.observe("went_back", address)
         records.admit(peer.settings, peer.state)
         records.accept_mark(name, shown)

@@ -126,6 +126,9 @@ class Following(Merging):
 
     def is_fork(self, mark: Mark, sent: Sent) -> bool:
         """Return whether `mark` shows another history, which has not been reported yet."""
+        issued = max([self.cursors.published, *[each.position for each in sent.marks]])
+        if mark.writer == self.settings.writer and mark.position > issued:
+            return True
         if mark == sent.reported or self.is_on_chain(mark, sent):
             return False
         # A peer that has since shown a later mark was restored, or its message is late.

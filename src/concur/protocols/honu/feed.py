@@ -173,10 +173,8 @@ class Feed:
         return Cursors() if row is None else decode(row, Cursors)
 
     def save(self, state: State) -> None:
-        """Replace the replication state, and forget what removed members have announced."""
+        """Replace the replication state."""
         if state != self.state:
-            for replica in sorted(set(state.removed) - set(self.state.removed)):
-                self.table.delete(b"mheard/" + replica.encode())  # marks stay: it may be void
             self.state = state
             self.table.put(b"mstate", encode(state))
 

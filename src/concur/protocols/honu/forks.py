@@ -2,20 +2,45 @@
 
 A vector that covers such a dot does not prove that its store has seen the write. A merge therefore
 keeps the versions of both sides, and the conflict policy decides between those of one key.
+
+*Tips* reveal a fork to its writer. Each dot that a store's vector covers came from the history of
+one of the store's tips at or beyond that dot. Only the writer can tell whether two tips belong to
+one history, so a store keeps both until the writer has said so, or forgets their hashes.
 """
 
 from collections.abc import Sequence
 from typing import NamedTuple
 
+import msgspec
+
 from concur.messages import Count
 from concur.protocols.honu.versions import Dot, ReplicaId, Revision, Version
 
 FORKS_MAX = 64
+TIPS_MAX = 64
+"""Tips that a store keeps for one writer."""
 
-Forks = tuple[tuple[ReplicaId, Count, Count], ...]
-"""Writers, each with the positions after which and up to which it may have reused dots."""
-Tips = tuple[tuple[ReplicaId, Count, int], ...]
-"""Writers, each with a position in its feed and the hash of the feed up to there."""
+
+class Fork(msgspec.Struct, frozen=True, array_like=True, order=True):
+    """`writer` may have reused the dots between two positions. A later fork has a higher number."""
+
+    writer: ReplicaId
+    after: Count
+    upto: Count
+    number: Count = 0
+
+
+Forks = tuple[Fork, ...]
+Tip = tuple[Count, int]
+"""A position in a writer's feed, and the hash of the feed up to there, or 0 if it is unknown."""
+Tips = tuple[tuple[ReplicaId, tuple[Tip, ...]], ...]
+"""Writers, each with its tips in ascending order."""
+
+
+def collapse(tips: Sequence[Tip], upto: int) -> tuple[Tip, ...]:
+    """Return `tips` with those up to the position `upto` replaced by one that has no hash."""
+    count = sum([position <= upto for position, _ in tips])
+    return ((tips[count - 1][0], 0), *tips[count:]) if count > 1 else tuple(tips)
 
 
 class Doubts(NamedTuple):
@@ -34,9 +59,7 @@ NO_DOUBTS = Doubts()
 
 def is_reused(forks: Forks, version: Version) -> bool:
     """Return whether another write may have the dot of `version`."""
-    return any(
-        name == version.writer and after < version.seq <= upto for name, after, upto in forks
-    )
+    return any(f.writer == version.writer and f.after < version.seq <= f.upto for f in forks)
 
 
 def doubtful(forks: Forks, revisions: Sequence[Revision], others: Sequence[Revision]) -> list[Dot]:

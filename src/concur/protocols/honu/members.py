@@ -5,17 +5,17 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from concur.errors import BadInput
-from concur.messages import COUNT_MAX, decode, encode
+from concur.messages import COUNT_MAX, decode, digest, encode
 from concur.parts.engine import RowsLost
 from concur.protocols.honu.batches import keep, load, name_of, release
 from concur.protocols.honu.cursors import CURSOR, SENT, Following
 from concur.protocols.honu.feed import STEP_ROWS_MAX
-from concur.protocols.honu.forks import FORKS_MAX, Forks, Tips, is_reused
+from concur.protocols.honu.forks import FORKS_MAX, Fork, Forks, Tip, Tips, is_reused
 from concur.protocols.honu.history import discarded, prune, take_discarded
 from concur.protocols.honu.ranges import END, Range, contains, intersect, ranges_of, scan, subtract
 from concur.protocols.honu.removals import Removal, Removed
 from concur.protocols.honu.settings import Settings, disputed, shared_scope
-from concur.protocols.honu.stability import State
+from concur.protocols.honu.stability import Audits, State
 from concur.protocols.honu.versions import (
     TIME_US_MIN,
     Dot,
@@ -31,8 +31,8 @@ from concur.protocols.honu.versions import (
 )
 
 FORMER_MAX = 8
-"""How many earlier ids, and how many earlier writers, a store remembers."""
-WRITERS = b"mwriters"
+"""How many earlier ids a store remembers."""
+ENDS = b"mends"
 APPLIED = b"mapplied"
 """The row with `known` as it was before the first skipped write, until the store is repaired."""
 
@@ -47,55 +47,52 @@ class Members(Following):
         """Number further writes under `epoch`, which no store has used before."""
         self._become(replace(self.settings, epoch=epoch))
 
-    def is_rolled_back(self, known: Vector, heard: Vector) -> bool:
-        """Return whether a peer's vectors show another history of this store's writer.
+    def tip_at(self, position: int) -> Tip:
+        """Return the tip of this store's writer at `position`."""
+        return position, self.chain(position) or 0
 
-        `known` may exceed what was published, since a copy of the directory vouches for all of it.
-        Once this history has published as much to another peer, only a hash still tells.
+    def _ends(self) -> dict[str, Tip]:
+        """Return the last tip of each past writer of this store that has no known fork."""
+        return dict(decode(self.table.get(ENDS) or encode({}), dict[str, Tip]))
+
+    def check_tips(self, peer: Settings, state: State) -> tuple[set[str], Tips, Audits]:
+        """Compare a peer's tips of this store's writers with the feed.
+
+        Return the writers that have another history, the tips that belong to this one, and an audit
+        if any is unproven: it has no hash, is older than the feed, or lies beyond the end of a past
+        writer, as after a restore. The audit stays the same while the dots in doubt do.
         """
-        writer = self.settings.writer
-        limits = (known, self.head), (heard, self.cursors.published)
-        return any(dict(vector).get(writer, 0) > limit for vector, limit in limits)
+        own, known = self.settings.writer, dict(state.known)
+        ends = self._ends() | {own: self.tip_at(self.head)}
+        sent = {mark.position: mark.chain for mark in self.sent(peer.replica).marks}
+        forked, aligned, unproven = set(), [], {}
+        for writer, tips in [each for each in state.tips if each[0] in ends]:
+            end, proven = ends[writer][0], []
+            hashes = sent | dict([ends[writer]])
+            for position, theirs in tips:
+                ours = theirs and position <= end and (hashes.get(position) or self.chain(position))
+                if ours and ours == theirs:
+                    proven.append((position, theirs))
+                elif ours or (writer == own and position > end):
+                    forked.add(writer)
+                else:
+                    unproven[writer] = min(position, end, known.get(writer, 0))
+            if len(proven) > 1:
+                aligned.append((writer, tuple(proven)))
+        audit = int.from_bytes(digest(encode(unproven))[:6]), (peer.writer, 0)
+        return forked, tuple(aligned), (audit,) if unproven else ()
 
-    def own_tip(self) -> Tips:
-        """Return the tip of this store's writer, or none if the hash of its feed is not known."""
-        chain = self.chain(self.head)
-        return ((self.settings.writer, self.head, chain),) if chain else ()
-
-    def past_writers(self) -> Forks:
-        """Return the store's last writers without a known fork, and where each began and ended."""
-        found: Forks = decode(self.table.get(WRITERS) or encode(()), Forks)
-        return found
-
-    def forked_writers(self, tips: Tips, pulled: int) -> set[str]:
-        """Return the writers of this store of which a peer's `tips` show another history.
-
-        A tip beyond the end of a past writer proves nothing, since a restore also leaves one. Nor
-        is a tip looked up if the peer has `pulled` that far from this history, because the lookup
-        reads the log while writes wait.
-        """
-        ends = {writer: end for writer, _, end in self.past_writers()}
-        ends[self.settings.writer] = self.head
-        return {
-            writer
-            for writer, position, chain in sorted(set(tips) - set(self.state.tips))
-            if pulled < position <= ends.get(writer, 0)
-            and self.chain(position) not in (None, chain)
-        }
+    def went_back(self, known: Vector) -> bool:
+        """Return whether a peer's `known` has writes of this replica that the store lacks."""
+        ours, own = dict(self.known()), self.settings.replica
+        return any(member_of(w) == own and seq > ours.get(w, seq) for w, seq in known)
 
     def fork_past_writers(self, forked: set[str]) -> None:
         """Record that the past writers in `forked` have reused dots. `fork_writer` must follow."""
-        past = self.past_writers()
-        self.table.put(WRITERS, encode([each for each in past if each[0] not in forked]))
-        for writer, began, end in past:
-            if writer in forked:
-                self._add_forks(((writer, max(min(self._unconfirmed()), began), end),))
-
-    def heard(self, replica: str) -> Vector:
-        """Return the latest writer of `replica`, with the furthest position that it announced."""
-        row = self.table.get(b"mheard/" + replica.encode())
-        found: Vector = () if row is None else decode(row, Vector)
-        return found
+        ends = self._ends()
+        for writer in sorted(forked & ends.keys()):
+            self._add_forks(self._reused_dots(writer, 0, ends.pop(writer)[0]))
+        self.table.put(ENDS, encode(ends))
 
     def fork_writer(self, epoch: str) -> None:
         """Begin a writer, and move the unpublished writes to it: another store reused their dots.
@@ -104,12 +101,12 @@ class Members(Following):
         """
         old, published = self.settings.writer, self.cursors.published
         known = join(self.state.known, [(old, published)])
-        tips = self.state.tips
-        past = self.past_writers()
-        forks = self._reused_dots()
+        tips = self.state.with_tips(((old, (self.tip_at(published),)),)).tips
+        ends = self._ends()
+        forks = self._reused_dots(old, self.cursors.began, max(self._unconfirmed()))
         self.begin_writer(epoch)
         self.save(replace(self.state, known=known, tips=tips))
-        self.table.put(WRITERS, encode(past))
+        self.table.put(ENDS, encode(ends))
 
         def reissue(revision: Revision) -> Revision:
             version = revision.version
@@ -146,19 +143,19 @@ class Members(Following):
         A peer that follows the other history has confirmed no mark of this one since then.
         """
         positions = [self.cursors.published]
-        for name in dict(self.state.members).keys() - {self.settings.replica}:
+        for name in self.state.ids - {self.settings.replica}:
             positions += [mark.position for mark in self.sent(name).marks] or [0]
         return positions
 
-    def _reused_dots(self) -> Forks:
-        """Return the dots that this writer may have sent to a peer since its histories parted."""
-        positions = self._unconfirmed()
-        after, upto = max(min(positions), self.cursors.began), max(positions)
-        return ((self.settings.writer, after, upto),) if after < upto else ()
+    def _reused_dots(self, writer: str, began: int, upto: int) -> Forks:
+        """Return the dots that `writer` may have sent to a peer since its histories parted."""
+        after = max(min(self._unconfirmed()), began)
+        number = max([fork.number for fork in self.state.forks], default=0) + 1
+        return (Fork(writer, after, upto, min(number, COUNT_MAX)),) if after < upto else ()
 
     def _add_forks(self, forks: Forks) -> None:
         """Record `forks`, and restore the keys that were discarded before they were known."""
-        kept = tuple(sorted({*self.state.forks, *forks})[-FORKS_MAX:])
+        kept = tuple(sorted({*self.state.forks, *forks}, key=lambda f: (f.number, f))[-FORKS_MAX:])
         if not (new := tuple([each for each in kept if each not in self.state.forks])):
             return
         self.save(replace(self.state, forks=kept))
@@ -229,10 +226,11 @@ class Members(Following):
         self._become(replace(old, replica=replica, epoch="", former=former))
 
     def _become(self, settings: Settings) -> None:
-        if self.head > self.cursors.began:  # a writer that wrote nothing needs no entry
-            self.save(replace(self.state.with_tips(self.own_tip()), known=self.known()))
-            ended = self.settings.writer, self.cursors.began, self.head
-            self.table.put(WRITERS, encode((*self.past_writers(), ended)[-FORMER_MAX:]))
+        writer, end = self.settings.writer, self.tip_at(self.head)
+        # A writer that wrote nothing needs no entry, unless an audit waits for it.
+        if self.head > self.cursors.began or any(d[0] == writer for _, d in self.state.audits):
+            self.save(replace(self.state.with_tips(((writer, (end,)),)), known=self.known()))
+            self.table.put(ENDS, encode(self._ends() | {writer: end}))
         self._advance(began=self.head)
         self.settings = settings
         self.table.put(b"msettings", encode(settings))
@@ -258,9 +256,6 @@ class Members(Following):
         self.save(replace(ours, cluster=min(identities or (self.settings.replica, peer.replica))))
         self.publish()
         self.track_scopes(peer)
-        announced = peer.writer, dict(state.known).get(peer.writer, 0)
-        if not covers(dict(self.heard(peer.replica)), announced):
-            self.table.put(b"mheard/" + peer.replica.encode(), encode((announced,)))
 
     def expose(self, peer: Settings) -> None:
         """Record that `peer` may pull all writes so far to the keys that it holds and agrees on."""

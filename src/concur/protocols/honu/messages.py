@@ -7,11 +7,12 @@ import msgspec
 from concur.messages import Count, Message
 from concur.parts.routing import Enqueue
 from concur.protocols.honu.cursors import Mark
+from concur.protocols.honu.forks import Tips
 from concur.protocols.honu.removals import Removal
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.stability import Audits, State
 from concur.protocols.honu.tickets import Ticket
-from concur.protocols.honu.versions import Key, ReplicaId, Revision, Vector
+from concur.protocols.honu.versions import Key, ReplicaId, Revision
 
 RequestId = tuple[Count, Count]
 """The sender's incarnation, and a number that it has not used before in that incarnation."""
@@ -23,8 +24,10 @@ class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A store at the wall time `time_ns`. Its feed ends at `head`, with the hash `chain`.
 
     `invitation` and `vacant` decide whether unknown peers join, and `settled` and `cached` let a
-    link abridge `state`; the embedded database uses these four. `heard` is how far the receiver's
-    writer has told the sender it was, and `marks` has that of the sender's cursor into its feed.
+    link abridge `state`; the embedded database uses these four. `marks` has that of the sender's
+    cursor into the receiver's feed. Of the receiver's tips, those in `aligned` belong to the
+    sender's history, and the audit in `unproven` would settle the rest. The initiator has
+    `requested` such audits, which only this pair runs.
     """
 
     settings: Settings
@@ -36,9 +39,16 @@ class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     vacant: bool = False
     settled: bytes = b""
     cached: bytes = b""
-    heard: Vector = ()
+    aligned: Tips = ()
     marks: tuple[Mark, ...] = ()
     time_ns: int = 0
+    unproven: Audits = ()
+    requested: Audits = ()
+
+    @property
+    def audits(self) -> Audits:
+        """The audits of the cluster, and those of this pair."""
+        return self.state.audits + self.requested
 
     @property
     def mark(self) -> Mark:

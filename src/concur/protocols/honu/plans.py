@@ -87,12 +87,12 @@ def ready_audits(audits: Audits, known: Vector) -> Audits:
 
 def due_audits(records: Records, peer: Summary) -> Audits:
     """Return the audits that a comparison with `peer` would satisfy, if one of them is new."""
-    if not peer.state.audits or peer.damaged or records.lost():
+    if not peer.audits or peer.damaged or records.lost():
         return ()
     cursor = records.cursor(peer.settings.replica)
     if cursor.missed is not None and not has_seen_all(records, peer):
         return ()
-    due = ready_audits(peer.state.audits, peer.state.known)
+    due = ready_audits(peer.audits, peer.state.known)
     return due if set(due) - set(cursor.audited) else ()
 
 

@@ -34,6 +34,7 @@ from concur.protocols.honu.pull_messages import (
 )
 from concur.protocols.honu.ranges import Range, contains, intersect, subtract
 from concur.protocols.honu.settings import describe_dispute, disputed, shared_scope
+from concur.protocols.honu.stability import AUDITS_MAX
 from concur.protocols.honu.transfers import Transfer, Transferring
 from concur.protocols.honu.versions import Revision, dots, meet, member_of
 from concur.protocols.honu.window import Window
@@ -478,7 +479,9 @@ class Pulling(Transferring):
         if transfer.scrub:
             self.scrubs = self.scrubs.put(name, transfer.scrub)
         if transfer.audits:
-            self.records.save_cursor(name, replace(cursor, audited=transfer.audits))
+            # There is room for the cluster's audits, and for those that either side requests.
+            audited = tuple(dict.fromkeys(transfer.audits + cursor.audited))[: 3 * AUDITS_MAX]
+            self.records.save_cursor(name, replace(cursor, audited=audited))
         if transfer.mode != "check" and transfer.missed is None:
             self.end_complete(address, transfer, cursor)
         elif transfer.mode != "check":

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.messages import Count
-from concur.protocols.honu.forks import Forks, Tips
+from concur.protocols.honu.forks import TIPS_MAX, Forks, Tips, collapse
 from concur.protocols.honu.removals import Removal, removed_by
 from concur.protocols.honu.settings import Conflicts
 from concur.protocols.honu.versions import TIME_US_MIN, Counter, Dot, ReplicaId, Vector, join, meet
@@ -68,8 +68,8 @@ class State(msgspec.Struct, frozen=True, array_like=True):
         How far this store's wall clock was ahead of the cluster's, if that exceeded the bound on
         skew, and what it showed then.
     tips : Tips
-        For the writers in `known`, the furthest state of each that the store has learned of. It
-        lets a writer tell whether its entry in a peer's vector stems from another history.
+        For the writers in `known`, the states of each from which the store has its writes. They
+        let a writer tell whether its entry in a peer's vector stems from another history.
     """
 
     members: tuple[tuple[ReplicaId, str], ...] = ()
@@ -143,12 +143,21 @@ class State(msgspec.Struct, frozen=True, array_like=True):
         return replace(self, audits=tuple(sorted({*self.audits, *audits})[-AUDITS_MAX:]))
 
     def with_tips(self, tips: Tips) -> "State":
-        """Return the state with those of `tips` that are further than its own."""
-        kept = {writer: (position, chain) for writer, position, chain in self.tips}
-        for writer, position, chain in tips:
-            if writer not in kept or position > kept[writer][0]:
-                kept[writer] = position, chain
-        return replace(self, tips=tuple([(writer, *kept[writer]) for writer in sorted(kept)]))
+        """Return the state with those of `tips` that lie beyond `known`."""
+        kept, known = dict(self.tips), dict(self.known)
+        for writer, offered in tips:
+            if new := [tip for tip in offered if tip[0] > known.get(writer, 0)]:
+                joined = sorted({*kept.get(writer, ()), *new})
+                kept[writer] = collapse(joined, joined[-TIPS_MAX][0] if joined[TIPS_MAX:] else 0)
+        return replace(self, tips=tuple(sorted(kept.items())))
+
+    def without_ancestors(self, aligned: Tips) -> "State":
+        """Return the state with only the last of each writer's tips that form one history."""
+        kept = dict(self.tips)
+        for writer, tips in aligned:
+            if ancestors := [tip for tip in kept.get(writer, ()) if tip in tips][:-1]:
+                kept[writer] = tuple([tip for tip in kept[writer] if tip not in ancestors])
+        return replace(self, tips=tuple(kept.items()))
 
     def with_round(self, other: "State") -> "State":
         """Return the state with the round of a peer, whose members it has already."""
