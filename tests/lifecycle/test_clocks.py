@@ -133,3 +133,14 @@ def test_a_learner_with_a_fast_clock_expires_nothing_beside_a_single_voter(resta
         site.redis(learner, "SET other 1 EX 60")
         site.wait(5)
         assert site.redis(voter, "EXISTS session") == b":1\r\n"
+
+
+def test_a_node_that_can_compare_no_clock_ends_the_alarm_but_still_sets_no_expiry():
+    with cluster(2) as (site, a, b):
+        a.clock_error_s = DAY_S
+        site.wait(3)
+        assert "clocks differ" in str(site.status([a])[1])
+        site.kill(b)
+        site.wait(5)
+        assert "clocks differ" not in str(site.status([a])[1])
+        assert a.process.server.clock.standing() == "disputed"

@@ -120,7 +120,8 @@ class Clock(Service):
 
     def findings(self) -> Iterator[Finding]:
         if self.disputed:
-            yield Finding("clock", "alarm", *DISPUTED.split("; ", 1))
+            if self._recent_offsets_ms():  # otherwise correcting the clocks could not end the alarm
+                yield Finding("clock", "alarm", *DISPUTED.split("; ", 1))
         elif error_ms := self._error_ms():
             node, side = self.server.config.node, "ahead of" if error_ms > 0 else "behind"
             cause = f"the clock of {node} is over {abs(error_ms) // 1000} s {side} its peers'"
@@ -143,19 +144,24 @@ class Clock(Service):
         slot = server.host.slots.get(server.config.node)
         return (slot and slot.node.began and server.members) or server.topology.members
 
-    def _update(self) -> None:
+    def _recent_offsets_ms(self) -> list[int]:
+        """Return the clock offsets of the other voters whose replies still count."""
         voters, now_ms = self._voters(), _uptime_ms()
-        known = [
+        return [
             offset_ms
             for peer, (at_ms, offset_ms) in self._replies_ms.items()
             if peer in voters and now_ms - at_ms < AGE_MS_MAX
         ]
+
+    def _update(self) -> None:
+        voters = self._voters()
+        known = self._recent_offsets_ms()
         if not known and set(voters) != {self.server.config.node}:
             return  # nothing commits either, and the last comparison is better than none
         is_alone = not known
         majority = len(voters) // 2 + 1
         if self.server.config.node in voters or len(known) < majority:
-            known.append(env.wall_ns() // 1_000_000 - now_ms)
+            known.append(env.wall_ns() // 1_000_000 - _uptime_ms())
         known.sort()
         agreed_ms = min(known[-majority:], default=0)
         self._agreed_ms = None if is_alone else agreed_ms
