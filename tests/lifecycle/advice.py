@@ -122,22 +122,26 @@ def _list_members(site, host, said):
     return _reconfigure(site, host, nodes, host.join)
 
 
+def _choose_another_address(site, host):
+    host.peers = f"{host.ip}:{int(host.peers.rpartition(':')[2]) + 1}"
+    site.configure(host, host.nodes | {host.name: host.peers}, host.join)
+
+
 def _admin(command, site, host, said):
     members = (each for each in site.hosts if each.seen and each.storage.cluster is wanted(site))
     done = any(site.admin(each, command, host.name, host.peers)[0] == 0 for each in members)
     if "start it again" in said:
         if not done:  # no majority is running, so take the other advice
-            host.peers = f"{host.ip}:{int(host.peers.rpartition(':')[2]) + 1}"
-            site.configure(host, host.nodes | {host.name: host.peers}, host.join)
+            _choose_another_address(site, host)
         return restart(site, host)
     return done
 
 
 @handles(Remedy.FREE_ADDRESS)
 def _move_first(site, host, said):
-    for each in site.hosts:
-        if f"is the address of {each.name};" in said:
-            _admin("move", site, each, "")
+    owners = (each for each in site.hosts if f"is the address of {each.name};" in said)
+    if not any(_admin("move", site, each, "") for each in owners):
+        _choose_another_address(site, host)
     restart(site, host)
 
 

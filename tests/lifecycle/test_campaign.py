@@ -126,10 +126,14 @@ def test_the_campaign_fails_if_an_action_never_ran(capsys):
         "outage:388 transfer-leadership:735 stop:192 outage:26",
         "raft r 3 bootstrap 148 transfer-leadership:253 transfer-leadership:69 remove:362 "
         "reuse-address:262 swap-directories:536 reuse-address:457 remove:103",
+        "raft r 3 grown 9004 outage:469 reuse-address:184 move:475 roll-back:157 outage:801 "
+        "switch:662 outage:939 reuse-address:196 move:125 move:880 roll-back:773",
+        "raft db 2 init 9029 set-clock:689 roll-back:583 set-clock:278 fail-resolver:665 "
+        "roll-back:603 set-clock:663 set-clock:688 roll-back:856 set-clock:589 fail-resolver:720",
     ],
     ids=[
         "moved back", "fixed members", "initialised again", "wiped elsewhere", "joins the wiped",
-        "initialised with old members",
+        "initialised with old members", "address held in a stray cluster", "outdated clock alarm",
     ],
 )  # fmt: skip
 def test_the_advice_leads_out_of_a_rare_situation(text):
