@@ -43,10 +43,14 @@ class LogUpkeep(Service):
         return env.monotonic() > self._slice_end_s
 
     def _steps(self) -> Steps[None]:
-        store, older = self.server.store, self._held
-        self._held = store.logs() if store.bytes_on_disk >= LARGE_BYTES else []
+        older, self._held = self._held, []
+        logs: list[Log[Any]] = []
+        if self.server.store.bytes_on_disk >= LARGE_BYTES:
+            logs = [each for each in self.server.replica.persisted().values() if type(each) is Log]
+            # The journal has its own logs of the same entries, and may be the last to drop them.
+            self._held = logs + self.server.store.logs()
         yield from free_steps(older, self._slice_is_over)
-        for log in self._held:
+        for log in logs:
             for length in range(len(log._buffer.chains), len(log) + 1):
                 log._buffer.chain(length)
                 if self._slice_is_over():
