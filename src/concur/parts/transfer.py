@@ -31,6 +31,7 @@ from concur._internal.gc_pause import gc_paused
 from concur._internal.steps import advance, finish
 from concur.effects import Snapshot, SnapshotSaved, Timer
 from concur.errors import BadInput
+from concur.features import QUOTAS
 from concur.logs import Mark
 from concur.messages import COUNT_MAX, Command, Message, digest, encode
 from concur.node import Node, on, seconds
@@ -288,7 +289,9 @@ class Snapshots(Node[L]):
 
     def _entries_between_max(self) -> int:
         """Return how many entries a postponed snapshot may wait for: up to half the log's room."""
-        wanted: int = max(self.saved_bytes // STATE_BYTES_PER_ENTRY, LOG_ENTRIES_MAX.default // 2)
+        wanted: int = LOG_ENTRIES_MAX.default // 2
+        if self.feature_level >= QUOTAS:  # earlier releases stop on a log above the default limit
+            wanted = max(wanted, self.saved_bytes // STATE_BYTES_PER_ENTRY)
         return max(min(wanted, self._entries_max() // 2), self.params.snapshot_every)
 
     def log_allowance(self) -> int:

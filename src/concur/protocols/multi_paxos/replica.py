@@ -838,9 +838,9 @@ class Replica(
             self.catching_up = True
             self.set_timer("catch-up", 0)
 
-    def _entries_between_max(self) -> int:
+    def _entries_max(self) -> int:
         # `cut_log` visits each vote in one step, which must stay far below an election timeout.
-        return min(super()._entries_between_max(), max(50_000, self.params.snapshot_every))
+        return min(super()._entries_max(), max(100_000, 2 * self.params.snapshot_every))
 
     def cut_log(self, snapshot: Snapshot) -> None:
         """Discard the votes that a durable snapshot covers, keeping a tail for slow replicas."""

@@ -22,6 +22,7 @@ from concur.parts.batching import Batching
 from concur.parts.client import NotLeader, Read, Request
 from concur.parts.leader_liveness import AnnounceCommit
 from concur.parts.membership import ChangeMembers, Done, Refused, TransferLeadership, from_operators
+from concur.parts.parameters import HeartbeatProtocol
 from concur.parts.reads import QuorumReads
 from concur.parts.recovery import Recoverable, StoredLog
 from concur.parts.rejoin import has_lost_state
@@ -456,6 +457,11 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
         if segment.includes(self.id, self.born):
             self.active = segment.child
             params = self.params.chosen_loglet(segment.loglet)
+            if isinstance(params, HeartbeatProtocol):
+                # The node that accepted the switch may have more memory, and so a higher limit.
+                needed = params.snapshot_every + params.lag_max
+                if params.log_entries_max < needed:
+                    params.set_params(log_entries_max=2 * needed)
             role, kind = self.children_[segment.protocol], "restart" if again else "new"
             loglet: Any = self.child(self.active, role, params, self.machine, kind)
             if not again and segment.number > 1:  # a new cluster starts as its protocol does alone
