@@ -83,6 +83,31 @@ def test_stored_evidence_of_damage_forks_and_skew_is_still_understood(tmp_path):
         db._store.write(check)
 
 
+def test_stored_tips_and_ends_of_writers_are_still_understood(tmp_path):
+    rows = {
+        b"mstate": "dc00169090900090009090000090a0900000009090"
+        "9194a17702050300009192a17792920400920607",
+        b"mends": "81a177920608",
+    }
+    with honu.open(tmp_path) as db:
+        db._store.step(lambda table: [table.put(k, bytes.fromhex(v)) for k, v in rows.items()])
+        state, ends = db._store.read(lambda records: (records.state, records._ends()))
+    assert state.forks == (Fork(writer="w", after=2, upto=5, number=3),)
+    assert state.tips == (("w", ((4, 0), (6, 7))),)
+    assert ends == {"w": (6, 8)}
+
+
+def test_a_converted_store_leaves_no_unproven_tips(tmp_path):
+    with (
+        honu.open(extract("honu-2-crashed", tmp_path) / "sqlite", listen="127.0.0.1:0") as a,
+        honu.open(tmp_path / "b", listen="127.0.0.1:0", peers=[a.address], prefixes=["doc"]) as b,
+    ):
+        b.wait_for_peers(a.address, timeout_s=DEADLINE_S)
+        assert b.get("doc") == b"3"
+        settings, state = b._store.read(lambda records: (records.settings, records.state))
+        assert a._store.read(lambda records: records.check_tips(settings, state)).unproven == ()
+
+
 def test_an_engine_whose_rows_are_elsewhere_is_converted(tmp_path, monkeypatch, caplog):
     path = extract("honu-2-crashed", tmp_path) / "flat"
     Memory.files[path / "engine"] = dict(Flat(path / "engine", True).rows.items())

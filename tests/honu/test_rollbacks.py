@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from concur import honu
 from concur.crdts import Counter
 from concur.honu.replication.driver import Core
+from concur.honu.replication.site import Site
 from concur.node import SECOND
 from concur.parts.bandits import Bandit
 from concur.parts.engine import LOST
@@ -332,10 +333,10 @@ def test_a_wait_lists_the_losses_behind_an_unproven_tip(
     a, b, c = fork.sites
     if cause == "too many tips":
         relay_both_histories(fork)
-        monkeypatch.setattr("concur.protocols.honu.stability.TIPS_MAX", 1)
+        monkeypatch.setattr("concur.protocols.honu.forks.TIPS_MAX", 1)
         furthest = c.db._store.read(lambda r: replace(r.state, known=()).with_tips(r.state.tips))
         c.db._store.write(lambda r: r.save(replace(r.state, tips=furthest.tips)))
-        monkeypatch.setattr("concur.protocols.honu.stability.TIPS_MAX", TIPS_MAX)
+        monkeypatch.setattr("concur.protocols.honu.forks.TIPS_MAX", TIPS_MAX)
     else:
         first, second = ("xvw", "y") if cause == "left writer" else ("x", "yvw")
         fork.split(
@@ -352,10 +353,13 @@ def test_a_wait_lists_the_losses_behind_an_unproven_tip(
     fork.run(c)
     fork.cluster.open(a)
     waiter, other = (c, a) if peer_waits else (a, c)
-    waiter.db.wait_for_peers(other.address, timeout_s=30)
-    for site, key in ((a, "y"), (c, "x")):
-        assert [each.key for each in site.db.lost_writes()] == [key]
-        assert f"'{key}'" in caplog.text
+    with caplog.at_level(logging.INFO, "concur.honu"):
+        for _ in range(2):
+            waiter.db.wait_for_peers(other.address, timeout_s=30)
+            assert caplog.text.count(f"cannot prove that {other.address}") == 1
+            for site, key in ((a, "y"), (c, "x")):
+                assert [each.key for each in site.db.lost_writes()] == [key]
+                assert f"'{key}'" in caplog.text
 
 
 @pytest.mark.usefixtures("no_scrub")
@@ -431,3 +435,11 @@ def test_relayed_writes_cost_no_comparison_and_leave_one_tip_for_each_writer(for
     for site in fork.sites:
         assert not audits(site)
         assert {len(tips) for _, tips in site.db._store.read(lambda r: r.state.tips)} == {1}
+
+
+def test_a_wait_ignores_the_audits_of_other_pairs(fork, monkeypatch):
+    others = tuple((number, (f"other{number}", 0)) for number in range(5))
+    summary_for = Site.summary_for
+    monkeypatch.setattr(Site, "summary_for", lambda *a: replace(summary_for(*a), unproven=others))
+    fork.run(*fork.sites)
+    assert not audits(fork.a)

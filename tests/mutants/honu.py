@@ -9,6 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from concur.protocols.honu import Honu
+from concur.protocols.honu.members import Verdict
 from concur.protocols.honu.records import Records, Revision, current
 from concur.protocols.honu.replica import Replica
 from concur.protocols.honu.settings import Settings
@@ -57,7 +58,7 @@ class TrustsPositions(Records):
 
     def check_tips(self, peer: Any, state: Any) -> Any:
         own = self.settings.writer
-        return {own} if dict(state.known).get(own, 0) > self.head else set(), (), ()
+        return Verdict(forked=(own,) if dict(state.known).get(own, 0) > self.head else ())
 
     def is_on_chain(self, mark: Any, sent: Any) -> bool:
         return bool(mark.position <= self.head)

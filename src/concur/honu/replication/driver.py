@@ -322,6 +322,14 @@ class Core:
                         address,
                         ", ".join(map(show, keys)),
                     )
+                case Observe(name="unproven", values=(address,)):
+                    log.info(
+                        "%s: cannot prove that %s has the same history, so waits rely on one "
+                        "comparison of all keys. Only after a rollback with memory can that miss "
+                        "an overwritten write",
+                        self._store.path,
+                        address,
+                    )
                 case Observe(name="sent", values=(puller, sent)):
                     self._save_sent(puller, sent)
                 case Observe(name="blocked", values=(address, reason)):
@@ -415,7 +423,7 @@ class Core:
             is_skipping=peer.damaged and bool(peer.state.skipped),
             audits=peer.state.audits,
             audited=audited,
-            unproven=node.verdicts.get(name, ((), ()))[1] + peer.unproven,
+            unproven=node.unproven_with(peer),
         )
         self.contacts = {k: v for k, v in self.contacts.items() if k in members} | {name: contact}
         self._store.notify()

@@ -22,6 +22,7 @@ from concur.parts.swim import Member
 from concur.protocols.honu.anti_entropy import AntiEntropy
 from concur.protocols.honu.cursors import Sent
 from concur.protocols.honu.forks import TIPS_MAX
+from concur.protocols.honu.members import Verdict
 from concur.protocols.honu.messages import Refusal, RequestId, Summary
 from concur.protocols.honu.stability import AUDITS_MAX, Audits
 from concur.protocols.honu.versions import member_of
@@ -131,10 +132,22 @@ class Site(AntiEntropy):
             self.end_hurry(address)
         super().end_half(address, name, size_bytes, **half)
 
+    def unproven_with(self, peer: Summary) -> Audits:
+        """Return the audits for the tips that this site or the admitted `peer` could not check."""
+        ours = self.verdicts.get(peer.settings.replica, Verdict()).unproven
+        # A peer that does not know who is at an address sends the audits of all its pairs.
+        for number, (writer, _) in peer.unproven:
+            if member_of(writer) == self._me.id:
+                return (*ours, (number, (writer, 0)))
+        return ours
+
     @on(Timer("audit"))
     def request_audits(self, address: str, audits: Audits) -> None:
         """Compare all keys with the peer at `address`, unless that was done for `audits`."""
-        latest = tuple(dict.fromkeys(audits + self.requested.get(address, ())))
+        earlier = self.requested.get(address, ())
+        if set(audits) - set(earlier):
+            self.observe("unproven", address)
+        latest = tuple(dict.fromkeys(audits + earlier))
         self.requested = self.requested.put(address, latest[:AUDITS_MAX])
 
     @on(Timer("invite"))

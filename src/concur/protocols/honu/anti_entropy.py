@@ -15,7 +15,7 @@ from concur.node import SECOND, on, seconds
 from concur.parts.bandits import Bandit, paper_reward, priced_reward
 from concur.parts.engine import transaction
 from concur.parts.swim import MEMBERS_MAX, Member
-from concur.protocols.honu.forks import Tips
+from concur.protocols.honu.members import Verdict
 from concur.protocols.honu.messages import (
     Hello,
     HelloReply,
@@ -30,7 +30,6 @@ from concur.protocols.honu.settings import (
     Retention,
     Settings,
 )
-from concur.protocols.honu.stability import Audits
 from concur.protocols.honu.versions import PEER_COUNT_MAX, has_room
 from concur.status import RECOVERED
 from concur.values import Map
@@ -60,7 +59,7 @@ class AntiEntropy(Pulling):
     departed: tuple[str, ...] = ()  # `State.removed`, for SWIM's handlers, which have no table
     exchanges: Map[int, Exchange] = Map()
     refusals: Map[str, str] = Map()  # by address: why the two replicas do not replicate
-    verdicts: Map[str, tuple[Tips, Audits]] = Map()  # by peer: from the last `check_tips`
+    verdicts: Map[str, Verdict] = Map()  # by peer: from the last `check_tips`
 
     def new_settings(self) -> Settings:
         """Return the settings of an empty store.
@@ -159,8 +158,8 @@ class AntiEntropy(Pulling):
     def summary_for(self, address: str, replicas: Collection[str]) -> Summary:
         """Return the summary for `address`, with what the `replicas` that may be there told us."""
         verdicts = [self.verdicts[each] for each in replicas if each in self.verdicts]
-        aligned = tuple([each for tips, _ in verdicts for each in tips])
-        unproven = tuple([each for _, audits in verdicts for each in audits])
+        aligned = tuple([each for verdict in verdicts for each in verdict.aligned])
+        unproven = tuple([each for verdict in verdicts for each in verdict.unproven])
         marks = tuple([mark for each in replicas if (mark := self.records.cursor(each).mark)])
         return replace(self.summary(address), marks=marks, aligned=aligned, unproven=unproven)
 
@@ -171,10 +170,9 @@ class AntiEntropy(Pulling):
     def summary(self, address: str = "") -> Summary:
         """Return the summary of the store, for the peer at `address`."""
         records = self.records
-        own = ((records.settings.writer, (records.tip_at(records.head),)),)
         # `known` must not cover unpublished writes, which `fork_writer` may move.
         known = records.known(records.cursors.published)
-        state = replace(records.state.with_tips(own), known=known)
+        state = replace(records.state.with_tips(records.own_tips()), known=known)
         settings, head = replace(records.settings, retention=()), records.head
         chain, damaged = records.chain(head) or 0, bool(records.lost())
         return Summary(settings, state, head, chain, damaged, time_ns=self.wall_ns())
@@ -237,13 +235,14 @@ class AntiEntropy(Pulling):
         shown, sent = records.own_mark(peer.marks), records.sent(name)
         unknown = shown if shown and records.is_fork(shown, sent) else None
         shares_writer = unknown is not None and unknown.writer == records.settings.writer
-        forked, aligned, unproven = records.check_tips(peer.settings, peer.state)
-        is_new_doubt = unproven and unproven != self.verdicts.get(name, ((), ()))[1]
-        self.verdicts = self.verdicts.put(name, (aligned, unproven))
+        previous = self.verdicts.get(name, Verdict())
+        verdict = records.check_tips(peer.settings, peer.state)
+        is_new_doubt = verdict.unproven and verdict.unproven != previous.unproven
+        self.verdicts = self.verdicts.put(name, verdict)
         records.save(records.state.without_ancestors(peer.aligned))
-        if forked or shares_writer:
+        if verdict.forked or shares_writer:
             records.save(records.state.with_members(peer.state.members))  # any may be a witness
-            records.fork_past_writers(forked)
+            records.fork_past_writers(verdict.forked)
             self.fork_writer()
         elif unknown is not None or (is_new_doubt and records.went_back(peer.state.known)):
             self.observe("went_back", address)

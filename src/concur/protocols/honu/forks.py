@@ -8,7 +8,7 @@ one of the store's tips at or beyond that dot. Only the writer can tell whether 
 one history, so a store keeps both until the writer has said so, or forgets their hashes.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -39,8 +39,17 @@ Tips = tuple[tuple[ReplicaId, tuple[Tip, ...]], ...]
 
 def collapse(tips: Sequence[Tip], upto: int) -> tuple[Tip, ...]:
     """Return `tips` with those up to the position `upto` replaced by one that has no hash."""
-    count = sum([position <= upto for position, _ in tips])
-    return ((tips[count - 1][0], 0), *tips[count:]) if count > 1 else tuple(tips)
+    older = [position for position, _ in tips if position <= upto]
+    return ((max(older), 0), *tips[len(older) :]) if len(older) > 1 else tuple(tips)
+
+
+def bounded(tips: Iterable[Tip]) -> tuple[Tip, ...]:
+    """Return the distinct `tips` in order, with the oldest collapsed so that `TIPS_MAX` remain."""
+    ordered = sorted(set(tips))
+    if len(ordered) <= TIPS_MAX:
+        return tuple(ordered)
+    position, _ = ordered[-TIPS_MAX]
+    return collapse(ordered, position)
 
 
 class Doubts(NamedTuple):

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 
+import msgspec
 from msgspec.structs import replace
 
 from concur.errors import BadInput
@@ -10,7 +11,7 @@ from concur.parts.engine import RowsLost
 from concur.protocols.honu.batches import keep, load, name_of, release
 from concur.protocols.honu.cursors import CURSOR, SENT, Following
 from concur.protocols.honu.feed import STEP_ROWS_MAX
-from concur.protocols.honu.forks import FORKS_MAX, Fork, Forks, Tip, Tips, is_reused
+from concur.protocols.honu.forks import FORKS_MAX, Fork, Forks, Tip, Tips, bounded, is_reused
 from concur.protocols.honu.history import discarded, prune, take_discarded
 from concur.protocols.honu.ranges import END, Range, contains, intersect, ranges_of, scan, subtract
 from concur.protocols.honu.removals import Removal, Removed
@@ -40,6 +41,18 @@ Scopes = tuple[tuple[str, tuple[bytes, ...]], ...]
 """The members that hold only some of this store's keys, with the prefixes that both hold."""
 
 
+class Verdict(msgspec.Struct, frozen=True, array_like=True):
+    """What a peer's tips say about this store's writers.
+
+    The `forked` writers have another history, and the `aligned` tips belong to this one.
+    `unproven` has one audit if some tips could not be checked.
+    """
+
+    forked: tuple[str, ...] = ()
+    aligned: Tips = ()
+    unproven: Audits = ()
+
+
 class Members(Following):
     """Who this store is, what it has learned from the other members, and what all have seen."""
 
@@ -51,46 +64,61 @@ class Members(Following):
         """Return the tip of this store's writer at `position`."""
         return position, self.chain(position) or 0
 
+    def own_tips(self) -> Tips:
+        """Return the tip at the end of the feed, unless the writer has added nothing to it."""
+        if self.head == self.cursors.began:
+            return ()
+        return ((self.settings.writer, (self.tip_at(self.head),)),)
+
     def _ends(self) -> dict[str, Tip]:
         """Return the last tip of each past writer of this store that has no known fork."""
         return dict(decode(self.table.get(ENDS) or encode({}), dict[str, Tip]))
 
-    def check_tips(self, peer: Settings, state: State) -> tuple[set[str], Tips, Audits]:
+    def check_tips(self, peer: Settings, state: State) -> Verdict:
         """Compare a peer's tips of this store's writers with the feed.
 
-        Return the writers that have another history, the tips that belong to this one, and an audit
-        if any is unproven: it has no hash, is older than the feed, or lies beyond the end of a past
-        writer, as after a restore. The audit stays the same while the dots in doubt do.
+        A tip is unproven if it has no hash, is older than the feed, or lies beyond the end of a
+        past writer, as after a restore.
         """
-        own, known = self.settings.writer, dict(state.known)
+        own = self.settings.writer
         ends = self._ends() | {own: self.tip_at(self.head)}
         sent = {mark.position: mark.chain for mark in self.sent(peer.replica).marks}
-        forked, aligned, unproven = set(), [], {}
-        for writer, tips in [each for each in state.tips if each[0] in ends]:
-            end, proven = ends[writer][0], []
-            hashes = sent | dict([ends[writer]])
-            for position, theirs in tips:
-                ours = theirs and position <= end and (hashes.get(position) or self.chain(position))
-                if ours and ours == theirs:
-                    proven.append((position, theirs))
-                elif ours or (writer == own and position > end):
+        known = dict(state.known)
+        forked = set()
+        aligned = []
+        in_doubt = {}  # by writer: the last position that the peer may have from another history
+        for writer, tips in state.tips:
+            if writer not in ends:
+                continue
+            end, end_hash = ends[writer]
+            stored = sent | {end: end_hash}  # these hashes outlast the feed
+            proven = []
+            for position, theirs in bounded(tips):
+                is_comparable = theirs != 0 and position <= end
+                ours = (stored.get(position) or self.chain(position)) if is_comparable else None
+                if writer == own and position > end:
                     forked.add(writer)
+                elif not ours:
+                    in_doubt[writer] = min(position, end, known.get(writer, 0))
+                elif ours == theirs:
+                    proven.append((position, theirs))
                 else:
-                    unproven[writer] = min(position, end, known.get(writer, 0))
+                    forked.add(writer)
             if len(proven) > 1:
                 aligned.append((writer, tuple(proven)))
-        audit = int.from_bytes(digest(encode(unproven))[:6]), (peer.writer, 0)
-        return forked, tuple(aligned), (audit,) if unproven else ()
+        # The same doubts name the same audit, so it runs once. Every vector covers position 0.
+        audit = int.from_bytes(digest(encode(in_doubt))[:6]), (peer.writer, 0)
+        return Verdict(tuple(sorted(forked)), tuple(aligned), (audit,) if in_doubt else ())
 
     def went_back(self, known: Vector) -> bool:
         """Return whether a peer's `known` has writes of this replica that the store lacks."""
         ours, own = dict(self.known()), self.settings.replica
         return any(member_of(w) == own and seq > ours.get(w, seq) for w, seq in known)
 
-    def fork_past_writers(self, forked: set[str]) -> None:
+    def fork_past_writers(self, forked: Iterable[str]) -> None:
         """Record that the past writers in `forked` have reused dots. `fork_writer` must follow."""
         ends = self._ends()
-        for writer in sorted(forked & ends.keys()):
+        for writer in sorted(ends.keys() & forked):
             self._add_forks(self._reused_dots(writer, 0, ends.pop(writer)[0]))
         self.table.put(ENDS, encode(ends))
 
@@ -229,7 +257,9 @@ class Members(Following):
         writer, end = self.settings.writer, self.tip_at(self.head)
         # A writer that wrote nothing needs no entry, unless an audit waits for it.
         if self.head > self.cursors.began or any(d[0] == writer for _, d in self.state.audits):
-            self.save(replace(self.state.with_tips(((writer, (end,)),)), known=self.known()))
+            # A feed from before format 3 has no hash, so its tip would stay unproven for ever.
+            tips = self.own_tips() if self.chain(self.head) else ()
+            self.save(replace(self.state.with_tips(tips), known=self.known()))
             self.table.put(ENDS, encode(self._ends() | {writer: end}))
         self._advance(began=self.head)
         self.settings = settings

@@ -10,7 +10,7 @@ from concur.protocols.honu.cursors import Mark
 from concur.protocols.honu.forks import Tips
 from concur.protocols.honu.removals import Removal
 from concur.protocols.honu.settings import Settings
-from concur.protocols.honu.stability import Audits, State
+from concur.protocols.honu.stability import AUDITS_MAX, Audits, State
 from concur.protocols.honu.tickets import Ticket
 from concur.protocols.honu.versions import Key, ReplicaId, Revision
 
@@ -48,7 +48,7 @@ class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @property
     def audits(self) -> Audits:
         """The audits of the cluster, and those of this pair."""
-        return self.state.audits + self.requested
+        return self.state.audits + self.requested[:AUDITS_MAX]
 
     @property
     def mark(self) -> Mark:

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.messages import Count
-from concur.protocols.honu.forks import TIPS_MAX, Forks, Tips, collapse
+from concur.protocols.honu.forks import Forks, Tips, bounded
 from concur.protocols.honu.removals import Removal, removed_by
 from concur.protocols.honu.settings import Conflicts
 from concur.protocols.honu.versions import TIME_US_MIN, Counter, Dot, ReplicaId, Vector, join, meet
@@ -146,16 +146,17 @@ class State(msgspec.Struct, frozen=True, array_like=True):
         """Return the state with those of `tips` that lie beyond `known`."""
         kept, known = dict(self.tips), dict(self.known)
         for writer, offered in tips:
-            if new := [tip for tip in offered if tip[0] > known.get(writer, 0)]:
-                joined = sorted({*kept.get(writer, ()), *new})
-                kept[writer] = collapse(joined, joined[-TIPS_MAX][0] if joined[TIPS_MAX:] else 0)
+            seen = known.get(writer, 0)
+            if new := [(position, chain) for position, chain in offered if position > seen]:
+                kept[writer] = bounded([*kept.get(writer, ()), *new])
         return replace(self, tips=tuple(sorted(kept.items())))
 
     def without_ancestors(self, aligned: Tips) -> "State":
         """Return the state with only the last of each writer's tips that form one history."""
         kept = dict(self.tips)
         for writer, tips in aligned:
-            if ancestors := [tip for tip in kept.get(writer, ()) if tip in tips][:-1]:
+            confirmed = [tip for tip in kept.get(writer, ()) if tip in tips]
+            if ancestors := confirmed[:-1]:
                 kept[writer] = tuple([tip for tip in kept[writer] if tip not in ancestors])
         return replace(self, tips=tuple(kept.items()))
 
