@@ -19,6 +19,9 @@ REMOVED = {
     for name in (
         "grants",
         "summaries",
+        "members:Members.heard",
+        "members:Members.is_rolled_back",
+        "messages:Summary.heard",
         "trees",
         "messages:Summary.grants",
         "pull_messages:Pull.grants",
