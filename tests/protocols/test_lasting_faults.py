@@ -147,3 +147,15 @@ def test_a_lock_that_is_never_released_is_not_excused_as_a_conflict(faults, monk
     assert violations() == []
     monkeypatch.setattr(shard, "is_locked_out", lambda *arguments: True)
     assert violations() == [PROPERTY]
+
+
+@pytest.mark.parametrize("replicas", [2, 3])
+def test_honu_converges_around_a_cut_link_unless_it_is_the_only_one(replicas):
+    cut = Lasting(at_s=0.1, host="r2", kind="cut-link", peer="r1")
+    faults = Schedule(faults=(cut,), heal_at_s=0.1)
+    protocol = as_protocol("honu")
+    run = Simulation(protocol, replicas=replicas, clients=6).run(
+        "uniform:think_s=0.05", faults=faults, seconds=1
+    )
+    assert run.verdict_.valid is (replicas > 2)
+    assert ("cut-link" in protocol.stalled_by(replicas)) is (replicas == 2)

@@ -264,7 +264,7 @@ class Honu(RoutedProtocol, SwimProtocol):
 
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         """A replica that is cut off keeps serving its clients, so their reads never converge."""
-        return ("deaf", "mute")
+        return ("deaf", "mute", "cut-link") if replicas == 2 else ("deaf", "mute")
 
     def describe_state(self, node: object, /) -> list[Cell] | None:
         if not isinstance(node, Replica):
