@@ -31,7 +31,7 @@ REMOVED = {
         "pulls:Transfer.skipped",
     )
 }
-"""The helpers of Honu's hash trees and grants, which no release promised to keep."""
+"""The helpers of Honu's hash trees, grants and announcements, which no release promised to keep."""
 
 PAGE = """
 from page_runner import run_blocks
