@@ -76,7 +76,7 @@ def test_a_new_cluster_has_the_new_values_and_all_keys(tmp_path, name):
         new, copied = cluster_with("new", values), {}
         async with cluster_with("old", {}) as old:
             await old.start()
-            founded = old["r1"].protocol
+            founded = old["r1"].config.make_protocol()  # before it is fitted to the memory
             async with await connect(old) as client:
                 await asyncio.gather(*(client.propose(write(*item)) for item in DATA.items()))
                 if how_to_change(founded, {*values}) is Remedy.COPY_KEYS:
