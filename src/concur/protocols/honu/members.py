@@ -34,6 +34,7 @@ from concur.protocols.honu.versions import (
 FORMER_MAX = 8
 """How many earlier ids a store remembers."""
 ENDS = b"mends"
+"""The metadata row ("m") with the last tip of each past writer."""
 APPLIED = b"mapplied"
 """The row with `known` as it was before the first skipped write, until the store is repaired."""
 
