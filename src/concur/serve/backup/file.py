@@ -1,7 +1,7 @@
 """Encode, verify and durably write backup files.
 
 concur backup 1\\n     the format's name and version
-{...}\\n               the `Header`, as one line of JSON
+{...}\\n               the `Header`, as one line of JSON, which may be padded with spaces
 STATE                 the result of `Machine.snapshot`
 CHECKSUM              32 bytes: SHA-256 of everything before them
 
@@ -38,6 +38,8 @@ from concur.serve.system.environment import env
 
 FORMAT = 1
 CHECKSUM_BYTES = 32
+BLOCK_BYTES = 512
+"""`etcdctl snapshot save` keeps a file only if it has whole blocks before its checksum."""
 SEED_LINE = b"concur seed 1\n"
 
 
@@ -122,8 +124,8 @@ def framed(
     """Yield the contents of a backup whose state comes in pieces, with `size` bytes in all."""
     created = datetime.fromtimestamp(env.wall_s(), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     header = msgspec.structs.replace(header, created=created, state_bytes=size)
-    head = b"concur backup %d\n%b\n" % (version, msgspec.json.encode(header))
-    return sealed(head, state)
+    head = b"concur backup %d\n%b" % (version, msgspec.json.encode(header))
+    return sealed(head + b" " * (-(len(head) + 1 + size) % BLOCK_BYTES) + b"\n", state)
 
 
 def sealed(head: bytes, state: Iterable[bytes]) -> Iterator[bytes]:

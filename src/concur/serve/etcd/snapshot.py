@@ -1,0 +1,64 @@
+"""Serve `etcdctl snapshot save`. The file is a backup for `concur restore`, not etcd's database."""
+
+import asyncio
+import os
+from typing import TYPE_CHECKING, Any, cast
+
+from concur.errors import BadInput, DefiniteError
+from concur.serve.backup.capture import Source, open_backup
+from concur.serve.etcd import errors
+from concur.serve.etcd.calls import Call
+from concur.serve.etcd.errors import Code, Error, Rejected
+from concur.serve.etcd.schema import pb
+from concur.serve.system.environment import env
+
+if TYPE_CHECKING:
+    from concur.serve.etcd.gateway import Gateway
+
+BLOB_BYTES = 256 << 10
+SNAPSHOTS_MAX = 2
+"""Concurrent calls on one node. Each forks, and holds a copy of the state on disk."""
+
+
+class SnapshotStream:
+    """One call of `Snapshot`. It sends a blob whenever the client has read the previous one."""
+
+    pending = 0
+
+    def __init__(self, gateway: "Gateway", call: Call) -> None:
+        self._gateway, self._call = gateway, call
+        self._task: asyncio.Task[None] | None = None
+
+    def on_request(self, request: Any) -> None:
+        if self._task is not None:
+            raise errors.invalid("a second message, but the method takes one")
+        if (
+            sum(type(each.stream) is SnapshotStream for each in self._gateway.streams)
+            > SNAPSHOTS_MAX
+        ):
+            raise Rejected(errors.TOO_MANY_REQUESTS)
+        self._task = self._gateway.loop.create_task(self._send())
+
+    def on_half_close(self) -> None:
+        if self._task is None:
+            raise errors.invalid("the request ends before its message does")
+
+    def on_close(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _send(self) -> None:
+        call = self._call
+        try:
+            with await open_backup(cast(Source, self._gateway.server)) as file:
+                size = os.fstat(file.fileno()).st_size
+                while blob := await env.in_thread(lambda: file.read(BLOB_BYTES)):
+                    response = pb.SnapshotResponse(remaining_bytes=size - file.tell(), blob=blob)
+                    call.when_drained((drained := asyncio.Event()).set)
+                    call.send((call.codec.encode(response),))
+                    await drained.wait()
+            call.finish()
+        except (BadInput, DefiniteError, OSError) as error:
+            call.finish(Error(Code.FAILED_PRECONDITION, f"concur: {error}"))
+        finally:
+            call.finish(errors.INTERNAL)  # unless it has ended
