@@ -11,6 +11,7 @@ preferred_leader = "r1"         # takes leadership back whenever it is ready; de
 bootstrap = false               # with empty storage, found the cluster if all nodes are empty
 clock_error_s = 0.05            # the clock's error bound, for two-phase-commit; default: kernel's
 join = []                       # with empty storage, join the cluster at these peer addresses
+redis_outage_error = "TRYAGAIN" # or "LOADING", which Redis clients retry, where that is safe
 
 [parameters]                    # of the protocol
 election_timeout_s = [0.15, 0.3]
@@ -48,7 +49,7 @@ import re
 from collections.abc import Iterable
 from ipaddress import IPv6Address
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import msgspec
 
@@ -140,6 +141,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
     clock_error_s: Annotated[float, msgspec.Meta(ge=0, le=3600)] | None = None
     bootstrap: bool = False
     join: tuple[str, ...] = ()
+    redis_outage_error: Literal["TRYAGAIN", "LOADING"] = "TRYAGAIN"
     listen: Listen = Listen()
     security: Security = Security()
     groups: dict[str, Group] = {}

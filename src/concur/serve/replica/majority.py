@@ -1,0 +1,63 @@
+"""Tell a gateway whether its node is cut off from a majority, without alarm in an election.
+
+Links and the replica's leader raise a suspicion at no cost. They prove nothing, since a minority
+may serve with flexible quorums, so a suspicious node also reads through the cluster. It is cut off
+once the suspicion has lasted, and no such probe has succeeded.
+"""
+
+from collections.abc import Callable
+
+from concur.serve.interfaces import Backend
+
+PROBE_AFTER_S = 1.0
+UNREACHABLE_S = 3.0
+"""How long a node may have no links to a majority."""
+LEADERLESS_S, ELECTIONS = 10.0, 4
+"""How long it may have those links but no leader: this time, and this many election timeouts."""
+
+
+class Majority:
+    """One node's view. `probe(done)` starts a read, and passes to `done` whether it succeeded."""
+
+    def __init__(self, server: Backend, probe: Callable[[Callable[[bool], None]], None]) -> None:
+        self._server, self._probe = server, probe
+        self._suspected_s = 0.0
+        self._is_probing = self._is_lost = False
+        self._leaderless_s = LEADERLESS_S
+        for name, value in server.protocol.get_params().items():
+            if name.endswith("election_timeout_s") and value:
+                longest_s = max(value) if isinstance(value, tuple | list) else value
+                self._leaderless_s = max(self._leaderless_s, ELECTIONS * longest_s)
+
+    def is_lost(self, interval_s: float) -> bool:
+        """Return whether the node is cut off. Call this every `interval_s` seconds.
+
+        Calls are counted instead of time, so a pause of this process raises no alarm.
+        """
+        patience_s = self._patience_s()
+        if patience_s is None:
+            self._suspected_s, self._is_lost = 0.0, False
+            return False
+        self._suspected_s += interval_s
+        self._is_lost |= self._suspected_s >= patience_s
+        if self._suspected_s >= PROBE_AFTER_S and not self._is_probing:
+            self._is_probing = True
+            self._probe(self._on_probe)
+        return self._is_lost
+
+    def _on_probe(self, has_succeeded: bool) -> None:
+        self._is_probing = False
+        if has_succeeded:
+            self._suspected_s, self._is_lost = 0.0, False
+
+    def _patience_s(self) -> float | None:
+        """Return how long the present suspicion may last, or None if there is none."""
+        server, status = self._server, self._server.replica_status()
+        nodes, own = server.nodes, server.config.node
+        down = {name for name in nodes if name != own and not server.transport.reaches(name)}
+        members = status.members or nodes
+        if 2 * len(down.intersection(members)) >= len(members):
+            return UNREACHABLE_S
+        lacks_leader = status.leader == "" or status.leader in down
+        needs_leader = server.protocol.tags.leader and server.gets_log  # a spare hears of none
+        return self._leaderless_s if lacks_leader and needs_leader else None
