@@ -50,6 +50,9 @@ class Limits(msgspec.Struct, frozen=True):
         Lua instructions and bytes of Lua memory that one script may use.
     script_cpu_s : float
         CPU seconds that one script may use, which also covers the library's C functions.
+    transaction_bytes_max : int
+        Bytes of the commands of a long transaction or script. Compressed, they must also fit in
+        the bytes of one request.
     """
 
     connections_max: int = 20_000
@@ -70,3 +73,4 @@ class Limits(msgspec.Struct, frozen=True):
     script_bytes_max: int = 64 << 20
     script_cpu_s: float = 2.0
     waited_keys_max: int = 100_000
+    transaction_bytes_max: int = 128 << 20

@@ -21,7 +21,7 @@ leaves its round to wait, so that scripts which renew or release a lock pass it.
 import asyncio
 import re
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -137,6 +137,18 @@ class Job:
         self.log_full: str | None = None  # once it has waited for the log: the refusal, or ""
         self.blocked: Attempt | None = None  # sent again as it is until this gateway's turn comes
         self.repeats = 0  # on a spare: failures in a row that the returned values do not explain
+
+    @classmethod
+    def of_command(cls, connection: "RespConnection", body: bytes, reply: Part) -> "Job":
+        """Return the job that runs one command as a long transaction."""
+        t = Transaction()
+        t.bodies, t.parts, t.size = [body], [reply], len(body)
+        return cls(connection, t, False)
+
+
+def needs_job(gateway: "Gateway", body: bytes) -> bool:
+    """Return whether a command has so many arguments that only a long transaction can hold it."""
+    return gateway.takes_long() and member(_MACHINE, body)[1] is None
 
 
 class Attempt:
@@ -359,6 +371,14 @@ class ScriptRunner:
         self._commit_s = 0.0
         self._written_ms = 0  # at most the time of the tick before the last commit that wrote
         self._round_s = 0.0  # a maximum of recent durations, which decays
+        self.advice: Callable[[], str] = lambda: ""
+        """Returns what to append to the error of a limit that only this cluster has."""
+
+    def has_reservations(self) -> bool:
+        return False
+
+    def delays(self, connection: "RespConnection") -> bool:
+        return False
 
     def submit(self, job: Job) -> None:
         """Run `job`, and pass the reply to its connection's `finish_job`."""

@@ -61,12 +61,22 @@ def part_replies(parts: Sequence[Any], results: Sequence[bytes]) -> Iterator[byt
     )
 
 
-def exec_reply(parts: Sequence[Part], protocol: int) -> Reply:
-    """Return the reply function of EXEC. The result is None if a watched key has changed."""
-    reply = reply_with(
-        lambda found: NIL_ARRAY[protocol] if found is None else array([*part_replies(parts, found)])
-    )
-    return lambda result: aborted_if_full(reply(result))
+class ExecReply(msgspec.Struct, frozen=True):
+    """The reply function of EXEC. The result is None if a watched key has changed."""
+
+    parts: Sequence[Part]
+    protocol: int
+
+    def __call__(self, result: bytes) -> bytes:
+        return aborted_if_full(reply_with(self._render)(result))
+
+    def _render(self, found: Sequence[bytes] | None) -> bytes:
+        if found is None:
+            return NIL_ARRAY[self.protocol]
+        return array([*part_replies(self.parts, found)])
+
+
+exec_reply = ExecReply
 
 
 def aborted_if_full(reply: bytes) -> bytes:
