@@ -13,6 +13,7 @@ from concur.parts.client import Client
 from concur.parts.membership import ClaimLeadership, Order, leader_candidates
 from concur.simulate.load import Load
 from concur.simulate.simulation import Simulation
+from concur.simulate.traffic import Traffic, TrafficMeter
 from concur.simulate.world import World
 
 SETTLE_S_MAX = 30
@@ -59,6 +60,8 @@ class Measurement(Simulation):
         For a trace with times, the same in each resource's busiest second.
     queued_ : int
         How many requests left a client's queue in the same period.
+    traffic_ : tuple of Traffic
+        What each site sent to each other in the same period.
     """
 
     def __init__(
@@ -74,6 +77,8 @@ class Measurement(Simulation):
         self.whole_trace = whole_trace
         self.visibility = visibility
         self.successor, self.settled_s = successor, settled_s
+        self.traffic_: tuple[Traffic, ...] = ()
+        self._meter: TrafficMeter | None = None
 
     def freshness(self) -> dict[str, float]:
         """Return those metrics of staleness and visibility that the finished run can give."""
@@ -191,6 +196,10 @@ class Measurement(Simulation):
         """The first call stores the counters, and the second their growth since then."""
         self.usage_: Usage = usage(world) - self.usage_
         self.queued_: int = self.samples_.queued - self.queued_
+        if self._meter is None:
+            self._meter = TrafficMeter(world)
+        elif (span_ns := min(world.now, self.samples_.to_ns) - self.settled_ns_) > 0:
+            self.traffic_ = self._meter.read(span_ns / SECOND)
 
     def _read_peak(self, world: World) -> None:
         """Note the last second's usage, and call this again after the next."""
@@ -204,6 +213,7 @@ class Measurement(Simulation):
         samples = self.samples_
         world.at(samples.from_ns, samples.begin, world)
         self.usage_, self.queued_ = Counter(), 0
+        self._meter = None
         self.settled_ns_ = max(samples.from_ns, world.now + round((self.settled_s or 0) * SECOND))
         world.at(self.settled_ns_, self._read_counters, world)
         self.peak_usage_: Usage = Counter()
@@ -230,9 +240,9 @@ class Measurement(Simulation):
             self._drive(world, load, load.until_ns)
         if self.whole_trace:
             samples.end(world)
-            self._read_counters(world)
             self._read_peak(world)
             samples.to_ns = max(samples.from_ns, *samples.ends[-1:], *samples.due[-1:])
+            self._read_counters(world)
 
     def _run_closed_trace(self, world: World, load: Load) -> None:
         """Run until the clients have no more requests, or none has ended for a long time."""

@@ -54,6 +54,9 @@ class FaultTarget(typing.Protocol):
 
     def region_of(self, host: str) -> str: ...
 
+    def is_in(self, host: str, region: str) -> bool:
+        """Return whether a host is in a region or zone."""
+
     def may_lose(self, host: str, *, disk: bool) -> bool:
         """Return whether the host may lose its memory now, and its disk too if `disk` is set.
 

@@ -166,7 +166,7 @@ class Blackout(Fault, frozen=True):
 
 
 class RegionDown(Fault, frozen=True):
-    """All servers in a region stop, and later restart from their disks.
+    """All servers in a region or zone stop, and later restart from their disks.
 
     The region's clients keep running, as users do when their data center fails, so the offered load
     is unchanged. A server that must not lose its memory now (`FaultTarget.may_lose`) is isolated
@@ -179,7 +179,7 @@ class RegionDown(Fault, frozen=True):
         crashed: list[str] = []
         cut: Pairs = ()
         for host in cluster.replica_hosts:
-            if cluster.region_of(host) != self.region:
+            if not cluster.is_in(host, self.region):
                 continue
             if not cluster.may_lose(host, disk=False):
                 cut += _both_ways(host, cluster.all_hosts())

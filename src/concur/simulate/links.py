@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from concur._internal.rng import WORD, Stream
 from concur.simulate.networks import Network
+from concur.simulate.traffic import FRAME_BYTES
 
 if TYPE_CHECKING:
     from concur.simulate.world import World
@@ -18,6 +19,33 @@ RESEND_NS = 200_000_000
 """A stream's retransmission timeout: the usual minimum in TCP."""
 REORDER_DELAYS = 8
 """A reordered message is delayed by up to this many times a sample of the link's delay."""
+
+
+class SharedLink:
+    """One direction between two sites, whose hosts all share its bandwidth.
+
+    Messages wait in one queue. But TCP connections interleave, so a pair of hosts with nothing in
+    the queue gets its fair share at once: a heartbeat does not wait for another host's snapshot.
+    """
+
+    def __init__(self, source: str, target: str, bytes_per_s: int) -> None:
+        self.source, self.target = source, target
+        self.bytes_per_s = bytes_per_s
+        self.free_at = 0
+        self.busy_ns = 0
+        self._queued_until: dict[Link, int] = {}
+
+    def queue(self, link: "Link", at: int, size: int) -> int:
+        """Reserve bandwidth for a message. Return the queueing plus transmission time in ns."""
+        duration_ns = (size + FRAME_BYTES) * 1_000_000_000 // self.bytes_per_s
+        self.busy_ns += duration_ns
+        self.free_at = max(self.free_at, at) + duration_ns
+        wait_ns = self.free_at - at
+        if self._queued_until.get(link, 0) <= at:
+            self._queued_until = {other: ns for other, ns in self._queued_until.items() if ns > at}
+            wait_ns = min(wait_ns, duration_ns * (len(self._queued_until) + 1))
+        self._queued_until[link] = at + wait_ns
+        return wait_ns
 
 
 class Link:
@@ -42,6 +70,8 @@ class Link:
         "plain",
         "reorder",
         "sent_bytes",
+        "sent_messages",
+        "shared",
         "source",
         "stream",
         "table",
@@ -65,6 +95,8 @@ class Link:
         self.byte_ps = 10**12 // bandwidth if bandwidth else 0
         self.free_at = 0
         self.sent_bytes = 0
+        self.sent_messages = 0
+        self.shared: SharedLink | None = None
         self.last = 0
         self.epoch = 0
         self.extra_ns = 0
@@ -79,7 +111,13 @@ class Link:
             int(rate * WORD) for rate in (loss, duplicate, reorder)
         )
         self.plain = not (
-            self.stream or self.blocked or self.extra_ns or loss or duplicate or reorder
+            self.stream
+            or self.shared
+            or self.blocked
+            or self.extra_ns
+            or loss
+            or duplicate
+            or reorder
         )
 
     def queue(self, at: int, size: int) -> int:
@@ -95,8 +133,11 @@ class Link:
         if self.blocked:
             world.count["dropped: partition"] += 1
             return ()
-        if self.byte_ps:
-            delay += self.queue(at, size)
+        # A transport charges the hosts' own bandwidth at their ports.
+        queued_ns = self.queue(at, 0 if world.transport else size) if self.byte_ps else 0
+        if self.shared is not None:
+            queued_ns = max(queued_ns, self.shared.queue(self, at, size))
+        delay += queued_ns
         if self.stream:
             if lost < self.loss:
                 world.count["resent on a stream"] += 1

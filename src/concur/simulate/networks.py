@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from decimal import ROUND_HALF_EVEN, Context, Decimal
 from functools import lru_cache
 from importlib.resources import files
+from itertools import cycle
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ from concur._internal.notebook import Frame, csv_of, is_frame, is_reordered, pla
 from concur._internal.specs import parse_parameters, split_spec
 from concur.errors import BadInput
 from concur.simulate import network_files
+from concur.simulate.network_files import sites
 from concur.simulate.network_files.checks import (
     DELAY_MS_MAX,
     NAME_LENGTH_MAX,
@@ -79,6 +81,10 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
     direction (`concur.simulate.transports`). `clock_skew_ns` is the largest difference between two
     clocks synchronised over this network (`concur.simulate.clocks`). An empty `replica_regions` or
     `client_regions` means all regions.
+
+    The entries of `regions` are *sites*. `zones` lists the regions that consist of several, each
+    with its sites; any other site is a whole region. Each of `shared_links` names two regions or
+    zones, and the bytes per second that all their hosts share in each direction.
     """
 
     name: str
@@ -94,6 +100,8 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
     client_regions: tuple[str, ...] = ()
     clock_skew_ns: int = 0
     transport: str = ""
+    zones: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    shared_links: tuple[tuple[str, str, int], ...] = ()
 
     def __post_init__(self) -> None:
         plain_fields(self)
@@ -127,39 +135,72 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def place_replicas(self, n: int) -> tuple[str, ...]:
-        """Return the regions of n replicas, assigned round robin. Raises BadInput if n < 1."""
+        """Return the sites of n replicas, assigned round robin. Raises BadInput if n < 1."""
         if n < 1:
             raise BadInput(f"network {self.name}: cannot place {n} replicas, expected at least 1")
-        return _round_robin(self.replica_regions or self.regions, n)
+        return self.spread(self.replica_regions or self.whole_regions(), n)
 
     def place_clients(self, n: int) -> tuple[str, ...]:
-        """Return the regions of n clients, assigned round robin. Raises BadInput if n < 0."""
+        """Return the sites of n clients, assigned round robin. Raises BadInput if n < 0."""
         if n < 0:
             raise BadInput(f"network {self.name}: cannot place {n} clients, expected 0 or more")
-        return _round_robin(self.client_regions or self.regions, n)
+        return self.spread(self.client_regions or self.whole_regions(), n)
+
+    def spread(self, names: Sequence[str], n: int) -> tuple[str, ...]:
+        """Return n sites, round robin over `names`. A region gives each of its zones in turn."""
+        turns = {name: cycle(self.sites_of(name)) for name in names}
+        return tuple(next(turns[names[i % len(names)]]) for i in range(n))
+
+    def whole_regions(self) -> tuple[str, ...]:
+        """Return the regions, with one name for all the zones of each."""
+        return tuple(dict.fromkeys(map(self.region_of, self.regions)))
+
+    def region_of(self, site: str) -> str:
+        """Return the region that contains a zone. Any other name is its own region."""
+        return next((region for region, zones in self.zones if site in zones), site)
+
+    def sites_of(self, name: str) -> tuple[str, ...]:
+        """Return the zones of a region. Any other name is its own site."""
+        return dict(self.zones).get(name, (name,))
+
+    def shared_link(self, source: str, target: str) -> tuple[str, str, int] | None:
+        """Return the shared link from one site to another: its start, end and bytes per second."""
+        for one, other, bandwidth in self.shared_links:
+            for start, end in ((one, other), (other, one)):
+                if source in self.sites_of(start) and target in self.sites_of(end):
+                    return start, end, bandwidth
+        return None
 
     def region(self, name: str) -> str:
-        """Return this network's spelling of a region: "São Paulo" finds `sao_paulo`.
+        """Return this network's spelling of a region or zone: "São Paulo" finds `sao_paulo`.
 
         Letter case and accents are ignored, and spaces match `_` and `-`. Failing that, `us-east-1`
         finds "Virginia (us-east-1)", with an `InputWarning`. Raises BadInput unless exactly one
         region matches.
         """
-        found = match_region(f"network {self.name}", name, self.regions)
+        found = match_region(f"network {self.name}", name, (*self.regions, *dict(self.zones)))
         if fold(found) != fold(name):
             warn([f"network {self.name}: read {shown(name)} as {shown(found)}"])
         return found
 
     def within(self, regions: tuple[str, ...], name: str) -> "Network":
         """Return this network restricted to `regions`, in that order, under a new name."""
+        regions = tuple(dict.fromkeys(site for each in regions for site in self.sites_of(each)))
+        kept = {*regions, *map(self.region_of, regions)}
         order = [self._index(region) for region in regions]
         return msgspec.structs.replace(
             self,
             name=name,
             regions=regions,
             one_way_ns=tuple(tuple(self.one_way_ns[i][j] for j in order) for i in order),
-            replica_regions=tuple(r for r in self.replica_regions if r in regions),
-            client_regions=tuple(r for r in self.client_regions if r in regions),
+            replica_regions=tuple(r for r in self.replica_regions if r in kept),
+            client_regions=tuple(r for r in self.client_regions if r in kept),
+            zones=tuple(
+                (region, tuple(zone for zone in zones if zone in kept))
+                for region, zones in self.zones
+                if region in kept
+            ),
+            shared_links=tuple((a, b, rate) for a, b, rate in self.shared_links if {a, b} <= kept),
         )
 
     def describe(self) -> str:
@@ -168,13 +209,16 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
         rates = {"loss": self.loss, "duplicate": self.duplicate, "reorder": self.reorder}
         chances = ", ".join(f"{rate} {share:.2%}" for rate, share in rates.items() if share)
         shared = f"host, transport {self.transport}" if self.transport else "link"
+        count = len(self.whole_regions())
         lines = [
-            f"network {self.name}: {len(self.regions)} region{'s'[: len(self.regions) > 1]}, "
+            f"network {self.name}: {count} region{'s'[: count > 1]}, "
             f"{self.distribution} delays{spread}, {chances or 'no loss'}, "
             f"{self.bandwidth_bytes_per_s / 125_000:g} Mbit/s per {shared}, "
             f"clocks within {self.clock_skew_ns / 1e6:g} ms",
             f"replicas in {', '.join(self.replica_regions or self.regions)}",
             f"clients in {', '.join(self.client_regions or self.regions)}",
+            *(f"zones of {region}: {', '.join(zones)}" for region, zones in self.zones),
+            *(f"{a} and {b} share {rate / 125_000:g} Mbit/s" for a, b, rate in self.shared_links),
             "mean one-way delay, ms (row to column)",
         ]
         width = max(map(len, self.regions))
@@ -210,7 +254,8 @@ def network(
     name_or_path : str, path, data frame or Network
         A file is TOML, JSON or a table of round trips, whatever its extension; a folder holds the
         output of `ping`. The next three parameters may follow a colon, as in
-        `rtt.csv:regions=lima+quito,one_way=true`.
+        `rtt.csv:regions=lima+quito,one_way=true`. So may `zones=3`, which splits every region, and
+        `shared_bandwidth_mbit_s=10`, which all hosts of each pair of regions share.
     regions : str or list of str, optional
         Keep only these regions, in this order. The other rows of a table may be incomplete.
     one_way : bool, default False
@@ -247,6 +292,8 @@ def network(
     transport = named if transport is None else transport
     if transport is not None and transport not in TRANSPORTS:
         reject("transport", shown(transport), f"one of {', '.join(TRANSPORTS)}")
+    zones = given.pop("zones", None)
+    shared_mbit_s = given.pop("shared_bandwidth_mbit_s", None)
     selection = _selection(given, plain(regions), plain(one_way))
     try:
         found, notes = _load(source, selection)
@@ -259,13 +306,37 @@ def network(
         notes.append(f"{why}; using only the named regions, {listed(found.regions)}")
     if selection.regions:
         kept = tuple(dict.fromkeys(map(found.region, selection.regions)))
-        if gone := sorted({*found.replica_regions, *found.client_regions} - {*kept}):
+        placed = {*found.replica_regions, *found.client_regions}
+        found = found.within(kept, found.name)
+        if gone := sorted(placed - {*found.replica_regions, *found.client_regions}):
             notes.append(
                 f"network {found.name}: left out the replicas and clients in {listed(gone)}"
             )
-        found = found.within(kept, found.name)
+    if zones is not None or shared_mbit_s is not None:
+        found = _with_sites(found, zones, shared_mbit_s, notes)
     warn(notes)
     return msgspec.structs.replace(found, transport=transport) if transport else found
+
+
+def _with_sites(found: Network, zones: str | None, mbit_s: str | None, notes: list[str]) -> Network:
+    """Apply the parameters `zones` and `shared_bandwidth_mbit_s`."""
+    where, fields = f"network {found.name}", msgspec.structs.asdict(found)
+    if zones is not None:
+        if found.zones:
+            reject(where, "already has zones", "no parameter zones")
+        fields = sites.with_zones(fields, _number(zones), None, where, notes.append)
+    if mbit_s is not None:
+        here = f"{where}, shared_bandwidth_mbit_s"
+        fields["shared_links"] = sites.read_shared_links(fields, _number(mbit_s), here)
+    return Network(**fields)
+
+
+def _number(text: str) -> object:
+    """Return the number that `text` spells, or else the text, for the caller to reject."""
+    try:
+        return int(text) if text.isdecimal() else float(text)
+    except ValueError:
+        return text
 
 
 def note_unplaced(role: str, regions: Sequence[str], count: int) -> list[str]:
@@ -309,7 +380,8 @@ def _split(spec: str) -> tuple[str, str | None]:
 def _selection(given: dict[str, str], regions: Any, one_way: object) -> Selection:
     """Combine the parameters after the colon with the arguments, which take precedence."""
     for name in sorted(given.keys() - {"regions", "one_way"}):
-        reject("network", f"unknown parameter {shown(name)}", "regions, one_way or transport")
+        expected = "regions, one_way or transport, or else zones or shared_bandwidth_mbit_s"
+        reject("network", f"unknown parameter {shown(name)}", expected)
     if not isinstance(one_way, bool):
         reject("network", f"one_way={shown(one_way)}", "True or False")
     if (flag := given.get("one_way", "false").lower()) not in ("true", "false"):
@@ -463,11 +535,8 @@ def _check(network: Network) -> None:
     skew_ns = network.clock_skew_ns
     if type(skew_ns) is not int or not 0 <= skew_ns <= to_ns(DELAY_MS_MAX):
         reject(f"{where}, clock_skew_ns", shown(skew_ns), "an int from 0 ns to an hour")
+    sites.check_sites(where, network.regions, network.zones, network.shared_links)
     for field in ("replica_regions", "client_regions"):
         for region in getattr(network, field):
-            if region not in network.regions:
+            if region not in network.regions and region not in dict(network.zones):
                 reject(f"{where}, {field}", shown(region), f"one of {', '.join(network.regions)}")
-
-
-def _round_robin(regions: tuple[str, ...], n: int) -> tuple[str, ...]:
-    return tuple(regions[i % len(regions)] for i in range(n))

@@ -126,7 +126,8 @@ class Recorder:
         warmup_s: float,
     ) -> None:
         line = _encoder.encode(header(simulation, workload, schedule, seconds, warmup_s))
-        self._take(line.replace(b',"transport":""}', b"}", 1))  # as before there were transports
+        line = line.replace(b',"zones":[],"shared_links":[]}', b"}", 1)
+        self._take(line.replace(b',"transport":""}', b"}", 1))  # earlier headers stay the same
 
     def step(self, world: "World", place: "NodeSlot", event: Event, effects: list[Effect]) -> None:
         self.steps = world.steps

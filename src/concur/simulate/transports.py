@@ -9,7 +9,7 @@ that bandwidth once in each direction, and the transport decides whose packet is
 | fair | a packet of each message in turn | the same |
 | homa | the message with the fewest bytes left, among those granted | by priority |
 
-The core of the network is never the bottleneck, and queues have no limit. `Link` still draws each
+Queues have no limit, and the core has none except at shared links. `Link` still draws each
 message's delay and faults. A link that a role declares as a stream delivers in order under every
 transport.
 
@@ -132,7 +132,7 @@ class Transport:
     def send(self, link: Link, size: int, at: int, delivery: Delivery) -> None:
         """Queue a message of `size` bytes at time `at`, unless the link loses it."""
         world = self.world
-        if delays_ns := [arrival - at for arrival in link.arrivals(world, at, 0)]:
+        if delays_ns := [arrival - at for arrival in link.arrivals(world, at, size)]:
             t = Transfer(self._path(link), size, at, delays_ns, delivery)
             t.epoch = world.hosts[link.source].epoch
             t.path.transfers.append(t)

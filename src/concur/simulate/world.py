@@ -50,7 +50,7 @@ from concur.simulate.costs import Costs
 from concur.simulate.event_queue import EventQueue
 from concur.simulate.executions import Executions
 from concur.simulate.hosts import Host, NodeSlot
-from concur.simulate.links import Link
+from concur.simulate.links import Link, SharedLink
 from concur.simulate.networks import Network
 from concur.simulate.transports import TRANSPORTS
 from concur.status import LEADER, OVERLOADED, RECOVERED
@@ -171,6 +171,7 @@ class World:
         self.reorder = network.reorder
         self.late_ns = 0
         self._links: dict[tuple[str, str, bool], Link] = {}
+        self.shared_links: dict[tuple[str, str, int], SharedLink] = {}
         self.transport = TRANSPORTS[network.transport](self) if network.transport else None
         self._broken_streams: set[tuple[str, str]] = set()
         self._blocked: Counter[tuple[str, str]] = Counter()
@@ -348,6 +349,7 @@ class World:
             self.at(at, target.arrive, envelope)
             return
         link.sent_bytes += size
+        link.sent_messages += 1
         if link.plain:
             byte_ps = link.byte_ps
             if byte_ps:  # Link.queue, inlined
@@ -382,6 +384,8 @@ class World:
             halfway = "switch" in (ends[0].kind, ends[1].kind)
             table = self.network.delays(ends[0].region, ends[1].region, halfway=halfway)
             link = Link(self.seed, source, target, stream, table, self.network)
+            if shared := self.network.shared_link(ends[0].region, ends[1].region):
+                link.shared = self.shared_links.setdefault(shared, SharedLink(*shared))
             self._links[key] = link
             self._configure(link)
             crashed = ends[1].epoch and not ends[1].up
@@ -668,6 +672,9 @@ class World:
 
     def region_of(self, host: str) -> str:
         return self.hosts[host].region
+
+    def is_in(self, host: str, region: str) -> bool:
+        return self.region_of(host) in self.network.sites_of(region)
 
     def round_trip_max_ns(self) -> int:
         """Return the longest mean round trip between a server and any host, with one disk sync."""

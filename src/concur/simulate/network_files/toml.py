@@ -12,14 +12,13 @@ from concur.simulate.network_files.checks import (
     to_ns,
 )
 from concur.simulate.network_files.round_trips import RoundTrips, find_region, one_way_ns
+from concur.simulate.network_files.sites import bytes_per_s, read_shared_links, with_zones
 from concur.tables.cells import fold, one_line, shown
-
-BANDWIDTH_MBIT_S_MAX = 1e7
 
 _FIELDS = (
     "name", "regions", "rtt_ms", "intra_region_rtt_ms", "distribution", "jitter", "loss",
     "duplicate", "reorder", "bandwidth_mbit_s", "clock_skew_ms", "replica_regions",
-    "client_regions",
+    "client_regions", "zones", "inter_zone_rtt_ms", "shared_bandwidth_mbit_s",
 )  # fmt: skip
 
 
@@ -56,15 +55,22 @@ def read_fields(fields: dict[str, Any], where: str, note: Callable[[str], None])
         skew_ms = number(f"{where}, clock_skew_ms", fields["clock_skew_ms"], 0, DELAY_MS_MAX)
         values["clock_skew_ns"] = to_ns(skew_ms)
     if "bandwidth_mbit_s" in fields:
-        mbit_s = fields["bandwidth_mbit_s"]
-        number(f"{where}, bandwidth_mbit_s", mbit_s, 0.001, BANDWIDTH_MBIT_S_MAX)
-        values["bandwidth_bytes_per_s"] = round(mbit_s * 125_000)
+        here = f"{where}, bandwidth_mbit_s"
+        values["bandwidth_bytes_per_s"] = bytes_per_s(here, fields["bandwidth_mbit_s"])
+    between_ns = None
+    if "inter_zone_rtt_ms" in fields:
+        between_ns = one_way_ns(f"{where}, inter_zone_rtt_ms", fields["inter_zone_rtt_ms"])
+    values = with_zones(values, fields.get("zones", {}), between_ns, where, note)
+    if "shared_bandwidth_mbit_s" in fields:
+        here = f"{where}, shared_bandwidth_mbit_s"
+        values["shared_links"] = read_shared_links(values, fields["shared_bandwidth_mbit_s"], here)
+    known = [*values["regions"], *dict(values["zones"])]
     for field in ("replica_regions", "client_regions"):
         if field in fields:
             names = strings(f"{where}, {field}", fields[field])
             if not names:
                 reject(f"{where}, {field}", "empty", "at least one region")
-            values[field] = tuple(find_region(name, regions) or name for name in names)
+            values[field] = tuple(find_region(name, known) or name for name in names)
     return values
 
 

@@ -24,6 +24,8 @@ BROKEN = Indefinite("the connection to the gateway broke")
 
 def carry(world: "World", link: Link, size: int, at: int, delivery: Delivery) -> None:
     """Send `size` bytes over `link` at time `at`, and run `delivery` when they arrive."""
+    link.sent_bytes += size
+    link.sent_messages += 1
     if world.transport is not None:
         world.transport.send(link, size, at, delivery)
         return

@@ -1,0 +1,57 @@
+"""Count what the hosts of a run send from site to site."""
+
+from collections import Counter
+from typing import TYPE_CHECKING
+
+import msgspec
+
+if TYPE_CHECKING:
+    from concur.simulate.world import World
+
+FRAME_BYTES = 6
+"""What the real transport adds to each message."""
+
+
+class Traffic(msgspec.Struct, frozen=True):
+    """The messages of servers and clients from one site to another, or within one.
+
+    Attributes
+    ----------
+    source, target : str
+        Zones, or regions that have no zones.
+    bytes_per_s : float
+        The payload of TCP, without TLS.
+    messages_per_s : float
+        The number of messages.
+    """
+
+    source: str
+    target: str
+    bytes_per_s: float
+    messages_per_s: float
+
+
+class TrafficMeter:
+    """Measures the traffic of `world` from now on."""
+
+    def __init__(self, world: "World") -> None:
+        self._world = world
+        self._bytes, self._messages = self._totals()
+
+    def _totals(self) -> tuple[Counter[tuple[str, str]], Counter[tuple[str, str]]]:
+        sizes: Counter[tuple[str, str]] = Counter()
+        messages: Counter[tuple[str, str]] = Counter()
+        for link in self._world.links():
+            pair = self._world.region_of(link.source), self._world.region_of(link.target)
+            sizes[pair] += link.sent_bytes + FRAME_BYTES * link.sent_messages
+            messages[pair] += link.sent_messages
+        return sizes, messages
+
+    def read(self, span_s: float) -> tuple[Traffic, ...]:
+        """Return the mean rates over `span_s` seconds, sorted by source and target."""
+        sizes, messages = self._totals()
+        sizes -= self._bytes
+        messages -= self._messages
+        return tuple(
+            Traffic(*pair, sizes[pair] / span_s, messages[pair] / span_s) for pair in sorted(sizes)
+        )
