@@ -12,7 +12,9 @@ from concur.simulate.costs import (
     Gateway as Gateway,
 )
 from concur.simulate.networks import Network as Network, network as network
+from concur.simulate.prices import Bill as Bill, Prices as Prices, read_prices as read_prices
 from concur.simulate.request import Request as Request
 from concur.simulate.shrink import Shrunk as Shrunk, shrink as shrink
 from concur.simulate.simulation import Failed as Failed, Simulation as Simulation
 from concur.simulate.trace import Replay as Replay, replay as replay
+from concur.simulate.traffic import Traffic as Traffic
