@@ -16,6 +16,7 @@ from concur.serve.etcd.members import numeric_id
 from concur.serve.etcd.ranges import in_parts, serve_parts, serve_range
 from concur.serve.etcd.results import MACHINE
 from concur.serve.etcd.schema import pb
+from concur.serve.etcd.snapshot import SnapshotStream
 from concur.serve.etcd.watches import WatchStream
 
 if TYPE_CHECKING:
@@ -256,6 +257,11 @@ def alarm(gateway: "Gateway", call: Call, request: Any) -> None:
     gateway.reply(call, response, gateway.revision)
 
 
+def defragment(gateway: "Gateway", call: Call, request: Any) -> None:
+    """Succeed at once: snapshots have no free pages."""
+    call.reply(pb.DefragmentResponse())
+
+
 # --- paths ----------------------------------------------------------------------------------------
 
 
@@ -285,6 +291,9 @@ _METHODS = (
     ("Cluster/MemberList", "cluster/member/list", Method(pb.MemberListRequest, member_list)),
     ("Maintenance/Status", "maintenance/status", Method(pb.StatusRequest, status)),
     ("Maintenance/Alarm", "maintenance/alarm", Method(pb.AlarmRequest, alarm)),
+    ("Maintenance/Defragment", "maintenance/defragment", Method(pb.DefragmentRequest, defragment)),
+    ("Maintenance/Snapshot", "maintenance/snapshot",
+     Method(pb.SnapshotRequest, SnapshotStream, True)),
 )  # fmt: skip
 GRPC_METHODS = {f"/etcdserverpb.{name}".encode(): method for name, _, method in _METHODS}
 JSON_METHODS = {path: method for _, paths, method in _METHODS for path in paths.split()}
@@ -295,11 +304,9 @@ _INSTEAD = {
     "memberremove": "use `concur admin remove`",
     "memberupdate": "use `concur admin move`",
     "memberpromote": "use `concur admin members`",
-    "snapshot": "use `concur admin backup`",
     "moveleader": "use `concur admin leader`",
     "transfer-leadership": "use `concur admin leader`",
     "hash": "the replicas compare digests by themselves; `concur status` reports a difference",
-    "defragment": "compaction frees memory and disk by itself",
     "metrics": "the node's admin address serves /metrics",
     "/v2/": "only the v3 API is served",
 }

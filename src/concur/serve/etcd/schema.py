@@ -75,6 +75,12 @@ MESSAGES = {
     "StatusResponse": "header:ResponseHeader version:string dbSize:int64 leader:uint64 "
     "raftIndex:uint64 raftTerm:uint64 raftAppliedIndex:uint64 errors:*string dbSizeInUse:int64 "
     "isLearner:bool",
+    "DefragmentRequest": "",
+    "DefragmentResponse": "header:ResponseHeader",
+    "SnapshotRequest": "",
+    "SnapshotResponse": "header:ResponseHeader remaining_bytes:uint64 blob:bytes",
+    "AuthenticateRequest": "name:string password:string",
+    "AuthenticateResponse": "header:ResponseHeader token:string",
 }
 """Each message's fields, as `name:type`. They are numbered from 1 on, unless `=number` follows.
 `*` marks a repeated field, and `|` a member of the message's one union, which is called `kind`.
