@@ -27,6 +27,8 @@ from concur.errors import BadInput
 from concur.machines.base import Footprint, Machine, Refused
 from concur.machines.redis import (
     collections,
+    group_reports,
+    groups,
     hashes,
     lists,
     members,
@@ -36,6 +38,7 @@ from concur.machines.redis import (
     sorted_sets,
     streams,
 )
+from concur.machines.redis.catalog import READS, WRITES
 from concur.machines.redis.collections import TOO_COSTLY, SlicedHandlers, bounded, sorted_matches
 from concur.machines.redis.commands import (
     COUNT_MAX,
@@ -132,8 +135,6 @@ from concur.machines.redis.keyspace import (
     with_shared,
 )
 from concur.machines.redis.queue_commands import (
-    READS,
-    WRITES,
     AnyExists,
     Length,
     LiftLimits,
@@ -773,10 +774,10 @@ _APPLY: dict[type, Callable[[Keyspace, Any], tuple[Keyspace, Any]]] = {
     IncrByFloat: _incr_float, GetExpire: _get_expire, Rename: _rename, Watch: _watch,
     Stamps: _stamps, Publish: _publish, Published: _published, **collections.APPLY, **hashes.APPLY,
     **lists.APPLY, **sets.APPLY, **sorted_sets.APPLY, **streams.APPLY, **members.APPLY,
-    **quota.APPLY, SetWith: _set_with, Delete: _delete,
+    **quota.APPLY, SetWith: _set_with, Delete: _delete, **groups.APPLY,
 }  # fmt: skip
 _STEPS: SlicedHandlers = {
     Scan: _scan, KeysLike: _keys, MSet: _mset, **hashes.STEPS, **lists.STEPS, **sets.STEPS,
-    **sorted_sets.STEPS, **streams.STEPS,
+    **sorted_sets.STEPS, **streams.STEPS, **groups.STEPS, **group_reports.STEPS,
 }  # fmt: skip
 _SLICED = CONTAINERS | {InDatabase, *pieces.FIELDS, *_STEPS}

@@ -1,6 +1,7 @@
 """The snapshot format of the Redis machine.
 
-Version 4 adds the quota to `_End`, and is written only while there is one.
+Version 4 adds the quota to `_End`, and consumer groups to streams (`group_records`). It is written
+only for a state that has either.
 
 Version 3 adds sets, sorted sets, streams and `_Lifted`. A large collection is a number of
 `_Pairs` and a `_Large`. It is written only for a state that version 2 cannot hold.
@@ -94,15 +95,21 @@ def to_snapshot(state: Keyspace) -> bytes:
     return joined(to_pieces(state))
 
 
+def needs_version_4(state: Keyspace) -> bool:
+    """Return whether `state` holds anything that came with feature level 4."""
+    return bool(state.quota) or any(each.kind == "stream" and each.order for each in _held(state))
+
+
+def _held(state: Keyspace) -> Iterator[Collection]:
+    for space in (state, *state.databases.values()):
+        yield from (value for _, value, _ in _loose(space) if type(value) is Collection)
+
+
 def to_pieces(state: Keyspace) -> Iterator[bytes]:
     """Return `to_snapshot` in pieces."""
-    if state.quota:
+    if needs_version_4(state):
         return frame_pieces(_frames(state, True), MAGIC_4)
-    is_later = state.lifted or any(
-        type(value) is Collection and value.kind not in ("hash", "list")
-        for space in (state, *state.databases.values())
-        for _, value, _ in _loose(space)
-    )
+    is_later = state.lifted or any(each.kind not in ("hash", "list") for each in _held(state))
     return frame_pieces(_frames(state, is_later), MAGIC_3 if is_later else MAGIC)
 
 
@@ -125,6 +132,10 @@ def to_version_1(state: Keyspace) -> bytes | None:
 def _loose(space: Keyspace) -> Iterator[tuple[bytes, Value, int | None]]:
     for key, v in space.values.loose.items():
         yield (key, v.value, v.at_ms) if isinstance(v, Expiring) else (key, v, None)
+
+
+def _is_large(value: Collection) -> bool:
+    return max(len(value.items), len(value.order)) > WIDTH_MAX
 
 
 def _frames_of(key: bytes, value: Collection, at_ms: int | None) -> Iterator[Any]:
@@ -151,7 +162,7 @@ def _frames(state: Keyspace, is_later: bool) -> Iterator[Any]:
             yield _Pages(numbers[part], pages[part])
         items: list[Any] = []
         for key, value, at_ms in _loose(space):
-            if is_later and type(value) is Collection and len(value.items) > WIDTH_MAX:
+            if is_later and type(value) is Collection and _is_large(value):
                 yield from _frames_of(key, value, at_ms)
             else:
                 items.append((key, value, at_ms))

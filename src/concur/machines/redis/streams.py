@@ -1,4 +1,4 @@
-"""The stream commands of the Redis machine. There are no consumer groups.
+"""The stream commands of the Redis machine, other than those for consumer groups.
 
 An id is a time and a sequence number of 64 bits each. Here it is one number of 128 bits.
 """
@@ -23,6 +23,7 @@ from concur.machines.redis.collections import (
     store,
 )
 from concur.machines.redis.commands import ELEMENTS_MAX, REPLY_LENGTH_MAX
+from concur.machines.redis.group_records import counted
 from concur.machines.redis.keyspace import Keyspace, value_at
 from concur.machines.redis.tree import Tree
 from concur.machines.redis.values import Collection
@@ -50,7 +51,13 @@ def parse_new_id(text: bytes, now_ms: int = 0) -> tuple[int, bool]:
     return parse_id(text[:-2] if counts_on else text), counts_on
 
 
-def _text(id: int) -> bytes:
+def is_id(text: bytes) -> bool:
+    """Return whether `parse_id` accepts `text`."""
+    return bool(_ID.fullmatch(text)) and max(map(int, text.split(b"-"))) <= _PART_MAX
+
+
+def format_id(id: int) -> bytes:
+    """Undo `parse_id`."""
     return b"%d-%d" % (id >> 64, id & _PART_MAX)
 
 
@@ -73,7 +80,7 @@ def _entries(ranges: list[tuple[Tree, range]]) -> Steps[list[tuple[Any, ...]]]:
             raise Refused(TOO_LONG)
         for id, fields in zip(flat[::2], map(_fields, flat[1::2]), strict=True):
             count = limited(count + len(fields) // 2, 2 * ELEMENTS_MAX)
-            entries.append((_text(int.from_bytes(id)), fields))
+            entries.append((format_id(int.from_bytes(id)), fields))
             if not len(entries) % STEP_ITEMS:
                 yield
         found.append(tuple(entries))
@@ -107,7 +114,7 @@ def _add(state: Keyspace, c: q.StreamAdd) -> Applied:
         )
     name = id.to_bytes(_ID_BYTES)
     items = _trimmed(held.items.extend((name, msgpack.encode(c.items))), c)
-    return store(state, c.key, replace(held, items=items, last=name)), _text(id)
+    return store(state, c.key, replace(counted(held, 1), items=items, last=name)), format_id(id)
 
 
 def _shrink(state: Keyspace, key: bytes, held: Collection, items: Tree) -> Applied:
@@ -124,6 +131,8 @@ def _trim(state: Keyspace, c: q.StreamTrim) -> Applied:
 def _delete(state: Keyspace, c: q.StreamDelete) -> Applied:
     held = load(state, c.key, "stream")
     ids = [parse_id(each).to_bytes(_ID_BYTES) for each in c.items] if held.last else []
+    if held.order:
+        held = counted(held, deleted=max(filter(held.items.get, ids), default=b""))
     return _shrink(state, c.key, held, held.items.update(dict.fromkeys(ids)))
 
 
@@ -160,7 +169,7 @@ def _read(state: Keyspace, c: q.StreamRead) -> Steps[Applied]:
             )
         id = int.from_bytes(held.last) if after == b"$" else parse_id(after)
         found = range(_rank(held.items, id + 1), len(held.items))[: c.count or None]
-        ids.append(_text(id))
+        ids.append(format_id(id))
         ranges.append((held.items, found))
         yield
     return state, tuple(zip(ids, (yield from _entries(ranges)), strict=True))

@@ -24,6 +24,7 @@ from concur.errors import BadInput
 from concur.machines.base import LongRunning, Machine, MachineError, Refused, run_steps
 from concur.machines.redis import commands
 from concur.machines.redis import queue_commands as q
+from concur.machines.redis.catalog import READS, WRITES
 from concur.machines.redis.collections import TOO_COSTLY, TOO_LONG, TOO_MANY, Applied, length_at
 from concur.machines.redis.commands import (
     ELEMENTS_MAX,
@@ -67,11 +68,11 @@ _DIGEST_BYTES = 32
 CONTAINERS = frozenset(
     (commands.Exec, commands.ExecIf, commands.Commit, commands.LongExec, commands.LongCommit)
 )
-_ONE_DATABASE = frozenset(q.READS + q.WRITES) - {
+_ONE_DATABASE = frozenset(READS + WRITES) - {
     *CONTAINERS, InDatabase, commands.Tick, commands.FlushAll, commands.Publish,
     commands.Published, commands.Overdue, q.LiftLimits, commands.SetQuota, commands.Usage,
 }  # fmt: skip
-_READS = frozenset(q.READS)
+_READS = frozenset(READS)
 SEARCHES = frozenset((q.ListFind, q.ListInsert, q.ListRemove))
 """The commands whose time grows with the length of a list."""
 _LEVEL_2_RANGES = frozenset((commands.HashItems, commands.ListRange))
@@ -304,10 +305,11 @@ def _fresh(state: Keyspace, keys: Iterable[tuple[int, bytes]]) -> tuple[bytes, .
         if value is None or isinstance(value, bytes):
             size = len(value or b"")
         else:
-            if len(value.items) > FRESH_ELEMENTS_MAX:
+            if max(len(value.items), len(value.order)) > FRESH_ELEMENTS_MAX:
                 continue
             flat = value.items.slice()
             size = sum(map(len, flat[1::2] if value.kind in ("hash", "list") else flat))
+            size += value.order.volume if value.kind == "stream" else 0
         if size < left:
             stored = None if value is None else to_encoded(value)
             found.append(encode((number, key, stored, expiry_at(space, key))))

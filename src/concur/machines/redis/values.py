@@ -44,7 +44,7 @@ class Collection(msgspec.Struct, frozen=True, array_like=True, tag="collection")
     | list | nothing, element | `first`: the index of its first element in a `StoredList` |
     | set | `placed(member)`, nothing | |
     | zset | `placed(member)`, score | `order`: each score followed by its member, as keys |
-    | stream | id, encoded fields | `last`: the highest id that it has had |
+    | stream | id, encoded fields | `last`: the highest id that it has had; `order`: its groups |
     """
 
     kind: Kind

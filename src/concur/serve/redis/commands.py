@@ -72,12 +72,40 @@ SYNTAX = "ERR syntax error"
 INTEGER = f"ERR {m.NOT_AN_INTEGER}"
 
 
-def parse_int(digits: bytes) -> int:
+def parse_int(
+    digits: bytes, problem: str = INTEGER, least: int = INT_MIN, most: int = INT_MAX
+) -> int:
     """Parse a 64-bit integer in canonical form, as Redis does. Raises `CommandError`."""
     value = to_integer(digits)
-    if value is None:
-        raise CommandError(INTEGER)
+    if value is None or not least <= value <= most:
+        raise CommandError(problem)
     return value
+
+
+def parse_options(
+    words: list[bytes], valued: str, flags: str = "", problem: str = SYNTAX
+) -> dict[str, bytes]:
+    """Return the last value of each option in `words`, which is empty for a flag.
+
+    `valued` and `flags` list their names in lower case. Any other word raises `CommandError`, and
+    takes the place of `{}` in `problem`.
+    """
+    found, rest = dict[str, bytes](), iter(words)
+    for word in rest:
+        name = word[:128].lower().decode("latin-1")
+        value = b"" if name in flags.split() else None
+        if value is None and (name not in valued.split() or (value := next(rest, None)) is None):
+            raise CommandError(problem.format(word[:128].decode(errors="replace")))
+        found.pop(name, None)
+        found[name] = value
+    return found
+
+
+def parse_keys(words: list[bytes]) -> tuple[bytes, ...]:
+    """Return keys whose positions `CommandSpec.keys` cannot give. Raises `CommandError`."""
+    if len(words) > m.WRITTEN_MAX or max(map(len, words)) > m.KEY_LENGTH_MAX:
+        raise CommandError("ERR too many or too long keys")
+    return tuple(words)
 
 
 def parse_database(digits: bytes) -> int:

@@ -23,7 +23,7 @@ from concur.machines.redis.keyspace import database, key_counts
 from concur.machines.redis.quota import used_bytes
 from concur.machines.redis.transactions import digest
 from concur.messages import encode
-from concur.serve.redis import queue_commands
+from concur.serve.redis import group_commands, queue_commands
 from concur.serve.redis.commands import (
     COMMANDS,
     FLUSH_OPTIONS,
@@ -658,6 +658,7 @@ LOCAL_COMMANDS = (
 ENTRIES: tuple[CommandSpec | LocalCommand, ...] = (
     *COMMANDS,
     *queue_commands.COMMANDS,
+    *group_commands.COMMANDS,
     *LOCAL_COMMANDS,
 )
 TABLE: dict[bytes, CommandSpec | LocalCommand] = {

@@ -6,7 +6,7 @@ script. Elsewhere `concur.serve.redis.waiters` repeats it.
 
 import math
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from concur.machines import redis as m
 from concur.machines.base import INT_MAX, Refused
@@ -24,6 +24,7 @@ from concur.serve.redis.commands import (
     Translate,
     Translation,
     parse_int,
+    parse_keys,
     scan_options,
     wrong_arity,
 )
@@ -239,7 +240,7 @@ def _trimming(args: list[bytes], adds: bool) -> tuple[int, dict[str, Any]]:
             if more > 1 and args[at + 1] in (b"~", b"="):
                 approximate, at = args[at + 1] == b"~", at + 1
             if option == b"MINID":
-                fields["id_min"] = _valid(parse_id, args[at + 1])
+                fields["id_min"] = valid_id(parse_id, args[at + 1])
             elif (length_max := parse_int(args[at + 1])) >= 0:
                 fields["length_max"] = length_max
             else:
@@ -252,7 +253,7 @@ def _trimming(args: list[bytes], adds: bool) -> tuple[int, dict[str, Any]]:
         elif adds and option == b"NOMKSTREAM":
             fields["existing"], at = True, at + 1
         elif adds:
-            _valid(parse_new_id, args[at])
+            valid_id(parse_new_id, args[at])
             break
         else:
             raise CommandError(SYNTAX)
@@ -263,12 +264,12 @@ def _trimming(args: list[bytes], adds: bool) -> tuple[int, dict[str, Any]]:
     return at, fields
 
 
-def _id(text: bytes) -> bytes:
+def short_id(text: bytes) -> bytes:
     """Return an id, cut to a length at which it is still invalid if it was longer."""
     return text[:64]
 
 
-def _valid(parse: Callable[..., Any], text: bytes, *options: Any) -> bytes:
+def valid_id(parse: Callable[..., Any], text: bytes, *options: Any) -> bytes:
     """Return an id if `parse` accepts it. Redis reports a bad one before later arguments."""
     try:
         parse(text, *options)
@@ -290,13 +291,13 @@ def _xtrim(args: list[bytes], clock: Clock) -> Translation:
 
 
 def _xdel(args: list[bytes], clock: Clock) -> Translation:
-    return m.StreamDelete(args[1], tuple(map(_id, args[2:]))), r.INTEGER
+    return m.StreamDelete(args[1], tuple(map(short_id, args[2:]))), r.INTEGER
 
 
 def _xrange(reverse: bool) -> Translate:
     def translate(args: list[bytes], clock: Clock) -> Translation:
         low, high = args[3:1:-1] if reverse else args[2:4]
-        low, high = _valid(parse_bound, low, False), _valid(parse_bound, high, True)
+        low, high = valid_id(parse_bound, low, False), valid_id(parse_bound, high, True)
         count, words = None, iter(args[4:])
         for word in words:
             if word.upper() != b"COUNT" or (value := next(words, None)) is None:
@@ -307,40 +308,53 @@ def _xrange(reverse: bool) -> Translate:
     return translate
 
 
-def _xread_options(args: list[bytes]) -> tuple[int, float | None, list[bytes]]:
-    """Return the count, the timeout in seconds if it blocks, and the keys followed by the ids."""
-    count, timeout_s = 0, None
-    for at in range(1, len(args) - 1, 2):
-        option, value = args[at].upper(), args[at + 1]
+class ReadOptions(NamedTuple):
+    """The arguments of XREAD or XREADGROUP. `names` are those of the group and the consumer."""
+
+    keys: tuple[bytes, ...]
+    after: tuple[bytes, ...]
+    count_max: int
+    timeout_s: float | None
+    names: list[bytes]
+    no_ack: bool
+
+
+def xread_options(args: list[bytes], grouped: bool = False) -> ReadOptions:
+    """Parse XREAD or, if `grouped`, XREADGROUP. Raises `CommandError`."""
+    at, count, timeout_s, names, no_ack = 1, 0, None, list[bytes](), False
+    while at < len(args) - 1:
+        option, value, at = args[at].upper(), args[at + 1], at + 2
         if option == b"STREAMS":
-            if (len(args) - at) % 2 == 0:
+            half, is_odd = divmod(len(streams := args[at - 1 :]), 2)
+            if is_odd:
                 raise CommandError(
                     "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must "
                     "be specified."
                 )
-            return count, timeout_s, args[at + 1 :]
+            after = tuple(map(short_id, streams[half:]))
+            return ReadOptions(parse_keys(streams[:half]), after, count, timeout_s, names, no_ack)
         if option == b"COUNT":
             count = max(parse_int(value), 0)
-        elif option in (b"GROUP", b"NOACK"):
+        elif option == b"BLOCK":
+            timeout_ms = parse_int(value, "ERR timeout is not an integer or out of range")
+            timeout_s = _timeout_s([b"%de-3" % timeout_ms])
+        elif option not in (b"GROUP", b"NOACK"):
+            break
+        elif not grouped:
             raise CommandError(
                 f"ERR The {option.decode()} option is only supported by XREADGROUP. You called "
                 "XREAD instead."
             )
-        elif option != b"BLOCK":
-            break
-        elif (timeout_ms := to_integer(value)) is None:
-            raise CommandError("ERR timeout is not an integer or out of range")
+        elif option == b"GROUP":
+            names, at = args[at - 1 : at + 1], at + 1
         else:
-            timeout_s = _timeout_s([b"%de-3" % timeout_ms])
+            no_ack, at = True, at - 1
     raise CommandError(SYNTAX)
 
 
 def _xread(args: list[bytes], clock: Clock) -> Translation:
-    count, _, streams = _xread_options(args)
-    keys, after = tuple(streams[: len(streams) // 2]), streams[len(streams) // 2 :]
-    if len(keys) > m.WRITTEN_MAX or max(map(len, keys)) > m.KEY_LENGTH_MAX:
-        raise CommandError("ERR too many or too long keys")
-    return m.StreamRead(keys, tuple(map(_id, after)), count), r.streams(keys)
+    options = xread_options(args)
+    return m.StreamRead(options.keys, options.after, options.count_max), r.streams(options.keys)
 
 
 def _read(name: str, arity: int, translate: Translate, summary: str, **more: Any) -> CommandSpec:
@@ -407,6 +421,6 @@ COMMANDS = (
     _read("xrevrange", -4, _xrange(True), "get a range of entries, from the newest"),
     CommandSpec(
         "xread", -4, _xread, False, (0, 0, 0), "get newer entries, or wait for one",
-        timeout_s=lambda args: _xread_options(args)[1],
+        timeout_s=lambda args: xread_options(args).timeout_s,
     ),
 )  # fmt: skip

@@ -28,8 +28,8 @@ def error_reply(exc: MachineError) -> bytes:
     Errors that the machine raises on purpose already have Redis's wording. Others include their
     type.
     """
-    if exc.type == "WrongType":
-        return error(f"WRONGTYPE {exc.message}")
+    if exc.type in ("WrongType", "NoGroup", "BusyGroup"):
+        return error(f"{exc.type.upper()} {exc.message}")
     if exc.type == "Full":
         return error(OOM + exc.message)
     return error(f"ERR {exc.message if exc.type == 'Refused' else exc}")

@@ -1,4 +1,4 @@
-"""Blocking commands: BLPOP and its kin, and XREAD with BLOCK.
+"""Blocking commands: BLPOP and its kin, and XREAD or XREADGROUP with BLOCK.
 
 The state machine never blocks. The gateway keeps a queue of waiters for each key, watches its own
 replica, and sends an ordinary attempt for as many waiters as that has elements. Waiting therefore
@@ -18,9 +18,11 @@ from msgspec.structs import replace
 
 from concur.machines import MachineError, Redis
 from concur.machines import redis as m
+from concur.machines.redis.group_commands import GroupRead, GroupReady
+from concur.machines.redis.groups import backlog
 from concur.machines.redis.keyspace import database, value_at
 from concur.machines.redis.streams import has_entries_after
-from concur.machines.redis.values import Collection
+from concur.machines.redis.values import Collection, type_name
 from concur.messages import encode
 from concur.serve.redis.commands import in_database
 from concur.serve.redis.replies import Reply, error_reply
@@ -43,6 +45,9 @@ BYTES_PER_KEY = 1024
 """So many bytes of keys count as one more key towards `waited_keys_max`, which bounds memory."""
 
 _decode = Redis().decode_result
+_READERS = (m.StreamRead, GroupRead)
+_UNSEEN: Any = object()
+_GROUP_GONE = error("NOGROUP the consumer group this client was blocked on no longer exists")
 _KINDS = {"left": "list", "right": "list", "min": "zset", "max": "zset"}
 
 
@@ -73,6 +78,11 @@ def _kind_of(taker: Waiter) -> str:
     return _KINDS[getattr(taker.command, "end", "left")]
 
 
+def _forgets(command: Any) -> bool:
+    """Return whether only the reply to `command` records what it has taken."""
+    return type(command) is m.PopFirst or (type(command) is GroupRead and command.no_ack)
+
+
 class Attempt:
     """The reply function of a waiter's command, which also learns when its batch has failed."""
 
@@ -86,7 +96,7 @@ class Attempt:
 
     def on_indefinite(self) -> None:
         """Report a pop whose outcome is unknown: no client will get what it may have taken."""
-        if type(self.command) is m.PopFirst:
+        if _forgets(self.command):
             why = "the outcome of its pop is unknown"
             self.waiter.connection.gateway.waiters.report_loss(self.waiter.keys, why)
 
@@ -163,10 +173,10 @@ class Waiters:
             return self._finish(waiter, error(f"ERR this node's clients wait for {most} keys"))
         waiter.queued, waiter.deadline_s = True, env.monotonic() + waiter.deadline_s
         self.count, self._keys = self.count + 1, self._keys + waiter.weight
-        reads = type(waiter.command) is m.StreamRead
+        reads = type(waiter.command) in _READERS
         for key in waiter.keys:
             queue = self._queues.setdefault((waiter.db, key), _Queue())
-            (queue.readers if reads else queue.takers)[waiter] = None
+            (queue.readers if reads else queue.takers)[waiter] = _UNSEEN if reads else None
         if waiter.deadline_s < math.inf:
             heapq.heappush(self._deadlines, (waiter.deadline_s, next(self._numbers), waiter))
             self._set_timer()
@@ -174,7 +184,7 @@ class Waiters:
         self._schedule_poll()
         space = database(gateway.state(), waiter.db)
         if reads:
-            self._attempt(waiter)
+            self._read(waiter)
         elif all(value_at(space, key) is None for key in waiter.keys):
             self._send(waiter, m.AnyExists(waiter.keys))
         elif self._is_first(waiter):
@@ -203,15 +213,11 @@ class Waiters:
 
     def _serve(self, key: bytes, queue: _Queue, value: Any) -> None:
         """Send an attempt for each waiter of `queue` that the local `value` has something for."""
+        if queue.readers:
+            self._serve_readers(key, queue, value)
         if type(value) is not Collection:
             queue.value = None
             return
-        for waiter, seen in list(queue.readers.items()) if value.kind == "stream" else ():
-            if seen is not value and waiter.queued and not waiter.pending:
-                queue.readers[waiter], command = value, waiter.command
-                named = zip(command.keys, command.after, strict=True)
-                if any(has_entries_after(value, id) for name, id in named if name == key):
-                    self._attempt(waiter)
         if queue.attempts:  # one that fails must keep its place ahead of the others
             return
         now_s = env.monotonic()
@@ -231,6 +237,30 @@ class Waiters:
                 self._attempt(waiter)
             else:  # an earlier attempt exceeded the memory limit, which evicted this client
                 queue.left += 1
+
+    def _serve_readers(self, key: bytes, queue: _Queue, value: Any) -> None:
+        backlogs: dict[bytes, int | None] = {}  # by group
+        asked: dict[bytes, float] = {}  # the entries that its earlier consumers will take
+        for waiter, seen in list(queue.readers.items()):
+            command = waiter.command
+            if not waiter.queued or (seen is value and not waiter.pending):
+                continue
+            if type(command) is m.StreamRead:
+                named = zip(command.keys, command.after, strict=True)
+                is_due = type_name(value) == "stream" and any(
+                    has_entries_after(value, id) for name, id in named if name == key
+                )
+            else:
+                if (group := command.group) not in backlogs:
+                    backlogs[group], asked[group] = backlog(value, group), 0
+                if waiter.connection.blocked or 0 < (backlogs[group] or 0) <= asked[group]:
+                    continue
+                asked[group] += command.count or math.inf
+                is_due = backlogs[group] != 0  # without a group, it is due an error
+            if not waiter.pending:
+                queue.readers[waiter] = value
+                if is_due:
+                    self._read(waiter)
 
     # --- on a spare -------------------------------------------------------------------------------
 
@@ -255,7 +285,7 @@ class Waiters:
                 yield
             for reader in list(queue.readers):
                 if reader.queued and not (reader.pending or reader.connection.blocked):
-                    self._attempt(reader)
+                    self._read(reader)
                     yield
 
     def _ask(self, db: int, key: bytes) -> None:
@@ -279,8 +309,19 @@ class Waiters:
 
     # --- commands ---------------------------------------------------------------------------------
 
+    def _read(self, reader: Waiter) -> None:
+        """Send an attempt, but ask first if that is a write which will probably find nothing."""
+        c, gateway = reader.command, self._gateway
+        if type(c) is GroupRead and set(c.after) == {b">"}:
+            space = database(gateway.state(), reader.db)
+            if gateway.is_spare or not any(backlog(value_at(space, k), c.group) for k in c.keys):
+                return self._send(reader, GroupReady(c.keys, c.group))
+        self._attempt(reader)
+
     def _attempt(self, waiter: Waiter) -> None:
-        if type(waiter.command) is not m.StreamRead:
+        if type(waiter.command) is GroupRead:
+            waiter.command = replace(waiter.command, now_ms=max(self._gateway.clock_ms(), 0))
+        elif type(waiter.command) is not m.StreamRead:
             waiter.attempting = True
             for key in waiter.keys:
                 self._queues[waiter.db, key].attempts += 1
@@ -301,7 +342,8 @@ class Waiters:
     def _send(self, waiter: Waiter, command: Any) -> None:
         waiter.pending, connection = True, waiter.connection
         body = in_database(waiter.db, command)
-        connection.submit(body, Attempt(waiter, command), waiter.attempting, keys=len(waiter.keys))
+        writes = waiter.attempting or type(command) is GroupRead
+        connection.submit(body, Attempt(waiter, command), writes, keys=len(waiter.keys))
         connection.advance()
 
     def on_result(self, waiter: Waiter, command: Any, result: bytes) -> bytes:
@@ -316,13 +358,21 @@ class Waiters:
         self.forget(waiter.connection)
         for key in waiter.keys if self._gateway.is_spare else ():  # there may be more to take
             self._ask(waiter.db, key)
-        return error_reply(found) if type(found) is MachineError else waiter.reply(result)
+        if type(found) is not MachineError:
+            return waiter.reply(result)
+        is_gone = type(command) is GroupRead and found.type in ("NoGroup", "WrongType")
+        return _GROUP_GONE if is_gone and waiter.seen_empty else error_reply(found)
 
     def _goes_on(self, waiter: Waiter, command: Any, found: Any) -> bool:
         """Handle the result of `command`, and return whether `waiter` still waits."""
         if type(command) is m.StreamRead:
             waiter.command = replace(command, after=tuple([id for id, _ in found]))
             found = any(entries for _, entries in found) or None
+        elif type(command) is GroupReady:
+            if found:
+                self._attempt(waiter)
+                return True
+            found = None
         elif type(command) is m.AnyExists:
             if found and self._is_first(waiter):
                 self._attempt(waiter)
@@ -333,8 +383,10 @@ class Waiters:
 
     def _give_back(self, waiter: Waiter, found: Any) -> None:
         """Return an element to where it was: its client left while the pop was in flight."""
-        if type(waiter.command) is not m.PopFirst or type(found) is not tuple:
+        if not _forgets(waiter.command) or type(found) is not tuple:
             return
+        if type(waiter.command) is GroupRead:
+            return self.report_loss(waiter.keys, "its client has left, and asked for NOACK")
         key, item, *score = found
         command: Any = m.ListPush(key, (item,), waiter.command.end == "left")
         if score:

@@ -1,0 +1,118 @@
+"""XPENDING and XINFO: the commands of the Redis machine that describe streams and their groups."""
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import Any
+
+from concur._internal.steps import Steps
+from concur.machines.redis import group_commands as g
+from concur.machines.redis.collections import Applied, SlicedHandlers
+from concur.machines.redis.group_records import (
+    GROUPS,
+    ID_BYTES,
+    Group,
+    counters,
+    pairs,
+    records,
+    span,
+)
+from concur.machines.redis.groups import NO_GROUP, ReplySize, id_text, load_group, load_stream
+from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.streams import parse_bound
+
+
+def _collect(rows: Iterable[Any], count: int = 0) -> Steps[tuple[Any, ...]]:
+    """Return the first `count` of `rows`, or all if that is 0, taking one in each step."""
+    found = []
+    for row in islice(rows, count or None):
+        found.append(row)
+        yield
+    return tuple(found)
+
+
+def _summary(state: Keyspace, c: g.PendingSummary) -> Steps[Applied]:
+    group, size = load_group(state, c.key, c.group), ReplySize()
+    if not (held := span(group.tree, group.pending())):
+        return state, None
+    ends = [id_text(group.tree.slice(at, at + 1)[0][-ID_BYTES:]) for at in (held[0], held[-1])]
+    owners = []
+    for name, _ in records(group.tree, group.consumers):
+        if count := group.count(group.pending(name)):
+            owners.append((size.add(name), b"%d" % count))
+        yield
+    return state, (len(held), *ends, tuple(owners))
+
+
+def _pending(state: Keyspace, c: g.PendingRange) -> Steps[Applied]:
+    low, high = parse_bound(c.low, False), parse_bound(c.high, True)
+    group, size, found = load_group(state, c.key, c.group), ReplySize(), list[Any]()
+    for id, (consumer, at_ms, number) in group.deliveries(c.consumer, low.to_bytes(ID_BYTES)):
+        if len(found) == c.count or int.from_bytes(id) > high:
+            break
+        if (idle_ms := max(c.now_ms - at_ms, 0)) >= c.idle_ms_min:
+            found.append((id_text(id), size.add(consumer), idle_ms, number))
+        yield
+    return state, tuple(found)
+
+
+def _consumers(state: Keyspace, c: g.ConsumerInfo) -> Steps[Applied]:
+    load_stream(state, c.key)
+    group, size = load_group(state, c.key, c.group, NO_GROUP), ReplySize()
+    return state, (yield from _collect(
+        ("name", size.add(name), "pending", group.count(group.pending(name)),
+         "idle", max(c.now_ms - seen_ms, 0))
+        for name, seen_ms in records(group.tree, group.consumers)
+    ))  # fmt: skip
+
+
+def _pending_list(
+    group: Group, consumer: bytes | None, count: int, size: ReplySize
+) -> Steps[tuple[Any, ...]]:
+    rows = (
+        (size.add(id_text(id)), *([size.add(owner)] if consumer is None else []), *rest)
+        for id, (owner, *rest) in group.deliveries(consumer)
+    )
+    listed = yield from _collect(rows, count)
+    return "pel-count", group.count(group.pending(consumer)), "pending", listed
+
+
+def _group(group: Group, c: g.StreamInfo, size: ReplySize) -> Steps[tuple[Any, ...]]:
+    yield
+    head = "name", size.add(group.name)
+    place = "last-delivered-id", id_text(group.last), "entries-read", group.read, "lag", group.lag()
+    if c.part == "groups":
+        counts = "consumers", group.count(group.consumers), "pending", group.count(group.pending())
+        return *head, *counts, *place
+    consumers = []
+    for name, seen_ms in records(group.tree, group.consumers):
+        own = yield from _pending_list(group, name, c.count, size)
+        consumers.append(("name", size.add(name), "seen-time", seen_ms, *own))
+        yield
+    pending = yield from _pending_list(group, None, c.count, size)
+    return *head, *place, *pending, "consumers", tuple(consumers)
+
+
+def _stream(state: Keyspace, c: g.StreamInfo) -> Steps[Applied]:
+    stream, size, groups = load_stream(state, c.key), ReplySize(), []
+    items, (added, deleted) = stream.items, counters(stream)
+    head = (
+        "length", len(items), "radix-tree-keys", 0, "radix-tree-nodes", 0,
+        "last-generated-id", id_text(stream.last), "max-deleted-entry-id", id_text(deleted),
+        "entries-added", added, "recorded-first-entry-id", id_text(items.first),
+    )  # fmt: skip
+    if c.part == "stream":
+        ends = [size.entry(*items.slice(at - 1, at)) if items else None for at in (1, len(items))]
+        count = len(span(stream.order, GROUPS))
+        return state, (*head, "groups", count, "first-entry", ends[0], "last-entry", ends[1])
+    for name, _ in records(stream.order, GROUPS):
+        groups.append((yield from _group(Group(stream, name), c, size)))
+    if c.part == "groups":
+        return state, tuple(groups)
+    rows = (size.entry(*pair) for pair in pairs(items, range(len(items))))
+    return state, (*head, "entries", (yield from _collect(rows, c.count)), "groups", tuple(groups))
+
+
+STEPS: SlicedHandlers = {
+    g.PendingSummary: _summary, g.PendingRange: _pending, g.ConsumerInfo: _consumers,
+    g.StreamInfo: _stream,
+}  # fmt: skip
