@@ -44,6 +44,8 @@ SWITCH_NEEDS = ("sequencer", "programmable_switch")
 """The `Tags.needs` that a server can meet in place of a switch."""
 _WEAK_READS = ("sequential", "causal", "eventual")
 
+NO_INNER_ROLES = "witnesses, read_replicas and staleness_s do not work inside another protocol"
+
 Scope = Literal["node", "cluster"]
 
 
@@ -637,6 +639,39 @@ class Protocol(_Described):
         """Whether the protocol replaces a healthy leader without an operator."""
         return False
 
+    @property
+    def has_roles(self) -> bool:
+        """Whether it has witnesses, read replicas or local reads (`concur.parts.roles`)."""
+        return False
+
+    @property
+    def witness_ids(self) -> tuple[str, ...]:
+        """The voters that serve no clients."""
+        return ()
+
+    @property
+    def read_replica_ids(self) -> tuple[str, ...]:
+        """The spares that follow the log and serve reads. They never vote."""
+        return ()
+
+    def check_spares(self, replicas: int, spares: int) -> None:
+        """Raise BadInput unless it can run on the voters r1 to rN and `spares` further replicas."""
+        names = [f"r{at + 1}" for at in range(replicas + len(self.read_replica_ids))]
+        voters, readers = names[:replicas], names[replicas:]
+        if {*self.witness_ids} - {*voters}:
+            raise BadInput(
+                f"witnesses: {listed(self.witness_ids)}, expected among {listed(voters)}"
+            )
+        if {*self.read_replica_ids} != {*readers}:
+            raise BadInput(
+                f"read_replicas: {listed(self.read_replica_ids)}, expected {listed(readers)}, "
+                f"after the {replicas} voters"
+            )
+        if spares < len(readers):
+            raise BadInput(f"spares: {spares}, expected at least one for each of read_replicas")
+        if spares > len(readers) and not self.tags.membership:
+            raise BadInput(f"spares: {spares}, but {self.label} never changes its members")
+
     def objection_to(self, members: Sequence[str]) -> str:
         """Return why the parameters rule out `members` as the voters, or "" if they do not."""
         return ""
@@ -653,6 +688,8 @@ class Protocol(_Described):
                 raise BadInput(f"{self.label}.{name}: {value!r}, expected {declared.describe()}")
             if isinstance(value, Protocol):
                 value.validate(replicas)
+                if value.has_roles:
+                    raise BadInput(f"{self.label}.{name}: {NO_INNER_ROLES}")
         for problem in self.problems(replicas):
             raise BadInput(f"{self.label}: {problem}")
         return self

@@ -81,8 +81,8 @@ class Simulation:
     clients : int, default 10
         The number of clients. The network assigns their regions.
     spares : int, optional
-        Additional replicas that may become members. None means two if the faults include membership
-        changes, and otherwise none.
+        Additional replicas that do not vote at first. None means the protocol's `read_replicas`,
+        and two more if the faults include membership changes.
     network : str or Network, default "lan"
         A preset's name, the path of a network file, or a `Network`.
     machine : str or Machine, optional
@@ -243,7 +243,7 @@ class Simulation:
         whole("clients", self.clients, 1, CLIENTS_MAX)
         self.history_ = History(specification.name)
         history = self.history_ if self.record else None
-        spares = spares_for(faults, self.protocol.tags) if self.spares is None else self.spares
+        spares = self._spares(faults)
         if regions := requests.client_regions(self.clients):  # a trace places its clients
             net = structs.replace(net, client_regions=tuple(map(net.region, regions)))
         # A weaker model may order the load phase's writes last, which would excuse stale reads.
@@ -475,7 +475,7 @@ class Simulation:
         world = self._live
         if world is None:
             whole("clients", self.clients, 1, CLIENTS_MAX)
-            world = self._live = self._world(net, specification, None, self.spares or 0)
+            world = self._live = self._world(net, specification, None, self._spares("none"))
             world.completions = self._on_complete
             world.start()
         client = world.config.role("client")[0]
@@ -529,6 +529,12 @@ class Simulation:
         self.protocol.require_served(specification.name)
         return net, specification
 
+    def _spares(self, faults: "str | Schedule") -> int:
+        if self.spares is not None:
+            return self.spares
+        readers = self.protocol.validate(self.replicas).read_replica_ids
+        return len(readers) + spares_for(faults, self.protocol.tags)
+
     def _world(
         self,
         net: Network,
@@ -538,6 +544,7 @@ class Simulation:
     ) -> World:
         whole("spares", spares, 0, REPLICAS_MAX)
         whole("check_every", self.check_every, 0, 10**12)
+        self.protocol.validate(self.replicas).check_spares(self.replicas, spares)
         return World(
             self.protocol,
             replicas=self.replicas,

@@ -24,6 +24,7 @@ from concur.machines import all_machines
 from concur.machines.kv import Scan
 from concur.machines.transactions import Transactions
 from concur.node import Config
+from concur.parts.roles import ROLE_PARAMETERS
 from concur.parts.signatures import LIES
 from concur.simulate.case import Case
 from concur.simulate.networks import network
@@ -173,6 +174,8 @@ MORE_RACES = (3, 4, 8, 9, 17, 19)
 """The positions in `FAULTS` that get races if elections are only a small part of a protocol."""
 MIXED_AT = (26, 31, 32, 33, 36)
 """The positions in two cycles of `FAULTS` at which hosts differ in their parameters."""
+ROLES_EVERY, ROLES_AT = 7, 6
+"""One seed in seven has witnesses and read replicas. Those seeds meet every entry of `FAULTS`."""
 CALM = ("none", "all")
 """The faults that leave few outcomes unknown. Each of those doubles the search through a history
 with commands over several keys, so only these runs have such commands, and no short deadline."""
@@ -234,7 +237,7 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
 
     # Durations depend on each other and on the network: if one is fixed, they all stay.
     where, base_s = case.network, 0.0
-    if {name for name in declared if is_duration(name)} - {"retry_s"} <= free.keys():
+    if {name for name in declared if is_duration(name)} - {"retry_s", "staleness_s"} <= free.keys():
         wanted = field("network", NETWORKS) if suits_any_network(protocol) else where
         timeout_s = max(pick("election", BASE_TIMEOUTS_S), ROUND_TRIPS_MIN * _round_trip(wanted))
         ratios = {n: pick(n, each.test_ratios) for n, each in free.items() if each.test_ratios}
@@ -260,6 +263,14 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
                 protocol.set_params(**{name: window})
 
     unit_s = max(failover_s(protocol), base_s)
+    spares = field("spares", ()) if case.spares is None else case.spares
+    is_free = case.spares is None and "spares" not in fixed
+    if is_free and free.keys() >= {*ROLE_PARAMETERS} and case.seed % ROLES_EVERY == ROLES_AT:
+        may_be_stale = case.machine == "kv" and "workload" not in fixed
+        _draw_roles(protocol, replicas, case.seed, _ms(unit_s) if may_be_stale else 0.0)
+    if is_free and spares is not None:
+        spares += len(protocol.read_replica_ids)
+    case = msgspec.structs.replace(case, protocol=protocol)
     lengths: tuple[int, ...] = FAILOVERS
     if faults in ("reactive", "races"):  # a failover costs more in a larger cluster
         lengths = (REACTIVE_FAILOVERS * 3 // max(replicas, 3),)
@@ -283,15 +294,29 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
     is_costly = faults in CALM and str(load).startswith("every-command")
     return msgspec.structs.replace(
         case,
-        protocol=protocol,
         replicas=replicas,
-        spares=field("spares", ()) if case.spares is None else case.spares,
+        spares=spares,
         network=where,
         clients=field("clients", (2, 3) if is_costly else CLIENTS),
         workload=load,
         seconds=seconds,
         faults=faults,
     )
+
+
+def _draw_roles(protocol: Protocol, replicas: int, seed: int, staleness_s: float) -> None:
+    """Give `protocol` as many of witnesses, read replicas and local reads as it accepts."""
+    stream, names = Stream(seed, "swarm", "roles"), [f"r{at + 1}" for at in range(replicas + 2)]
+    drawn = {
+        "witnesses": tuple(
+            stream.shuffled(names[:replicas])[: 1 + stream.below(replicas // 2 or 1)]
+        ),
+        "read_replicas": tuple(names[replicas : replicas + 1 + stream.below(2)]),
+        "staleness_s": stream.choice((0.0, 0.0, staleness_s)),
+    }
+    for name, value in drawn.items():
+        if _accepts_value(protocol, replicas, name, value):
+            protocol.set_params(**{name: value})
 
 
 def _faults(case: Case) -> str:
@@ -314,6 +339,7 @@ def _scaled(ratio: Any, base_s: float) -> Any:
 def _accepts(protocol: Protocol, replicas: int, values: dict[str, Any]) -> bool:
     try:
         protocol.clone().set_params(**values).validate(replicas)
+        protocol.check_spares(replicas, len(protocol.read_replica_ids))
     except BadInput:
         return False
     return True

@@ -21,7 +21,7 @@ leader plus the leader's round trip to a quorum.
 * A new leader: two round trips to a phase-1 quorum, and phase 2 for the slots that were in flight.
 
 **Files.** `replica.py` has the replica's state, handlers and safety arguments, and `messages.py`
-the messages.
+the messages. `roles.py` adds witnesses and read replicas.
 
 **Papers**, with the abbreviations that the code uses:
 
@@ -73,9 +73,11 @@ from concur.exercises import UNSYNCED_WRITE, Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
+from concur.parts.roles import ROLE_PARAMETERS, RoleProtocol
 from concur.protocols.multi_paxos.audit import audit
 from concur.protocols.multi_paxos.promises import promises
 from concur.protocols.multi_paxos.replica import Replica
+from concur.protocols.multi_paxos.roles import PaxosRoleReplica
 from concur.quorums import QuorumSystem, flexible
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
 from concur.status import Cell
@@ -92,7 +94,7 @@ class MultiPaxosClient(Client["MultiPaxos"]):
         return self.params.reads == "quorum"
 
 
-class MultiPaxos(shared.PreVoteProtocol):
+class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
     """Multi-Paxos with batching, pipelining, flexible quorums, quorum reads and recovery.
 
     `concur list multi-paxos` describes the parameters.
@@ -118,6 +120,7 @@ class MultiPaxos(shared.PreVoteProtocol):
         "snapshot_installed",
     )
     tags = Tags(leader=True)
+    later_parameters = (*shared.PreVoteProtocol.later_parameters, *ROLE_PARAMETERS)
     promises = staticmethod(promises)
     audit = staticmethod(audit)
 
@@ -147,6 +150,7 @@ class MultiPaxos(shared.PreVoteProtocol):
 
     # Mutants replace the replica and nothing else.
     replica: ClassVar[type[Node["MultiPaxos"]]] = Replica
+    role_replica: ClassVar[type[Node["MultiPaxos"]]] = PaxosRoleReplica
 
     def quorums(self, members: Collection[str]) -> QuorumSystem:
         """Return the quorum system over `members`, the ids of the replicas.
@@ -191,7 +195,8 @@ class MultiPaxos(shared.PreVoteProtocol):
         use relays or fast quorums, must override this to allow it.
         """
         sizes = self.quorums([f"r{i + 1}" for i in range(replicas)])
-        return self.replica is Replica and sizes.phase2_size <= replicas // 2 + 1
+        is_plain = self.replica is Replica and not (self.read_replicas or self.staleness_s)
+        return is_plain and sizes.phase2_size <= replicas // 2 + 1
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return the groups of symmetric nodes for the model checker.
@@ -200,7 +205,7 @@ class MultiPaxos(shared.PreVoteProtocol):
         Replicas that only vote are symmetric.
         """
         members = world.config.members
-        if any(world.rings("transfer", member) for member in members):
+        if self.has_roles or any(world.rings("transfer", member) for member in members):
             return (world.config.role("client"),)
         apart = asymmetric_replicas(world)
         passive = (m for m in members if m not in apart and not world.rings("election", m))
@@ -219,7 +224,7 @@ class MultiPaxos(shared.PreVoteProtocol):
         ]
 
     def roles(self) -> tuple[Role, ...]:
-        return (
+        return self.with_roles(
             Role("replica", self.replica, "r"),
             Role("client", MultiPaxosClient, "c", "clients", place="client", cost="client"),
         )

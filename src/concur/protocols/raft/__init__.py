@@ -72,7 +72,8 @@ follower.
 
 **Files.** `replica.py` has the server's state, handlers and safety arguments. The others hold
 immutable values and pure functions: `messages.py`, `configuration.py` (names and quorums),
-`progress.py` (flow control per follower) and `log.py` (searches and size limits).
+`progress.py` (flow control per follower) and `log.py` (searches and size limits). `roles.py` adds
+witnesses and read replicas.
 
 **Papers.** D. Ongaro, J. Ousterhout, "In Search of an Understandable Consensus Algorithm" (USENIX
 ATC 2014), cited by the sections of its extended version: 5.2 elections, 5.3 replication, 5.4
@@ -118,9 +119,11 @@ from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
 from concur.parts.membership import OPERATOR
+from concur.parts.roles import RoleProtocol
 from concur.protocols.raft.audit import audit
 from concur.protocols.raft.promises import promises
 from concur.protocols.raft.replica import Replica
+from concur.protocols.raft.roles import RaftRoleReplica
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
 from concur.status import Cell
 
@@ -136,7 +139,7 @@ class RaftClient(Client["Raft"]):
         return self.params.reads != "log"
 
 
-class Raft(shared.HeartbeatProtocol):
+class Raft(RoleProtocol):
     """Raft with Pre-Vote, CheckQuorum, ReadIndex or leases, joint consensus, learners, transfer.
 
     `concur list raft` describes the parameters.
@@ -205,6 +208,7 @@ class Raft(shared.HeartbeatProtocol):
 
     # Mutants replace the replica and nothing else.
     replica: ClassVar[type[Node["Raft"]]] = Replica
+    role_replica: ClassVar[type[Node["Raft"]]] = RaftRoleReplica
 
     def lease_params(self) -> tuple[str, ...]:
         return shared.LEASE_PARAMS if self.reads == "lease" else ()
@@ -226,7 +230,7 @@ class Raft(shared.HeartbeatProtocol):
 
     def allows_thrifty(self, replicas: int) -> bool:
         """Return True, unless a subclass has its own replica, which may need other quorums."""
-        return self.replica is Replica
+        return self.replica is Replica and not (self.read_replicas or self.staleness_s)
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return the groups of symmetric nodes for the model checker.
@@ -237,7 +241,11 @@ class Raft(shared.HeartbeatProtocol):
         """
         clients = world.config.role("client")
         members = world.config.members
-        if world.orders or any(world.rings("transfer", member) for member in members):
+        if (
+            self.has_roles
+            or world.orders
+            or any(world.rings("transfer", member) for member in members)
+        ):
             return (clients,)
         apart = asymmetric_replicas(world)
         return tuple(member for member in members if member not in apart), clients
@@ -247,7 +255,7 @@ class Raft(shared.HeartbeatProtocol):
         heartbeat and for a newcomer's catch-up rounds; everything else uses timers.
         """
         return not issubclass(role.node, Replica) or (
-            self.pre_vote or self.check_quorum or world.orders or world.wipes
+            self.pre_vote or self.check_quorum or world.orders or world.wipes or self.has_roles
         )
 
     def exercises(self) -> tuple[Exercise, ...]:
@@ -264,7 +272,7 @@ class Raft(shared.HeartbeatProtocol):
         return [Cell(f"{at} term {each.term}", each, at <= node.committed) for at, each in entries]
 
     def roles(self) -> tuple[Role, ...]:
-        return (
+        return self.with_roles(
             Role("replica", self.replica, "r"),
             Role("client", RaftClient, "c", "clients", place="client", cost="client"),
             OPERATOR,

@@ -66,7 +66,7 @@ that. Zab's FIFO client order does not hold in a virtual log.
 from collections.abc import Iterable
 from typing import ClassVar
 
-from concur.base import Role, Tags, parameter, parse_parameter
+from concur.base import NO_INNER_ROLES, Role, Tags, parameter, parse_parameter
 from concur.errors import BadInput
 from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
@@ -169,7 +169,10 @@ class VirtualLog(shared.HeartbeatProtocol):
         BadInput
             If the protocol cannot be a loglet, or its parameters are invalid for `members`.
         """
-        return self.chosen_loglet(specification).validate(members)
+        loglet = self.chosen_loglet(specification).validate(members)
+        if loglet.has_roles:
+            raise BadInput(f"loglet: {NO_INNER_ROLES}")
+        return loglet
 
     def chosen_loglet(self, specification: str) -> shared.HeartbeatProtocol:
         """Return `make_loglet`'s result for a segment that some node has already validated.

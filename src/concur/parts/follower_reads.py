@@ -1,0 +1,162 @@
+"""Linearizable reads at any replica, which asks the leader for an index (dissertation 6.4).
+
+The leader treats `ReadIndex` like a read of its own (`concur.parts.reads`), but returns the index
+instead of a result. A replica that has executed that index has every command that completed before
+it sent the request. It may then serve the reads that had arrived by that time. It also knows a
+bound on its staleness, by its own clock alone.
+
+A replica never executes more than some leader has executed, so no later read at the leader returns
+an older state. A reply stays true however late it arrives, and covers all earlier requests.
+"""
+
+from typing import ClassVar, TypeVar
+
+import msgspec
+
+from concur.features import QUOTAS
+from concur.messages import Count, Message
+from concur.node import on
+from concur.parts.client import NotLeader, Read, Reply
+from concur.parts.execution import SlicedExecution
+from concur.parts.parameters import BatchedProtocol
+from concur.parts.reads import READ_ROUNDS_MAX, QuorumReads
+
+B = TypeVar("B", bound=BatchedProtocol)
+
+INDEXES_MAX = 1024
+"""Replies that may wait at a leader, or at a replica. A further one replaces the last."""
+
+
+class ReadIndex(Message, frozen=True):
+    """Replica -> leader. Unless a read awaits it, the next regular heartbeat confirms it."""
+
+    feature_level: ClassVar[int] = QUOTAS
+
+    incarnation: Count
+    number: Count
+    sent_ns: int
+    is_awaited: bool
+
+
+class ReadIndexReply(Message, frozen=True):
+    """Every command that completed before `request` was sent is at or below `index`."""
+
+    feature_level: ClassVar[int] = QUOTAS
+
+    request: ReadIndex
+    index: Count
+
+
+class PendingIndex(msgspec.Struct, frozen=True, array_like=True):
+    """A reply that waits for heartbeat `round` to be confirmed."""
+
+    replica: str
+    reply: ReadIndexReply
+    round: int
+
+
+class FollowerReads(SlicedExecution[B], QuorumReads[B]):
+    """Both halves of the exchange. List it before the protocol's replica.
+
+    The protocol passes reads to `hold_read`, and calls `ask_for_index` regularly to repair losses.
+    """
+
+    # At the leader.
+    pending_indexes: tuple[PendingIndex, ...] = ()
+    awaited_round: int = 0
+
+    # At the replica that serves the reads.
+    asked: int = 0  # the number of the last request
+    held_reads: tuple[tuple[int, str, Read], ...] = ()  # the first request after it, and its client
+    indexes: tuple[ReadIndexReply, ...] = ()  # not executed yet
+    fresh_ns: int | None = None  # the state has all commands that completed before this uptime
+
+    def turn_end_due(self) -> bool:
+        return self.wants_index() or self.wants_round() or super().turn_end_due()
+
+    def end_turn(self) -> None:
+        super().end_turn()
+        if self.wants_index():
+            self.ask_for_index()
+        if self.wants_round():
+            self.begin_round()
+
+    # --- the leader -------------------------------------------------------------------------------
+
+    @on(ReadIndex)
+    def handle_read_index(self, source: str, m: ReadIndex) -> None:
+        if not self.leads() or source not in self.config.universe or self.feature_level < QUOTAS:
+            return
+        reply = ReadIndexReply(m, self.read_index())
+        if self.holds_lease():
+            self.send(source, reply)
+            return
+        pending = PendingIndex(source, reply, self.round + 1)
+        self.pending_indexes = (*self.pending_indexes[: INDEXES_MAX - 1], pending)
+        if m.is_awaited:
+            self.awaited_round = pending.round
+
+    def wants_round(self) -> bool:
+        has_room = self.round - self.confirmed < READ_ROUNDS_MAX
+        return self.awaited_round > self.round and has_room and self.leads()
+
+    def serve_reads(self) -> None:
+        super().serve_reads()
+        confirmed = [each for each in self.pending_indexes if each.round <= self.confirmed]
+        self.pending_indexes = self.pending_indexes[len(confirmed) :]
+        for each in confirmed:
+            self.send(each.replica, each.reply)
+
+    def renew_reads(self) -> None:
+        """A round of this term must not confirm an index of an earlier one."""
+        super().renew_reads()
+        self.pending_indexes = ()
+
+    # --- the replica that serves the reads --------------------------------------------------------
+
+    def hold_read(self, client: str, read: Read) -> None:
+        """Serve `read` once the index for a request that is yet to be sent has been executed."""
+        if self.reserve_space(client, read, len(self.held_reads)):
+            self.held_reads = (*self.held_reads, (self.asked + 1, client, read))
+
+    def wants_index(self) -> bool:
+        return bool(self.held_reads) and self.held_reads[-1][0] > self.asked
+
+    def ask_for_index(self) -> None:
+        self.asked += 1
+        if self.leader and self.feature_level >= QUOTAS:
+            request = ReadIndex(self.incarnation, self.asked, self.uptime, bool(self.held_reads))
+            self.send(self.leader, request)
+
+    @on(ReadIndexReply)
+    def handle_read_index_reply(self, source: str, m: ReadIndexReply) -> None:
+        if m.request.incarnation == self.incarnation and source in self.config.universe:
+            self.indexes = (*self.indexes[: INDEXES_MAX - 1], m)
+            self.serve_held_reads()
+
+    def execute_to(self, last: int, later: bool = False) -> None:
+        super().execute_to(last, later)
+        self.serve_held_reads()
+
+    def serve_held_reads(self) -> None:
+        executed = self.executed_index()
+        if reached := [each.request for each in self.indexes if each.index <= executed]:
+            newest = max(reached, key=lambda request: request.number)
+            self.indexes = tuple([i for i in self.indexes if i.request.number > newest.number])
+            self.fresh_ns = max(self.fresh_ns or 0, newest.sent_ns)
+            for client, read in self.take_held_reads(newest.number):
+                self.answer_read(client, read)
+
+    def answer_read(self, client: str, read: Read) -> None:
+        self.send(client, Reply(read.session, read.seq, self.query(read.body)))
+
+    def redirect_held_reads(self) -> None:
+        for client, read in self.take_held_reads(self.asked + 1):
+            self.send(client, NotLeader(read.session, read.seq, self.leader))
+
+    def take_held_reads(self, number: int) -> list[tuple[str, Read]]:
+        """Remove and return the reads that arrived before request `number`."""
+        taken = [(client, read) for first, client, read in self.held_reads if first <= number]
+        self.held_reads = self.held_reads[len(taken) :]
+        self.waiting_bytes -= sum([len(read.body) for _, read in taken])
+        return taken

@@ -1,0 +1,307 @@
+"""Witnesses, read replicas and local reads, for protocols with a leader.
+
+A *witness* votes and stores the log, but serves no clients. A *read replica* is a spare that
+follows the log, and serves the clients to which it is the nearest replica
+(`concur.parts.follower_reads`). With `staleness_s`, a client reads at its nearest replica without
+waiting for the leader. A replica that cannot prove that bound serves a linearizable read instead.
+
+**Safety.** No quorum depends on these parameters, so nodes may differ in them. Only the bound on
+staleness relies on a clock: the rate of the serving replica's own.
+
+A protocol runs the classes below only if one of the parameters is set.
+"""
+
+from abc import abstractmethod
+from collections.abc import Iterable, Sequence
+from functools import cached_property
+from typing import Any, ClassVar, TypeVar
+
+from msgspec.structs import replace
+
+from concur.base import Role, Tags, parameter
+from concur.effects import PeerDown, Start, Timer
+from concur.features import QUOTAS
+from concur.messages import Count, Message
+from concur.node import Node, on, seconds
+from concur.parts.client import Client, NotLeader, Operation, Read, Reply, Request
+from concur.parts.follower_reads import FollowerReads, ReadIndex, ReadIndexReply
+from concur.parts.parameters import HeartbeatProtocol
+
+R = TypeVar("R", bound="RoleProtocol")
+
+ROLE_PARAMETERS = ("witnesses", "read_replicas", "staleness_s")
+STALENESS_S_MAX = 86_400
+CLOCK_RATE_MIN = 0.9
+"""The bound on staleness holds while a replica's clock runs at least at this rate."""
+
+_DRAWN = "a campaign draws the roles together, to suit the number of replicas"
+
+
+class StaleRead(Read, frozen=True):
+    """A read that may miss the commands that completed in the last `staleness_ns`."""
+
+    feature_level: ClassVar[int] = QUOTAS
+
+    staleness_ns: Count
+
+
+class FindNearest(Message, frozen=True):
+    """Client -> replicas: answer unless you are out of date."""
+
+    feature_level: ClassVar[int] = QUOTAS
+
+    number: Count
+
+
+class Nearby(Message, frozen=True):
+    """The answer to `FindNearest`."""
+
+    feature_level: ClassVar[int] = QUOTAS
+
+    number: Count
+
+
+ROLE_MESSAGES = (ReadIndex, ReadIndexReply, StaleRead, FindNearest, Nearby)
+
+
+class RoleTags:
+    """The `tags` of a `RoleProtocol`, whose guarantee depends on `staleness_s`."""
+
+    def __init__(self, tags: Tags) -> None:
+        self.tags = tags
+
+    def __get__(self, protocol: "RoleProtocol | None", owner: type) -> Tags:
+        bound_s = protocol and protocol.staleness_s
+        if not isinstance(bound_s, int | float) or not 0 < bound_s <= STALENESS_S_MAX:
+            return self.tags
+        digits = f"{bound_s:.9f}".rstrip("0").rstrip(".")
+        return replace(self.tags, consistency=f"bounded-staleness={digits}s")
+
+
+class RoleProtocol(HeartbeatProtocol):
+    """Base class of protocols with witnesses and read replicas. `roles` calls `with_roles`."""
+
+    later_parameters: ClassVar[tuple[str, ...]] = ROLE_PARAMETERS
+    replica: ClassVar[type[Node[Any]]]
+    role_replica: ClassVar[type[Node[Any]]]
+    """The subclass of `replica` that is also a `RoleReplica`."""
+
+    witnesses: tuple[str, ...] = parameter(
+        default=(),
+        scope="node",
+        untested=_DRAWN,
+        doc='voters that serve no clients and do not stay leader, such as ["r3"]',
+    )
+    read_replicas: tuple[str, ...] = parameter(
+        default=(),
+        scope="node",
+        untested=_DRAWN,
+        doc='replicas beyond the voters that serve reads, such as ["r4"]',
+    )
+    staleness_s: float = parameter(
+        default=0.0,
+        scope="node",
+        at_least=0,
+        at_most=STALENESS_S_MAX,
+        untested=_DRAWN,
+        doc="clients read at the nearest replica, at most this far behind; 0: linearizable reads",
+    )
+
+    def __init_subclass__(cls, **kwargs: Any) -> None:
+        super().__init_subclass__(**kwargs)
+        cls.tags = RoleTags(cls.tags)  # type: ignore[assignment]
+
+    @property
+    def supports_roles(self) -> bool:
+        """False for a variant with nodes of its own, which `with_roles` would discard."""
+        owner = next(kind for kind in type(self).__mro__ if "role_replica" in vars(kind))
+        has_same_roles = issubclass(owner, RoleProtocol) and type(self).roles is owner.roles
+        return has_same_roles and issubclass(self.role_replica, self.replica)
+
+    @property
+    def has_roles(self) -> bool:
+        return bool(self.witnesses or self.read_replicas or self.staleness_s)
+
+    @property
+    def witness_ids(self) -> tuple[str, ...]:
+        return self.witnesses
+
+    @property
+    def read_replica_ids(self) -> tuple[str, ...]:
+        return self.read_replicas
+
+    def with_roles(self, replica: Role, client: Role, *others: Role) -> tuple[Role, ...]:
+        """Return the protocol's roles, with the node classes that its parameters need."""
+        if not self.has_roles:
+            return replica, client, *others
+        return replace(replica, node=self.role_replica), replace(client, node=RoleClient), *others
+
+    def problems(self, replicas: int) -> Iterable[str]:
+        yield from super().problems(replicas)
+        if not self.has_roles:
+            return
+        if not self.supports_roles:
+            yield "witnesses, read_replicas and staleness_s need plain raft or multi-paxos"
+        named = (*self.witnesses, *self.read_replicas)
+        if twice := [name for name in named if named.count(name) > 1]:
+            yield f"{twice[0]} is named twice among witnesses and read_replicas, expected one role"
+        if (self.read_replicas or self.staleness_s) and self.get_params()["reads"] == "log":
+            yield "reads 'log' all go to the leader, expected no read_replicas or staleness_s"
+        if why := self._too_many_witnesses(len(self.witnesses), replicas):
+            yield why
+
+    def _too_many_witnesses(self, witnesses: int, voters: int) -> str:
+        if not witnesses or witnesses < (quorum := voters - self.crash_tolerance(voters)):
+            return ""
+        return (
+            f"witnesses: {witnesses} of {voters} voters, expected at most {quorum - 1}, so that "
+            "every quorum has a replica that can lead"
+        )
+
+    def objection_to(self, members: Sequence[str]) -> str:
+        if voting := [name for name in self.read_replicas if name in members]:
+            return f"{voting[0]} is among read_replicas, so it cannot be a voter"
+        return self._too_many_witnesses(len({*members} & {*self.witnesses}), len(members))
+
+
+class RoleReplica(FollowerReads[R]):
+    """Any replica of a cluster with roles. List it before the protocol's replica.
+
+    The protocol calls `start_roles`, sends its log to `read_replicas`, and keeps witnesses from
+    leading.
+    """
+
+    @abstractmethod
+    def announce_commit(self, to: tuple[str, ...]) -> None:
+        """As leader, send the commit index to these replicas."""
+
+    @cached_property
+    def is_witness(self) -> bool:
+        return self.id in self.params.witnesses
+
+    @cached_property
+    def read_replicas(self) -> tuple[str, ...]:
+        return tuple([r for r in self.config.universe if r in self.params.read_replicas])
+
+    @cached_property
+    def readers(self) -> tuple[str, ...]:
+        """The replicas that serve reads while they follow."""
+        if not self.params.staleness_s:
+            return self.read_replicas
+        return tuple([r for r in self.config.universe if r not in self.params.witnesses])
+
+    def start_roles(self, event: Start) -> None:
+        able = [member for member in self.config.members if member not in self.params.witnesses]
+        if event.kind == "new" and [self.id] == able[:1]:
+            self.set_timer("election", 0)
+        if self.id in self.readers:
+            self.refresh()
+
+    @on(Timer("refresh"))
+    def refresh(self) -> None:
+        """Renew the bound on staleness, which also repeats a lost request."""
+        if not self.is_following():
+            self.redirect_held_reads()
+        self.ask_for_index()
+        self.set_timer("refresh", seconds(self.params.heartbeat_s))
+
+    def is_following(self) -> bool:
+        """Return whether this reader has been up to date recently, or has only just started."""
+        patience_ns = seconds(2 * self.params.election_timeout_s[1])
+        return self.feature_level >= QUOTAS and self.uptime - (self.fresh_ns or 0) < patience_ns
+
+    def execute_to(self, last: int, later: bool = False) -> None:
+        before = self.committed
+        super().execute_to(last, later)
+        if self.committed > before and self.readers and self.leads():
+            self.announce_commit(self.readers)
+
+    def admit(self, source: str, m: Request) -> None:
+        if self.is_witness:
+            self.send(source, NotLeader(m.command.session, m.command.seq, self.leader))
+        else:
+            super().admit(source, m)
+
+    def read(self, source: str, m: Read) -> None:
+        if self.is_witness:
+            self.send(source, NotLeader(m.session, m.seq, self.leader))
+        elif self.id in self.readers and not self.leads() and self.is_following():
+            self.hold_read(source, m)
+        else:
+            super().read(source, m)
+
+    @on(StaleRead)
+    def handle_stale_read(self, source: str, m: StaleRead) -> None:
+        fresh_ns = self.fresh_ns
+        if fresh_ns is not None and self.uptime - fresh_ns < CLOCK_RATE_MIN * m.staleness_ns:
+            self.answer_read(source, m)
+        else:
+            self.read(source, Read(m.session, m.seq, m.body))
+
+    @on(FindNearest)
+    def handle_find_nearest(self, source: str, m: FindNearest) -> None:
+        if self.is_following() if self.id in self.readers else self.leader:
+            self.send(source, Nearby(m.number))
+
+
+class RoleClient(Client[Any]):
+    """A client that avoids witnesses, and first tries each read at its nearest replica, if that
+    serves reads. While it reads, it looks for the nearest once in `retry_s`.
+    """
+
+    opts_in_ = (PeerDown,)
+
+    reader: str = ""  # "" stands for the leader
+    surveys: int = 0
+    surveyed: int = 0  # the last survey that got an answer
+    survey_ns: int = 0  # when the next is due
+
+    @property
+    def replicas(self) -> tuple[str, ...]:
+        """Those that can lead. If a stale list of nodes has none, witnesses can still redirect."""
+        every, params = super().replicas, self.params
+        return (
+            tuple([r for r in every if r not in params.witnesses + params.read_replicas]) or every
+        )
+
+    def reads_bypass_log(self) -> bool:
+        return bool(self.params.reads != "log")
+
+    def address(self, to: str) -> str:
+        return to or self.leader or self.replicas[0]
+
+    def _send(self, operation: Operation, to: str = "", timeouts: int = 0, hops: int = 0) -> None:
+        if operation.read and not operation.attempts:
+            self.survey()
+            to = self.reader
+        elif operation.read and operation.to == self.reader:
+            self.reader = ""
+        super()._send(operation, to, timeouts, hops)
+
+    def send_read(self, to: str, read: Read) -> None:
+        if self.params.staleness_s and self.feature_level >= QUOTAS:
+            read = StaleRead(read.session, read.seq, read.body, seconds(self.params.staleness_s))
+        self.send(to, read)
+
+    def serves_reads(self, replica: str) -> bool:
+        return bool(self.params.staleness_s) or replica in self.params.read_replicas
+
+    def survey(self) -> None:
+        if self.uptime < self.survey_ns or self.feature_level < QUOTAS:
+            return
+        self.survey_ns = self.uptime + seconds(self.params.retry_s)
+        asked = tuple([r for r in self.config.universe if r not in self.params.witnesses])
+        if any(map(self.serves_reads, asked)):
+            self.surveys += 1
+            self.broadcast(asked, FindNearest(self.surveys))
+
+    @on(Nearby)
+    def handle_nearby(self, source: str, m: Nearby) -> None:
+        if self.surveyed < m.number <= self.surveys:
+            self.surveyed, self.reader = m.number, source if self.serves_reads(source) else ""
+
+    def handle_reply(self, source: str, m: Reply) -> None:
+        operation, before = self._find(m.session, m.seq), (self.leader, self.down_until)
+        super().handle_reply(source, m)
+        if operation is not None and operation.read and self.serves_reads(source):
+            self.leader, self.down_until = before  # the reply says nothing about the leader
