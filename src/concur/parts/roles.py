@@ -2,8 +2,8 @@
 
 A *witness* votes and stores the log, but serves no clients. A *read replica* is a spare that
 follows the log, and serves the clients to which it is the nearest replica
-(`concur.parts.follower_reads`). With `staleness_s`, a client reads at its nearest replica without
-waiting for the leader. A replica that cannot prove that bound serves a linearizable read instead.
+(`concur.parts.follower_reads`). With `staleness_s`, a client asks for local reads, which do not
+wait for the leader. A read replica that cannot prove that bound serves a linearizable read instead.
 
 **Safety.** No quorum depends on these parameters, so nodes may differ in them. Only the bound on
 staleness relies on a clock: the rate of the serving replica's own.
@@ -104,7 +104,7 @@ class RoleProtocol(HeartbeatProtocol):
         at_least=0,
         at_most=STALENESS_S_MAX,
         untested=_DRAWN,
-        doc="clients read at the nearest replica, at most this far behind; 0: linearizable reads",
+        doc="ask read replicas for local reads, at most this far behind; 0: linearizable reads",
     )
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
@@ -145,8 +145,10 @@ class RoleProtocol(HeartbeatProtocol):
         named = (*self.witnesses, *self.read_replicas)
         if twice := [name for name in named if named.count(name) > 1]:
             yield f"{twice[0]} is named twice among witnesses and read_replicas, expected one role"
-        if (self.read_replicas or self.staleness_s) and self.get_params()["reads"] == "log":
-            yield "reads 'log' all go to the leader, expected no read_replicas or staleness_s"
+        if self.staleness_s and not self.read_replicas:
+            yield f"staleness_s {self.staleness_s:g}: expected read_replicas, which serve local reads"
+        if self.read_replicas and self.get_params()["reads"] == "log":
+            yield "reads 'log' all go to the leader, expected no read_replicas"
         if why := self._too_many_witnesses(len(self.witnesses), replicas):
             yield why
 
@@ -183,18 +185,11 @@ class RoleReplica(FollowerReads[R]):
     def read_replicas(self) -> tuple[str, ...]:
         return tuple([r for r in self.config.universe if r in self.params.read_replicas])
 
-    @cached_property
-    def readers(self) -> tuple[str, ...]:
-        """The replicas that serve reads while they follow."""
-        if not self.params.staleness_s:
-            return self.read_replicas
-        return tuple([r for r in self.config.universe if r not in self.params.witnesses])
-
     def start_roles(self, event: Start) -> None:
         able = [member for member in self.config.members if member not in self.params.witnesses]
         if event.kind == "new" and [self.id] == able[:1]:
             self.set_timer("election", 0)
-        if self.id in self.readers:
+        if self.id in self.read_replicas:
             self.refresh()
 
     @on(Timer("refresh"))
@@ -206,15 +201,15 @@ class RoleReplica(FollowerReads[R]):
         self.set_timer("refresh", seconds(self.params.heartbeat_s))
 
     def is_following(self) -> bool:
-        """Return whether this reader has been up to date recently, or has only just started."""
+        """Return whether this replica has been up to date recently, or has only just started."""
         patience_ns = seconds(2 * self.params.election_timeout_s[1])
         return self.feature_level >= QUOTAS and self.uptime - (self.fresh_ns or 0) < patience_ns
 
     def execute_to(self, last: int, later: bool = False) -> None:
         before = self.committed
         super().execute_to(last, later)
-        if self.committed > before and self.readers and self.leads():
-            self.announce_commit(self.readers)
+        if self.committed > before and self.read_replicas and self.leads():
+            self.announce_commit(self.read_replicas)
 
     def admit(self, source: str, m: Request) -> None:
         if self.is_witness:
@@ -225,7 +220,7 @@ class RoleReplica(FollowerReads[R]):
     def read(self, source: str, m: Read) -> None:
         if self.is_witness:
             self.send(source, NotLeader(m.session, m.seq, self.leader))
-        elif self.id in self.readers and not self.leads() and self.is_following():
+        elif self.id in self.read_replicas and not self.leads() and self.is_following():
             self.hold_read(source, m)
         else:
             super().read(source, m)
@@ -240,13 +235,13 @@ class RoleReplica(FollowerReads[R]):
 
     @on(FindNearest)
     def handle_find_nearest(self, source: str, m: FindNearest) -> None:
-        if self.is_following() if self.id in self.readers else self.leader:
+        if self.is_following() if self.id in self.read_replicas else self.leader:
             self.send(source, Nearby(m.number))
 
 
 class RoleClient(Client[Any]):
     """A client that avoids witnesses, and first tries each read at its nearest replica, if that
-    serves reads. While it reads, it looks for the nearest once in `retry_s`.
+    is a read replica. While it reads, it looks for the nearest once in `retry_s`.
     """
 
     opts_in_ = (PeerDown,)
@@ -283,25 +278,27 @@ class RoleClient(Client[Any]):
             read = StaleRead(read.session, read.seq, read.body, seconds(self.params.staleness_s))
         self.send(to, read)
 
-    def serves_reads(self, replica: str) -> bool:
-        return bool(self.params.staleness_s) or replica in self.params.read_replicas
-
     def survey(self) -> None:
         if self.uptime < self.survey_ns or self.feature_level < QUOTAS:
             return
         self.survey_ns = self.uptime + seconds(self.params.retry_s)
         asked = tuple([r for r in self.config.universe if r not in self.params.witnesses])
-        if any(map(self.serves_reads, asked)):
+        if self.params.staleness_s:  # a local read is worth any trip that is shorter
+            asked = tuple([r for r in asked if r in (self.address(""), *self.params.read_replicas)])
+        if self.params.read_replicas:
             self.surveys += 1
             self.broadcast(asked, FindNearest(self.surveys))
 
     @on(Nearby)
     def handle_nearby(self, source: str, m: Nearby) -> None:
         if self.surveyed < m.number <= self.surveys:
-            self.surveyed, self.reader = m.number, source if self.serves_reads(source) else ""
+            self.surveyed, self.reader = (
+                m.number,
+                source if source in self.params.read_replicas else "",
+            )
 
     def handle_reply(self, source: str, m: Reply) -> None:
         operation, before = self._find(m.session, m.seq), (self.leader, self.down_until)
         super().handle_reply(source, m)
-        if operation is not None and operation.read and self.serves_reads(source):
+        if operation is not None and operation.read and source in self.params.read_replicas:
             self.leader, self.down_until = before  # the reply says nothing about the leader

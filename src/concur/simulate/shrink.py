@@ -18,7 +18,7 @@ from concur.base import accepts_replicas
 from concur.errors import BadInput, ConcurError
 from concur.faults.base import Fault
 from concur.faults.catalogue import without_hosts
-from concur.faults.schedule import Schedule, spares_for
+from concur.faults.schedule import Schedule
 from concur.simulate.anarchy import LABEL
 from concur.simulate.case import Case, failures
 from concur.simulate.simulation import Simulation
@@ -160,7 +160,7 @@ class _Shrinker:
         if found is None:
             raise ConcurError(f"this run does not fail, so there is nothing to shrink: {case}")
         # The explicit schedule may name spares, so their number must be explicit too.
-        spares = spares_for(case.faults, case.protocol.tags) or None
+        spares = first.count_spares(case.faults) or None
         self.original = self.best = _replace(
             case, faults=first.schedule_, spares=spares if case.spares is None else case.spares
         )

@@ -243,7 +243,7 @@ class Simulation:
         whole("clients", self.clients, 1, CLIENTS_MAX)
         self.history_ = History(specification.name)
         history = self.history_ if self.record else None
-        spares = self._spares(faults)
+        spares = self.count_spares(faults)
         if regions := requests.client_regions(self.clients):  # a trace places its clients
             net = structs.replace(net, client_regions=tuple(map(net.region, regions)))
         # A weaker model may order the load phase's writes last, which would excuse stale reads.
@@ -475,7 +475,7 @@ class Simulation:
         world = self._live
         if world is None:
             whole("clients", self.clients, 1, CLIENTS_MAX)
-            world = self._live = self._world(net, specification, None, self._spares("none"))
+            world = self._live = self._world(net, specification, None, self.count_spares("none"))
             world.completions = self._on_complete
             world.start()
         client = world.config.role("client")[0]
@@ -529,11 +529,14 @@ class Simulation:
         self.protocol.require_served(specification.name)
         return net, specification
 
-    def _spares(self, faults: "str | Schedule") -> int:
-        if self.spares is not None:
-            return self.spares
-        readers = self.protocol.validate(self.replicas).read_replica_ids
-        return len(readers) + spares_for(faults, self.protocol.tags)
+    def count_spares(self, faults: "str | Schedule") -> int:
+        """Return the number of spares in a run with `faults`. Raises BadInput if it is invalid."""
+        protocol, spares = self.protocol.validate(self.replicas), self.spares
+        if spares is None:
+            spares = len(protocol.read_replica_ids) + spares_for(faults, protocol.tags)
+        whole("spares", spares, 0, REPLICAS_MAX)
+        protocol.check_spares(self.replicas, spares)
+        return spares
 
     def _world(
         self,
@@ -542,9 +545,7 @@ class Simulation:
         recorder: "Recorder | None",
         spares: int,
     ) -> World:
-        whole("spares", spares, 0, REPLICAS_MAX)
         whole("check_every", self.check_every, 0, 10**12)
-        self.protocol.validate(self.replicas).check_spares(self.replicas, spares)
         return World(
             self.protocol,
             replicas=self.replicas,

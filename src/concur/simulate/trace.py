@@ -39,6 +39,7 @@ from concur.faults.catalogue import AnyFault
 from concur.faults.schedule import Schedule
 from concur.machines import Machine
 from concur.machines import machine as machine_named
+from concur.parts.roles import ROLE_PARAMETERS, RoleProtocol
 from concur.protocols import as_protocol
 from concur.protocols import protocol as find_protocol
 from concur.simulate.costs import Costs
@@ -205,6 +206,7 @@ def parameters_of(protocol: Protocol) -> dict[str, Any]:
         if isinstance(value, Protocol)
         else value
         for name, value in protocol.get_params(deep=False).items()
+        if value or name not in ROLE_PARAMETERS or not isinstance(protocol, RoleProtocol)
     }
 
 

@@ -24,10 +24,11 @@ from concur.embedded.simulated.loop import VirtualLoop
 from concur.embedded.simulated.reads import Reads
 from concur.embedded.simulated.recording import Recording
 from concur.errors import BadInput, DefiniteError, IndefiniteError, InputWarning, between, whole
-from concur.faults.schedule import Schedule, schedule, spares_for
+from concur.faults.schedule import Schedule, schedule
 from concur.histories import check
 from concur.machines import Machine
 from concur.node import SECOND
+from concur.parts.roles import RoleProtocol
 from concur.simulate.networks import network
 from concur.simulate.scenario import Scenario
 from concur.simulate.settings import apply_settings
@@ -220,12 +221,14 @@ class _Run:
         faults: str | Schedule,
     ) -> None:
         self.program, self.recording = program, Recording(machine)
-        protocol, spares = simulation.protocol, simulation.spares
+        protocol = simulation.protocol
+        if isinstance(protocol, RoleProtocol) and protocol.staleness_s:
+            raise BadInput("staleness_s: expected 0, since recipes need linearizable reads")
         self.world = world = World(
             protocol,
             replicas=simulation.replicas,
             clients=len(program.programs) + 1,
-            spares=spares_for(faults, protocol.tags) if spares is None else spares,
+            spares=simulation.count_spares(faults),
             network=network(simulation.network),
             machine=self.recording,
             seed=simulation.seed,

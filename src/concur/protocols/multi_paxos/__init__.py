@@ -195,7 +195,7 @@ class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
         use relays or fast quorums, must override this to allow it.
         """
         sizes = self.quorums([f"r{i + 1}" for i in range(replicas)])
-        is_plain = self.replica is Replica and not (self.read_replicas or self.staleness_s)
+        is_plain = self.replica is Replica and not self.read_replicas
         return is_plain and sizes.phase2_size <= replicas // 2 + 1
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:

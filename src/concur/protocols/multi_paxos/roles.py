@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from concur.effects import PeerDown, Start, Synced
 from concur.parts.roles import RoleReplica
-from concur.protocols.multi_paxos.messages import Accept, Accepted, Heartbeat
+from concur.protocols.multi_paxos.messages import Accept, Heartbeat
 from concur.protocols.multi_paxos.replica import Replica
 
 if TYPE_CHECKING:
@@ -43,15 +43,10 @@ class PaxosRoleReplica(RoleReplica["MultiPaxos"], Replica):
         super().send_accept(accept)
         self.broadcast(self.read_replicas, accept)
 
-    def handle_accepted(self, source: str, m: Accepted) -> None:
-        if source in self.config.members:
-            super().handle_accepted(source, m)
-
     def send_round(self) -> None:
         super().send_round()
         self.announce_commit(self.read_replicas)
 
     def announce_commit(self, to: tuple[str, ...]) -> None:
         """Repeat the current heartbeat, which is safe as in `handle_announce_commit`."""
-        others = tuple([replica for replica in to if replica != self.id])
-        self.broadcast(others, Heartbeat(self.ballot, self.committed, self.round))
+        self.broadcast(to, Heartbeat(self.ballot, self.committed, self.round))

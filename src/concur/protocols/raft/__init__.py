@@ -230,7 +230,7 @@ class Raft(RoleProtocol):
 
     def allows_thrifty(self, replicas: int) -> bool:
         """Return True, unless a subclass has its own replica, which may need other quorums."""
-        return self.replica is Replica and not (self.read_replicas or self.staleness_s)
+        return self.replica is Replica and not self.read_replicas
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return the groups of symmetric nodes for the model checker.

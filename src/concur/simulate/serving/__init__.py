@@ -66,7 +66,9 @@ class Serving:
         """Rank the gateways for each client: the nearest member first, and equals in turn."""
         world, network = self.world, self.world.network
         index = {region: i for i, region in enumerate(network.regions)}
-        members = set(world.config.members)
+        members = {*world.config.members, *world.protocol.read_replica_ids}
+        barred = world.protocol.witness_ids
+        gateways = [each for each in self._gateways.values() if each.host.name not in barred]
         connections: Counter[str] = Counter()
         for id in world.config.role("client"):
             slot = world.places[id]
@@ -79,7 +81,7 @@ class Serving:
                 round_trip_ns = network.one_way_ns[here][there] + network.one_way_ns[there][here]
                 return gateway.host.name not in members, round_trip_ns, connections[gateway.id]
 
-            ranked = self._preferences[id] = sorted(self._gateways.values(), key=rank)
+            ranked = self._preferences[id] = sorted(gateways, key=rank)
             connections[ranked[0].id] += 1
 
     def start(self, slot: NodeSlot) -> None:

@@ -1,0 +1,166 @@
+"""Witnesses and read replicas: latency against arithmetic, campaigns, mutants and bad input."""
+
+from itertools import islice
+
+import pytest
+
+from concur import MultiPaxos, Raft, Simulation
+from concur.errors import BadInput
+from concur.machines.kv import Get, Put
+from concur.node import SECOND
+from concur.protocols import as_protocol
+from concur.simulate.case import Case, failures
+from concur.simulate.networks import Network
+from concur.simulate.swarm import ROLES_AT, ROLES_EVERY, draw_case
+
+both = pytest.mark.parametrize("kind", [Raft, MultiPaxos])
+
+ROLES = {"witnesses": ("r3",), "read_replicas": ("r4",)}
+SITES = ("r1", "r2", "r3", "r4")  # each region is named after its replica
+RTT_MS = ((4, 80, 30, 150), (80, 4, 60, 110), (30, 60, 4, 140), (150, 110, 140, 4))
+
+
+def rtt(a, b):
+    return RTT_MS[SITES.index(a)][SITES.index(b)]
+
+
+def started(protocol, client):
+    one_way = tuple(tuple(ms * 500_000 for ms in row) for row in RTT_MS)
+    network = Network(
+        name="four", regions=SITES, one_way_ns=one_way, jitter=0.0, client_regions=(client,)
+    )
+    run = Simulation(protocol, clients=1, network=network)
+    run.propose(Put("x", 1))
+    return run
+
+
+def wait(run, seconds):
+    run.live.run(run.live.now + round(seconds * SECOND))
+
+
+def latency_ms(run, command):
+    for _ in range(3):  # the client finds the leader and its nearest replica
+        wait(run, 1)
+        began = run.live.now
+        run.propose(command)
+    return (run.live.now - began) / 1e6
+
+
+@both
+@pytest.mark.parametrize("lost", ["", *SITES])
+@pytest.mark.parametrize("client", SITES)
+@pytest.mark.parametrize("staleness_s", [0, 1])
+def test_latency_is_that_of_the_round_trips(kind, lost, client, staleness_s):
+    run = started(kind(**ROLES, staleness_s=staleness_s), client)
+    if lost:
+        run.live.crash(lost)
+    leader = "r2" if lost == "r1" else "r1"
+    quorum = min(rtt(leader, voter) for voter in SITES[:3] if voter not in (leader, lost))
+    read = write = rtt(client, leader) + quorum
+    if client == "r4" != lost:
+        read = rtt(client, "r4") + (0 if staleness_s else write)
+    assert latency_ms(run, Put("x", 2)) == pytest.approx(write, rel=0.05)
+    assert latency_ms(run, Get("x")) == pytest.approx(read, rel=0.05)
+    assert run.live.leader == leader
+
+
+def test_a_lease_saves_a_read_replica_the_quorum():
+    run = started(Raft(**ROLES, reads="lease"), "r4")
+    assert latency_ms(run, Get("x")) == pytest.approx(4 + 150, rel=0.01)
+
+
+@both
+@pytest.mark.parametrize("snapshot_every", [2, 1000])
+def test_writes_that_only_the_witness_has_survive(kind, snapshot_every):
+    run = started(kind(**ROLES, snapshot_every=snapshot_every, lag_max=0), "r1")
+    world = run.live
+    world.crash("r2")
+    for value in range(8):
+        run.propose(Put("x", value))
+    world.crash("r1")
+    world.restart("r2")
+    wait(run, 2 if kind is Raft else 4)
+    assert world.leader == "r2"
+    assert world.count["witness_hands_over"] == (kind is Raft)
+    assert run.propose(Get("x")) == 7
+
+
+@both
+def test_a_witness_is_not_the_first_leader(kind):
+    world = started(kind(witnesses=("r1",)), "r1").live
+    assert (world.leader, world.count["campaign"]) == ("r2", 1)
+
+
+@both
+def test_read_replicas_make_no_quorum(kind):
+    run = started(kind(read_replicas=("r4", "r5"), deadline_s=3), "r4")
+    wait(run, 1)
+    run.live.crash("r2")
+    run.live.crash("r3")
+    for command in (Get("x"), Put("x", 2)):
+        with pytest.raises(Exception, match="deadline passed"):
+            run.propose(command)
+
+
+def runs_with_roles(protocol):
+    for seed in range(ROLES_AT, 100 * ROLES_EVERY, ROLES_EVERY):
+        yield draw_case(Case(protocol=protocol, faults="all", seed=seed))
+
+
+@both
+def test_a_campaign_draws_both_roles_and_is_clean(kind):
+    cases = list(islice(runs_with_roles(kind()), 12))
+    assert any(c.protocol.witnesses and c.protocol.read_replicas for c in cases)
+    assert any(c.protocol.staleness_s for c in cases)
+    for case in cases:
+        assert not failures(case.run()), case.replay()
+
+
+def skips_the_leader(self, client, read):
+    self.answer_read(client, read)
+
+
+def reuses_a_request_in_flight(self, client, read):
+    self.waiting_bytes += len(read.body)
+    self.held_reads = (*self.held_reads, (0, client, read))
+
+
+def ignores_the_index(self):
+    return self.committed if self.leads() else 1 << 60
+
+
+@both
+@pytest.mark.parametrize(
+    ("method", "wrong", "model"),
+    [
+        ("hold_read", skips_the_leader, "linearizable"),
+        ("hold_read", reuses_a_request_in_flight, "linearizable"),
+        ("executed_index", ignores_the_index, "linearizable"),
+        ("handle_stale_read", skips_the_leader, "bounded-staleness"),
+    ],
+)
+def test_a_campaign_catches_a_wrong_read_replica(kind, method, wrong, model):
+    base = kind.role_replica
+    node = type("Wrong", (base,), {method: wrong, "opts_in_": base.opts_in_})
+    cases = runs_with_roles(type("Mutant", (kind,), {"role_replica": node})())
+    cases = (case for case in cases if case.protocol.tags.consistency.startswith(model))
+    assert any(case.run().verdict_.valid is False for case in cases)
+
+
+@pytest.mark.parametrize(
+    ("protocol", "error"),
+    [
+        ('raft:witnesses=["r9"]', "expected among r1"),
+        ('raft:witnesses=["r1","r2"]', "2 of 3 voters, expected at most 1"),
+        ('raft:read_replicas=["r3"]', "expected r4, after the 3 voters"),
+        ('raft:witnesses=["r3"],read_replicas=["r3"]', "named twice"),
+        ('raft:reads=log,read_replicas=["r4"]', "all go to the leader"),
+        ("raft:staleness_s=1", "expected read_replicas"),
+        ("raft:staleness_s=soon", "expected a number"),
+        ('fast-paxos:witnesses=["r3"]', "need plain raft or multi-paxos"),
+        ('two-phase-commit:raft__witnesses=["r3"]', "inside another protocol"),
+    ],
+)
+def test_impossible_roles_are_refused(protocol, error):
+    with pytest.raises(BadInput, match=error):
+        Simulation(as_protocol(protocol)).run(seconds=0.1)
