@@ -24,7 +24,7 @@ from concur.features import QUOTAS
 from concur.messages import Count, Message
 from concur.node import Node, on, seconds
 from concur.parts.client import Client, NotLeader, Operation, Read, Reply, Request
-from concur.parts.follower_reads import FollowerReads, ReadIndex, ReadIndexReply
+from concur.parts.follower_reads import FollowerReads
 from concur.parts.parameters import HeartbeatProtocol
 
 R = TypeVar("R", bound="RoleProtocol")
@@ -59,9 +59,6 @@ class Nearby(Message, frozen=True):
     feature_level: ClassVar[int] = QUOTAS
 
     number: Count
-
-
-ROLE_MESSAGES = (ReadIndex, ReadIndexReply, StaleRead, FindNearest, Nearby)
 
 
 class RoleTags:
@@ -146,7 +143,7 @@ class RoleProtocol(HeartbeatProtocol):
         if twice := [name for name in named if named.count(name) > 1]:
             yield f"{twice[0]} is named twice among witnesses and read_replicas, expected one role"
         if self.staleness_s and not self.read_replicas:
-            yield f"staleness_s {self.staleness_s:g}: expected read_replicas, which serve local reads"
+            yield f"staleness_s {self.staleness_s:g}: expected read_replicas to read from"
         if self.read_replicas and self.get_params()["reads"] == "log":
             yield "reads 'log' all go to the leader, expected no read_replicas"
         if why := self._too_many_witnesses(len(self.witnesses), replicas):
