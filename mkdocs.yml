@@ -78,6 +78,7 @@ nav:
       - A sharded store: guides/sharded-store.md
       - Job queues: guides/job-queues.md
       - etcd clients and Kubernetes: guides/etcd.md
+      - Move from and to Redis or etcd: guides/migration.md
       - Write a state machine: guides/machines.md
       - Switch protocols: guides/virtual-log.md
       - Switch automatically: guides/adaptive-log.md

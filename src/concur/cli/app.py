@@ -50,6 +50,8 @@ MODULES = {
     "status": "concur.cli.cluster.status",
     "restore": "concur.cli.cluster.backup",
     "recover": "concur.cli.cluster.recover",
+    "import": "concur.cli.cluster.migrate",
+    "export": "concur.cli.cluster.migrate",
     "inspect": "concur.cli.cluster.inspect",
     "bench": "concur.cli.cluster.bench",
     "admin": "concur.cli.cluster.admin",
@@ -66,6 +68,8 @@ MODULES = {
 It has a function named after the command's last word, and examples in `WORD_EXAMPLES` or else
 `EXAMPLES`. It is imported only when the command runs, or its help is shown.
 """
+FUNCTIONS = {"list": "list_protocols", "import": "import_data"}
+"""The functions of the commands whose names Python has taken."""
 GROUPS = {
     "admin": "Send admin commands to a running cluster.",
     "honu": "Run and use Honu, a versioned key-value store that replicates without consensus.",
@@ -158,7 +162,7 @@ def _load(path: str) -> Any:
             _help
         )
     else:
-        function = getattr(module, "list_protocols" if path == "list" else name)
+        function = getattr(module, FUNCTIONS.get(path, name))
         one.command(name, cls=Command, epilog=epilog)(function)
     return typer.main.get_command(one)
 

@@ -41,6 +41,7 @@ CHECKSUM_BYTES = 32
 BLOCK_BYTES = 512
 """`etcdctl snapshot save` keeps a file only if it has whole blocks before its checksum."""
 SEED_LINE = b"concur seed 1\n"
+_BOLT_MAGIC = b"\xed\xda\x0c\xed"
 
 
 class Corrupt(BadInput):
@@ -156,7 +157,9 @@ def verify(path: Path, name: object = None) -> Backup:
 
 
 def _verify(file: BinaryIO, path: Path, name: object) -> Backup:
-    first = re.fullmatch(rb"concur (?:backup|seed) (\d+)\n", file.readline(32))
+    first = re.fullmatch(rb"concur (?:backup|seed) (\d+)\n", line := file.readline(32))
+    if first is None and line[16:20] == _BOLT_MAGIC:
+        raise BadInput(f"{name}: a snapshot of etcd; start etcd on it, and use concur import")
     if first is None:
         raise BadInput(f"{name}: not a backup, expected a file from concur admin backup")
     if int(first[1]) not in (FORMAT, QUOTAS):

@@ -1,0 +1,193 @@
+"""Read one Redis key in pieces, compute its digest, and write it to another server."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
+
+from msgspec.msgpack import encode
+from xxhash import xxh3_128_intdigest
+
+from concur.migration.redis_client import Command, Rejected, Server, Task, to_ms
+
+PAGE_ELEMENTS = 512
+WRITE_BYTES = 1 << 20
+
+
+class Summary(NamedTuple):
+    """What is compared of a key. `deadline_ms` is negative without an expiry."""
+
+    digest: int
+    deadline_ms: int
+    error: str
+
+
+class Key:
+    """One pass over the key `name`, which copies it if there is a `target`.
+
+    `modern` says that both servers have the commands of Redis 7.
+    """
+
+    def __init__(self, name: bytes, source: Server, target: Server | None, modern: bool) -> None:
+        self.name, self._source, self._target, self._modern = name, source, target, modern
+        self.summary: Summary | None = None
+        """The result of `visit`, or None if the key is gone."""
+        self.is_hyperloglog = False
+        self._hashes: set[int] = set()  # a set, since a scan may repeat an element
+        self._count = PAGE_ELEMENTS
+
+    def visit(self) -> Task:
+        """Set `summary`. A key that fails halfway is removed from the target."""
+        name, deadline_ms, error, is_ours = self.name, -1, "", False
+        expiry = [("PEXPIRETIME", name)] if self._modern else [("PTTL", name), ("TIME",)]
+        try:
+            kind, deadline_ms, *time = yield self._source, [("TYPE", name), *expiry]
+            if kind == b"none" or deadline_ms == -2:
+                return
+            if time and deadline_ms >= 0:
+                deadline_ms += to_ms(time[0])
+            if kind not in _READERS:
+                raise Rejected(f"the type {kind.decode(errors='replace')} is not supported")
+            if (yield from self._write(("EXISTS", name))) == [1]:
+                raise Rejected("another client has written it in the target")
+            is_ours = True
+            yield from _READERS[kind](self)
+            if deadline_ms >= 0:
+                yield from self._write(("PEXPIREAT", name, deadline_ms))
+        except Rejected as rejected:
+            error = str(rejected)
+            if is_ours:
+                yield from self._write(("DEL", name))
+        self.summary = Summary(sum(self._hashes), deadline_ms, error)
+
+    def _read(self, *command: Any) -> Task:
+        return (yield self._source, [command])[0]
+
+    def _page(self, *head: Any, offset: int = 0, tail: Command = ()) -> Task:
+        """Read with `offset` plus a count after `head`; a lower one if the reply is too large."""
+        while True:
+            try:
+                return (yield from self._read(*head, offset + self._count, *tail))
+            except Rejected:
+                if self._count == 1:
+                    raise
+                self._count //= 8
+
+    def _write(self, *commands: Command) -> Task:
+        return (yield self._target, commands) if self._target and commands else None
+
+    def _note(self, *facts: Any) -> None:
+        self._hashes.add(xxh3_128_intdigest(encode(facts)))
+
+    def _emit(self, *commands: Command) -> Task:
+        """Write `commands`, and add them to the digest."""
+        for command in commands:
+            self._note(command)
+        return self._write(*commands)
+
+    def _add(self, verb: str, rows: Sequence[Sequence[bytes]], start: int | None = None) -> Task:
+        """Add elements. Their positions, from `start` on, count in the digest."""
+        parts: list[list[bytes]] = []
+        size = 0
+        for index, row in enumerate(rows):
+            self._note(verb, row, None if start is None else start + index)
+            size += (own := sum(map(len, row)))
+            if size > WRITE_BYTES or index % PAGE_ELEMENTS == 0:
+                parts.append([])
+                size = own
+            parts[-1] += row
+        return self._write(*[(verb, self.name, *part) for part in parts])
+
+    def _string(self) -> Task:
+        if (value := (yield from self._read("GET", self.name))) is not None:
+            self.is_hyperloglog = value.startswith(b"HYLL")
+            yield from self._emit(("SET", self.name, value, "NX"))
+
+    def _scanned(self, scan: str, verb: str, width: int) -> Task:
+        cursor = None
+        while cursor != b"0":
+            cursor, flat = yield from self._page(scan, self.name, cursor or 0, "COUNT")
+            yield from self._add(verb, [flat[i : i + width] for i in range(0, len(flat), width)])
+
+    def _ranked(self, read: str, verb: str, *scores: str) -> Task:
+        at = 0
+        while flat := (yield from self._page(read, self.name, at, offset=at - 1, tail=scores)):
+            rows = [[each] for each in flat]
+            if scores:  # servers print one number differently; adding 0 turns -0 into 0
+                rows = [[b"%r" % (float(score) + 0), each] for each, score in _fields(flat).items()]
+            yield from self._add(verb, rows, at)
+            at += len(rows)
+
+    def _stream(self) -> Task:
+        """Copy the entries, the groups, and then the counters.
+
+        An entry stays pending after it is deleted or trimmed, but XCLAIM needs it to exist. So a
+        placeholder stands in for it meanwhile. Another one creates a stream that has no entries.
+        """
+        name, start, length = self.name, b"-", 0
+        info = _fields((yield from self._read("XINFO", "STREAM", name)))
+        groups, claims = yield from self._groups()
+        needed = sorted({b"0-1", *[claim[5] for claim in claims]}, key=_id, reverse=True)
+        deleted: list[bytes] = []
+
+        def placeholders(before: bytes | None) -> list[Command]:
+            ids = []
+            while needed and (before is None or _id(needed[-1]) <= _id(before)):
+                if (id := needed.pop()) != before:
+                    ids.append(id)
+            deleted.extend(ids if length else ())  # the others are trimmed
+            return [("XADD", name, id, "", "") for id in ids]
+
+        while page := (yield from self._page("XRANGE", name, start, "+", "COUNT")):
+            commands: list[Command] = []
+            for id, fields in page:
+                self._note(id, fields)
+                commands += [*placeholders(id), ("XADD", name, id, *fields)]
+                start, length = b"(" + id, length + 1
+            yield from self._write(*commands)
+            if _id(id) >= _id(info[b"last-generated-id"]):
+                break
+        yield from self._write(*placeholders(None))
+        yield from self._emit(*groups)
+        claims += [("XTRIM", name, "MAXLEN", length + len(deleted))]
+        claims += [("XDEL", name, id) for id in deleted]
+        for at in range(0, len(claims), PAGE_ELEMENTS):
+            yield from self._write(*claims[at : at + PAGE_ELEMENTS])
+        last: Command = "XSETID", name, info[b"last-generated-id"]
+        if self._modern:
+            last += "ENTRIESADDED", info[b"entries-added"]
+            last += "MAXDELETEDID", info[b"max-deleted-entry-id"]
+        yield from self._emit(last)
+
+    def _groups(self) -> Task:
+        """Return the commands that create the groups, and those that claim pending entries."""
+        name, groups, claims = self.name, list[Command](), list[Command]()
+        for info in map(_fields, (yield from self._read("XINFO", "GROUPS", name))):
+            group, read, start = info[b"name"], info.get(b"entries-read"), b"-"
+            count = ("ENTRIESREAD", read) if self._modern and read is not None else ()
+            groups.append(("XGROUP", "CREATE", name, group, info[b"last-delivered-id"], *count))
+            for each in (yield from self._read("XINFO", "CONSUMERS", name, group)):
+                groups.append(("XGROUP", "CREATECONSUMER", name, group, _fields(each)[b"name"]))
+            while page := (yield from self._page("XPENDING", name, group, start, "+")):
+                for id, consumer, idle_ms, deliveries in page:
+                    claim = "XCLAIM", name, group, consumer, 0, id, "RETRYCOUNT", deliveries
+                    self._note(claim)
+                    claims.append((*claim, "IDLE", idle_ms, "FORCE", "JUSTID"))
+                    start = b"(" + id
+        return groups, claims
+
+
+_READERS: dict[bytes, Callable[[Key], Task]] = {
+    b"string": Key._string,
+    b"hash": lambda key: key._scanned("HSCAN", "HSET", 2),
+    b"set": lambda key: key._scanned("SSCAN", "SADD", 1),
+    b"list": lambda key: key._ranked("LRANGE", "RPUSH"),
+    b"zset": lambda key: key._ranked("ZRANGE", "ZADD", "WITHSCORES"),
+    b"stream": Key._stream,
+}
+
+
+def _fields(flat: Sequence[Any]) -> dict[bytes, Any]:
+    return dict(zip(flat[::2], flat[1::2], strict=True))
+
+
+def _id(text: bytes) -> list[int]:
+    return [int(part) for part in text.split(b"-")]
