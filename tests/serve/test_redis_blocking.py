@@ -161,9 +161,8 @@ def test_a_failed_pop_ends_its_wait_and_leaves_the_element_to_the_next(node):
         node.turn()
     node.fail(Definite("no leader"))
     node.run()
-    assert first.received().startswith(b"-TRYAGAIN")
+    assert (first.received(), first.wire.closing) == (b"", True)
     assert second.received() == request("q", "x")
-    assert first.ask("ping") == b"+PONG\r\n"
 
 
 @pytest.mark.parametrize("leaves", [False, True])
@@ -218,7 +217,7 @@ def test_a_failed_pop_for_a_client_that_does_not_read_holds_up_nobody(node):
     node.fail(Definite("no leader"))
     node.run()
     assert second.received() == request("q", "x")
-    assert first.received().endswith(b"no leader\r\n")
+    assert first.wire.closing
 
 
 def test_a_blocking_command_behind_other_requests_counts_as_held_memory(node):

@@ -424,6 +424,7 @@ def test_definite_and_indefinite_failures_have_different_codes(rig: Rig) -> None
     assert client.received() == (
         b"-TRYAGAIN the command was not executed: overloaded: 8 commands outstanding\r\n+PONG\r\n"
     )
+    client = rig.client()
     client.send(request("incr", "n"))
     rig.turn()
     rig.fail(Indefinite("deadline\r\npassed"))

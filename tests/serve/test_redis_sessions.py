@@ -10,6 +10,7 @@ from concur.machines import redis as m
 from concur.serve.redis import MACHINE, Limits
 from concur.serve.redis.commands import CommandError
 from concur.serve.redis.local import publish_command
+from concur.serve.redis.outage import FOLLOWS_FAILURE
 from concur.serve.redis.ticks import is_timed
 from tests.serve.gateways import Rig, request
 from tests.serve.test_redis_clients import RealRedis, real  # noqa: F401
@@ -113,7 +114,8 @@ def test_exec_fails_after_a_watch_that_failed(too_long: bool) -> None:
         rig.turn()
         rig.fail(Definite("overloaded"))
     rig.run()
-    assert client.received().endswith(b"\r\n+OK\r\n+QUEUED\r\n*-1\r\n")
+    last = b"*-1\r\n" if too_long else FOLLOWS_FAILURE
+    assert client.received().endswith(b"\r\n+OK\r\n+QUEUED\r\n" + last)
 
 
 def test_a_ttl_in_another_database_counts_from_now_and_expires() -> None:

@@ -8,11 +8,11 @@ cdef class RespConnection:
     cdef Gateway _gateway
     cdef readonly Parser _parser
     cdef readonly object _transport
-    cdef public object id, job, name, since_ms, transaction, waiter, watching
+    cdef public object failure, id, job, name, since_ms, transaction, waiter, watching
     cdef public list bodies, keys, replies
     cdef public Py_ssize_t bytes, db, held, protocol, known, known_taken, subscribed
     cdef public bint authenticated, backlog, busy, closing, resuming, paused, blocked, timed, waiting
-    cdef public bint stalled, writes
+    cdef public bint has_written, is_pipelined, stalled, writes
 
     @cython.locals(lane=Lane, name=bytes)
     cdef bint _handle_simple(self, list args) except -1

@@ -5,6 +5,9 @@ from concur.serve.pipeline.batching cimport PendingBatch, Pipeline
 from concur.serve.redis.connection cimport RespConnection
 
 cdef class Gateway(Pipeline):
+    cdef public bint is_holding
+    cdef bint _reserved
+
     cdef _keys_for(self, Lane lane)
     @cython.locals(connection=RespConnection, bodies=list, keys=list, count=Py_ssize_t)
     cdef _take(self, client, PendingBatch batch, bint diverts)

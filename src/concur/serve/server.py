@@ -70,6 +70,7 @@ from concur.serve.replica.direct import (
 )
 from concur.serve.replica.divergence import Divergence
 from concur.serve.replica.maintenance import OwnNode
+from concur.serve.replica.subscribers import Subscribers
 from concur.serve.service import Service
 from concur.serve.shards.layout import full_name, needs_bound, shards_of, stored_machine
 from concur.serve.shards.service import Shards
@@ -146,7 +147,8 @@ class Server:
         )  # fmt: skip
         self.bounded_clock = BoundedClock(self) if needs_bound(self.protocol) else None
         self.shards = Shards(self) if shards_of(self.protocol, self.topology) else None
-        self.services += tuple(filter(None, (self.bounded_clock, self.shards)))
+        self.subscribers = Subscribers(self)
+        self.services += tuple(filter(None, (self.bounded_clock, self.shards, self.subscribers)))
         self.etcd: EtcdServer | None = None
         if config.listen.etcd:
             keeps_store = check_etcd(self.protocol, self._batch.inner, "listen.etcd")
@@ -389,11 +391,12 @@ class Server:
         if maintenance is not None and config.node in self.topology.universe:
             self.spawn(maintenance(OwnNode(self, self._batch), self.coordinates))
         if config.listen.redis:
-            from concur.serve.redis.startup import make_redis, serve_redis
+            from concur.serve.redis.startup import join_cluster, make_redis, serve_redis
 
             self.redis = make_redis(self, clients_max, self.commits.announcements.subscribe)
             opened.push_async_callback(self.redis.close)
             self.addresses["redis"] = await serve_redis(self.redis, config.listen.redis, tls)
+            join_cluster(self, self.redis.gateway, self.subscribers)
         if self.etcd is not None:
             await self.etcd.listen(clients_max, opened)
         if config.listen.admin:

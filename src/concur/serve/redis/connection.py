@@ -10,6 +10,8 @@ Some requests need the outcome of an earlier one: EXEC needs the stamps that WAT
 example. The earlier request *stalls* the connection, which then parses nothing more until all its
 pending requests are answered. A script or a blocking command stalls it too, and starts once those
 before it are answered.
+
+In an outage, and after a failed command, `concur.serve.redis.outage` decides instead.
 """
 
 import asyncio
@@ -32,9 +34,10 @@ from concur.serve.redis.commands import (
     wrong_arity,
 )
 from concur.serve.redis.local import TABLE, WHILE_SUBSCRIBED, LocalCommand
+from concur.serve.redis.outage import is_failure
 from concur.serve.redis.replies import BULK, DONE, Reply
 from concur.serve.redis.resp import PRE_AUTH_LIMITS, QUEUED, Parser, ProtocolError, error
-from concur.serve.redis.scripts import Job
+from concur.serve.redis.scripts import Job, needs_job
 from concur.serve.redis.ticks import TIMED, sets_expiry
 from concur.serve.redis.transactions import Deferred, Part, Script, Transaction, exec_reply
 from concur.serve.redis.waiters import Waiter
@@ -79,9 +82,10 @@ class RespConnection:
 
     __slots__ = (
         "_gateway", "_parser", "_transport", "authenticated", "backlog", "blocked", "bodies",
-        "busy", "bytes", "closing", "db", "held", "id", "job", "keys", "known", "known_taken",
-        "name", "paused", "protocol", "replies", "resuming", "since_ms", "stalled", "subscribed",
-        "timed", "transaction", "waiter", "waiting", "watching", "writes",
+        "busy", "bytes", "closing", "db", "failure", "has_written", "held", "id", "is_pipelined",
+        "job", "keys", "known", "known_taken", "name", "paused", "protocol", "replies", "resuming",
+        "since_ms", "stalled", "subscribed", "timed", "transaction", "waiter", "waiting",
+        "watching", "writes",
     )  # fmt: skip
 
     def __init__(self, gateway: "Gateway", transport: Any = None) -> None:
@@ -116,6 +120,9 @@ class RespConnection:
         self.resuming = False  # parsing of that data has been scheduled
         self.paused = False  # reading from the socket is paused
         self.closing = False
+        self.has_written = False  # a write or a script has run, at any time
+        self.is_pipelined = False  # `waiter` arrived before the reply to what may be a write
+        self.failure: bytes | None = None  # once a command has failed, the reply to all later ones
         self.held = 0  # buffered bytes, as last reported to the gateway
 
     # --- called by the event loop ----------------------------------------------------------------
@@ -190,6 +197,8 @@ class RespConnection:
         """
         if not self.authenticated or self.transaction is not None or self.db or self.subscribed:
             return False
+        if self.failure is not None or self._gateway.is_holding:
+            return False
         name = args[0]
         if name == b"GET" and len(args) == 2:
             body, shape, lane = _encode(Get(args[1])), BULK, self._gateway.reads
@@ -250,7 +259,7 @@ class RespConnection:
             return entry.slow or self.stalled or (len(self.replies) > _FEW and self._must_pause())
         else:
             self.reject(NOAUTH)
-        return self.waiter is not None or (len(self.replies) > _FEW and self._must_pause())
+        return self.stalled or (len(self.replies) > _FEW and self._must_pause())
 
     def _reject_arity(self, name: str) -> None:
         message = wrong_arity(name.encode())
@@ -278,8 +287,9 @@ class RespConnection:
         t, gateway = self.transaction, self._gateway
         keys = 1 if len(args) <= 3 else entry.count_keys(args)
         try:
-            if keys > WRITTEN_MAX and entry.writes:
-                raise CommandError(f"ERR more than {WRITTEN_MAX} keys in a command")
+            if keys > WRITTEN_MAX and entry.writes and not gateway.takes_long():
+                advice = gateway.scripts.advice()
+                raise CommandError(f"ERR more than {WRITTEN_MAX} keys in a command{advice}")
             command, shape = entry.translate(args, gateway.clock_ms)
             body = in_database(self.db, command) if self.db else _encode(command)
             if len(body) > KEY_LENGTH_MAX:
@@ -300,7 +310,10 @@ class RespConnection:
                 keys = most  # alone, it is then the last command of its batch
         if t is None and entry.timeout_s and (timeout_s := entry.timeout_s(args)) is not None:
             self.waiter = Waiter(self, command, shape[self.protocol], timeout_s)
+            self.is_pipelined = self.writes or self.busy or self.backlog
             self.stalled = True
+        elif t is None and keys > WRITTEN_MAX and needs_job(gateway, body):
+            self.job, self.stalled = Job.of_command(self, body, shape[self.protocol]), True
         elif t is None:
             self._enqueue(body, shape[self.protocol], entry.writes, timed, keys)
         else:
@@ -347,6 +360,10 @@ class RespConnection:
 
     def finish_job(self, reply: bytes) -> None:
         self.job = None
+        if is_failure(reply):
+            reply = self._gateway.outage.fail(self, reply)
+        else:
+            self.has_written = True
         self.deliver(reply)
 
     def push(self, message: bytes) -> None:
@@ -371,6 +388,41 @@ class RespConnection:
         self.replies.append(reply)
         self.known += len(reply)
 
+    # --- failures --------------------------------------------------------------------------------
+
+    def fail(self, failure: bytes) -> None:
+        """Answer all further commands with `failure`."""
+        self.failure = failure
+        if not self.is_lost():  # errors are long, and a client may read none until it has sent all
+            self._transport.set_write_buffer_limits(high=self._gateway.limits.output_bytes_max)
+
+    def refuse(self, failure: bytes) -> None:
+        """Drop the pending commands, of which none is in flight, and answer each with `failure`."""
+        self.replies = [reply if type(reply) is bytes else failure for reply in self.replies]
+        if self.job is not None or (self.waiter is not None and not self.waiter.pending):
+            self.replies.append(failure)
+        self._gateway.waiters.forget(self)
+        self.bodies, self.keys, self.bytes, self.job = [], [], 0, None
+
+    def release(self) -> bool:
+        """End a blocking command as a Redis that stops would: close without a reply to it.
+
+        Return False instead if the client would then resend a write of the same pipeline.
+        """
+        if self.is_pipelined and self.has_written:
+            return False
+        self._gateway.waiters.forget(self)
+        known = b"".join([reply for reply in self.replies if type(reply) is bytes])
+        self.bodies, self.keys, self.replies, self.closing = [], [], [], True
+        if not self.is_lost():
+            self._transport.write(known)
+            self._transport.close()
+        return True
+
+    def is_between_requests(self) -> bool:
+        """Return whether no request or transaction is partly received, or unanswered."""
+        return not (self._parser.memory or self.backlog or self.replies or self.transaction)
+
     # --- transactions ----------------------------------------------------------------------------
 
     def _queue(
@@ -385,6 +437,7 @@ class RespConnection:
         t.size += len(reply) if isinstance(reply, bytes) else len(body)
         limits = self._gateway.limits
         too_many = t.keys > WRITTEN_MAX or len(t.parts) >= COUNT_MAX
+        too_many |= t.size > limits.request.request_bytes_max
         if too_many and not t.is_long and self._gateway.takes_long():
             t.is_long = True
             # Most clients read no reply until they have sent EXEC.
@@ -392,10 +445,11 @@ class RespConnection:
             self._transport.set_write_buffer_limits(high=unread_max)
         if t.is_long:
             too_many = t.keys > LONG_KEYS_MAX or len(t.parts) >= LONG_COMMANDS_MAX
-        if too_many or t.size > limits.request.request_bytes_max:
+            too_many |= t.size > limits.transaction_bytes_max
+        if too_many:
             t.parts.clear()
             t.bodies.clear()
-            self.reject("ERR transaction is too large")
+            self.reject("ERR transaction is too large" + self._gateway.scripts.advice())
             return
         t.parts.append(reply)
         if body:
@@ -501,7 +555,10 @@ class RespConnection:
         """Make progress after any state change: join a batch, write known replies, or close."""
         if self._transport.is_closing():
             return
-        if not self.busy and not self.blocked:
+        is_held = False
+        if self.failure is not None or (self._gateway.is_holding and self.id):
+            is_held = self._gateway.outage.intercept(self)
+        if not (self.busy or self.blocked or is_held):
             if self.bodies:
                 if not self.waiting:
                     self.waiting = True
@@ -606,8 +663,13 @@ class RespConnection:
 
     def address(self, end: str) -> str:
         """Return the "peername" or "sockname" of the socket as host:port."""
+        host, port = self.endpoint(end)
+        return f"{host}:{port}" if host else ""
+
+    def endpoint(self, end: str) -> tuple[str, int]:
+        """Like `address`, as a host and a port."""
         found = self._transport.get_extra_info(end)
-        return f"{found[0]}:{found[1]}" if found else ""
+        return (found[0], found[1]) if found else ("", 0)
 
     def _must_pause(self) -> bool:
         return len(self.replies) % PARSED_MAX == 0 or self._is_full()

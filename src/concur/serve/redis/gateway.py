@@ -24,10 +24,13 @@ from concur.serve.pipeline.room import Room
 from concur.serve.pipeline.submission import Results, Submit, Submitter, split
 from concur.serve.redis.connection import RespConnection
 from concur.serve.redis.limits import Limits
+from concur.serve.redis.long_replies import LONG_BYTES, render_last
+from concur.serve.redis.outage import MAYBE_EXECUTED, NOT_EXECUTED, Outage, is_failure
 from concur.serve.redis.pubsub import PubSub
 from concur.serve.redis.replies import Reply, error_reply
 from concur.serve.redis.resp import error
 from concur.serve.redis.scripts import ScriptRunner
+from concur.serve.redis.sentinel import Sentinel
 from concur.serve.redis.ticks import tick
 from concur.serve.redis.waiters import Attempt, Waiters
 
@@ -149,6 +152,11 @@ class Gateway(Pipeline):
         """What `invoke` knows of the cluster's room. By default there is always enough."""
         self.takes_long: Callable[[], bool] = lambda: False
         """Returns whether the cluster understands long transactions, and slices them."""
+        self.is_holding = False
+        """Whether `outage` keeps the requests of clients back."""
+        self._reserved = False  # scripts have reserved keys, as this batch of writes is filled
+        self.outage = Outage(self)
+        self.sentinel = Sentinel()
         self.waiters = Waiters(self)
         self.pubsub = PubSub(self)
         self.scripts = ScriptRunner(self)
@@ -176,6 +184,7 @@ class Gateway(Pipeline):
 
     def forget(self, connection: RespConnection) -> None:
         """Unregister a connection and release its share of the memory budget."""
+        self.outage.forget(connection)
         self.pubsub.forget(connection)
         self.waiters.forget(connection)
         if self.connections.pop(connection.id, None) is not None:
@@ -214,6 +223,7 @@ class Gateway(Pipeline):
 
     def tick(self) -> None:
         """Schedule a `Tick` command if a key is due to expire. Call this about every 100 ms."""
+        self.outage.tick()
         if self.waiters.count or self.pubsub.polling:
             self.follow()
             self.waiters.wake()
@@ -222,6 +232,7 @@ class Gateway(Pipeline):
             self.writes.pacer.request_batch()
 
     def _keys_for(self, lane: Lane[Any]) -> int:
+        self._reserved = lane is not self.reads and self.scripts.has_reservations()
         is_slow = lane is not self.reads and key_total(self.state()) >= LARGE_STORE_KEYS
         return (self._keys_max + 1) // 2 if is_slow else self._keys_max
 
@@ -230,8 +241,13 @@ class Gateway(Pipeline):
         if not connection.bodies or connection.blocked:
             # Closed, or not reading its replies. It queues again when it resumes reading.
             connection.waiting = False
+        elif self.is_holding and connection is not self._own:
+            connection.waiting = False
+            connection.advance()
         elif connection.writes and batch.lane is self.reads:  # a write arrived after it queued
             self.writes.join(connection)
+        elif self._reserved and connection is not self._own and self.scripts.delays(connection):
+            pass  # it queues again when the reservation ends
         elif diverts and any(map(self._may_grow, connection.bodies)):
             self.slowed.join(connection)
         else:
@@ -247,6 +263,9 @@ class Gateway(Pipeline):
     # --- outcomes --------------------------------------------------------------------------------
 
     def _deliver(self, batch: PendingBatch, results: list[bytes]) -> None:
+        if results and len(results[-1]) > LONG_BYTES:
+            render_last(self, batch.shares, results, partial(self._on_rendered, batch, results))
+            return
         writes = batch.lane is not self.reads
         if writes:
             if self.pubsub.polling:  # a message precedes the reply to its PUBLISH if it can
@@ -256,6 +275,8 @@ class Gateway(Pipeline):
         if end < len(batch.bodies):
             self._put_back(batch, len(batch.bodies) - end)
         for connection, bodies, keys, replies in batch.shares:
+            if writes:
+                connection.has_written = True
             if len(replies) == 1:
                 connection.deliver(replies[0](results[at]))
                 at += 1
@@ -273,6 +294,9 @@ class Gateway(Pipeline):
                     break
             connection.deliver(b"".join(data))
 
+    def _on_rendered(self, batch: PendingBatch, results: list[bytes]) -> None:
+        self._deliver(batch, results)
+
     def _put_back(self, batch: PendingBatch, missing: int) -> None:
         """Requeue the connections that got no result, ahead of the one that filled the batch."""
         left_out: list[Segment] = []
@@ -288,9 +312,14 @@ class Gateway(Pipeline):
             _report_pops(batch.shares)
         failure = _failure_reply(outcome, batch.lane is not self.reads)
         for connection, _, _, replies in batch.shares:
-            if Attempt in map(type, replies):  # the error ends its wait
+            reply, is_blocking = failure, Attempt in map(type, replies)
+            if is_failure(failure) and connection is not self._own:
+                if is_blocking:
+                    connection.release()
+                reply = self.outage.fail(connection, failure)
+            if is_blocking:  # the error ends its wait
                 self.waiters.forget(connection)
-            connection.deliver(b"".join([r if type(r) is bytes else failure for r in replies]))
+            connection.deliver(b"".join([r if type(r) is bytes else reply for r in replies]))
 
 
 def _submit_unchecked(
@@ -314,11 +343,11 @@ def _failure_reply(outcome: Outcome, writes: bool) -> bytes:
     if isinstance(outcome, Ok):
         return _non_batch_reply(outcome.result)
     if type(outcome) is Indefinite and writes:
-        return error(f"INDEFINITE the command may have been executed: {outcome.error}")
+        return error(MAYBE_EXECUTED + outcome.error)
     if type(outcome) is Definite and outcome.chosen is not None:
         # Not TRYAGAIN, because a retry cannot succeed.
         return error(f"ERR {rejection_message(outcome, MACHINE)}")
-    return error(f"TRYAGAIN the command was not executed: {outcome.error}")
+    return error(NOT_EXECUTED + outcome.error)
 
 
 def _non_batch_reply(result: bytes) -> bytes:

@@ -60,7 +60,7 @@ VERSION = "7.0.0"
 
 ROLE = "master"
 """The role that every node reports, leader or not. In Redis a master is a node that accepts writes,
-and role-aware clients write to no other.
+and role-aware clients write to no other. A node that is cut off reports a replica without a master.
 """
 
 WRONG_PASSWORD = "WRONGPASS invalid username-password pair or user is disabled."
@@ -112,7 +112,12 @@ def _ping(conn: "RespConnection", args: list[bytes]) -> bytes:
         raise CommandError(wrong_arity(args[0]))
     if conn.subscribed and not conn.protocol:
         return array([text("pong"), bulk(b"".join(args[1:]))])
-    return bulk(args[1]) if len(args) == 2 else b"+PONG\r\n"
+    pong = bulk(args[1]) if len(args) == 2 else b"+PONG\r\n"
+    if not (conn.gateway.outage.is_cut_off or conn.failure) or conn.transaction or conn.job:
+        return pong
+    if not (refusal := conn.gateway.outage.turn_away(conn)):
+        conn.submit(encode(m.Get(b"")), lambda _: pong, False)  # it fares as any command would
+    return refusal
 
 
 def _echo(conn: "RespConnection", args: list[bytes]) -> bytes:
@@ -182,7 +187,7 @@ def _hello(conn: "RespConnection", args: list[bytes]) -> bytes:
         text("proto"), integer(protocol + 2),
         text("id"), integer(conn.id),
         text("mode"), text("standalone"),
-        text("role"), text(ROLE),
+        text("role"), text("replica" if conn.gateway.outage.is_cut_off else ROLE),
         text("modules"), array([]),
     ]  # fmt: skip
     return mapping(protocol, pairs)
@@ -406,7 +411,8 @@ def _check_channels(names: list[bytes], patterns: bool = False) -> None:
 def _publish(conn: "RespConnection", args: list[bytes]) -> bytes:
     pubsub, channel = conn.gateway.pubsub, args[1]
     reply = reply_with(lambda _: integer(pubsub.receivers(channel)))
-    conn.submit(publish_command(args), reply, True, keys=1 + pubsub.patterns.count // 16)
+    patterns = pubsub.patterns.count + len(pubsub.patterns.remote)
+    conn.submit(publish_command(args), reply, True, keys=1 + patterns // 16)
     return b""
 
 
@@ -418,6 +424,8 @@ def _subscribe(patterns: bool, conn: "RespConnection", args: list[bytes]) -> byt
     pubsub = conn.gateway.pubsub
     if conn.gateway.is_spare:
         raise CommandError("ERR this node is no voter and gets no messages; subscribe at a voter")
+    if refusal := conn.gateway.outage.turn_away(conn):
+        return refusal
     table = pubsub.patterns if patterns else pubsub.channels
 
     def on_position(first: int) -> bytes:
@@ -438,17 +446,17 @@ def _unsubscribe(patterns: bool, conn: "RespConnection", args: list[bytes]) -> b
 
 def _pubsub(conn: "RespConnection", args: list[bytes]) -> bytes:
     word, pubsub = args[1].upper(), conn.gateway.pubsub
-    channels = pubsub.channels.by_name
     if word == b"CHANNELS" and len(args) <= 3:
+        channels = pubsub.channels.names()
         pattern = glob(parse_pattern(args[2]) if len(args) == 3 else b"*")
         if sum(map(pattern.cost, channels)) > m.MATCH_COST_MAX:
             raise CommandError("ERR it takes too long to compare the channels with this pattern")
-        return array([*map(bulk, pattern.matching(list(channels)))])
+        return array([*map(bulk, pattern.matching(channels))])
     if word == b"NUMSUB":
-        counts = [(bulk(name), integer(len(channels.get(name, ())))) for name in args[2:]]
+        counts = [(bulk(name), integer(pubsub.channels.total(name))) for name in args[2:]]
         return array([item for pair in counts for item in pair])
     if word == b"NUMPAT" and len(args) == 2:
-        return integer(len(pubsub.patterns.by_name))
+        return integer(len(pubsub.patterns.names()))
     raise _unknown_subcommand(args)
 
 
@@ -494,6 +502,9 @@ def _info(conn: "RespConnection", args: list[bytes]) -> bytes:
             for number, (keys, expiring) in enumerate(counts) if keys
         },
     }  # fmt: skip
+    if gateway.outage.is_cut_off:
+        sections["replication"] = {"role": "slave", "master_link_status": "down"}
+        sections["persistence"]["loading"] = "1"  # ioredis then keeps its commands back
     if gateway.is_spare:  # its own counts would be wrong; DBSIZE asks the cluster
         del sections["keyspace"], sections["memory"]["number_of_cached_scripts"]
     selected = {_printable(word).lower() for word in args[1:]} - {"all", "default", "everything"}
@@ -512,7 +523,15 @@ def _time(conn: "RespConnection", args: list[bytes]) -> bytes:
 
 
 def _role(conn: "RespConnection", args: list[bytes]) -> bytes:
+    if conn.gateway.outage.is_cut_off:
+        return array([text("slave"), text("?"), integer(0), text("connect"), integer(-1)])
     return array([text(ROLE), integer(0), array([])])
+
+
+def _sentinel(conn: "RespConnection", args: list[bytes]) -> bytes:
+    if (reply := conn.gateway.sentinel.answer(conn, args)) is None:
+        raise _unknown_subcommand(args)
+    return reply
 
 
 def _config(conn: "RespConnection", args: list[bytes]) -> bytes:
@@ -647,9 +666,10 @@ LOCAL_COMMANDS = (
     LocalCommand("psubscribe", -2, partial(_subscribe, True), "listen to matching channels"),
     LocalCommand("unsubscribe", -1, partial(_unsubscribe, False), "stop listening to channels"),
     LocalCommand("punsubscribe", -1, partial(_unsubscribe, True), "stop listening to patterns"),
-    LocalCommand("pubsub", -2, _pubsub, "describe this node's subscriptions", slow=True),
+    LocalCommand("pubsub", -2, _pubsub, "describe the subscriptions", slow=True),
     LocalCommand("time", 1, _time, "get this node's time"),
-    LocalCommand("role", 1, _role, "get the role: always master"),
+    LocalCommand("role", 1, _role, "get the role: master, unless cut off"),
+    LocalCommand("sentinel", -2, _sentinel, "find a node that serves"),
     LocalCommand("info", -1, _info, "get server information", slow=True),
     LocalCommand("config", -2, _config, "get a few settings, or set the quota", slow=True),
     LocalCommand("command", -1, _command, "describe the supported commands", slow=True),

@@ -4,10 +4,12 @@ PUBLISH appends to a bounded buffer in the replicated state, so all subscribers 
 messages in one order. A gateway with subscribers polls its own replica's copy. SUBSCRIBE reads the
 number of the next message through the cluster, so a subscriber gets every message that is published
 after its confirmation and none from before its request, however far that replica lags.
+
+The counts of subscribers include those that other nodes report (`replica.subscribers`).
 """
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from concur.machines.redis.globs import Glob
@@ -36,6 +38,15 @@ class Subscriptions:
         self.count = 0
         self.by_name: dict[bytes, Subscribers] = {}
         self.by_connection: dict[RespConnection, dict[bytes, None]] = {}
+        self.remote: Mapping[bytes, int] = {}  # the number of subscribers at other nodes
+
+    def names(self) -> list[bytes]:
+        """Return the names that have a subscriber at any node."""
+        return list({**self.by_name, **self.remote})
+
+    def total(self, name: bytes) -> int:
+        """Return the number of subscribers of `name` at all nodes."""
+        return len(self.by_name.get(name, ())) + self.remote.get(name, 0)
 
 
 class PubSub:
@@ -49,6 +60,8 @@ class PubSub:
         self._next = 0  # number of the next message to deliver
         self._deliveries: Iterator[int] | None = None  # work left from the previous iteration
         self.polling = False
+        self.report: Callable[[dict[tuple[bool, bytes], int]], None] = lambda counts: None
+        """Takes this node's new counts, by whether the name is a pattern, and the name."""
 
     def subscribe(
         self, table: Subscriptions, conn: "RespConnection", names: Sequence[bytes], first: int
@@ -66,6 +79,7 @@ class PubSub:
                 table.count += 1
                 conn.subscribed += 1
             replies.append(_confirmation(conn, table.prefix + b"subscribe", bulk(name)))
+        self._report(table, names)
         if not self.polling:
             self.polling = True
             self._gateway.later(POLL_S, self._poll)
@@ -76,7 +90,9 @@ class PubSub:
     ) -> bytes:
         """Unsubscribe from `names`, or else from all, and return the confirmations."""
         own, word, replies = table.by_connection.pop(conn, {}), table.prefix + b"unsubscribe", []
-        for name in names or list(own):
+        names = names or list(own)
+        ended = [name for name in names if name in own]
+        for name in names:
             if name in own:
                 del own[name], table.by_name[name][conn]
                 if not table.by_name[name]:
@@ -87,7 +103,13 @@ class PubSub:
             replies.append(_confirmation(conn, word, bulk(name)))
         if own:
             table.by_connection[conn] = own
+        self._report(table, ended)
         return b"".join(replies) or _confirmation(conn, word, NIL[conn.protocol])
+
+    def _report(self, table: Subscriptions, names: Sequence[bytes]) -> None:
+        if names:
+            is_pattern = table is self.patterns
+            self.report({(is_pattern, name): len(table.by_name.get(name, ())) for name in names})
 
     def forget(self, conn: "RespConnection") -> None:
         """End all subscriptions of a connection."""
@@ -96,10 +118,12 @@ class PubSub:
             self.unsubscribe(self.patterns, conn)
 
     def receivers(self, channel: bytes) -> int:
-        """Return how many of this gateway's subscriptions match `channel`."""
-        patterns = self.patterns.by_name
-        matching = sum(len(patterns[name]) for name in patterns if self._matches(name, channel))
-        return len(self.channels.by_name.get(channel, ())) + matching
+        """Return how many subscriptions, at all nodes, match `channel`."""
+        names = self.patterns.names()
+        if len(self._globs) > len(names):  # some have ended at other nodes
+            self._globs = {name: self._globs[name] for name in names if name in self._globs}
+        matching = sum(self.patterns.total(name) for name in names if self._matches(name, channel))
+        return self.channels.total(channel) + matching
 
     def _matches(self, pattern: bytes, channel: bytes) -> bool:
         if pattern not in self._globs:

@@ -1,4 +1,4 @@
-"""Serve a Redis `Gateway` on a TCP port, and drive its expiry timer."""
+"""Serve a Redis `Gateway` on a TCP port, and drive its timer."""
 
 import asyncio
 import ssl
@@ -6,9 +6,7 @@ import ssl
 from concur.serve.net.resolve import bindable
 from concur.serve.redis.connection import RespConnection
 from concur.serve.redis.gateway import Gateway
-
-TICK_S = 0.1
-"""Interval between expiry checks. A key may expire this late, plus the latency of a command."""
+from concur.serve.redis.outage import TICK_S
 
 POLL_S = 0.01
 """Polling interval while waiting for connections to close."""

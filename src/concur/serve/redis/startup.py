@@ -1,4 +1,4 @@
-"""Start the Redis gateway of a node, and decide when it proposes a tick to expire keys."""
+"""Start the Redis gateway of a node, tell it of outages, and decide when it expires keys."""
 
 import asyncio
 import ssl
@@ -10,15 +10,21 @@ from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.features import QUOTAS
 from concur.machines import Redis
+from concur.machines.redis import Get
 from concur.machines.redis.keyspace import Keyspace, due, has_ttls
+from concur.messages import encode
 from concur.parts.execution import SlicedExecution
-from concur.serve.interfaces import Backend
+from concur.serve.interfaces import Backend, Core
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.growth import NEAR, needs_lift
 from concur.serve.redis.limits import BATCH_KEYS_MAX, Limits
+from concur.serve.redis.outage import PATIENT_S, TICK_S
+from concur.serve.redis.sentinel import Sentinel
 from concur.serve.redis.server import RedisServer
 from concur.serve.redis.ticks import RedisPreamble, expires_keys
+from concur.serve.replica.majority import Majority
+from concur.serve.replica.subscribers import Subscribers
 from concur.serve.system.fd_limits import files_max
 
 log = get_logger("concur.serve")
@@ -91,6 +97,43 @@ async def serve_redis(redis: RedisServer, address: str, tls: ssl.SSLContext | No
     except OSError as error:
         raise cannot_listen("redis", address, error) from None
     return join_address(host, port)
+
+
+def join_cluster(server: Core, gateway: Gateway, subscribers: Subscribers) -> None:
+    """Keep a `gateway` that is listening informed of its node's majority and of other gateways."""
+    config, pubsub, outage = server.config, gateway.pubsub, gateway.outage
+    host, port = split_address(server.addresses["redis"])
+    is_wildcard = host in ("0.0.0.0", "::")
+    if is_wildcard:
+        host = split_address(server.nodes[config.node])[0]
+    gateway.sentinel = Sentinel(config.cluster, subscribers.addresses)
+    if config.tls_files() or not is_wildcard:  # a certificate is for a name
+        gateway.sentinel.address = join_address(host, port)
+    pubsub.channels.remote, pubsub.patterns.remote = subscribers.remote
+    pubsub.report = subscribers.update
+    subscribers.announce(join_address(host, port))
+    outage.sends_loading = config.redis_outage_error == "LOADING"
+    outage.deadline_s = getattr(server.protocol, "deadline_s", outage.deadline_s)
+    if outage.sends_loading:
+        outage.deadline_s = max(outage.deadline_s, PATIENT_S)
+    if server.protocol.tags.runs_machine:  # otherwise a probe would become the decided value
+        server.spawn(_watch_majority(server, gateway))
+
+
+async def _watch_majority(server: Backend, gateway: Gateway) -> None:
+    submitter = server.upgrades.submitter()
+    submitter.stopwatch = None  # a probe is no client's request
+
+    def probe(done: Callable[[bool], None]) -> None:
+        submitter.submit([encode(Get(b""))], False, lambda found: done(isinstance(found, list)))
+
+    majority = Majority(server, probe)
+    while True:
+        await asyncio.sleep(TICK_S)
+        is_lost = majority.is_lost(TICK_S)
+        if is_lost != gateway.outage.is_cut_off:
+            log.info("Redis health checks %s", "fail: no majority" if is_lost else "pass again")
+        gateway.outage.update(is_lost, majority.is_in_doubt)
 
 
 class TickPolicy:

@@ -4,6 +4,8 @@
 | --- | --- |
 | `direct` | answer clients' local reads and watches |
 | `announcements` | keep a follower's state current while its clients wait |
+| `majority` | tell an outage from an election |
+| `subscribers` | share the counts of Redis subscribers with the other nodes |
 | `maintenance` | give a machine's background task access to the node |
 | `digests`, `divergence` | compare the replicas' states, and act on a difference |
 """

@@ -22,7 +22,9 @@ class Majority:
     def __init__(self, server: Backend, probe: Callable[[Callable[[bool], None]], None]) -> None:
         self._server, self._probe = server, probe
         self._suspected_s = 0.0
-        self._is_probing = self._is_lost = False
+        self._is_probing = self._is_lost = self._minority_serves = False
+        self.is_in_doubt = False
+        """Whether links to a majority are down, and no probe has succeeded without them."""
         self._leaderless_s = LEADERLESS_S
         for name, value in server.protocol.get_params().items():
             if name.endswith("election_timeout_s") and value:
@@ -35,6 +37,9 @@ class Majority:
         Calls are counted instead of time, so a pause of this process raises no alarm.
         """
         patience_s = self._patience_s()
+        lacks_links = patience_s == UNREACHABLE_S
+        self._minority_serves &= lacks_links
+        self.is_in_doubt = lacks_links and not self._minority_serves
         if patience_s is None:
             self._suspected_s, self._is_lost = 0.0, False
             return False
@@ -46,7 +51,7 @@ class Majority:
         return self._is_lost
 
     def _on_probe(self, has_succeeded: bool) -> None:
-        self._is_probing = False
+        self._is_probing, self._minority_serves = False, has_succeeded
         if has_succeeded:
             self._suspected_s, self._is_lost = 0.0, False
 

@@ -1,0 +1,137 @@
+"""What becomes of connections when a command fails, or the node is cut off from a majority.
+
+RESP does not show where a pipeline begins or ends, and clients such as redis-py send a whole
+pipeline again after LOADING or a lost connection. Three rules follow:
+
+* After one failed command, nothing more from that connection runs, so a pipeline has no hole.
+* The remaining requests get errors, and the connection is closed only when they have ended.
+* LOADING goes only to a connection on which no write has ever run.
+
+While the node is cut off, other requests wait here, unsent, so that their outcome stays definite.
+"""
+
+from typing import TYPE_CHECKING
+
+from concur.serve.redis.resp import error
+
+if TYPE_CHECKING:
+    from concur.serve.redis.connection import RespConnection
+    from concur.serve.redis.gateway import Gateway
+
+TICK_S = 0.1
+"""Interval between calls of `Gateway.tick`. A key may expire this late."""
+
+SILENT_S, FAILED_S = 1.0, 5.0
+"""A failed connection is closed between two requests: after this silence, or this time in all."""
+
+PATIENT_S = 120.0
+"""The least that a request waits for a majority if LOADING is wanted, but would not be safe."""
+
+NOT_EXECUTED = "TRYAGAIN the command was not executed: "
+MAYBE_EXECUTED = "INDEFINITE the command may have been executed: "
+NO_MAJORITY = error(NOT_EXECUTED + "this node cannot reach a majority")
+FOLLOWS_FAILURE = error(NOT_EXECUTED + "an earlier one on this connection failed; reconnect")
+_FAILURES = tuple(
+    f"-{words}".encode()
+    for words in (NOT_EXECUTED, MAYBE_EXECUTED, "TRYAGAIN the script was not executed")
+)
+
+
+def is_failure(reply: bytes) -> bool:
+    """Return whether `reply` is the gateway's TRYAGAIN or INDEFINITE, rather than a result."""
+    return reply.startswith(_FAILURES)
+
+
+def _retryable(reply: bytes) -> bytes:
+    return reply.replace(b"-TRYAGAIN", b"-LOADING", 1)
+
+
+class Outage:
+    """The failed connections of a gateway, and those that wait for a majority."""
+
+    def __init__(self, gateway: "Gateway") -> None:
+        self.is_cut_off = False
+        self.sends_loading = False
+        """Whether LOADING replaces TRYAGAIN where that is safe."""
+        self.deadline_s = 10.0
+        """How long a request waits for a majority."""
+        self._gateway = gateway
+        self._now_s = 0.0  # counts ticks, since a pause of this process is no client's silence
+        self._held: dict[RespConnection, float] = {}  # each with its deadline
+        self._failed: dict[RespConnection, tuple[float, float]] = {}  # its first and last error
+
+    def update(self, is_cut_off: bool, is_in_doubt: bool = False) -> None:
+        """Take the node's present standing, and hold, release or send requests accordingly.
+
+        With `sends_loading`, clients are expected to retry, also after a timeout. Requests are then
+        held from the first doubt on, so that few have an unknown outcome.
+        """
+        gateway, holds = self._gateway, is_cut_off or (is_in_doubt and self.sends_loading)
+        if (is_cut_off, holds) == (self.is_cut_off, gateway.is_holding):
+            return
+        self.is_cut_off, gateway.is_holding = is_cut_off, holds
+        if not holds:
+            self._held.clear()
+        for lane in (gateway.reads, gateway.writes, gateway.slowed):
+            for conn in [lane.waiting.popleft() for _ in range(len(lane.waiting))]:
+                if conn.id:
+                    conn.waiting = False
+                else:  # the gateway's own
+                    lane.waiting.append(conn)
+        for conn in list(gateway.connections.values()):
+            conn.advance()
+
+    def fail(self, conn: "RespConnection", reply: bytes) -> bytes:
+        """Run nothing more from `conn`. Return the failure `reply` as its client should get it."""
+        retries = self.sends_loading and not conn.has_written and reply.startswith(b"-TRYAGAIN")
+        conn.fail(_retryable(FOLLOWS_FAILURE) if retries else FOLLOWS_FAILURE)
+        self._held.pop(conn, None)
+        if not conn.is_lost():
+            self._failed[conn] = self._now_s, self._now_s
+        return _retryable(reply) if retries else reply
+
+    def turn_away(self, conn: "RespConnection") -> bytes:
+        """Return LOADING, whatever the setting, if the node is cut off and that is safe, or b"".
+
+        This is for the commands that clients send as they reconnect, where another error is fatal.
+        """
+        is_unused = not (conn.has_written or conn.busy or conn.bodies or conn.failure)
+        is_refused = self.is_cut_off and is_unused
+        return _retryable(self.fail(conn, NO_MAJORITY)) if is_refused else b""
+
+    def intercept(self, conn: "RespConnection") -> bool:
+        """Keep the requests of a failed or held `conn` back. Return whether any still wait."""
+        if conn.subscribed and (self.is_cut_off or conn.failure):
+            conn.closing = True
+        waiter = conn.waiter
+        is_blocked = waiter is not None and (waiter.queued or not (conn.bodies or conn.busy))
+        if conn.failure is None and is_blocked and self.is_cut_off and conn.release():
+            return False
+        if conn.busy or not (conn.bodies or conn.job or waiter):
+            return False
+        if conn.failure:
+            self._failed[conn] = self._failed[conn][0], self._now_s
+            conn.refuse(conn.failure)
+        elif (
+            conn.closing  # its client may have timed out, and be resending elsewhere
+            or (self.is_cut_off and (is_blocked or (self.sends_loading and not conn.has_written)))
+            or self._now_s >= self._held.setdefault(conn, self._now_s + self.deadline_s)
+        ):
+            if not (is_blocked and conn.release()):
+                conn.refuse(self.fail(conn, NO_MAJORITY))
+        else:
+            return True
+        return False
+
+    def tick(self) -> None:
+        """Fail the requests that have waited too long, and close the failed connections."""
+        self._now_s = now_s = self._now_s + TICK_S
+        for conn in [conn for conn, deadline_s in self._held.items() if now_s >= deadline_s]:
+            conn.advance()
+        for conn, (first_s, last_s) in list(self._failed.items()):
+            if now_s >= min(first_s + FAILED_S, last_s + SILENT_S) and conn.is_between_requests():
+                conn.finish()
+
+    def forget(self, conn: "RespConnection") -> None:
+        self._held.pop(conn, None)
+        self._failed.pop(conn, None)

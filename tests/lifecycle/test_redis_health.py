@@ -1,0 +1,84 @@
+"""Redis health checks and counts of subscribers, on whole nodes in virtual time."""
+
+from contextlib import contextmanager
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from concur.messages import decode, encode
+from concur.serve.net.addresses import split_address
+from concur.serve.replica.subscribers import Report, Subscribers
+from tests.lifecycle.files import scratch
+from tests.lifecycle.schedule import Schedule, found
+from tests.lifecycle.simulation import Simulation
+from tests.lifecycle.site import Site
+
+
+@contextmanager
+def cluster(protocol="raft"):
+    with scratch() as root, Simulation(1) as system:
+        schedule = Schedule.parse(f"{protocol} r 3 bootstrap 1")
+        site = Site(schedule, system, Path(root), lambda line: None)
+        found(site, Random(1))
+        site.wait(2)
+        yield site, *site.hosts
+
+
+def subscribe(site, host, command):
+    link = site.backend.connect(split_address(host.redis), 3.0)
+    link.sendall(command.encode() + b"\r\n")
+    assert b"subscribe" in link.recv(200)
+    return link
+
+
+@pytest.mark.parametrize("protocol", ["raft", "multi-paxos", "epaxos"])
+def test_only_the_node_that_is_cut_off_fails_its_health_check(protocol):
+    with cluster(protocol) as (site, *hosts):
+        for alone in hosts:  # one of them leads
+            site.backend.partition([alone])
+            for _ in range(22):
+                site.wait(0.5)
+                assert {site.redis(h, "PING") for h in hosts if h is not alone} == {b"+PONG\r\n"}
+            assert site.redis(alone, "PING").startswith(b"-LOADING")
+            site.heal()
+            site.wait(8)
+            assert site.redis(alone, "PING") == b"+PONG\r\n"
+
+
+def test_subscribers_count_while_their_node_is_reachable():
+    with cluster() as (site, a, b, c):
+        links = [subscribe(site, host, "SUBSCRIBE news") for host in (a, b, c)]
+        links += [subscribe(site, host, "PSUBSCRIBE n*") for host in (b, c)]
+        links.append(subscribe(site, b, "SUBSCRIBE " + " ".join(map(str, range(1000)))))
+        site.wait(0.2)
+        assert site.redis(a, "PUBSUB NUMSUB news").endswith(b":3\r\n")
+        assert site.redis(a, "PUBSUB NUMPAT") == b":1\r\n"
+        assert site.redis(a, "PUBLISH news x") == b":5\r\n"
+        assert site.redis(a, "SENTINEL SENTINELS orders").startswith(b"*2\r\n")
+        site.kill(a)
+        site.start(a, "--bootstrap")
+        site.wait(4)
+        assert site.redis(a, "PUBSUB CHANNELS").startswith(b"*1001\r\n")
+        assert site.redis(b, "PUBLISH news x") == b":4\r\n"
+        links.pop().close()
+        site.backend.partition([c])
+        site.wait(7)
+        assert site.redis(a, "PUBSUB CHANNELS") == b"*1\r\n$4\r\nnews\r\n"
+        assert site.redis(a, "PUBLISH news x") == b":2\r\n"
+
+
+def test_a_lost_report_is_made_up_for(monkeypatch):
+    with cluster() as (site, a, b, _):
+        with monkeypatch.context() as patch:
+            patch.setattr(Subscribers, "_transmit", lambda *arguments: None)
+            link = subscribe(site, b, "SUBSCRIBE news")
+        site.wait(1.5)
+        assert site.redis(a, "PUBSUB NUMSUB news").endswith(b":1\r\n")
+        link.close()
+
+
+def test_version_1_of_a_report_keeps_its_encoding():
+    stored = b"\x94\x01\x07\xa3h:1\x91\x92\x92\xc3\xc4\x02n*\x02"
+    report = Report(1, 7, "h:1", [((True, b"n*"), 2)])
+    assert (decode(stored, Report), encode(report)) == (report, stored)
