@@ -28,6 +28,7 @@ from concur.machines.transactions import Transactions
 from concur.node import Config
 from concur.runtime.addresses import server_hosts
 from concur.simulate.named_metrics import METRICS
+from concur.simulate.traffic import Traffic
 
 SEEDS_TO_RANK = 4
 Z_TO_RANK = 2.16
@@ -157,6 +158,16 @@ class Row(msgspec.Struct, frozen=True):
         """The busiest CPU, disk or link in any seed, and its headroom."""
         return tightest(run.bottleneck for run in self.runs if self.figures)
 
+    @property
+    def traffic(self) -> tuple[Traffic, ...]:
+        """The bytes and messages per second from each site to each other: the mean of the seeds."""
+        rates: dict[tuple[str, str], list[float]] = {}
+        for flow in (flow for run in self.runs if self.figures for flow in run.traffic):
+            own = rates.setdefault((flow.source, flow.target), [0.0, 0.0])
+            own[0] += flow.bytes_per_s / len(self.runs)
+            own[1] += flow.messages_per_s / len(self.runs)
+        return tuple(Traffic(*pair, *rates[pair]) for pair in sorted(rates))
+
     def as_json(self) -> dict[str, Any]:
         """Return the row as `concur compare --json` prints it; a missing metric is null."""
         row: dict[str, Any] = {"protocol": self.protocol}
@@ -169,6 +180,7 @@ class Row(msgspec.Struct, frozen=True):
             "clients": max(run.clients for run in self.runs),
             "fast_path_share": self.fast_path_share,
             "latency_ms_by_region": self.latency_ms_by_region,
+            "traffic": msgspec.to_builtins(list(self.traffic)),
             "failing_regions": self.failing_regions,
             "unavailable_s_by_region": self.unavailable_s_by_region,
             "phases": msgspec.to_builtins(self.phases),

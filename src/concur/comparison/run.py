@@ -33,6 +33,7 @@ from concur.simulate.downtime import Downtime, longest_gaps_s, lowered_after_los
 from concur.simulate.metrics import Samples
 from concur.simulate.request import Request
 from concur.simulate.simulation import SECONDS_MAX
+from concur.simulate.traffic import Traffic
 from concur.workloads import Recorded
 
 BINS = 150
@@ -129,6 +130,8 @@ class Run(msgspec.Struct, frozen=True):
     """The gaps in service after a loss, by region and kind."""
     successor: str | None = None
     """The server that was made to take over, so that the outage is no random sample."""
+    traffic: tuple[Traffic, ...] = ()
+    """What each site sent to each other in the measured time; after a loss, once settled."""
 
     def value(self, metric: str, region: str | None = None) -> float | None:
         """Return a `metric`, for the clients of `region` if given; None if it was not measured.
@@ -273,6 +276,7 @@ def _run_once(task: Task) -> Run:
         calm_gap_s=longest_gaps_s((r for r in measured if r.end_ns < fault_ns), placement.clients),
         longest_gap_s=longest_gaps_s(measured, placement.clients) if faults else {},
         gaps_s=gaps_s,
+        traffic=done.traffic_,
         successor=task.successor,
         more_clients_may_help=queueing and bool(calm or saturated_at),
     )
