@@ -82,7 +82,7 @@ class Application:
         """Do what a process supervisor does: RQ's worker exits on most connection errors."""
         for number, worker in enumerate(self.workers):
             if not worker.running:
-                _kill_group(worker)
+                kill_group(worker)
                 self.workers[number] = self._spawn_worker(number)
                 self.restarts += 1
 
@@ -120,10 +120,10 @@ class Application:
 
     def stop(self) -> None:
         for process in (self.producer, *self.workers):
-            _kill_group(process)
+            kill_group(process)
 
 
-def _kill_group(process: Process) -> None:
+def kill_group(process: Process) -> None:
     """Kill a process and its children. It leads a process group of its own."""
     with suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
