@@ -35,6 +35,10 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         The number of commands in its last saved snapshot.
     queued_commands, queued_reads : int or None
         The requests that wait at this replica; None if it has no such queue.
+    is_read_replica : bool
+        Whether it follows the log without a vote, to serve reads.
+    fresh_ns : int or None
+        Its state has every command that completed before this `uptime`; None if unknown.
     """
 
     members: tuple[str, ...]
@@ -45,6 +49,8 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     snapshot_index: int = 0
     queued_commands: int | None = None
     queued_reads: int | None = None
+    is_read_replica: bool = False
+    fresh_ns: int | None = None
 
     @property
     def follows(self) -> bool:

@@ -124,7 +124,7 @@ class TcpConnection:
 
     def _replicas(self, first: str | None) -> list[str]:
         assert self.client is not None
-        return sorted(self.client.replicas, key=lambda name: name != first)
+        return sorted(self.client.serving, key=lambda name: name != first)
 
     def explained(self, error: ConcurError) -> ConcurError:
         if isinstance(error, CommandRefused) or self.client is None:

@@ -18,14 +18,15 @@ from typing import Any, ClassVar, TypeVar
 
 from msgspec.structs import replace
 
-from concur.base import Role, Tags, parameter
+from concur.base import Protocol, Role, Tags, parameter
 from concur.effects import PeerDown, Start, Timer
 from concur.features import QUOTAS
 from concur.messages import Count, Message
 from concur.node import Node, on, seconds
 from concur.parts.client import Client, NotLeader, Operation, Read, Reply, Request
-from concur.parts.follower_reads import FollowerReads
+from concur.parts.follower_reads import FollowerReads, ReadIndex, ReadIndexReply
 from concur.parts.parameters import HeartbeatProtocol
+from concur.status import ReplicaStatus
 
 R = TypeVar("R", bound="RoleProtocol")
 
@@ -51,6 +52,7 @@ class FindNearest(Message, frozen=True):
     feature_level: ClassVar[int] = QUOTAS
 
     number: Count
+    staleness_ns: Count
 
 
 class Nearby(Message, frozen=True):
@@ -59,6 +61,9 @@ class Nearby(Message, frozen=True):
     feature_level: ClassVar[int] = QUOTAS
 
     number: Count
+
+
+ROLE_MESSAGES = (ReadIndex, ReadIndexReply, StaleRead, FindNearest, Nearby)
 
 
 class RoleTags:
@@ -163,12 +168,20 @@ class RoleProtocol(HeartbeatProtocol):
         return self._too_many_witnesses(len({*members} & {*self.witnesses}), len(members))
 
 
+def without_local_reads(protocol: Protocol) -> Protocol:
+    """Return `protocol` for the clients that have not asked for local reads."""
+    is_local = isinstance(protocol, RoleProtocol) and protocol.staleness_s
+    return protocol.clone().set_params(staleness_s=0.0) if is_local else protocol
+
+
 class RoleReplica(FollowerReads[R]):
     """Any replica of a cluster with roles. List it before the protocol's replica.
 
     The protocol calls `start_roles`, sends its log to `read_replicas`, and keeps witnesses from
     leading.
     """
+
+    is_behind: bool = True  # at the last `refresh`
 
     @abstractmethod
     def announce_commit(self, to: tuple[str, ...]) -> None:
@@ -182,6 +195,13 @@ class RoleReplica(FollowerReads[R]):
     def read_replicas(self) -> tuple[str, ...]:
         return tuple([r for r in self.config.universe if r in self.params.read_replicas])
 
+    def replica_status(self) -> ReplicaStatus:
+        status = super().replica_status()
+        if self.id not in self.read_replicas or self.id in status.members:
+            return status
+        is_behind = status.catching_up or (self.is_behind and self.feature_level >= QUOTAS)
+        return replace(status, is_read_replica=True, catching_up=is_behind, fresh_ns=self.fresh_ns)
+
     def start_roles(self, event: Start) -> None:
         able = [member for member in self.config.members if member not in self.params.witnesses]
         if event.kind == "new" and [self.id] == able[:1]:
@@ -192,6 +212,7 @@ class RoleReplica(FollowerReads[R]):
     @on(Timer("refresh"))
     def refresh(self) -> None:
         """Renew the bound on staleness, which also repeats a lost request."""
+        self.is_behind = self.fresh_ns is None or not self.is_following()
         if not self.is_following():
             self.redirect_held_reads()
         self.ask_for_index()
@@ -201,6 +222,10 @@ class RoleReplica(FollowerReads[R]):
         """Return whether this replica has been up to date recently, or has only just started."""
         patience_ns = seconds(2 * self.params.election_timeout_s[1])
         return self.feature_level >= QUOTAS and self.uptime - (self.fresh_ns or 0) < patience_ns
+
+    def is_within(self, staleness_ns: int) -> bool:
+        fresh_ns = self.fresh_ns
+        return fresh_ns is not None and self.uptime - fresh_ns < CLOCK_RATE_MIN * staleness_ns
 
     def execute_to(self, last: int, later: bool = False) -> None:
         before = self.committed
@@ -224,15 +249,15 @@ class RoleReplica(FollowerReads[R]):
 
     @on(StaleRead)
     def handle_stale_read(self, source: str, m: StaleRead) -> None:
-        fresh_ns = self.fresh_ns
-        if fresh_ns is not None and self.uptime - fresh_ns < CLOCK_RATE_MIN * m.staleness_ns:
+        if self.is_within(m.staleness_ns):
             self.answer_read(source, m)
         else:
             self.read(source, Read(m.session, m.seq, m.body))
 
     @on(FindNearest)
     def handle_find_nearest(self, source: str, m: FindNearest) -> None:
-        if self.is_following() if self.id in self.read_replicas else self.leader:
+        is_current = self.is_following() if self.id in self.read_replicas else bool(self.leader)
+        if self.feature_level >= QUOTAS and (is_current or self.is_within(m.staleness_ns)):
             self.send(source, Nearby(m.number))
 
 
@@ -268,6 +293,9 @@ class RoleClient(Client[Any]):
             to = self.reader
         elif operation.read and operation.to == self.reader:
             self.reader = ""
+        elif operation.read and timeouts and self.params.staleness_s:
+            self.survey()  # a read replica may serve it although there is no leader
+            to = self.reader or to
         super()._send(operation, to, timeouts, hops)
 
     def send_read(self, to: str, read: Read) -> None:
@@ -284,7 +312,7 @@ class RoleClient(Client[Any]):
             asked = tuple([r for r in asked if r in (self.address(""), *self.params.read_replicas)])
         if self.params.read_replicas:
             self.surveys += 1
-            self.broadcast(asked, FindNearest(self.surveys))
+            self.broadcast(asked, FindNearest(self.surveys, seconds(self.params.staleness_s)))
 
     @on(Nearby)
     def handle_nearby(self, source: str, m: Nearby) -> None:

@@ -122,7 +122,7 @@ class AsyncClient:
     ----------
     description : Description
         The cluster's name, protocol, state machine and node addresses.
-    protocol, tls, name, routing
+    protocol, tls, name, routing, staleness_s
         As for `connect`.
     machine : Machine, optional
         The cluster's state machine. By default, the one that the description names.
@@ -147,13 +147,19 @@ class AsyncClient:
         *,
         machine: Machine[Any, Any] | None = None,
         routing: str | Mapping[str, Any] | None = None,
+        staleness_s: float | None = None,
     ) -> None:
         if not isinstance(name, str) or not name or set("/:") & set(name):
             raise BadInput(f"name={name!r}, expected one without '/' and ':'")
         self.description = description
         self.protocol = description.make_protocol(protocol)
+        members = len(description.founders or self.replicas)
+        if staleness_s is not None:
+            if not self.protocol.read_replica_ids:
+                raise BadInput(f"staleness_s={staleness_s!r}: the cluster has no read_replicas")
+            asking = self.protocol.clone().set_params(staleness_s=staleness_s)
+            self.protocol = asking.validate(members)
         if routing is not None:
-            members = len(description.founders or self.replicas)
             self.protocol = with_routing(self.protocol, routing, members)
         self.machine = machine or description.make_machine()
         self.deadline_s: float = getattr(self.protocol, "deadline_s", 10.0)
@@ -215,6 +221,7 @@ class AsyncClient:
         token: str | None = None,
         machine: Machine[Any, Any] | None = None,
         routing: str | Mapping[str, Any] | None = None,
+        staleness_s: float | None = None,
     ) -> Self:
         """Look up the cluster at `where`, and return a client for it.
 
@@ -241,6 +248,9 @@ class AsyncClient:
         routing : str or mapping, optional
             How this client chooses replicas, instead of the cluster's setting: a policy such as
             "hedged", or parameters such as `{"routing": "hedged", "hedge_s": 0.005}`.
+        staleness_s : float, optional
+            Let a nearby read replica answer reads from its own state, which may lack the commands
+            of the last so many seconds, this client's included. By default reads are linearizable.
 
         Raises
         ------
@@ -248,7 +258,15 @@ class AsyncClient:
             If an argument is invalid, or no cluster description is found at `where`.
         """
         description = await discover(where, tls, token)
-        client = cls(description, protocol, tls, name, machine=machine, routing=routing)
+        client = cls(
+            description,
+            protocol,
+            tls,
+            name,
+            machine=machine,
+            routing=routing,
+            staleness_s=staleness_s,
+        )
         await client.wait_for_links()
         return client
 
@@ -269,6 +287,11 @@ class AsyncClient:
     def replicas(self) -> tuple[str, ...]:
         """The names of the cluster's current replicas, including spares."""
         return replicas_among(self.description.nodes, self.protocol)
+
+    @property
+    def serving(self) -> tuple[str, ...]:
+        """The replicas that are no witnesses."""
+        return tuple([name for name in self.replicas if name not in self.protocol.witness_ids])
 
     @property
     def unreachable(self) -> tuple[str, ...]:
@@ -636,7 +659,7 @@ class AsyncClient:
 
     async def _read_local(self, command: Any, node: str, deadline_s: float | None) -> Any:
         """Send a local read to `node`, or to each node in turn, until the deadline."""
-        replicas = self.replicas
+        replicas = self.serving
         if self._session is not None:
             raise BadInput("consistency 'local': a node of a sharded cluster has only some keys")
         if node and node not in replicas:
@@ -707,7 +730,7 @@ class Client:
 
     Parameters
     ----------
-    where, protocol, tls, name, token, machine, routing
+    where, protocol, tls, name, token, machine, routing, staleness_s
         As for `AsyncClient.connect`.
 
     Raises
@@ -733,11 +756,12 @@ class Client:
         token: str | None = None,
         machine: Machine[Any, Any] | None = None,
         routing: str | Mapping[str, Any] | None = None,
+        staleness_s: float | None = None,
     ) -> None:
         async def connect() -> None:
             self._client = await AsyncClient.connect(
                 where, protocol=protocol, tls=tls, name=name, token=token, machine=machine,
-                routing=routing,
+                routing=routing, staleness_s=staleness_s,
             )  # fmt: skip
 
         self._thread = LoopThread(self._close, "client")

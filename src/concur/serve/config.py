@@ -15,6 +15,7 @@ redis_outage_error = "TRYAGAIN" # or "LOADING", which Redis clients retry, where
 
 [parameters]                    # of the protocol
 election_timeout_s = [0.15, 0.3]
+witnesses = ["r3"]              # raft and multi-paxos; read_replicas come after the members
 
 [nodes]                         # the name of each replica, and where its peers reach it
 r1 = "127.0.0.1:7101"
@@ -58,6 +59,7 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.node import Config
 from concur.parts.membership import leader_candidates
+from concur.parts.roles import ROLE_PARAMETERS, without_local_reads
 from concur.parts.transactions.protocol import ShardedProtocol
 from concur.protocols import protocol as protocol_named
 from concur.runtime.addresses import placement, server_hosts
@@ -216,10 +218,14 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
         return self.nodes[self.node] if self.listen.peers is None else self.listen.peers
 
     def make_protocol(self) -> Protocol:
-        """Return the configured protocol, validated for this cluster's size. Raises BadInput."""
+        """Return the configured protocol, validated for this cluster's size. Raises BadInput.
+
+        It has no `staleness_s`, which applies only to the clients that ask for local reads.
+        """
         made = self._protocol()
         if not self.join:  # otherwise the size is not known yet
             made.validate(self.members or len(self.replicas))
+        made = without_local_reads(made)
         runs_on_tcp(made)
         return made
 
@@ -533,14 +539,45 @@ def is_host(text: str) -> bool:
     return text.isprintable() and not {" ", ","} & set(text)
 
 
+def _check_roles(config: NodeConfig, where: str) -> int:
+    """Return the number of read replicas. Raises BadInput unless the roles suit the nodes."""
+    if config.parameters.keys().isdisjoint(ROLE_PARAMETERS):
+        return 0
+    protocol = config._protocol().validate(NODES_MAX) if config.join else config.make_protocol()
+    witnesses, readers = protocol.witness_ids, protocol.read_replica_ids
+    if config.node in witnesses and (config.listen.redis or config.listen.etcd):
+        raise BadInput(f"{where}: {config.node} is a witness, expected no Redis or etcd listener")
+    for name in () if config.join else (*witnesses, *readers):
+        if name not in config.replicas:
+            known = ", ".join(config.replicas)
+            raise BadInput(f"{where}: parameters give {name!r:.70} a role, expected one of {known}")
+    if readers and not config.join and not (config.members and protocol.tags.membership):
+        check_founders(config, where)  # otherwise the voters may have changed since
+    return len(readers)
+
+
+def check_founders(config: NodeConfig, where: str) -> None:
+    """Raise BadInput if a new cluster would give a read replica a vote."""
+    for name in config.make_protocol().read_replica_ids:
+        if name in config.founders:
+            raise BadInput(
+                f"{where}: the read replica {name} is among the voters; set members to the number "
+                "of voters, and give them the names that sort first, by length and then by letter"
+            )
+
+
 def _check_members(config: NodeConfig, where: str) -> None:
+    readers = _check_roles(config, where)
     if config.join:
         return  # the cluster knows its founders
     members, nodes = config.members, len(config.replicas)
     if members is not None and not 1 <= members <= nodes:
         raise BadInput(f"{where}: members {members}, expected 1 to {nodes}, the number of nodes")
-    if members not in (None, nodes) and not protocol_named(config.protocol).tags.membership:
+    if (
+        members not in (None, nodes - readers)
+        and not protocol_named(config.protocol).tags.membership
+    ):
         raise BadInput(
             f"{where}: members {members} of {nodes} nodes, but {config.protocol} never changes its "
-            "members: expected all"
+            f"members: expected all{' but the read replicas' if readers else ''}"
         )

@@ -18,7 +18,7 @@ from concur.features import USES_LEVEL
 from concur.machines import Batch, Machine
 from concur.machines import machine as machine_named
 from concur.machines.lookahead import Lookahead
-from concur.messages import Codec, Message, encode
+from concur.messages import Message, encode
 from concur.node import Config, Node
 from concur.parts.membership import Order
 from concur.parts.switching import SwitchOrder
@@ -26,7 +26,7 @@ from concur.runtime.committed import Committed, committed_of
 from concur.serve.backup import seed
 from concur.serve.clocks.bounded_clock import BoundedClock
 from concur.serve.clocks.clock import Clock
-from concur.serve.config import NodeConfig
+from concur.serve.config import NodeConfig, check_founders
 from concur.serve.host import Host
 from concur.serve.lifecycle import startup
 from concur.serve.lifecycle.admission import Admission
@@ -49,6 +49,7 @@ from concur.serve.members.changes import Changes
 from concur.serve.members.description import Description, Report
 from concur.serve.members.gossip import Directory
 from concur.serve.members.preferred_leader import keep_leadership
+from concur.serve.members.roles import codec_of
 from concur.serve.members.topology import (
     as_seen_by_clients,
     reconfigure,
@@ -127,7 +128,7 @@ class Server:
         self.addresses: dict[str, str] = {}
         self.listen_address = ""
         """The address for peers as it was given. `addresses` has the resolved one."""
-        self.codec = Codec(self.protocol.messages())
+        self.codec = codec_of(self.protocol)
         self.store: Store
         self.transport: Transport
         self.host: Host
@@ -177,7 +178,7 @@ class Server:
     def use_config(self, config: NodeConfig) -> None:
         """Take a configuration with other parameters, before starting. Raises BadInput."""
         self.config, self.protocol = config, config.make_protocol()
-        self.codec = Codec(self.protocol.messages())
+        self.codec = codec_of(self.protocol)
         self._lay_out()
 
     def load_book(self, stored: book.Stored) -> None:
@@ -188,9 +189,10 @@ class Server:
     def _lay_out(self) -> None:
         """Derive the protocol's ids from the address book. Raises BadInput."""
         founders, replicas = self.directory.book.founders, replicas_among(self.nodes, self.protocol)
-        if replicas != founders and not self.protocol.tags.membership:
+        voters = tuple([r for r in replicas if r not in self.protocol.read_replica_ids])
+        if voters != founders and not self.protocol.tags.membership:
             raise Mismatch(
-                f"nodes {', '.join(replicas)}, but the cluster has {', '.join(founders)}, and "
+                f"nodes {', '.join(voters)}, but the cluster has {', '.join(founders)}, and "
                 f"{self.protocol.label} never changes its members; {Remedy.LIST_MEMBERS}"
             )
         self.topology: Config = topology_of(self.protocol, founders, replicas)
@@ -233,6 +235,7 @@ class Server:
         if not group and (self._storage[0] / seed.FILE).exists():
             raise BadInput(f"{self._storage[0]}: was restored from a backup; start without --init")
         for server in self.groups.values() if group is None else (self.groups[group],):
+            check_founders(server.config, "read_replicas")
             Store.make(*server._storage)
         if not group:
             self.directory.load(self.directory.stored)
@@ -503,7 +506,9 @@ class Server:
     @property
     def learners(self) -> tuple[str, ...]:
         """The replicas that follow the log without voting, as far as this node knows."""
-        names = getattr(getattr(self.replica, "configuration", None), "learners", ())
+        names = getattr(getattr(self.replica, "configuration", None), "learners", None)
+        if names is None:
+            return self.protocol.read_replica_ids
         return tuple(name.partition("#")[0] for name in names)  # Raft appends an incarnation
 
     @property
@@ -576,8 +581,9 @@ class Server:
 
     @property
     def gets_log(self) -> bool:
-        """Whether the replica is a voter or a learner. The state of any other goes stale."""
-        return self.config.node in (*self.members, *self.learners)
+        """Whether the replica is a voter, a learner or a read replica. Any other goes stale."""
+        status = self.replica_status()
+        return status.is_read_replica or self.config.node in (*status.members, *self.learners)
 
     def hand_over(self, successor: str) -> "asyncio.Future[Outcome]":
         """Make `successor` the leader, by an order that does not count as an operator's choice."""

@@ -40,6 +40,7 @@ def status(
     with ThreadPoolExecutor(THREADS_MAX) as pool:
         nodes = list(pool.map(fetch_status, found))
     alarms, warnings = [*splits(nodes), *_lines(nodes, "alarms")], _lines(nodes, "warnings")
+    warnings += _role_warnings(nodes)
     ready = not alarms and all(node["state"] == "ready" for node in nodes)
     if json:
         print_json({"ready": ready, "nodes": nodes, "alarms": alarms, "warnings": warnings})
@@ -52,7 +53,7 @@ def status(
         out().print(plain(f"{cluster}: {protocol}, machine {machine}{weaker}"))
     print_chain(nodes)
     _print_table(nodes)
-    summary = (_clocks, _fast_path, _builds, _level, _comparison)
+    summary = (_roles, _clocks, _fast_path, _builds, _level, _comparison)
     for line in filter(None, (*_shards(nodes), *(describe(nodes) for describe in summary))):
         out().print(plain(line), soft_wrap=True)
     for node in nodes:
@@ -154,6 +155,25 @@ def _shards(nodes: list[dict[str, Any]]) -> Iterator[str]:
         yield f"shard {number} ({' '.join(members)}): {', '.join(facts)}"
 
 
+def _roles(nodes: list[dict[str, Any]]) -> str:
+    """Name the witnesses, and the read replicas with the bounds on their staleness."""
+    return "; ".join(
+        f"{node['node']} is a {node['serves_as']}"
+        + (f", at most {s * 1e3:,.0f} ms behind" if (s := node.get("staleness_s")) else "")
+        for node in nodes
+        if "serves_as" in node
+    )
+
+
+def _role_warnings(nodes: list[dict[str, Any]]) -> Iterator[str]:
+    answered = [node for node in nodes if "parameters" in node]
+    for name in ("witnesses", "read_replicas"):
+        seen = {str(sorted(node["parameters"].get(name, ()))): node["node"] for node in answered}
+        if len(seen) > 1 and len({node.get("group") for node in answered}) == 1:
+            values = ", but ".join(f"{value} on {node}" for value, node in seen.items())
+            yield f"{name} is {values}; give every node the same [parameters]"
+
+
 def _clocks(nodes: list[dict[str, Any]]) -> str:
     """Give the largest error bound of the clocks, and where the bounds come from."""
     clocks = [node["clock"] for node in nodes if "clock" in node]
@@ -231,7 +251,7 @@ def _cells(node: dict[str, Any]) -> tuple[str, ...]:
     )
     return (
         name,
-        "no vote" if spare else node["state"],
+        "no vote" if spare and "serves_as" not in node else node["state"],
         leader,
         str(node.get("began", "")),
         f"{node.get('executed', 0):,}",

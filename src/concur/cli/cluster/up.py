@@ -12,7 +12,7 @@ import typer
 
 from concur._internal.extras import install_extra
 from concur._internal.text import plain
-from concur.base import REPLICAS_MAX
+from concur.base import REPLICAS_MAX, Protocol
 from concur.cli.options import Panel, Settings, with_settings
 from concur.cli.terminal import err
 from concur.errors import BadInput, whole
@@ -31,6 +31,8 @@ concur up multi-paxos --replicas 5 --port 6400 --dir ./data
 redis-cli -p 6400 set greeting hello
 
 concur up raft --machine coordination --port 2379
+
+concur up raft --witness r3 --read-replicas 2
 
 concur up adaptive-log --from-search found.json      # from concur search --json
 
@@ -82,8 +84,8 @@ def up(
         Path | None,
         CLUSTER.option(
             "Directory for data and logs; an existing cluster there is restarted, given the "
-            "same --replicas, --spares and --machine. Default: a temporary directory, removed on "
-            "exit.",
+            "same --replicas, --spares, --read-replicas and --machine. Default: a temporary "
+            "directory, removed on exit.",
             "DIR",
             flag="--dir",
         ),
@@ -134,6 +136,19 @@ def up(
             "search --json.",
         ),
     ] = None,
+    witness: Annotated[
+        str | None,
+        CLUSTER.option(
+            "For raft and multi-paxos: voters that serve no clients, such as r3.", "NODE,..."
+        ),
+    ] = None,
+    read_replicas: Annotated[
+        int,
+        CLUSTER.option(
+            "For raft, multi-paxos and adaptive-log: extra nodes that follow the log without "
+            "voting, and serve reads."
+        ),
+    ] = 0,
 ) -> None:
     """Run a real cluster of processes on this machine, until Ctrl-C.
 
@@ -154,7 +169,9 @@ def up(
         if instance.name != "adaptive-log":
             raise BadInput(f"--from-search: applies to adaptive-log, not to {instance.label}")
         instance = warm_start(from_search, **{name: instance.get_params()[name] for name in named})
-    instance.validate(replicas)
+    whole("--read-replicas", read_replicas, 0, REPLICAS_MAX)
+    _set_roles(instance, replicas, witness, read_replicas)
+    instance.validate(replicas).check_spares(replicas, len(instance.read_replica_ids))
     whole("--port", port, 0, PORT_MAX)
     if machine is None:
         served = instance.serves or ("redis",)
@@ -163,8 +180,10 @@ def up(
     if port and machine not in ("redis", "coordination"):
         raise BadInput(f"--port {port}: the {machine} machine has no Redis port; omit --port")
     whole("--spares", spares, 0, REPLICAS_MAX - replicas)
+    spares += read_replicas or len(instance.read_replica_ids)
     where = _placed(network, one_way, replica_regions, client_regions, replicas + spares)
     regions = where.place_replicas(replicas + spares) if where else ("",) * (replicas + spares)
+    regions = tuple(map(where.region_of, regions)) if where else regions
     instance = instance.located({f"r{at}": each for at, each in enumerate(regions, 1)})
     try:
         from concur.serve import local
@@ -187,6 +206,24 @@ def up(
     finally:
         if directory is None:
             shutil.rmtree(folder, ignore_errors=True)
+
+
+def _set_roles(protocol: Protocol, replicas: int, witness: str | None, readers: int) -> None:
+    """Turn --witness and --read-replicas into parameters. Raises BadInput."""
+    given: list[tuple[str, str, object]] = []
+    if witness is not None:
+        given.append(("--witness", "witnesses", tuple(map(str.strip, witness.split(",")))))
+    if readers and "spares_follow" in protocol.parameters:
+        protocol.set_params(spares_follow=True)
+    elif readers:
+        names = tuple([f"r{replicas + at + 1}" for at in range(readers)])
+        given.append(("--read-replicas", "read_replicas", names))
+    for option, name, value in given:
+        if name not in protocol.parameters:
+            raise BadInput(f"{option}: {protocol.label} has no such role; raft and multi-paxos do")
+        if protocol.get_params()[name]:
+            raise BadInput(f"{option}: the parameter {name} is set too, expected one of them")
+        protocol.set_params(**{name: value})
 
 
 def _placed(
@@ -285,6 +322,7 @@ async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | Non
         await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             starting.result()
+            first = next(c.listen for c in configs if c.node not in protocol.witness_ids)
             for config in configs:
                 listen = config.listen
                 redis = f"{_url(config, 'redis', listen.redis)}, " if listen.redis else ""
@@ -293,13 +331,12 @@ async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | Non
                 report(f"{node} at {redis}admin {_url(config, 'http', listen.admin)}{etcd}")
             for region in network.client_regions if network else ():
                 how = f"Client({str(folder)!r}, name={client_name(region)!r})"
-                if delays and configs[0].listen.redis:
+                if delays and first.redis:
                     how = _url(configs[0], "redis", await delays.redis_address(region))
                 report(f"clients in {region}: {how}")
-            if configs[0].machine == "coordination" and not configs[0].listen.etcd:
+            if configs[0].machine == "coordination" and not first.etcd:
                 report("no etcd port; --port opens one")
             report(f"data and logs in {folder}")
-            first = configs[0].listen
             url = _url(configs[0], "redis" if first.redis else "http", first.redis or first.admin)
             print(f"ready {url}", flush=True)
             either = [signalled, cluster.failed]

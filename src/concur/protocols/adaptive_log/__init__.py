@@ -37,7 +37,7 @@ Under a steady load, `concur search` finds the best arm without exploring in pro
 
 **Files.** `measuring.py` has the messages and the client, `epochs.py` the context and the
 predictions, `arms.py` and `placement.py` the candidates, `learner.py` the bandit, and `replica.py`
-the coordinator.
+the coordinator. `readers.py` makes the spares read replicas.
 
 **Paper.** C. Wu and others, "BFTBrain: Adaptive BFT Consensus with Reinforcement Learning" (NSDI
 2025).
@@ -100,6 +100,7 @@ class AdaptiveLog(VirtualLog):
     situations = ("sealed", "seal_forced", "choice", "advice")
     paper = "Wu and others, BFTBrain, NSDI 2025"
     tags = replace(VirtualLog.tags, memoise=False, loglets=(*VirtualLog.tags.loglets, AUTO))
+    later_parameters = (*VirtualLog.later_parameters, "spares_follow")
     covered_in_ = VirtualLog  # whose tests reach the inherited handlers
 
     objective: str = parameter(
@@ -178,6 +179,12 @@ class AdaptiveLog(VirtualLog):
         default=False,
         scope="node",
         doc="assume bounded clock drift, and add Raft and CRAQ with leases to arms",
+    )
+    spares_follow: bool = parameter(
+        default=False,
+        scope="node",
+        test_values=(False, False, True),
+        doc="spares are read replicas: they follow the log, and need no snapshot for a move",
     )
 
     replica: ClassVar[type[Node[VirtualLog]]] = AdaptiveReplica

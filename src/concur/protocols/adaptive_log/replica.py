@@ -26,7 +26,8 @@ from concur.protocols.adaptive_log.epochs import (
 )
 from concur.protocols.adaptive_log.learner import POOLED_MAX, Choice, Learner, learn, load
 from concur.protocols.adaptive_log.measuring import Echo, Measurement, RoundTrips
-from concur.protocols.adaptive_log.standby import CaughtUp, Standby
+from concur.protocols.adaptive_log.readers import Readers
+from concur.protocols.adaptive_log.standby import CaughtUp
 from concur.protocols.virtual_log.chain import Pairs, Segment
 from concur.protocols.virtual_log.replica import ORDERED, Peer
 from concur.values import Map, Set
@@ -58,7 +59,7 @@ PREPARATION_HORIZONS = 2
 """A move is abandoned if its new members have not caught up after this many times `horizon_s`."""
 
 
-class AdaptiveReplica(Standby, RoundTrips):
+class AdaptiveReplica(Readers, RoundTrips):
     """A replica of the virtual log whose memo is a `Learner`."""
 
     opts_in_ = (Synced, PeerDown)
@@ -69,7 +70,6 @@ class AdaptiveReplica(Standby, RoundTrips):
     peer_round_trips: Map[str, tuple[int, tuple[tuple[str, int], ...]]] = Map()  # ticks left, µs
     settled: Set[str] = Set()  # the members that serve the current segment, by their last report
     announced: tuple[int, Arm] | None = None  # the last choice that was logged, and its segment
-    age: int = 0  # of the current segment, in ticks
 
     # At the coordinator.
     draft: Learner | None = None  # the memo, and the epochs since
@@ -185,6 +185,8 @@ class AdaptiveReplica(Standby, RoundTrips):
         self.measure()
         self.age += 1
         self.continue_preparing()
+        if self.spares_follow:
+            self.tick_readers()
         self.ticks += self.requests > 0  # an epoch begins with its first report
         enough = self.params.epoch_requests
         if not self.coordinates or self.newcomers or self.measured not in (None, self.running):

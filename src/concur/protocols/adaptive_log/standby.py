@@ -77,6 +77,7 @@ class Standby(Replica):
     newcomers: tuple[str, ...] = ()  # invited to the current segment
     ready: Set[str] = Set()  # those that have answered the last invitation
     recorded: int = 0  # the number of the segment in `record`
+    recorded_from: int = 0  # up to this position, `record` has the end of the segment before
     record: Log[Command] = Log()  # by position
     record_bytes: int = 0
     invited_at: int = 0  # the position at the last invitation
@@ -86,6 +87,11 @@ class Standby(Replica):
     feeder: Feeder | None = None
 
     # --- members ----------------------------------------------------------------------------------
+
+    @property
+    def invited(self) -> tuple[str, ...]:
+        """The replicas for which this member keeps its record."""
+        return self.newcomers
 
     def begin_preparing(self, newcomers: tuple[str, ...]) -> None:
         """Invite `newcomers` to the segment that has just opened."""
@@ -100,7 +106,7 @@ class Standby(Replica):
 
     def invite(self) -> None:
         self.ready = Set()
-        self.broadcast(self.newcomers, Invitation(self.recorded, self.incarnation, self.invited_at))
+        self.broadcast(self.invited, Invitation(self.recorded, self.incarnation, self.invited_at))
         self.invited_at = self.record.last_index
 
     def forget_record(self) -> None:
@@ -113,7 +119,7 @@ class Standby(Replica):
 
     def on_executed(self, command: Command) -> None:
         super().on_executed(command)
-        if not self.newcomers or self.recorded != self.current.number:
+        if not self.invited or self.recorded != self.current.number:
             return
         if self.executed != self.record.last_index + 1:
             self.forget_record()  # the loglet has fetched a snapshot
@@ -129,10 +135,15 @@ class Standby(Replica):
     def is_recorded(self, m: Preparation) -> bool:
         return (m.number, m.incarnation) == (self.recorded, self.incarnation)
 
+    def segment_after(self, position: int) -> int:
+        """Return the number of the segment of the recorded command that follows `position`."""
+        return self.recorded - (position < self.recorded_from)
+
     @on(Follow)
     def handle_follow(self, source: str, m: Follow) -> None:
         known = source in self.config.universe
-        if known and self.is_recorded(m) and m.after >= self.record.base.index:
+        matches = (m.number, m.incarnation) == (self.segment_after(m.after), self.incarnation)
+        if known and matches and m.after >= self.record.base.index:
             self.following = self.following.put(source, m.after)
             self.feed()
 
@@ -140,15 +151,16 @@ class Standby(Replica):
     def feed(self) -> None:
         record = self.record
         for name, after in self.following.items():
-            if after >= record.last_index or self.is_congested(name, "follow"):
+            is_held = record.base.index <= after < record.last_index
+            if not is_held or self.is_congested(name, "follow"):
                 continue
             commands, size_bytes = record.since(after, BATCH_COMMANDS_MAX), 0
             for count, command in enumerate(commands):
-                if size_bytes >= BATCH_BYTES_MAX:
+                if size_bytes >= BATCH_BYTES_MAX or after < self.recorded_from == after + count:
                     commands = commands[:count]
                     break
                 size_bytes += command.weight
-            self.send(name, Executed(self.recorded, self.incarnation, after, commands))
+            self.send(name, Executed(self.segment_after(after), self.incarnation, after, commands))
             self.following = self.following.remove(name)
 
     @on(CaughtUp)

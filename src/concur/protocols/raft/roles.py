@@ -44,6 +44,12 @@ class RaftRoleReplica(RoleReplica["Raft"], Replica):
         missing = [named.get(r, r) for r in self.read_replicas if not target.name_at(r)]
         return replace(target, learners=(*target.learners, *missing))
 
+    def tick_heartbeat(self) -> None:
+        """Also notice a read replica that has been added to a running cluster."""
+        super().tick_heartbeat()
+        if not all(map(self.configuration.name_at, self.read_replicas)):
+            self.advance_change()
+
     def announce_commit(self, to: tuple[str, ...]) -> None:
         self.handle_announce_commit(self.id, AnnounceCommit(to))
 

@@ -29,7 +29,8 @@ async def _transfer_leadership(server: Core) -> None:
 
     if server.leader != server.config.node or not server.handles(TransferLeadership):
         return
-    if successor := next(filter(reaches, server.members), ""):
+    able = [name for name in server.members if name not in server.protocol.witness_ids]
+    if successor := next(filter(reaches, able), ""):
         done = server.hand_over(successor)
         while not done.done() and reaches(successor):  # it may be stopping too
             await asyncio.sleep(POLL_S)

@@ -25,6 +25,7 @@ from concur._internal.text import shell_command, toml_text
 from concur.base import Protocol, import_name
 from concur.errors import BadInput
 from concur.machines import machine as machine_named
+from concur.parts.roles import without_local_reads
 from concur.runtime.addresses import server_hosts
 from concur.serve.backup import seed
 from concur.serve.config import NODES_MAX, NodeConfig, read
@@ -79,17 +80,17 @@ def make(
     ports are chosen afresh. Unless the nodes are `nearby`, they get no local defaults.
     """
     members = len(universe(protocol, replicas).members)  # some protocols always have one
-    if spares and not protocol.tags.membership:
+    if spares > len(protocol.read_replica_ids) and not protocol.tags.membership:
         raise BadInput(f"--spares {spares}: but {protocol.label} never changes its members")
     if port and machine != "redis":
-        check_etcd(protocol, machine_named(machine), f"--port {port}")
+        check_etcd(without_local_reads(protocol), machine_named(machine), f"--port {port}")
     plan = directory / PLAN
     explicit = explicit_parameters(protocol, named)
     protocol = protocol.for_cluster(named)
     if plan.exists():
         existing = load(directory, protocol, members, machine, spares)
         for name, value in explicit.items():
-            if (before := existing[0].make_protocol().get_params()[name]) != value:
+            if (before := existing[0]._protocol().get_params()[name]) != value:
                 is_fixed = name in Settings.of(protocol).values
                 how = how_to_change(protocol, {name}) if is_fixed else "edit each node.toml"
                 raise BadInput(
@@ -119,6 +120,7 @@ def make(
     for i, name in enumerate(names):
         folder = directory / name
         make_directories(folder)
+        has_gateway = i < replicas and name not in protocol.witness_ids
         listing: dict[str, Any] = {
             "cluster": cluster,
             "node": name,
@@ -130,10 +132,10 @@ def make(
             "parameters": with_local_defaults(protocol, explicit, members) if nearby else explicit,
             "nodes": {n: f"127.0.0.1:{ports[j]}" for j, n in enumerate(names)},
             "listen": {
-                "redis": f"127.0.0.1:{clients[i]}" if machine == "redis" and i < replicas else "",
+                "redis": f"127.0.0.1:{clients[i]}" if machine == "redis" and has_gateway else "",
                 "admin": f"127.0.0.1:{ports[len(names) + i]}",
             }
-            | ({"etcd": f"127.0.0.1:{clients[i]}"} if serves_etcd and i < replicas else {}),
+            | ({"etcd": f"127.0.0.1:{clients[i]}"} if serves_etcd and has_gateway else {}),
         }
         _write_toml(folder / "node.toml", listing | ({"bootstrap": True} if backup else {}))
         config = read(folder / "node.toml")
@@ -284,7 +286,8 @@ def move_ports(
         values = read_toml(path, str(path))
         listen = values.setdefault("listen", {})
         name = "redis" if config.machine == "redis" else "etcd"
-        if is_numbered(config.node) and (listen.get(name) or (port and name == "etcd")):
+        serves = config.node not in config.make_protocol().witness_ids
+        if serves and is_numbered(config.node) and (listen.get(name) or (port and name == "etcd")):
             host = split_address(listen[name])[0] if listen.get(name) else "127.0.0.1"
             listen[name] = join_address(host, clients[int(config.node[1:]) - 1])
         if new_ports:

@@ -131,6 +131,10 @@ class Changes:
         if self._entry(name).state < State.LEAVING:
             if name not in server.topology.universe:
                 raise BadInput(f"node {name}: is not a replica, and cannot be removed")
+            if name in server.protocol.read_replica_ids:
+                raise DefiniteError(
+                    f"{name} is a read replica; first take it out of read_replicas on every node"
+                )
             leaving = {name, *self.directory.book.named(State.LEAVING)}
             rest = [member for member in server.members if member not in leaving]
             if not rest:
@@ -268,6 +272,9 @@ class Changes:
         staying = [member for member in server.members if member not in gone]
         if not joining and not leaving and len(staying) == len(server.members):
             return
+        if readers := [name for name in joining if name in server.protocol.read_replica_ids]:
+            self._advance(readers, State.JOINED)
+            return
         voters = tuple(dict.fromkeys((*staying, *joining)))
         if (new := [name for name in joining if name not in staying]) and (
             why := server.protocol.objection_to(voters)
@@ -277,7 +284,8 @@ class Changes:
             return
         if not self._most_are_up(voters):
             return
-        successor = next(filter(self._is_up, staying), "")
+        able = [name for name in staying if name not in server.protocol.witness_ids]
+        successor = next(filter(self._is_up, able), "")
         if node in leaving and successor and server.handles(TransferLeadership):
             await server.hand_over(successor)
             return

@@ -281,6 +281,8 @@ class Admin:
         if not server.handles(TransferLeadership):
             label = server.protocol.label
             return Response.error(501, f"{label} does not hand over leadership on request")
+        if to in (*server.protocol.witness_ids, *server.protocol.read_replica_ids):
+            return Response.error(400, f"{to} is a witness or a read replica, and cannot lead")
         return await self._order(Order(leader=to), {"leader": to})
 
     async def members(self, request: Request) -> Response:
@@ -303,6 +305,8 @@ class Admin:
             return Response.error(501, f"{server.protocol.label} never changes its members")
         if learners and not server.protocol.tags.learners:
             return Response.error(501, f"{server.protocol.label} has no learners")
+        if server.protocol.has_roles and (why := server.protocol.objection_to(members)):
+            return Response.error(400, why)
         return await self._order(Order(members, learners), {"members": members})
 
     async def switch(self, request: Request) -> Response:

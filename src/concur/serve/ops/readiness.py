@@ -77,11 +77,15 @@ class Readiness:
     def obstacle(self) -> Finding | None:
         """Return what keeps the replica from serving, as far as that shows without a probe."""
         server = self.server
-        if (found := self._own_obstacle()) or server.config.node not in server.members:
+        status = server.replica_status()
+        if found := self._own_obstacle():
             return found
+        if status.is_read_replica and status.catching_up:
+            return self._no_quorum() or _unready("it is a read replica, and is not up to date")
+        if server.config.node not in status.members:
+            return None
         if found := self._no_quorum():
             return found
-        status = server.replica_status()
         if status.catching_up:
             return _unready("it is fetching a snapshot")
         leaderless = server.protocol.tags.leader and status.leader == ""

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any
 from concur.base import Protocol
 from concur.serve.config import flat_parameters
 from concur.serve.members import book
+from concur.serve.members.roles import role_status
 from concur.serve.ops import profiler
 from concur.serve.ops.findings import Finding, lines_of
 from concur.serve.ops.switching import chain_status
@@ -15,12 +16,13 @@ if TYPE_CHECKING:
 
 def _parameters(protocol: Protocol) -> dict[str, Any]:
     """Return the parameters, except defaults that a client of an earlier release would reject."""
-    declared = type(protocol).parameters
-    return {
-        name: value
-        for name, value in flat_parameters(protocol).items()
-        if name not in protocol.later_parameters or value != declared[name].default
-    }
+    given, known = protocol.get_params(), {}
+    for name, value in flat_parameters(protocol).items():
+        outer, _, inner = name.rpartition("__")
+        owner = given.get(outer, protocol)
+        if inner not in owner.later_parameters or value != owner.parameters[inner].default:
+            known[name] = value
+    return known
 
 
 def health_status(found: list[Finding]) -> dict[str, Any]:
@@ -69,5 +71,6 @@ def status_of(server: "Server") -> dict[str, Any]:
         **health_status(server.health.current()),
         **{key: value for each in server.services for key, value in each.status().items()},
         **({"fast_path": {"fast": paths[0], "commands": paths[1]}} if paths else {}),
+        **role_status(server),
         **chain_status(server),
     }

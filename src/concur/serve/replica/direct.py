@@ -150,7 +150,7 @@ class ReadServer:
             raise BadInput("local read: the command is not read-only")
         if type(request) is HeldRead and len(commands) == 1 and self._delegated(client, request):
             return
-        result = self._query(request.body)
+        result = self.query(request.body)
         if isinstance(request, LocalRead):
             time = self._clock_ms(), self._standing()
             self._reply(client, LocalResult(request.number, result, *time))
@@ -189,7 +189,8 @@ class ReadServer:
         if self._timer is not None:
             self._timer.cancel()
 
-    def _query(self, body: bytes) -> bytes:
+    def query(self, body: bytes) -> bytes:
+        """Return the result of a read-only batch on the committed state."""
         replica = self._replica()
         state = caught_up(committed_of(replica).machine_state, self._clock_ms())
         if state is not replica.machine_state:
@@ -213,7 +214,7 @@ class ReadServer:
         changed, self._checked = state is not self._checked, state
         held, self._held = self._held, []
         for client, request, deadline_s in held:
-            result = self._query(request.body) if changed else NO_RESULT
+            result = self.query(request.body) if changed else NO_RESULT
             if result != NO_RESULT or now_s >= deadline_s:
                 self._answer(client, request, result)
             else:
