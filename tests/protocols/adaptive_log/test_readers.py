@@ -52,9 +52,9 @@ def test_a_spare_outlives_its_feeder(loglet):
 
 
 def test_a_spare_that_is_behind_the_record_gets_a_new_segment():
-    run = started(log_bytes_max=200)
+    run = started(log_bytes_max=1000)
     run.live.crash("r4")
-    write(run, 30)
+    write(run, 80)
     assert run.live.places["r1"].node.current.number == 1
     run.live.restart("r4")
     write(run, then_s=10)
