@@ -112,8 +112,9 @@ async def measure(args: argparse.Namespace, system: System) -> dict[str, float]:
         stack.callback(system.stop)
         system.start()
         print(f"{system.name}: {system.about}", flush=True)
-        if isinstance(system, ConcurEtcd):  # give it etcd's quota
-            command = ["admin", "limits", "--store-mib", "8192", "--dir", str(system.folder)]
+        if isinstance(system, ConcurEtcd):  # give it etcd's quota, and leave compaction to clients
+            limits = "--store-mib=8192", "--history-mib=8192", "--history-revisions=10000000"
+            command = ["admin", "limits", *limits, "--dir", str(system.folder)]
             subprocess.run([sys.executable, "-m", "concur", *command], check=True)
         keys = max(args.store_mb * 10**6 // args.value_bytes, 1)
         load = SoakLoad(system.endpoints, keys, args.value_bytes, args.watchers)

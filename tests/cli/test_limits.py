@@ -22,7 +22,7 @@ def test_limits_change_one_by_one_and_outlast_a_restart(tmp_path):
         async with nodes(tmp_path, machine="coordination") as cluster:
             await cluster.leader()
             done = await asyncio.to_thread(concur, *limits)
-            assert "keeps 50,000 revisions or 32 MiB, and the store 2,048 MiB" in done.stdout
+            assert "600 s, up to 600,000 revisions or 640 MiB, and the store 2,048 M" in done.stdout
             await asyncio.to_thread(concur_json, *limits, "--store-mib", "1")
             async with await AsyncClient.connect(tmp_path / "cluster") as client:
                 with pytest.raises(CommandRefused, match="database space exceeded"):

@@ -251,8 +251,8 @@ def test_the_machine_is_safe_to_replicate() -> None:
 
 def test_a_stored_snapshot_still_opens() -> None:
     assert MACHINE.restore(FIXTURE.read_bytes()) == Store(*every_command()).state
-    with pytest.raises(BadInput, match="format 3, expected 2"):
-        MACHINE.restore(b"\0\0\0\x01\x03")
+    with pytest.raises(BadInput, match="format 4, expected 3"):
+        MACHINE.restore(b"\0\0\0\x01\x04")
 
 
 def test_a_batch_of_puts_equals_the_puts_one_by_one() -> None:

@@ -83,8 +83,8 @@ class SoakLoad:
     async def _counting_errors(self, work: Coroutine[Any, Any, Any]) -> None:
         try:
             await work
-        except grpc.RpcError as error:  # Concur may have compacted by itself, which is no failure
-            self.counts["errors"] += error.code() != grpc.StatusCode.OUT_OF_RANGE
+        except grpc.RpcError:
+            self.counts["errors"] += 1
 
     async def _watch(self, client: int) -> None:
         call = self._channels[client].stream_stream("/etcdserverpb.Watch/Watch")()

@@ -61,5 +61,8 @@ class Connection(Protocol):
     def uptime(self) -> float:
         """Return the seconds on a monotonic clock that, unlike the loop's, counts a suspend."""
 
+    def lease_id(self) -> int:
+        """Return the id for a new lease, or 0 if the store can pick it without repeating one."""
+
     def unique(self) -> str:
         """Return a new, globally unique identifier."""

@@ -89,9 +89,8 @@ class AsyncLease:
         if self.id:
             raise errors.BadInput("the lease was already granted; create a new one")
         sent_s = self._clock()
-        granting = asyncio.create_task(
-            self._connection.propose(Grant(math.ceil(self.ttl_s * 1000)))
-        )
+        grant = Grant(math.ceil(self.ttl_s * 1000), self._connection.lease_id())
+        granting = asyncio.create_task(self._connection.propose(grant))
         try:
             await asyncio.wait([granting])
         except asyncio.CancelledError:

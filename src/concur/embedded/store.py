@@ -3,7 +3,7 @@
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from concur.embedded.background import Background
 from concur.embedded.connection import Connection
@@ -14,6 +14,7 @@ from concur.errors import BadInput, CommandRefused, whole
 from concur.machines.base import INT_MAX
 from concur.machines.coordination import commands as c
 from concur.machines.coordination.history import Event as RawEvent
+from concur.machines.coordination.history import marked, unmarked
 
 T = TypeVar("T")
 Data: TypeAlias = str | bytes
@@ -283,13 +284,14 @@ class AsyncStore:
         Parameters
         ----------
         history_revisions, history_bytes : int, optional
-            Older history is compacted automatically. Initially 50,000 revisions and 32 MiB.
+            Older history is compacted automatically. Initially 50,000 revisions and 32 MiB. A real
+            cluster raises those that you have not set, in order to keep ten minutes.
         store_bytes : int, optional
             The size beyond which the store refuses to grow. Initially 2 GiB.
         """
-        command = c.checked(c.Configure(history_revisions, history_bytes, store_bytes))
-        limits = await self._connection.propose(command)
-        return dict(zip(command.__struct_fields__, limits, strict=True))
+        given = asdict(c.checked(c.Configure(history_revisions, history_bytes, store_bytes)))
+        limits = await self._connection.propose(c.Configure(**marked(given)))
+        return unmarked(dict(zip(given, limits, strict=True)))
 
 
 def as_bytes(data: Data) -> bytes:

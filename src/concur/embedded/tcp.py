@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from concur.errors import CommandRefused, ConcurError, DefiniteError, IndefiniteError
+from concur.machines.coordination.leases import random_id
 from concur.serve.client import AsyncClient
 from concur.serve.replica.direct import ProbeResult
 from concur.serve.system.uptime import uptime_ns
@@ -118,6 +119,9 @@ class TcpConnection:
 
     def uptime(self) -> float:
         return uptime_ns() / 1e9
+
+    def lease_id(self) -> int:
+        return random_id(secrets.token_bytes)
 
     def unique(self) -> str:
         return secrets.token_hex(16)

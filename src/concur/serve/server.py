@@ -17,6 +17,7 @@ from concur.errors import BadInput, ConcurError
 from concur.features import USES_LEVEL
 from concur.machines import Batch, Machine
 from concur.machines import machine as machine_named
+from concur.machines.coordination.machine import KeepsStore
 from concur.machines.lookahead import Lookahead
 from concur.messages import Message, encode
 from concur.node import Config, Node
@@ -71,6 +72,7 @@ from concur.serve.replica.direct import (
 )
 from concur.serve.replica.divergence import Divergence
 from concur.serve.replica.maintenance import OwnNode
+from concur.serve.replica.retention import Retention
 from concur.serve.replica.subscribers import Subscribers
 from concur.serve.service import Service
 from concur.serve.shards.layout import full_name, needs_bound, shards_of, stored_machine
@@ -150,6 +152,8 @@ class Server:
         self.shards = Shards(self) if shards_of(self.protocol, self.topology) else None
         self.subscribers = Subscribers(self)
         self.services += tuple(filter(None, (self.bounded_clock, self.shards, self.subscribers)))
+        if isinstance(self._batch.inner, KeepsStore) and self.shards is None:
+            self.services += (Retention(self, self._batch.inner, self.capacity.free_memory),)
         self.etcd: EtcdServer | None = None
         if config.listen.etcd:
             keeps_store = check_etcd(self.protocol, self._batch.inner, "listen.etcd")

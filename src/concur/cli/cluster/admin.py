@@ -220,6 +220,10 @@ def limits(
     store_mib: Annotated[
         int | None, typer.Option(help="Refuse writes that grow keys and values beyond this size.")
     ] = None,
+    history_s: Annotated[
+        int | None,
+        typer.Option(help="Keep this many seconds of history, within its limits. Ends downgrades."),
+    ] = None,
     directory: endpoints.Directory = None,
     node: Node = None,
     token_file: endpoints.TokenFile = None,
@@ -232,14 +236,16 @@ def limits(
         ("--history-revisions", history_revisions, "history_revisions", 1),
         ("--history-mib", history_mib, "history_bytes", MIB),
         ("--store-mib", store_mib, "store_bytes", MIB),
+        ("--history-s", history_s, "history_s", 1),
     ):
         if value is not None:
             whole(option, value, 1, LIMIT_MAX)
             query[name] = value * unit
 
     def describe(row: dict[str, Any]) -> str:
+        age = f"{row['history_s']:,} s, up to " if row.get("history_s") else ""
         return (
-            f"the history keeps {row['history_revisions']:,} revisions or "
+            f"the history keeps {age}{row['history_revisions']:,} revisions or "
             f"{row['history_bytes'] / MIB:,g} MiB, and the store {row['store_bytes'] / MIB:,g} MiB"
         )
 

@@ -103,6 +103,9 @@ class SimulatedConnection:
     def uptime(self) -> float:
         return self.loop.time()
 
+    def lease_id(self) -> int:
+        return 0  # no client outlives the store of a simulation
+
     def unique(self) -> str:
         return "".join(f"{self._draws.below(1 << 32):08x}" for _ in range(4))
 

@@ -15,6 +15,7 @@ from concur.machines.coordination.commands import (
     Put as Put,
     Range as Range,
     Renew as Renew,
+    Retain as Retain,
     Revoke as Revoke,
     Status as Status,
     Tick as Tick,

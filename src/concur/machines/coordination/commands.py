@@ -14,7 +14,7 @@ from typing import Annotated, ClassVar, Literal, TypeAlias, TypeVar
 import msgspec
 
 from concur.errors import BadInput
-from concur.features import ANNOUNCED
+from concur.features import ANNOUNCED, QUOTAS
 from concur.machines.base import INT_MAX, INT_MIN, MachineCommand
 
 REQUEST_BYTES_MAX = 3 << 19
@@ -202,6 +202,17 @@ class Configure(_Command, frozen=True):
     store_bytes: Int = 0
 
 
+class Retain(Configure, frozen=True):
+    """Like `Configure`, and have the nodes keep `history_s` seconds of history. Returns all four.
+
+    The first one starts by raising each history limit that still has its initial value.
+    """
+
+    feature_level: ClassVar[int] = QUOTAS
+
+    history_s: Int = 0
+
+
 class Status(_Command, frozen=True):
     """Return `(revision, compacted revision, keys, bytes, leases)`."""
 
@@ -210,7 +221,11 @@ class Status(_Command, frozen=True):
 
 
 class Grant(_Command, frozen=True):
-    """Create a lease. If `lease` is 0, the machine picks the id. Returns `(revision, id)`."""
+    """Create a lease. Returns `(revision, id)`.
+
+    If `lease` is 0, the machine counts from 1, as it does again in a store that is created anew.
+    A client that can outlive the store should pass a random id.
+    """
 
     ttl_ms: Int
     lease: Int = 0
@@ -254,7 +269,7 @@ class Tick(_Command, frozen=True):
 
 
 Command: TypeAlias = (
-    Operation | Changes | PagedChanges | Compact | Configure | Status
+    Operation | Changes | PagedChanges | Compact | Configure | Retain | Status
     | Grant | Renew | Revoke | TimeToLive | ListLeases | LeaseClock | Tick
 )  # fmt: skip
 

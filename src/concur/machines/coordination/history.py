@@ -4,13 +4,14 @@ Watches read it forwards. A read of a past revision undoes it, starting from the
 Revisions are kept in chunks, so that recording one copies little and compaction drops whole chunks.
 """
 
-from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import zip_longest
 from operator import attrgetter
 from typing import Any, TypeAlias
 
 import msgspec
+from msgspec.structs import astuple
 
 from concur.machines.coordination.commands import Changes, Item, PagedChanges
 
@@ -35,6 +36,9 @@ SKIPPED_MAX = 256
 `CHUNK_BYTES`. That bounds the work that a waiting request repeats, and keeps an idle watch ahead of
 compaction.
 """
+
+SKIPPED_BYTES_MAX = 4 << 20
+"""The size of the compacted revisions that a store with an age keeps for idle watches."""
 
 SCANNED_MAX = 4096
 """Maximum number of revisions that one `Changes` examines."""
@@ -65,11 +69,54 @@ Revision: TypeAlias = tuple[Event, ...] | Large
 
 
 class Limits(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The limits that `Configure` sets."""
+    """The limits that `Configure` and `Retain` set. Stored logs rely on these initial values."""
 
     history_revisions: int = 50_000
     history_bytes: int = 32 << 20
     store_bytes: int = 2 << 30
+    history_s: int = 0
+
+    @property
+    def stored(self) -> tuple[int, ...]:
+        """The fields for snapshots and digests. Earlier releases know no age."""
+        return astuple(self)[: 4 if self.history_s else 3]
+
+    @property
+    def floor(self) -> tuple[int, ...]:
+        """The revisions and bytes that are kept at any age: a user's limit, or the initial one."""
+        return self._swapped(BY_AGE, INITIAL)[:2]
+
+    def by_age(self) -> "Limits":
+        """Return the limits after the first `Retain`."""
+        return self if self.history_s else Limits(*self._swapped(INITIAL, BY_AGE))
+
+    def _swapped(self, old: "Limits", new: "Limits") -> tuple[int, ...]:
+        rows = zip(astuple(self), astuple(old), astuple(new), strict=True)
+        return tuple([after if own == before else own for own, before, after in rows])
+
+
+INITIAL, BY_AGE = Limits(), Limits(600_000, 640 << 20, history_s=600)
+"""Ten minutes of 1,000 small updates a second, or of 100 updates of 5 kB."""
+
+
+_DEFAULTS = {
+    (name, getattr(limits, name))
+    for name in ("history_revisions", "history_bytes")
+    for limits in (INITIAL, BY_AGE)
+}
+
+
+def marked(limits: Mapping[str, int]) -> dict[str, int]:
+    """Add 1 to each of a user's `limits` that equals a default, so that it counts as set.
+
+    A flag in the state would need a new snapshot format, and so end downgrades.
+    """
+    return {name: value + ((name, value) in _DEFAULTS) for name, value in limits.items()}
+
+
+def unmarked(limits: Mapping[str, int]) -> dict[str, int]:
+    """Return `limits` as they were before `marked`."""
+    return {name: value - ((name, value - 1) in _DEFAULTS) for name, value in limits.items()}
 
 
 class Chunk(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -104,6 +151,17 @@ class History(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """The first revision that is still held."""
         return (self.spare[1] if self.spare else self.chunks[0] if self.chunks else self).first
 
+    @property
+    def extent(self) -> tuple[int, int]:
+        """The revisions and the bytes in closed chunks."""
+        start = self.chunks[0] if self.chunks else self
+        return self.first - start.first, self.offset - start.offset
+
+    @property
+    def is_cut(self) -> bool:
+        """Whether a limit made the last compaction. `compact` keeps some earlier revisions."""
+        return bool(self.chunks) and self.chunks[0].first == self.compacted
+
 
 def weight(item: Item | None) -> int:
     """Return the approximate size of `item` in bytes."""
@@ -120,7 +178,7 @@ def record(history: History, revisions: list[tuple[Revision, int]], limits: Limi
 
     The newest chunk does not count towards the size, or one large revision would end every watch.
     """
-    compacted, chunks, first, offset, kept, size, spare = msgspec.structs.astuple(history)
+    compacted, chunks, first, offset, kept, size, spare = astuple(history)
     tail = list(kept)
     for events, event_bytes in revisions:
         tail.append(events)
@@ -139,10 +197,23 @@ def record(history: History, revisions: list[tuple[Revision, int]], limits: Limi
     return History(compacted, chunks, first, offset, tuple(tail), size, spare)
 
 
-def compact(history: History, revision: int) -> History:
+def compact(history: History, revision: int, limits: Limits) -> History:
     """Return `history` compacted at `revision`, with the chunks that an idle watch may be in."""
-    chunks = history.chunks[_chunk_of(history, revision - 2 * SKIPPED_MAX) :]
-    return msgspec.structs.replace(history, compacted=revision, chunks=chunks, spare=None)
+    chunks, at = history.chunks, _chunk_of(history, revision - 2 * SKIPPED_MAX)
+    if limits.history_s:  # that many revisions of large values can be the whole history
+        own = _chunk_of(history, revision)
+        offset = (chunks[own] if own < len(chunks) else history).offset - SKIPPED_BYTES_MAX
+        at = max(at, bisect_right(chunks, offset, key=attrgetter("offset")) - 1)
+    return msgspec.structs.replace(history, compacted=revision, chunks=chunks[at:], spare=None)
+
+
+def first_within(history: History, revisions: int, size: int) -> int:
+    """Return the revision at which `record` would compact under these limits, or 0."""
+    if not (chunks := history.chunks):
+        return 0
+    by_size = bisect_left(chunks, chunks[-1].offset - size, key=attrgetter("offset"))
+    at = max(by_size, _chunk_of(history, history.first - max(revisions, 1)))
+    return chunks[at].first if at else 0
 
 
 def _chunk_of(history: History, revision: int) -> int:

@@ -14,7 +14,7 @@ A lease that has had more than `LARGE` keys is *large*. Its keys are then indexe
 alone, with their weights, so that its end need not pick them out of the store's tree.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import msgspec
 from msgspec.structs import replace
@@ -50,6 +50,11 @@ def find(leases: Leases, lease_id: int) -> Lease:
     if lease is None:
         raise Refused(LEASE_NOT_FOUND)
     return lease
+
+
+def random_id(random_bytes: Callable[[int], bytes]) -> int:
+    """Return a lease id with 62 random bits, above any that the machine picks."""
+    return 1 << 62 | int.from_bytes(random_bytes(8)) >> 2
 
 
 def grant(leases: Leases, lease_id: int, ttl_ms: int) -> tuple[Leases, int]:

@@ -5,7 +5,7 @@ from io import BytesIO
 from typing import Any, Protocol, get_args, runtime_checkable
 
 import msgspec
-from msgspec.structs import astuple, replace
+from msgspec.structs import asdict, astuple, replace
 
 from concur._internal.steps import Steps, finish
 from concur.features import FIRST
@@ -123,7 +123,7 @@ class Coordination(Machine[State, c.Command]):
 
     def digest_items(self, state: State) -> Iterator[Any]:
         past, table = state.history, state.leases
-        yield DIGEST_VERSION, state.revision, state.count(), state.size, state.limits
+        yield DIGEST_VERSION, state.revision, state.count(), state.size, state.limits.stored
         yield "marks", past.compacted, table.clock_ms, table.last_id
         yield from state.contents()
 
@@ -177,13 +177,15 @@ def _compact(state: State, command: c.Compact) -> tuple[State, int]:
         raise Refused(c.COMPACTED)
     if command.revision > state.revision:
         raise Refused(c.FUTURE_REVISION)
-    return replace(state, history=history.compact(state.history, command.revision)), state.revision
+    past = history.compact(state.history, command.revision, state.limits)
+    return replace(state, history=past), state.revision
 
 
 def _configure(state: State, command: c.Configure) -> tuple[State, Any]:
-    pairs = zip(astuple(command), astuple(state.limits), strict=True)
-    limits = tuple([new or old for new, old in pairs])
-    return replace(state, limits=history.Limits(*limits)), limits
+    limits = state.limits.by_age() if type(command) is c.Retain else state.limits
+    given = asdict(command)
+    limits = replace(limits, **{name: value for name, value in given.items() if value})
+    return replace(state, limits=limits), astuple(limits)[: len(given)]
 
 
 def _status(state: State, command: c.Status) -> tuple[State, Any]:
@@ -245,6 +247,7 @@ def _tick(state: State, command: c.Tick) -> tuple[State, bool]:
 _HANDLERS: dict[type, Callable[[State, Any], tuple[State, Any]]] = {
     c.Compact: _compact,
     c.Configure: _configure,
+    c.Retain: _configure,
     c.Status: _status,
     c.Grant: _grant,
     c.Renew: _renew,

@@ -6,7 +6,8 @@ first tree has all keys, and every event is written out.
 
 In format 1 a value can appear three times: as an item, in the event that wrote it, and in the event
 that replaced it. Format 2 lists the events newest first. If an event's item is the current one, or
-the previous item of the key's next event, its key stands for it.
+the previous item of the key's next event, its key stands for it. Format 3 adds the history's age to
+the limits, and is used only by a store that has one.
 """
 
 from collections import deque
@@ -29,7 +30,7 @@ from concur.machines.frames import FRAME_ITEMS, FrameReader, build_map, section
 from concur.messages import encode
 from concur.values import Map
 
-FORMAT = 2
+FORMAT = 3
 
 _Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 32)]
 _Head = tuple[
@@ -42,11 +43,12 @@ def to_frames(state: State, level: int) -> Iterator[Any]:
     """Yield the frames that encode `state` canonically, for replicas at the feature `level`."""
     past, leases, table = state.history, state.leases, state.leases.table.items()
     no_tree = 0, (), ()
-    yield FORMAT if level >= QUOTAS else 1
+    format = FORMAT if state.limits.history_s else 2 if level >= QUOTAS else 1
+    yield format
     yield (
         state.revision, (), no_tree, state.size,
         (past.compacted, (), past.first, past.offset, (), past.tail_bytes),
-        (leases.clock_ms, leases.last_id, (), no_tree), state.limits,
+        (leases.clock_ms, leases.last_id, (), no_tree), state.limits.stored,
     )  # fmt: skip
     leased = (state.keys_of(lease) for _, lease in table)
     sets = chain((state.walk(), tree.walk(leases.by_deadline)), leased)
@@ -58,7 +60,7 @@ def to_frames(state: State, level: int) -> Iterator[Any]:
         tuple(state.events(each)) if isinstance(each, Large) else each
         for each in chain(*[chunk.revisions for chunk in past.chunks], past.tail)
     ]
-    yield from section(_linked(state, revisions) if level >= QUOTAS else chain(*revisions))
+    yield from section(_linked(state, revisions) if format > 1 else chain(*revisions))
     yield from section(map(len, revisions))
     yield from section((chunk.first, chunk.offset, len(chunk.revisions)) for chunk in past.chunks)
 
@@ -109,7 +111,7 @@ def _nodes(node: Tree) -> Iterator[tuple[int, tuple[bytes, ...], int]]:
 
 def from_frames(reader: FrameReader) -> Generator[None, None, State]:
     """The inverse of `to_frames`, in steps. Raises BadInput."""
-    format = reader.expect_format(FORMAT, 1)
+    format = reader.expect_format(FORMAT, 2, 1)
     revision, _, _, size, marks, (clock_ms, last_id, _, _), limits = reader.frame(_Head)
     roots = iter((yield from _read_trees(reader)))
     ordered: deque[Item] = deque()

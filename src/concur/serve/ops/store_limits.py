@@ -2,15 +2,19 @@
 
 from collections.abc import Mapping
 
+from msgspec.structs import asdict
+
 from concur.errors import BadInput
 from concur.machines.base import INT_MAX
-from concur.machines.coordination.commands import Configure
+from concur.machines.coordination.commands import Configure, Retain
+from concur.machines.coordination.history import Limits, marked, unmarked
 from concur.machines.coordination.machine import KeepsStore
 from concur.serve.interfaces import Core
 from concur.serve.members.changes import Unsupported
 from concur.serve.replica.maintenance import OwnNode
+from concur.serve.replica.retention import may_retain
 
-NAMES = Configure.__struct_fields__
+NAMES = Retain.__struct_fields__
 
 
 async def configure(server: Core, query: Mapping[str, str]) -> dict[str, int]:
@@ -26,5 +30,7 @@ async def configure(server: Core, query: Mapping[str, str]) -> dict[str, int]:
             raise BadInput(f"unknown limit {name[:60]!r}, expected {', '.join(NAMES)}")
         if not (text.isdecimal() and len(text) < 20 and 0 < int(text) <= INT_MAX):
             raise BadInput(f"{name}={text[:60]!r}, expected a positive whole number of 63 bits")
-    command = Configure(**{name: int(text) for name, text in query.items()})
-    return dict(zip(NAMES, await OwnNode(server, batch).propose(command), strict=True))
+    given, node = marked({name: int(text) for name, text in query.items()}), OwnNode(server, batch)
+    has_age = "history_s" in given or batch.inner.store_of(node.state).limits.history_s
+    limits = Limits(*await node.propose((Retain if has_age else Configure)(**given)))
+    return unmarked(asdict(limits.by_age() if may_retain(server) else limits))

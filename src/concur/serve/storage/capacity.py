@@ -104,6 +104,10 @@ class Capacity(Service):
     def is_over_quota(self) -> bool:
         return (self._report.quota or 0) < 0
 
+    def free_memory(self) -> int:
+        """Return by how many bytes the state may still grow."""
+        return self._budget - self._total
+
     def link_up(self, peer: str) -> None:
         if self._report != Report(1, {}, None):
             self._send(peer)

@@ -1,0 +1,140 @@
+"""Keep the history of a coordination store by age.
+
+The machine has no time of day. Each node notes when it saw which revision, and the leader proposes
+an ordinary `Compact`. A node that lags or has restarted takes revisions for younger than they are,
+so it only compacts later.
+
+A store starts with the small limits that earlier releases assume, and `Retain` raises them. That
+command ends downgrades, so a node proposes it only when the history needs it, and only if the
+cluster has no earlier release to go back to.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+
+from concur.errors import CommandRefused, IndefiniteError
+from concur.features import QUOTAS
+from concur.machines.coordination import Compact, Retain, State, history
+from concur.machines.coordination.history import BY_AGE, INITIAL
+from concur.machines.coordination.machine import KeepsStore
+from concur.serve.interfaces import Core, Monitored
+from concur.serve.ops.findings import Finding
+from concur.serve.replica.maintenance import OwnNode
+from concur.serve.service import Service
+from concur.serve.system.environment import env
+
+POLL_S = 0.25
+SAMPLES = 60
+"""Samples, and so at most compactions, in the time for which the history is kept."""
+EARLY = 8
+"""The limits are raised when the history reaches this fraction of them, ahead of any burst."""
+REVISION_MEMORY_BYTES = 300
+WARN_S = 60.0
+"""How long a warning outlasts its cause."""
+
+
+def may_retain(server: Core) -> bool:
+    """Return whether the cluster takes up `Retain` without being asked to."""
+    upgrades = server.upgrades
+    own = upgrades.known.releases[server.config.node]
+    return upgrades.level >= QUOTAS and (upgrades.used >= QUOTAS or not own.since_ms)
+
+
+class Retention(Service):
+    """Compacts old history, and warns if a limit or the memory cuts the history short."""
+
+    server: Monitored
+    route = "/retention"
+
+    def __init__(self, server: Monitored, machine: KeepsStore, free: Callable[[], int]) -> None:
+        """`free` returns the bytes of the node's memory budget that keys and values leave."""
+        super().__init__(server)
+        self._machine, self._free = machine, free
+        self._samples: deque[tuple[float, int]] = deque()  # times and revisions
+        self._compacted = 0
+        self._proposing = False
+        self._warning: tuple[float, Finding] | None = None
+
+    def start(self) -> None:
+        server = self.server
+        if server.config.node in server.topology.universe:
+            self._node = OwnNode(server, server.upgrades.machine)
+            server.store.on_sync.append(lambda syncs: self._raise_limits())
+            server.spawn(self._run())
+
+    @property
+    def _state(self) -> State:
+        return self._machine.store_of(self._node.state)
+
+    async def _run(self) -> None:
+        while True:
+            await asyncio.sleep(POLL_S)
+            state = self._state
+            if state.limits.history_s and self._node.feature_level >= QUOTAS:
+                self._node.use_level(QUOTAS)  # the age may have come with a backup
+            if self._samples or not self.server.health.readiness.obstacle():
+                self._raise_limits()
+                self._check(state, env.monotonic())
+            self._compacted = state.history.compacted
+
+    def _raise_limits(self) -> None:
+        if (state := self._state).limits.history_s:
+            return
+        revisions, size = state.history.extent
+        grows = EARLY * max(revisions / INITIAL.history_revisions, size / INITIAL.history_bytes) > 1
+        if grows and may_retain(self.server):
+            self._propose(Retain())
+
+    def _check(self, state: State, now_s: float) -> None:
+        past, limits, samples = state.history, state.limits, self._samples
+        age_s, old = limits.history_s or BY_AGE.history_s, 0
+        if not samples or now_s >= samples[-1][0] + age_s / SAMPLES:
+            samples.append((now_s, state.revision))
+        while samples[0][0] <= now_s - age_s:
+            old = samples.popleft()[1]
+        if past.is_cut and past.compacted > max(self._compacted, samples[0][1]):
+            cause = f"{limits.history_revisions:,} revisions or {limits.history_bytes >> 20:,} MiB"
+            option = "--history-mib or --history-revisions" if limits.history_s else "--history-s"
+            self._warn(age_s, f"its limit of {cause}", f"use `concur admin limits` with {option}")
+        if not limits.history_s:
+            return
+        floor = history.first_within(past, *limits.floor)
+        short = min(self._first_affordable(past), floor)
+        if short > max(past.compacted, samples[0][1]):
+            self._warn(age_s, "the node's memory", "give it more, or lower --history-s")
+        revision = max(short, min(old, floor) if self.server.coordinates() else 0)
+        if revision > past.compacted:
+            self._propose(Compact(revision))
+
+    def _first_affordable(self, past: history.History) -> int:
+        """Return the revision from which on the history fits in memory, or 0 if all of it does."""
+        revisions, size = past.extent
+        memory = size // 2 + REVISION_MEMORY_BYTES * revisions  # a value counts in two events
+        if memory <= (free := max(self._free(), 0)):
+            return 0
+        share = 0.9 * free / memory
+        return history.first_within(past, int(share * revisions), int(share * size))
+
+    def _propose(self, command: Compact | Retain) -> None:
+        async def propose() -> None:
+            with suppress(CommandRefused, IndefiniteError):
+                await self._node.propose(command)
+            await asyncio.sleep(POLL_S)  # a follower executes it after the reply
+            self._proposing = False
+
+        if not self._proposing and self.server.gets_log:
+            self._proposing = True
+            self.server.spawn(propose())
+
+    def _warn(self, age_s: int, limit: str, advice: str) -> None:
+        cause = (
+            f"the history of {self.server.config.node} covers less than {age_s:,} s because of "
+            f"{limit}, so resumed watches and paged lists may fail"
+        )
+        self._warning = env.monotonic() + WARN_S, Finding("history", "warning", cause, advice)
+
+    def findings(self) -> Iterator[Finding]:
+        if self._warning and env.monotonic() < self._warning[0]:
+            yield self._warning[1]
