@@ -12,7 +12,7 @@ import h11
 import ngh2
 
 from concur.serve.etcd import listener
-from concur.serve.etcd.api import GRPC_METHODS
+from concur.serve.etcd.api import GRPC_METHODS, GRPC_SERVICES
 from concur.serve.etcd.limits import Limits
 from concur.serve.etcd.schema import pb
 from concur.serve.net.addresses import split_address
@@ -21,6 +21,8 @@ from tests.serve.sites import until
 
 DEADLINE_S = 240
 PATHS = {path.rpartition(b"/")[2].decode(): path for path in GRPC_METHODS}
+METHODS = GRPC_SERVICES | GRPC_METHODS
+ALL_PATHS = {path.rpartition(b"/")[2].decode(): path for path in METHODS}
 TOO_MANY = (8, "etcdserver: too many requests")
 NO_LEADER = (14, "etcdserver: no leader")
 
@@ -42,8 +44,8 @@ class Stream:
     """A call. `status` is set when it has ended. While it is not `reading`, its window closes."""
 
     def __init__(self, client, method, headers):
-        path = PATHS.get(method, method.encode())
-        request = GRPC_METHODS[path].request.DESCRIPTOR.name if method in PATHS else "PutRequest"
+        path = ALL_PATHS.get(method, method.encode())
+        request = METHODS[path].request.DESCRIPTOR.name if path in METHODS else "PutRequest"
         self.client, self._kind = client, getattr(pb, request.replace("Request", "Response"))
         head = {
             b":method": b"POST", b":scheme": b"http", b":path": path, b":authority": b"node",
@@ -154,7 +156,7 @@ class Grpc(asyncio.Protocol):
         return Stream(self, method, headers or {})
 
     def start(self, method, **fields):
-        request = GRPC_METHODS[PATHS[method]].request(**fields)
+        request = METHODS[ALL_PATHS[method]].request(**fields)
         return self.open(method).write(framed(request), end=True)
 
     async def call(self, method, **fields):

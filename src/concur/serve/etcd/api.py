@@ -5,19 +5,21 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from concur.machines import Refused
 from concur.machines.coordination import State
 from concur.machines.coordination import commands as c
+from concur.machines.coordination.leases import random_id
 from concur.machines.digest import entries
-from concur.serve.etcd import errors, translation
+from concur.serve.etcd import errors, locks, probes, translation
 from concur.serve.etcd.calls import Call
 from concur.serve.etcd.errors import Code, Error, Rejected
 from concur.serve.etcd.members import numeric_id
 from concur.serve.etcd.ranges import in_parts, serve_parts, serve_range
 from concur.serve.etcd.results import MACHINE
 from concur.serve.etcd.schema import pb
+from concur.serve.etcd.sessions import Session
 from concur.serve.etcd.snapshot import SnapshotStream
 from concur.serve.etcd.watches import WatchStream
+from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
     from concur.serve.etcd.gateway import Gateway
@@ -65,7 +67,7 @@ def _run_when_current(
         else:
             call.finish(error)
 
-    gateway.synchronize(start)
+    gateway.when_led(call, partial(gateway.synchronize, start))
 
 
 def put(gateway: "Gateway", call: Call, request: Any) -> None:
@@ -85,12 +87,7 @@ def txn(gateway: "Gateway", call: Call, request: Any) -> None:
 
 
 def _execute(gateway: "Gateway", call: Call, response: Any, command: c.Operation) -> None:
-    keys = translation.keys_visited(gateway.replica.state(), command)
-    if keys > (most := gateway.limits.txn_keys_max):
-        raise Refused(
-            f"the request would visit about {keys} keys in one step, expected at most {most}; "
-            "list them with a range outside a transaction, and delete them without prev_kv"
-        )
+    keys = gateway.keys_visited(command)
     gateway.submit(call, command, partial(_reply, gateway, call, response, command), keys)
 
 
@@ -116,7 +113,8 @@ def grant(gateway: "Gateway", call: Call, request: Any) -> None:
     def on_result(result: tuple[int, int]) -> None:
         gateway.reply(call, pb.LeaseGrantResponse(ID=result[1], TTL=ttl_s), result[0])
 
-    gateway.submit(call, c.Grant(1000 * ttl_s, request.ID), on_result)
+    lease = request.ID or random_id(env.random_bytes)
+    gateway.submit(call, c.Grant(1000 * ttl_s, lease), on_result)
 
 
 def revoke(gateway: "Gateway", call: Call, request: Any) -> None:
@@ -271,6 +269,8 @@ class Method(NamedTuple):
     request: Any
     handler: Callable[..., Any]
     streams: bool = False
+    has_many_responses: bool = False
+    """Whether it answers one request with a stream."""
 
 
 _METHODS = (
@@ -296,7 +296,26 @@ _METHODS = (
      Method(pb.SnapshotRequest, SnapshotStream, True)),
 )  # fmt: skip
 GRPC_METHODS = {f"/etcdserverpb.{name}".encode(): method for name, _, method in _METHODS}
-JSON_METHODS = {path: method for _, paths, method in _METHODS for path in paths.split()}
+_SERVICES = (
+    ("v3lockpb.Lock/Lock", "lock/lock", Method(pb.LockRequest, partial(Session, locks.lock))),
+    ("v3lockpb.Lock/Unlock", "lock/unlock",
+     Method(pb.UnlockRequest, partial(Session, locks.unlock))),
+    ("v3electionpb.Election/Campaign", "election/campaign",
+     Method(pb.CampaignRequest, partial(Session, locks.campaign))),
+    ("v3electionpb.Election/Proclaim", "election/proclaim",
+     Method(pb.ProclaimRequest, partial(Session, locks.proclaim))),
+    ("v3electionpb.Election/Leader", "election/leader",
+     Method(pb.LeaderRequest, partial(Session, locks.leader))),
+    ("v3electionpb.Election/Observe", "election/observe",
+     Method(pb.LeaderRequest, partial(Session, locks.observe), has_many_responses=True)),
+    ("v3electionpb.Election/Resign", "election/resign",
+     Method(pb.ResignRequest, partial(Session, locks.resign))),
+    ("grpc.health.v1.Health/Check", "", Method(pb.HealthCheckRequest, probes.check)),
+    ("grpc.health.v1.Health/Watch", "",
+     Method(pb.HealthCheckRequest, partial(Session, probes.watch), has_many_responses=True)),
+)  # fmt: skip
+GRPC_SERVICES = {f"/{name}".encode(): method for name, _, method in _SERVICES}
+JSON_METHODS = {path: method for _, paths, method in _METHODS + _SERVICES for path in paths.split()}
 
 _INSTEAD = {
     "auth": "clients authenticate with TLS certificates, which [security] configures",

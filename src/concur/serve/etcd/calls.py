@@ -5,7 +5,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
-from concur.serve.etcd.errors import Error
+from concur.serve.etcd.errors import NO_LEADER, TIMED_OUT, Error
 
 if TYPE_CHECKING:
     from concur.serve.etcd.gateway import Gateway
@@ -25,6 +25,20 @@ class Codec(Protocol):
 
     def join(self, message: Any, field: str, parts: Sequence[bytes]) -> Sequence[bytes]:
         """Return the pieces of the encoding of `message`, with `parts` as its `field`."""
+
+
+class ProtobufCodec:
+    """Concatenating protobuf encodings merges the messages, and so appends to repeated fields."""
+
+    def encode(self, message: Any) -> bytes:
+        data: bytes = message.SerializeToString()
+        return data
+
+    def part(self, message: Any, field: str) -> bytes:
+        return self.encode(message)
+
+    def join(self, message: Any, field: str, parts: Sequence[bytes]) -> Sequence[bytes]:
+        return (self.encode(message), *parts)
 
 
 class Stream(Protocol):
@@ -72,6 +86,11 @@ class Call(ABC):
         """Send the only response, and end the call."""
         self.send((self.codec.encode(message),))
         self.finish()
+
+    def fail(self, error: Error) -> None:
+        """Like `finish`, but keep a stream resumable: Go's client gives up on "no leader"."""
+        resumes = error == NO_LEADER and self.stream is not None and not self.requires_leader
+        self.finish(TIMED_OUT if resumes else error)
 
     def when_drained(self, callback: Callable[[], None]) -> None:
         """Call `callback` once, when the backlog is empty, unless the call is closed first."""

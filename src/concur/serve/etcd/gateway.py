@@ -2,8 +2,8 @@
 
 import asyncio
 import time
-from collections import Counter
-from collections.abc import Callable, Iterator
+from collections import Counter, deque
+from collections.abc import Callable, Container, Iterator
 from typing import Any
 
 from concur._internal.loggers import get_logger
@@ -12,9 +12,9 @@ from concur.errors import BadInput
 from concur.machines import Refused
 from concur.machines.coordination import State
 from concur.machines.coordination.machine import KeepsStore
-from concur.serve.etcd import errors
+from concur.serve.etcd import errors, translation
 from concur.serve.etcd.api import Method
-from concur.serve.etcd.calls import Call, Connection
+from concur.serve.etcd.calls import Call, Connection, Stream
 from concur.serve.etcd.errors import Error, Rejected
 from concur.serve.etcd.limits import Limits
 from concur.serve.etcd.members import numeric_id
@@ -26,6 +26,7 @@ from concur.serve.etcd.watches import WatchHub, WatchStream
 from concur.serve.interfaces import Backend
 from concur.serve.pipeline.batching import Pipeline, Request
 from concur.serve.replica.announcements import Announcements
+from concur.serve.replica.majority import Majority
 
 log = get_logger("concur.serve")
 
@@ -62,7 +63,9 @@ class Gateway:
         self.slicer = Slicer(self._on_failed_job)
         self.watches = WatchHub(self)
         self.connections: dict[Connection, None] = {}
-        self.streams: dict[Call, None] = {}
+        self.streams: dict[Call, float] = {}
+        """The calls that last, and when each began."""
+        self._unled: deque[tuple[float, Call, Callable[[], None], int]] = deque()
         self.counters: Counter[str] = Counter()
         self.building_bytes = 0
         """The size of the responses that are being built, and of queued watch requests."""
@@ -72,8 +75,8 @@ class Gateway:
         self._cluster_id = 0
         self._held_bytes = self._jobs = 0
         self._unflushed: dict[Connection, None] = {}
-        self._led_s = self.loop.time()  # when the replica last had a leader, or was no member
-        self._leaderless = self._probing = False
+        self._majority = Majority(server, self._probe, limits.no_leader_s)
+        self._leaderless = False
         self._timer = self.loop.call_later(0, self._tick)
 
     def stop(self) -> None:
@@ -86,19 +89,22 @@ class Gateway:
     def invoke(self, call: Call, method: Method, request: Any) -> None:
         """Run a unary call."""
         if self._admits(call):
-            self._guarded(call, method.handler, self, call, request)
+            self.guarded(call, method.handler, self, call, request)
 
     def open_stream(self, call: Call, method: Method) -> bool:
         """Start a streaming call, and return whether it was admitted."""
         if self._admits(call):
-            call.stream = method.handler(self, call)
-            self.streams[call] = None
+            self.attach(call, method.handler(self, call))
         return call.open
+
+    def attach(self, call: Call, stream: Stream) -> None:
+        """Make `call` one that lasts until its client leaves, or this node stops serving it."""
+        call.stream, self.streams[call] = stream, self.loop.time()
 
     def feed(self, call: Call, request: Any) -> None:
         """Pass a message to a streaming call."""
         if call.stream is not None:
-            self._guarded(call, call.stream.on_request, request)
+            self.guarded(call, call.stream.on_request, request)
 
     def _admits(self, call: Call) -> bool:
         self.counters["calls"] += 1
@@ -112,15 +118,15 @@ class Gateway:
         return call.open
 
     def _is_overloaded(self) -> bool:
-        pending = self.pipeline.pending + len(self.replica.waiting) + self._jobs
+        pending = self.pipeline.pending + len(self.replica.waiting) + self._jobs + len(self._unled)
         return pending >= self.limits.pending_max or self.is_full()
 
-    def _guarded(self, call: Call, function: Callable[..., Any], *arguments: Any) -> None:
+    def guarded(self, call: Call, function: Callable[..., Any], *arguments: Any) -> None:
         """Call `function`, and end `call` if it raises. No request can stop the node."""
         try:
             function(*arguments)
         except Rejected as rejected:
-            call.finish(rejected.error)
+            call.fail(rejected.error)
         except (BadInput, Refused) as error:
             call.finish(errors.of_machine(str(error)))
         except Exception:
@@ -134,16 +140,38 @@ class Gateway:
 
         def done(answer: bytes | Outcome) -> None:
             if type(result := result_of(answer)) is Error:
-                call.finish(result)
+                call.fail(result)
             elif call.open:
-                self._guarded(call, on_result, result)
+                self.guarded(call, on_result, result)
 
-        if self._leaderless or not self.replica.follows:
-            raise Rejected(errors.NO_LEADER)
         if call.stream is not None and self._is_overloaded():
             raise Rejected(errors.TOO_MANY_REQUESTS)
-        request = Request(MACHINE.encode(command), done, lambda: not call.open, keys)
-        self.pipeline.add(request, MACHINE.read_only(command))
+        body, reads = MACHINE.encode(command), MACHINE.read_only(command)
+        request = Request(body, done, lambda: not call.open, keys)
+        if self.is_led:
+            self.pipeline.add(request, reads)
+        else:
+            self.when_led(call, lambda: self.pipeline.add(request, reads), len(body))
+
+    def when_led(self, call: Call, resume: Callable[[], None], size: int = 0) -> None:
+        """Call `resume`, which holds `size` bytes, if there is a leader in time. Or fail `call`."""
+        if self.is_led:
+            resume()
+        elif call.requires_leader or not self.replica.follows:
+            call.fail(errors.NO_LEADER)
+        else:
+            self.building_bytes += size
+            self._unled.append((self.loop.time() + self.limits.leader_wait_s, call, resume, size))
+
+    def keys_visited(self, command: Any) -> int:
+        """Estimate the keys that `command` visits. Raises Refused if they are too many."""
+        keys = translation.keys_visited(self.replica.state(), command)
+        if keys > (most := self.limits.txn_keys_max):
+            raise Refused(
+                f"the request would visit about {keys} keys in one step, expected at most {most}; "
+                "list them with a range outside a transaction, and delete them without prev_kv"
+            )
+        return keys
 
     def synchronize(self, done: Callable[[Error | None], None]) -> None:
         """Call `done` when the replica is current, or at once if it has long had no leader."""
@@ -199,6 +227,11 @@ class Gateway:
         """The latest revision that this node knows of."""
         return max(self.replica.revision, self.replica.state().revision)
 
+    @property
+    def is_led(self) -> bool:
+        """Whether a command has a chance to be executed."""
+        return self.replica.follows and not self._leaderless
+
     def leader(self) -> str:
         """Return the leader that keeps this replica current, or "" if there is none.
 
@@ -228,10 +261,10 @@ class Gateway:
     def has_diverged(self) -> bool:
         return bool(self._alarms())
 
-    def problems(self) -> list[str]:
+    def problems(self, excluded: Container[str] = ()) -> list[str]:
         """Return what makes the node unhealthy, even if it has a leader."""
-        full = ["ALARM NOSPACE"] if self.lacks_space() else []
-        return full + self._alarms()
+        full = ["ALARM NOSPACE"] if self.lacks_space() and "NOSPACE" not in excluded else []
+        return full + ([] if "CORRUPT" in excluded else self._alarms())
 
     def on_progress(self) -> None:
         """Resume what waits for the replica, after the turn in which it may have executed."""
@@ -248,28 +281,29 @@ class Gateway:
         now_s, replica = self.loop.time(), self.replica
         replica.follows = self.server.gets_log
         replica.has_caught_up &= replica.follows
-        if self.leader():
+        if not replica.ready and self.leader():
             replica.become_ready()
-            self._led_s = now_s
-        elif not replica.follows:
-            self._led_s = now_s
-        elif not self._probing:  # with flexible quorums, a minority may still serve
-            self._probing = True
-            replica.synchronize(self._on_probe)
-        self._leaderless = now_s - self._led_s >= self.limits.no_leader_s
+        self._leaderless = replica.follows and self._majority.is_lost(TICK_S)
         if not replica.follows:
             # The Go client resumes a watch at another node, unless the error is "no leader".
             self.end_streams(errors.STOPPED)
         elif self._leaderless:
-            for call in list(self.streams):
-                if call.requires_leader or (type(call.stream) is WatchStream and not replica.ready):
-                    call.finish(errors.NO_LEADER)
+            for call, began_s in list(self.streams.items()):
+                # A node that has not caught up cannot start a watch, but another node may.
+                is_stuck = type(call.stream) is WatchStream and not replica.ready
+                if call.requires_leader or (is_stuck and now_s >= began_s + self.limits.catch_up_s):
+                    call.fail(errors.NO_LEADER)
+        while self._unled and (self.is_led or now_s >= self._unled[0][0]):
+            _, call, resume, size = self._unled.popleft()
+            self.building_bytes -= size
+            if self.is_led and call.open:
+                self.guarded(call, resume)
+            else:
+                call.fail(errors.NO_LEADER)
         self.on_progress()
 
-    def _on_probe(self, error: Error | None) -> None:
-        self._probing = False
-        if error is None:
-            self._led_s = self.loop.time()
+    def _probe(self, done: Callable[[bool], None]) -> None:
+        self.replica.synchronize(lambda error: done(error is None))
 
     # --- connections ------------------------------------------------------------------------------
 

@@ -13,9 +13,9 @@ import ngh2
 from google.protobuf.message import DecodeError
 
 from concur.serve.etcd import errors
-from concur.serve.etcd.api import GRPC_METHODS, Method, unimplemented
+from concur.serve.etcd.api import GRPC_METHODS, GRPC_SERVICES, Method, unimplemented
 from concur.serve.etcd.authority import AuthorityRepair
-from concur.serve.etcd.calls import WRITE_BYTES, Call, Connection
+from concur.serve.etcd.calls import WRITE_BYTES, Call, Connection, ProtobufCodec
 from concur.serve.etcd.errors import Code, Error, Rejected
 
 if TYPE_CHECKING:
@@ -33,20 +33,6 @@ _UNESCAPED = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 _CONFIGURATION = ngh2.Configuration(
     stream_reset_rate_limit=(RESETS_PER_S, RESETS_PER_S), max_inbound_header_list_size=16 << 10
 )
-
-
-class ProtobufCodec:
-    """Concatenating protobuf encodings merges the messages, and so appends to repeated fields."""
-
-    def encode(self, message: Any) -> bytes:
-        data: bytes = message.SerializeToString()
-        return data
-
-    def part(self, message: Any, field: str) -> bytes:
-        return self.encode(message)
-
-    def join(self, message: Any, field: str, parts: Sequence[bytes]) -> Sequence[bytes]:
-        return (self.encode(message), *parts)
 
 
 class GrpcCall(Call):
@@ -176,7 +162,7 @@ class GrpcConnection(Connection):
     def _on_headers(self, event: ngh2.RequestReceived) -> None:
         headers = dict(event.headers)
         path = headers.get(b":path", b"")
-        method = GRPC_METHODS.get(path)
+        method = GRPC_METHODS.get(path) or GRPC_SERVICES.get(path)
         call = GrpcCall(self, event.stream_id, method, headers.get(b"hasleader") == b"true")
         self.calls[call.id] = call
         if not headers.get(b"content-type", b"").startswith(b"application/grpc"):

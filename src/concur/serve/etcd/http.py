@@ -1,4 +1,4 @@
-"""Serve etcd's JSON gateway, `/version` and `/health` on an HTTP/1.1 connection.
+"""Serve etcd's JSON gateway, `/version` and the probes on an HTTP/1.1 connection.
 
 A streaming method reads all its requests from the body, and sends each response in a chunk of its
 own, as `{"result": ...}`.
@@ -9,12 +9,11 @@ from collections import deque
 from collections.abc import Sequence
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
-from urllib.parse import parse_qs
 
 import h11
 from msgspec.json import encode
 
-from concur.serve.etcd import errors
+from concur.serve.etcd import errors, probes
 from concur.serve.etcd.api import CLUSTER_VERSION, JSON_METHODS, VERSION, Method, unimplemented
 from concur.serve.etcd.calls import WRITE_BYTES, Call, Connection
 from concur.serve.etcd.errors import Code, Error, Rejected
@@ -23,6 +22,7 @@ from concur.serve.etcd.json_codec import JsonCodec, parse
 if TYPE_CHECKING:
     from concur.serve.etcd.gateway import Gateway
 
+JSON = "application/json"
 HEAD_BYTES_MAX = 16 << 10
 FROM_BROWSER = Error(Code.PERMISSION_DENIED, "concur: requests from web pages are not served")
 """Without it, any page that a user of this machine opens could write to a loopback port."""
@@ -49,18 +49,18 @@ class JsonCall(Call):
         super().__init__(connection, requires_leader)
         self.streams = self._responded = False
 
-    def send(self, pieces: Sequence[bytes], status: int = 200) -> None:
+    def send(self, pieces: Sequence[bytes]) -> None:
         if self.streams:
             pieces = (b'{"result":', *pieces, b"}\n")
-        self._send(pieces, status)
+        self._send(pieces, 200)
 
-    def _send(self, pieces: Sequence[bytes], status: int) -> None:
+    def _send(self, pieces: Sequence[bytes], status: int, kind: str = JSON) -> None:
         if not self.open:
             return
         data = Pieces(pieces)
         if not self._responded:
             self._responded = True
-            self.connection.send_head(status, None if self.streams else len(data))
+            self.connection.send_head(status, None if self.streams else len(data), kind)
         self.connection.send(h11.Data(data=data))  # type: ignore[arg-type]
 
     def finish(self, error: Error | None = None) -> None:
@@ -79,8 +79,11 @@ class JsonCall(Call):
         self.connection.send(h11.EndOfMessage())
 
     def answer(self, status: int, value: Any) -> None:
-        """End the call with a plain JSON value."""
-        self.send((encode(value),), status)
+        """End the call with a plain JSON value, or with a string as text."""
+        if isinstance(value, str):
+            self._send((value.encode(),), status, "text/plain; charset=utf-8")
+        else:
+            self._send((encode(value),), status)
         self.finish()
 
     @property
@@ -165,12 +168,12 @@ class HttpConnection(Connection):
         method = JSON_METHODS.get(rest) if prefix in ("v3", "v3beta") else None
         if b"origin" in headers:
             call.finish(FROM_BROWSER)
-        elif path in ("/version", "/health") and head.method not in (b"GET", b"HEAD"):
+        elif (path == "/version" or path in probes.PATHS) and head.method not in (b"GET", b"HEAD"):
             call.finish(Error(Code.UNIMPLEMENTED, f"concur: {path} expects GET"))
         elif path == "/version":
             call.answer(200, {"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION})
-        elif path == "/health":
-            self._check_health(call, parse_qs(query).get("serializable") == ["true"])
+        elif path in probes.PATHS:
+            probes.probe(self.gateway, call, path, query)
         elif method is None:
             call.finish(unimplemented(path))
         elif head.method != b"POST":
@@ -181,21 +184,11 @@ class HttpConnection(Connection):
             except Rejected as rejected:
                 call.finish(rejected.error)
 
-    def _check_health(self, call: JsonCall, local: bool) -> None:
-        def answer(error: Error | None) -> None:
-            reason = "; ".join(self.gateway.problems()) or (error.message if error else "")
-            health = {"health": "false" if reason else "true", "reason": reason}
-            call.answer(503 if reason else 200, health)
-
-        if local:
-            answer(None if self.gateway.replica.ready else errors.NO_LEADER)
-        else:
-            self.gateway.synchronize(answer)
-
     def _call_method(self, call: JsonCall, method: Method, requests: list[Any]) -> None:
         if not method.streams:
             if len(requests) > 1:
                 raise errors.invalid(f"{len(requests)} JSON objects, expected one")
+            call.streams = method.has_many_responses
             self.gateway.invoke(call, method, requests[0] if requests else method.request())
             return
         if not requests:
@@ -209,9 +202,9 @@ class HttpConnection(Connection):
             if call.stream is not None:
                 call.stream.on_half_close()
 
-    def send_head(self, status: int, length: int | None) -> None:
+    def send_head(self, status: int, length: int | None, kind: str = JSON) -> None:
         """Begin a response. Without a `length`, it is chunked."""
-        headers = [("Content-Type", "application/json"), ("X-Content-Type-Options", "nosniff")]
+        headers = [("Content-Type", kind), ("X-Content-Type-Options", "nosniff")]
         if length is not None:
             headers.append(("Content-Length", str(length)))
         if self._closing:

@@ -32,8 +32,14 @@ class Limits(msgspec.Struct, frozen=True):
     txn_keys_max: int = 10_000
     """Keys that any other request may visit. Replicas execute it in one turn."""
     no_leader_s: float = 3.0
-    """Time without a leader after which requests fail at once, and streams that require one end."""
+    """Time without a leader after which the calls that require one fail."""
+    leader_wait_s: float = 1.0
+    """How long any other request then waits for one. Go's client tries a read 100 times, on each
+    endpoint in turn, so it both outlasts an outage and soon leaves an isolated node.
+    """
+    dead_client_s: float = 60.0
+    """A connection is closed when the client's host has acknowledged nothing for this long."""
     catch_up_s: float = 5.0
-    """How long a list waits for the local replica."""
+    """How long a list waits for the local replica, as does a watch if there is no leader."""
     progress_s: float = 5.0
     """Interval of the progress notifications of an idle watcher that asks for them."""

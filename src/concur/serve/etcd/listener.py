@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import socket
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from functools import partial
@@ -18,6 +19,7 @@ from concur.serve.etcd.members import ClientUrls
 from concur.serve.interfaces import Core
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.net.resolve import bindable
+from concur.serve.net.sockets import keep_alive, set_options
 from concur.serve.net.tls import on_bad_certificate, server_context
 from concur.serve.replica.announcements import SUBSCRIBE, Announcements
 
@@ -125,6 +127,9 @@ class _Undecided(asyncio.Protocol):
         owner, gateway = self._owner, self._owner.gateway
         self._transport = cast(asyncio.Transport, transport)
         self._timer = gateway.loop.call_later(gateway.limits.request_s, self._transport.abort)
+        dead_s = gateway.limits.dead_client_s  # keep-alive stops while data is unacknowledged
+        timeout = socket.IPPROTO_TCP, "TCP_USER_TIMEOUT", round(1000 * dead_s)
+        set_options(transport.get_extra_info("socket"), [*keep_alive(dead_s / 2), timeout])
         owner.undecided[self._transport] = None
         if len(gateway.connections) + len(owner.undecided) > owner.clients_max:
             gateway.counters["refused_connections"] += 1

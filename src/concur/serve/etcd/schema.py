@@ -17,6 +17,7 @@ ENUMS = {
     "FilterType": "NOPUT NODELETE",
     "AlarmType": "NONE NOSPACE CORRUPT",
     "AlarmAction": "GET ACTIVATE DEACTIVATE",
+    "ServingStatus": "UNKNOWN SERVING NOT_SERVING SERVICE_UNKNOWN",
 }
 """The names of each enumeration's values, from 0 on."""
 
@@ -86,6 +87,26 @@ MESSAGES = {
 `*` marks a repeated field, and `|` a member of the message's one union, which is called `kind`.
 """
 
+SERVICE_MESSAGES = {
+    "LockRequest": "name:bytes lease:int64",
+    "LockResponse": "header:ResponseHeader key:bytes",
+    "UnlockRequest": "key:bytes",
+    "UnlockResponse": "header:ResponseHeader",
+    "LeaderKey": "name:bytes key:bytes rev:int64 lease:int64",
+    "CampaignRequest": "name:bytes lease:int64 value:bytes",
+    "CampaignResponse": "header:ResponseHeader leader:LeaderKey",
+    "ProclaimRequest": "leader:LeaderKey value:bytes",
+    "ProclaimResponse": "header:ResponseHeader",
+    "LeaderRequest": "name:bytes",
+    "LeaderResponse": "header:ResponseHeader kv:KeyValue",
+    "ResignRequest": "leader:LeaderKey",
+    "ResignResponse": "header:ResponseHeader",
+    "HealthCheckRequest": "service:string",
+    "HealthCheckResponse": "status:ServingStatus",
+}
+"""Those of the Lock, Election and Health services, which the tests send to a real etcd."""
+_ALL = MESSAGES | SERVICE_MESSAGES
+
 
 def _build() -> descriptor_pool.DescriptorPool:
     file = descriptor_pb2.FileDescriptorProto(name="etcd.proto", syntax="proto3")
@@ -93,7 +114,7 @@ def _build() -> descriptor_pool.DescriptorPool:
         enum = file.message_type.add(name=name).enum_type.add(name="Enum")
         for number, value in enumerate(values.split()):
             enum.value.add(name=value, number=number)
-    for name, fields in MESSAGES.items():
+    for name, fields in _ALL.items():
         message = file.message_type.add(name=name)
         if "|" in fields:
             message.oneof_decl.add(name="kind")
@@ -106,7 +127,7 @@ def _build() -> descriptor_pool.DescriptorPool:
                 field.oneof_index = 0
             if kind in ENUMS:
                 field.type, field.type_name = field.TYPE_ENUM, f".{kind}.Enum"
-            elif kind in MESSAGES:
+            elif kind in _ALL:
                 field.type, field.type_name = field.TYPE_MESSAGE, f".{kind}"
             else:
                 field.type = getattr(field, f"TYPE_{kind.upper()}")
@@ -119,7 +140,7 @@ class _Classes:
     """Has the class of each message as an attribute."""
 
     def __init__(self, pool: descriptor_pool.DescriptorPool) -> None:
-        for name in MESSAGES:
+        for name in _ALL:
             setattr(self, name, message_factory.GetMessageClass(pool.FindMessageTypeByName(name)))
 
 

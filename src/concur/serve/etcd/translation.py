@@ -142,7 +142,7 @@ def fill(response: Any, command: c.Operation, result: Any) -> None:
     if type(command) is c.Put:
         revision, previous = result if command.previous else (result, None)
         if previous:
-            response.prev_kv.CopyFrom(pb.KeyValue(**_fields(previous)))
+            response.prev_kv.CopyFrom(pb.KeyValue(**fields_of(previous)))
     elif type(command) is c.Range:
         revision, items, response.count, response.more = result
         if is_truncated(command, result):
@@ -177,17 +177,18 @@ def is_truncated(command: c.Range, result: Any) -> bool:
 def add_items(field: Any, items: Iterable[c.Item]) -> None:
     """Append `items` to a repeated field of `KeyValue`."""
     for item in items:
-        field.add(**_fields(item))
+        field.add(**fields_of(item))
 
 
 def add_events(field: Any, events: Iterable[Event], with_previous: bool) -> None:
     """Append `events` to a repeated field of `Event`."""
     for item, previous in events:
-        before = _fields(previous) if previous and with_previous else None
-        field.add(type=0 if item[4] else 1, kv=_fields(item), prev_kv=before)
+        before = fields_of(previous) if previous and with_previous else None
+        field.add(type=0 if item[4] else 1, kv=fields_of(item), prev_kv=before)
 
 
-def _fields(item: c.Item) -> dict[str, Any]:
+def fields_of(item: c.Item) -> dict[str, Any]:
+    """Return the fields of the `KeyValue` for `item`."""
     key, value, created, modified, version, lease = item
     return {
         "key": key, "value": value, "create_revision": created, "mod_revision": modified,

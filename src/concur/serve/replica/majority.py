@@ -5,6 +5,7 @@ may serve with flexible quorums, so a suspicious node also reads through the clu
 once the suspicion has lasted, and no such probe has succeeded.
 """
 
+import math
 from collections.abc import Callable
 
 from concur.serve.interfaces import Backend
@@ -19,8 +20,11 @@ LEADERLESS_S, ELECTIONS = 10.0, 4
 class Majority:
     """One node's view. `probe(done)` starts a read, and passes to `done` whether it succeeded."""
 
-    def __init__(self, server: Backend, probe: Callable[[Callable[[bool], None]], None]) -> None:
-        self._server, self._probe = server, probe
+    def __init__(
+        self, server: Backend, probe: Callable[[Callable[[bool], None]], None],
+        patience_s_max: float = math.inf,
+    ) -> None:  # fmt: skip
+        self._server, self._probe, self._patience_s_max = server, probe, patience_s_max
         self._suspected_s = 0.0
         self._is_probing = self._is_lost = self._minority_serves = False
         self.is_in_doubt = False
@@ -43,9 +47,10 @@ class Majority:
         if patience_s is None:
             self._suspected_s, self._is_lost = 0.0, False
             return False
+        patience_s = min(patience_s, self._patience_s_max)
         self._suspected_s += interval_s
         self._is_lost |= self._suspected_s >= patience_s
-        if self._suspected_s >= PROBE_AFTER_S and not self._is_probing:
+        if self._suspected_s >= min(PROBE_AFTER_S, patience_s / 3) and not self._is_probing:
             self._is_probing = True
             self._probe(self._on_probe)
         return self._is_lost

@@ -1,0 +1,115 @@
+"""etcd's Lock and Election services.
+
+A contender puts the key `name/lease`, with the lease in hexadecimal, and the oldest key wins.
+etcd's client libraries use the same keys, so both kinds of contender exclude each other.
+"""
+
+from typing import Any
+
+from concur.machines import Refused
+from concur.machines.coordination import commands as c
+from concur.machines.coordination.leases import random_id
+from concur.serve.etcd.errors import Code, Error, Rejected
+from concur.serve.etcd.schema import pb
+from concur.serve.etcd.sessions import Session, Steps
+from concur.serve.etcd.translation import fields_of
+from concur.serve.system.environment import env
+
+TTL_MS = 60_000
+"""The lease that a contender gets if it brings none."""
+
+EXPIRED = Error(Code.UNKNOWN, "mutex: session is expired")
+NOT_LEADER = Error(Code.UNKNOWN, "election: not leader")
+VACANT = Error(Code.UNKNOWN, "election: no leader")
+NO_LEADER_KEY = Error(Code.UNKNOWN, '"leader" field must be provided')
+
+
+def lock(session: Session, request: Any) -> Steps[None]:
+    held, revision = yield from _acquire(session, request, b"")
+    session.send(pb.LockResponse(key=held.key), revision)
+
+
+def unlock(session: Session, request: Any) -> Steps[None]:
+    revision, *_ = yield from session.execute(c.Delete(request.key))
+    session.send(pb.UnlockResponse(), revision)
+
+
+def campaign(session: Session, request: Any) -> Steps[None]:
+    held, revision = yield from _acquire(session, request, request.value)
+    session.send(pb.CampaignResponse(leader=held), revision)
+
+
+def _acquire(session: Session, request: Any, value: bytes) -> Steps[tuple[Any, int]]:
+    """Join the queue, wait to be its first, and return the `LeaderKey` and the revision."""
+    name, lease = request.name, request.lease
+    if not lease:
+        _, lease = yield from session.execute(c.Grant(TTL_MS, random_id(env.random_bytes)))
+    key = b"%b/%x" % (name, lease)
+    # A client may repeat its call at another node while this one still withdraws it. So each
+    # attempt rewrites the key, and withdraws only its own version.
+    join = c.Txn(then=(c.Put(key, value, lease, previous=True), _first(name)))
+    written, _, ((_, before), first) = yield from session.execute(join)
+    revision, created = written, before[2] if before else written
+    is_first = first[1][0][0] == key
+    was_held = is_first and before
+    ahead = c.Range(*_queue(name), 1, sort="create", descending=True, max_create=created - 1)
+    look = c.Txn((c.Compare(key, "create", "==", created),), (ahead,))
+    try:
+        while not is_first:
+            revision, exists, found = yield from session.execute(look, repeats=True)
+            if not exists:
+                raise Rejected(EXPIRED)
+            if not (is_first := not (items := found[0][1])):
+                yield from session.wait(revision, (items[0][0], b""), (key, b""))
+        if not (session.call.open or was_held):
+            raise Rejected(EXPIRED)
+    except (Rejected, Refused):
+        yield from session.execute(c.Txn((c.Compare(key, "mod", "==", written),), (c.Delete(key),)))
+        raise
+    return pb.LeaderKey(name=name, key=key, rev=created, lease=lease), revision
+
+
+def proclaim(session: Session, request: Any) -> Steps[None]:
+    put = c.Put(request.leader.key, request.value, request.leader.lease or None)
+    revision, leads, _ = yield from session.execute(_as_leader(request, put))
+    if not leads:
+        raise Rejected(NOT_LEADER)
+    session.send(pb.ProclaimResponse(), revision)
+
+
+def resign(session: Session, request: Any) -> Steps[None]:
+    revision, *_ = yield from session.execute(_as_leader(request, c.Delete(request.leader.key)))
+    session.send(pb.ResignResponse(), revision)
+
+
+def _as_leader(request: Any, operation: c.Operation) -> c.Txn:
+    if not request.HasField("leader"):
+        raise Rejected(NO_LEADER_KEY)
+    return c.Txn((c.Compare(request.leader.key, "create", "==", request.leader.rev),), (operation,))
+
+
+def leader(session: Session, request: Any) -> Steps[None]:
+    revision, items, *_ = yield from session.execute(_first(request.name), repeats=True)
+    if not items:
+        raise Rejected(VACANT)
+    session.send(pb.LeaderResponse(kv=fields_of(items[0])), revision)
+
+
+def observe(session: Session, request: Any) -> Steps[None]:
+    """Send the leader's key, and each change of it. When it is deleted, find the next leader."""
+    while True:
+        revision, items, *_ = yield from session.execute(_first(request.name), repeats=True)
+        events = [pb.Event(kv=fields_of(item)) for item in items]
+        events = events or (yield from session.wait(revision, _queue(request.name)))[:1]
+        while events and (kv := events.pop(0).kv).version:
+            revision = max(revision, kv.mod_revision)
+            session.send(pb.LeaderResponse(kv=kv), revision)
+            events = events or (yield from session.wait(revision, (kv.key, b"")))
+
+
+def _queue(name: bytes) -> tuple[bytes, bytes]:
+    return name + b"/", c.prefix_end(name + b"/")
+
+
+def _first(name: bytes) -> c.Range:
+    return c.Range(*_queue(name), 1, sort="create")

@@ -1,0 +1,133 @@
+"""Run a call that takes several commands, and waits for events between them, as a generator."""
+
+from collections.abc import Callable, Generator, Sequence
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+
+from concur.machines.coordination import commands as c
+from concur.serve.etcd import errors
+from concur.serve.etcd.calls import Call, ProtobufCodec
+from concur.serve.etcd.errors import Code, Error, Rejected
+from concur.serve.etcd.results import MACHINE, result_of
+from concur.serve.etcd.schema import pb
+from concur.serve.etcd.watches import WatchStream
+from concur.serve.pipeline.batching import Request
+
+if TYPE_CHECKING:
+    from concur.serve.etcd.gateway import Gateway
+
+T = TypeVar("T")
+Steps: TypeAlias = Generator[None, Any, T]
+"""It yields after it has arranged for one call of `Session.resume`."""
+
+RETRY_S = 0.5
+
+
+class Session:
+    """A call of `method`. If the call ends early, `wait` raises, and the method can clean up."""
+
+    def __init__(
+        self, method: Callable[["Session", Any], Steps[None]], gateway: "Gateway", call: Call,
+        request: Any,
+    ) -> None:  # fmt: skip
+        self.gateway, self.call = gateway, call
+        self.pending = 1
+        self._watch: _Watch | None = None
+        self._steps = method(self, request)
+        gateway.attach(call, self)
+        self.resume()
+
+    def resume(self, value: Any = None) -> None:
+        self.gateway.loop.call_soon(self.gateway.guarded, self.call, self._step, value)
+
+    def _step(self, value: Any) -> None:
+        try:
+            self._steps.send(value)
+        except StopIteration:
+            self.call.finish()
+
+    def send(self, response: Any, revision: int = 0) -> None:
+        if revision:
+            self.gateway.stamp(response, revision)
+        self.call.send((self.call.codec.encode(response),))
+
+    def execute(self, command: Any, repeats: bool = False) -> Steps[Any]:
+        """Return the result of `command`, even after the call has ended. Raises Rejected.
+
+        While the call lasts, a command that found no leader is sent again. If it `repeats`
+        harmlessly, so is one of unknown outcome.
+        """
+        gateway, body = self.gateway, MACHINE.encode(command)
+        keys = gateway.keys_visited(command)
+        while True:
+            result = errors.NO_LEADER
+            if gateway.is_led:
+                request = Request(body, self.resume, lambda: False, keys)
+                gateway.pipeline.add(request, c.read_only(command))
+                if type(result := result_of((yield))) is not Error:
+                    return result
+            again = result.code == Code.UNAVAILABLE and (repeats or result == errors.NO_LEADER)
+            if again:
+                gateway.loop.call_later(RETRY_S, self.resume)
+                yield from self._idle()
+            if not (again and self.call.open):
+                raise Rejected(result)
+
+    def wait(self, after: int, *ranges: tuple[bytes, bytes]) -> Steps[list[Any]]:
+        """Return the next events of one of the key `ranges`, or none if `after` is compacted."""
+        if not self.call.open:
+            raise Rejected(errors.STOPPED)
+        self._watch = watch = _Watch(self)
+        watch.stream = stream = WatchStream(self.gateway, watch)
+        try:
+            for key, end in ranges:
+                create = {"key": key, "range_end": end, "start_revision": after + 1}
+                stream.on_request(pb.WatchRequest(create_request=create))
+            response = yield from self._idle()
+        finally:
+            self._watch = None
+            watch.close()
+        if response is None or response.created:  # the watcher was refused, or the call has ended
+            raise Rejected(errors.TOO_MANY_REQUESTS)
+        return list(response.events)
+
+    def _idle(self) -> Steps[Any]:
+        """Pause. A JSON client that has closed its side of the connection now counts as gone."""
+        self.pending = 0
+        self.call.connection.flush_soon()
+        value = yield
+        self.pending = 1
+        return value
+
+    def on_request(self, request: Any) -> None:
+        pass
+
+    def on_half_close(self) -> None:
+        pass
+
+    def on_close(self) -> None:
+        if self._watch is not None:
+            self._watch.finish()
+
+
+class _Watch(Call):
+    """A session's own call of `Watch`, which ends with its first events."""
+
+    codec = ProtobufCodec()
+
+    def __init__(self, session: Session) -> None:
+        super().__init__(session.call.connection, False)
+        self._session = session
+
+    def send(self, pieces: Sequence[bytes]) -> None:
+        response = pb.WatchResponse.FromString(b"".join(pieces))
+        if response.events or response.canceled:
+            self.finish(response=response)
+
+    def finish(self, error: Error | None = None, response: Any = None) -> None:
+        if self.open:
+            self.close()
+            self._session.resume(response)
+
+    @property
+    def backlog_bytes(self) -> int:
+        return self._session.call.backlog_bytes

@@ -1,0 +1,149 @@
+"""The Lock and Election services exclude, queue and clean up, and reply as a real etcd does."""
+
+import json
+
+import grpc
+import pytest
+
+from concur.serve.etcd.api import JSON_METHODS
+from concur.serve.etcd.schema import pb
+from tests.serve.etcd.remote import GENEROUS_S, plain, real_etcd, threaded
+from tests.serve.etcd.test_differential import comparable
+from tests.serve.etcd.wire import ALL_PATHS, METHODS, post, run, served
+from tests.serve.sites import until
+
+
+def script(name, lease):
+    key = b"%b/%x" % (name, lease)
+    yield "LeaseGrant", {"ID": lease, "TTL": 600}
+    yield "Lock", {"name": name, "lease": 404}
+    yield "Lock", {"name": name, "lease": lease}
+    yield "Range", {"key": key}
+    for each in (key, key, b""):
+        yield "Unlock", {"key": each}
+    yield "Leader", {"name": name}
+    reply = yield "Campaign", {"name": name, "lease": lease, "value": b"a"}
+    held = {"name": name, "key": key, "lease": lease, "rev": int(reply["leader"]["rev"])}
+    for leader in (None, held | {"rev": 1}, held, held):
+        yield "Proclaim", {"leader": leader, "value": b"b"}
+        yield "Leader", {"name": name}
+        yield "Resign", {"leader": leader}
+    yield "Defragment", {}
+    yield "Check", {}
+    yield "Check", {"service": "other"}
+
+
+def ask(remote, over, name, fields):
+    method = METHODS[ALL_PATHS[name]]
+    request = method.request(**fields)
+    paths = [path for path in JSON_METHODS if JSON_METHODS[path] is method]
+    if over == "json" and paths:
+        status, reply = remote.http(f"/v3/{paths[0]}", json.dumps(plain(request)))
+        return comparable(reply) | {"status": status}
+    kind = getattr(pb, request.DESCRIPTOR.name.replace("Request", "Response"))
+    stub = remote.channel.unary_unary(ALL_PATHS[name].decode(), None, kind.FromString)
+    try:
+        return comparable(plain(stub(request.SerializeToString(), timeout=GENEROUS_S)))
+    except grpc.RpcError as error:
+        return {"code": error.code().value[0], "message": error.details()}
+
+
+@pytest.mark.xdist_group("processes")
+def test_replies_equal_those_of_etcd(tmp_path):
+    with real_etcd(tmp_path) as etcd, threaded(tmp_path, replicas=1) as cluster:
+        for over, name, lease in (("grpc", b"a", 0xABC), ("json", b"", -26)):
+            steps, theirs = script(name, lease), None
+            while True:
+                try:
+                    step = steps.send(theirs)
+                except StopIteration:
+                    break
+                ours, theirs = (ask(each, over, *step) for each in (cluster.remotes["r1"], etcd))
+                if theirs.get("message", "").startswith("etcdserver"):  # etcd loses the code here
+                    ours, theirs = ours["message"], theirs["message"]
+                assert ours == theirs, step
+
+
+async def enqueue(nodes, client, lease, method="Lock", **fields):
+    await client.call("LeaseGrant", ID=lease, TTL=600)
+    call = client.start(method, name=b"q", lease=lease, **fields)
+    await until(lambda: item(nodes, lease))
+    return call
+
+
+def item(nodes, lease):
+    return nodes.gateway().replica.state().get(b"q/%x" % lease)
+
+
+def test_waiters_are_served_in_order_past_those_that_left_and_through_an_outage(tmp_path):
+    async def main():
+        async with served(tmp_path, 3, no_leader_s=0.2) as nodes:
+            client = await nodes.grpc()
+            calls = [await enqueue(nodes, client, lease) for lease in (9, 8, 7, 6, 5)]
+            holder, cancelled, expired, second, third = calls
+            assert (await holder.next()).key == b"q/9"
+            cancelled.reset()
+            await until(lambda: not item(nodes, 8))
+            await client.call("LeaseRevoke", ID=7)
+            assert await expired.end() == (2, "mutex: session is expired")
+            for name in ("r2", "r3"):
+                await nodes.cluster.crash(name)
+            await until(lambda: not nodes.gateway().is_led)
+            unlocking = client.start("Unlock", key=b"q/9")
+            assert (second.responses, second.status) == ([], None)
+            await nodes.cluster.start("r2")
+            await unlocking.next()
+            assert (await second.next()).key == b"q/6"
+            assert not third.responses
+            await client.call("LeaseRevoke", ID=6)
+            assert (await third.next()).key == b"q/5"
+
+    run(main())
+
+
+def test_a_late_withdrawal_does_not_remove_the_key_of_a_repeated_call(tmp_path):
+    async def main():
+        async with served(tmp_path) as nodes:
+            client = await nodes.grpc()
+            _, first = [await enqueue(nodes, client, lease) for lease in (1, 2)]
+            again = client.start("Lock", name=b"q", lease=2)
+            await until(lambda: nodes.gateway().watches.count == 4)
+            first.reset()
+            await until(lambda: nodes.gateway().watches.count == 2)
+            await client.call("Unlock", key=b"q/1")
+            assert (await again.next()).key == b"q/2"
+
+    run(main())
+
+
+def test_a_json_waiter_that_disconnects_leaves_the_queue(tmp_path):
+    async def main():
+        async with served(tmp_path) as nodes:
+            state = nodes.gateway().replica.state
+            assert (await nodes.json("/v3/lock/lock", {"name": "cQ=="}))[0] == 200
+            _, writer = await nodes.socket()
+            writer.write(post("/v3/lock/lock", {"name": "cQ=="}))
+            await until(lambda: state().count() == 2)
+            writer.close()
+            await until(lambda: state().count() == 1)
+
+    run(main())
+
+
+def test_an_observer_gets_each_value_of_each_leader(tmp_path):
+    async def main():
+        async with served(tmp_path) as nodes:
+            client = await nodes.grpc()
+            observer = client.start("Observe", name=b"q")
+            await until(lambda: nodes.gateway().watches.count)
+            held = (await (await enqueue(nodes, client, 1, "Campaign", value=b"a")).next()).leader
+            await enqueue(nodes, client, 2, "Campaign", value=b"d")
+            for value in (b"b", b"c"):
+                client.start("Proclaim", leader=held, value=value)
+            await client.call("Resign", leader=held)
+            assert b"".join([(await observer.next()).kv.value for _ in range(4)]) == b"abcd"
+            reader, writer = await nodes.socket()
+            writer.write(post("/v3/election/observe", {"name": "cQ=="}))
+            assert b'{"result":' in await reader.readuntil(b'"value":"ZA=="')
+
+    run(main())
