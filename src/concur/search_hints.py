@@ -45,16 +45,17 @@ class RequestPath(msgspec.Struct, frozen=True):
 
     Attributes
     ----------
-    via : {"leader", "nearest", "client", "chain", "tail"}
+    via : {"leader", "nearest", "client", "chain", "tail", "forwarded"}
         What coordinates the request: the first replica, the replica nearest to the client, or the
         client itself. "chain" passes through all replicas in order, and "tail" goes to the last.
+        "forwarded" reaches the leader through the nearest replica, and any replica may lead.
     quorum : int, default 1
         How many replicas the coordinator waits for, itself included. 1 means no further message.
     rounds : int, default 1
         How often it waits for them.
     """
 
-    via: Literal["leader", "nearest", "client", "chain", "tail"]
+    via: Literal["leader", "nearest", "client", "chain", "tail", "forwarded"]
     quorum: int = 1
     rounds: int = 1
 
@@ -86,6 +87,10 @@ def latencies(
     if path.via == "chain":
         hops = sum(trips[a][b] for a, b in pairwise(regions))
         return [(trips[c][regions[0]] + hops + trips[regions[-1]][c]) / 2 for c in clients]
+    if path.via == "forwarded":
+        nearest = ((c, min(regions, key=trips[c].__getitem__)) for c in clients)
+        wait = quorum(regions[0])
+        return [trips[c][n] + path.rounds * trips[n][regions[0]] + wait for c, n in nearest]
     homes = {"leader": regions[:1], "tail": regions[-1:]}.get(path.via) or sorted(set(regions))
     waits = {home: quorum(home) if path.quorum > 1 else 0.0 for home in homes}
     if len(homes) == 1:

@@ -125,11 +125,13 @@ def _reject(options: dict[str, Any], use: str) -> None:
 
 def _is_file(word: str) -> bool:
     """Return whether `word` names a file to open, rather than a protocol."""
-    from concur.protocols import all_protocols, exhibits
+    from concur.protocols import all_protocols, exhibits, profiles
 
     if ":" not in word and (Path(word).suffix or "/" in word):
         return True
-    return Path(word).is_file() and all(k.name != word for k in (*all_protocols(), *exhibits()))
+    return Path(word).is_file() and all(
+        k.name != word for k in (*all_protocols(), *profiles(), *exhibits())
+    )
 
 
 def _step(at: str | None) -> Any:

@@ -42,9 +42,9 @@ def list_protocols(
     json: Json = False,
 ) -> int:
     """List the protocols with their guarantees and costs, or explain the parameters of one."""
-    from concur.protocols import all_protocols, as_protocol, exhibits
+    from concur.protocols import all_protocols, as_protocol, exhibits, profiles
 
-    found = [as_protocol(name) for name in names or (*all_protocols(), *exhibits())]
+    found = [as_protocol(name) for name in names or (*all_protocols(), *profiles(), *exhibits())]
     if json:
         print_json({"protocols": [_as_json(protocol) for protocol in found]})
     elif names:

@@ -35,6 +35,7 @@ from concur.faults.catalogue import (
 )
 from concur.faults.kinds import KINDS, Topology, Window
 from concur.faults.reactive import Echo, Holdback, Interruption, Repartition
+from concur.parts.profile import Profile
 from concur.parts.signatures import CrossFaultTolerant
 
 EPISODES_MAX = 50
@@ -66,6 +67,8 @@ def failover_s(protocol: Protocol) -> float:
     """Return about how long the protocol waits before it replaces a silent leader."""
     if isinstance(protocol, CrossFaultTolerant):
         return DELTAS_IN_A_FAILOVER * protocol.delta_s
+    if isinstance(protocol, Profile):
+        return protocol.failover_s
     timeout = getattr(protocol, "election_timeout_s", None)
     if timeout is None:
         return RETRIES_IN_A_FAILOVER * float(getattr(protocol, "retry_s", 0.25))

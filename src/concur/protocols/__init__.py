@@ -4,7 +4,7 @@
 entry-point group `concur.protocols`. `protocol` returns one class, given its name,
 `package.module:Class` or `file.py:Class`. `as_protocol` also parses parameters, as in
 `raft:reads=lease`. Protocols that are known to be incorrect (`Tags.exhibit`) can be found by name
-too, but only `exhibits` lists them.
+too, but only `exhibits` lists them. Likewise only `profiles` lists those of other products.
 """
 
 import importlib
@@ -17,14 +17,15 @@ from typing import Any, TypeGuard
 from concur._internal.user_files import import_file, pickle_by_path
 from concur.base import Protocol, parse_parameter
 from concur.errors import BadInput
+from concur.parts.profile import Profile
 
-__all__ = ["all_protocols", "as_protocol", "exhibits", "protocol"]
+__all__ = ["all_protocols", "as_protocol", "exhibits", "profiles", "protocol"]
 
 GROUP = "concur.protocols"
 
 
 def all_protocols() -> tuple[type[Protocol], ...]:
-    """Return every installed protocol class, sorted by name, except those known to be incorrect.
+    """Return every installed protocol class, sorted by name, except `exhibits` and `profiles`.
 
     Raises
     ------
@@ -36,7 +37,18 @@ def all_protocols() -> tuple[type[Protocol], ...]:
     >>> "raft" in [kind.name for kind in all_protocols()]
     True
     """
-    return tuple(kind for kind in _installed() if not kind.tags.exhibit)
+    return tuple(k for k in _installed() if not (k.tags.exhibit or issubclass(k, Profile)))
+
+
+def profiles() -> tuple[type[Protocol], ...]:
+    """Return the protocol classes that simulate other products, such as etcd, sorted by name.
+
+    Raises
+    ------
+    BadInput
+        If another package's entry point cannot be loaded, or uses a name that is taken.
+    """
+    return tuple(kind for kind in _installed() if issubclass(kind, Profile))
 
 
 def exhibits() -> tuple[type[Protocol], ...]:

@@ -59,6 +59,7 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.node import Config
 from concur.parts.membership import leader_candidates
+from concur.parts.profile import Profile
 from concur.parts.roles import ROLE_PARAMETERS, without_local_reads
 from concur.parts.transactions.protocol import ShardedProtocol
 from concur.protocols import protocol as protocol_named
@@ -245,6 +246,11 @@ def flat_parameters(protocol: Protocol) -> dict[str, Any]:
 
 def runs_on_tcp(protocol: Protocol) -> None:
     """Raise BadInput if a protocol is known to be incorrect, or needs more than TCP and a disk."""
+    if isinstance(protocol, Profile):
+        raise BadInput(
+            f"protocol {protocol.label}: a profile of another product, expected one of Concur's "
+            f"protocols; concur search {protocol.label} --emit-config configures the product"
+        )
     if protocol.tags.exhibit:
         raise BadInput(
             f"protocol {protocol.label}: an exhibit, which is known to be wrong, expected a "

@@ -43,7 +43,10 @@ def shortest_outages_ns(
 
     A request that only follows a long path is no outage.
     """
-    trips = ((replicas + 1) / 2 if p.via == "chain" else p.rounds + 1 for p in reversed(paths))
+    trips = (
+        {"chain": (replicas + 1) / 2, "forwarded": 2 * p.rounds + 1}.get(p.via, p.rounds + 1)
+        for p in reversed(paths)
+    )
     return [shortest_outage_ns(round_trip_ns, count) for count in trips]
 
 

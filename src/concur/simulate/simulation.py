@@ -23,6 +23,7 @@ from concur.histories.verdict import NOTHING_COMPLETED
 from concur.machines import Machine, MachineError, all_machines, machine
 from concur.machines.transactions import Transactions
 from concur.node import SECOND, seconds
+from concur.parts.profile import Profile
 from concur.parts.signatures import LIES, CrossFaultTolerant
 from concur.properties import STANDARD, Property, Violation
 from concur.protocols import as_protocol
@@ -38,6 +39,7 @@ from concur.simulate.monitor import Monitor
 from concur.simulate.named_metrics import FRESHNESS, TRANSACTIONAL, metric
 from concur.simulate.networks import Network, network
 from concur.simulate.preload import preloaded
+from concur.simulate.profiles import LogOrder, reset_connections
 from concur.simulate.revisions import Revisions
 from concur.simulate.scenario import Scenario
 from concur.simulate.settings import apply_settings
@@ -178,6 +180,7 @@ class Simulation:
         self._outcomes: dict[int, Outcome] = {}
         self._awaited = 0
         self._revisions: Revisions | None = None
+        self._log_order: LogOrder | None = None
 
     @plain_arguments
     def run(
@@ -297,6 +300,10 @@ class Simulation:
             samples=self.samples_,
             liveness=Liveness(world, self.samples_, healed_ns, bound_ns, round_trip_ns),
         )
+        if isinstance(self.protocol, Profile):
+            reset_connections(world)
+            if self.protocol.tags.consistency == "sequential":
+                self._log_order = LogOrder(world)
         self._measure(world, load)
         load.finish()
         converged = None
@@ -431,6 +438,11 @@ class Simulation:
         if self._revisions and consistency == "linearizable":
             witness = self._revisions.witness(history)
             return check_history(history, specification, self.check_s_max, witness=witness)
+        if self._log_order and self._log_order.explains(history, specification):
+            return Verdict(
+                valid=True, reason="the order of the log explains every result", steps=len(history),
+                algorithm="witness", operations=len(history), seconds=0.0, consistency=consistency,
+            ).resting_on(sum(op.type == "ok" for op in history.operations()))  # fmt: skip
         # The two models are the same, but the search for a linearization is far slower.
         is_strict = consistency == "linearizable" and isinstance(specification, Transactions)
         model = "strict-serializable" if is_strict else consistency

@@ -5,6 +5,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from concur.parts.profile import Profile
+
 if TYPE_CHECKING:
     from concur.simulate.world import World
 
@@ -41,9 +43,11 @@ class TrafficMeter:
     def _totals(self) -> tuple[Counter[tuple[str, str]], Counter[tuple[str, str]]]:
         sizes: Counter[tuple[str, str]] = Counter()
         messages: Counter[tuple[str, str]] = Counter()
+        protocol = self._world.protocol
+        frame_bytes = protocol.framing_bytes if isinstance(protocol, Profile) else FRAME_BYTES
         for link in self._world.links():
             pair = self._world.region_of(link.source), self._world.region_of(link.target)
-            sizes[pair] += link.sent_bytes + FRAME_BYTES * link.sent_messages
+            sizes[pair] += link.sent_bytes + frame_bytes * link.sent_messages
             messages[pair] += link.sent_messages
         return sizes, messages
 
