@@ -30,6 +30,8 @@ concur search --network rtt.csv --workload ops.csv --survive region --require 'u
 
 concur search raft epaxos --maximize throughput --vary batch_max=1,16,256 --html report.html
 
+concur search etcd --network wan-5 --workload ycsb-b:rate_total=100 --survive region --emit-config etcd --rehearse
+
 Exit status: 0 with a recommendation, 1 if nothing meets the requirements, a candidate violated its guarantee or the rehearsed cluster did not recover, 2 for bad input, 3 if a budget ran out before there was a recommendation, or a bound of --require is not confirmed."""  # noqa: E501
 
 
@@ -160,7 +162,9 @@ def search(
     check_s_max: options.CheckSMax = 60.0,
     emit_config: Annotated[
         Path | None,
-        OUTPUT.option("Write the winner's node files for concur serve to a new folder.", "DIR"),
+        OUTPUT.option(
+            "Write the winner's files for concur serve, etcd or ZooKeeper to a new folder.", "DIR"
+        ),
     ] = None,
     rehearse: Annotated[
         bool,
@@ -358,13 +362,15 @@ def _check_outputs(protocols: list[str] | None, folder: Path | None, rehearse: b
     """Raise BadInput now if a result could not be written or run after the search."""
     if folder is not None or rehearse:
         from concur.comparison.candidates import candidate
+        from concur.parts.profile import Profile
         from concur.search.node_files import check_directory
         from concur.serve.config import runs_on_tcp
 
         if folder is not None:
             check_directory(folder)
         for name in protocols or ():
-            runs_on_tcp(candidate(name).protocol)
+            if not isinstance(protocol := candidate(name).protocol, Profile):
+                runs_on_tcp(protocol)
 
 
 def _check_client_path(conditions: dict[str, Any]) -> None:

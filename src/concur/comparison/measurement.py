@@ -11,6 +11,7 @@ from concur.faults.catalogue import LeadershipTransfer, MembershipChange
 from concur.node import SECOND
 from concur.parts.client import Client
 from concur.parts.membership import ClaimLeadership, Order, leader_candidates
+from concur.parts.profile import Profile
 from concur.simulate.load import Load
 from concur.simulate.simulation import Simulation
 from concur.simulate.traffic import Traffic, TrafficMeter
@@ -124,7 +125,7 @@ class Measurement(Simulation):
                     slot.jitters = cast(Stream, _Rigged(slot.jitters, name == self.successor))
             if self._may_return():
                 world.at(round(faults.faults[0].at_s * SECOND) + 1, self._hand_over, self.successor)
-        elif self._may_return():
+        elif self._may_return() and not isinstance(self.protocol, Profile):
             self._windows = [
                 (f.at_s, min(f.at_s + (f.for_s or faults.heal_at_s), faults.heal_at_s))
                 for f in faults.faults

@@ -17,14 +17,14 @@ P99_COMMANDS_MIN = 100
 """With fewer commands in a run, its p99 is just its slowest command."""
 
 
-def placement(row: Row) -> str:
+def placement(row: Row, leader: bool = True) -> str:
     """Return where a row runs, as in "3 replicas in paris (2) and london, with the leader in…"."""
     regions = row.replica_regions
     places = listed([f"{r} ({n})" if n > 1 else r for r, n in Counter(regions).items()])
     text = f"{counted(len(regions), 'replica')} in {places}"
     if row.machines > len(regions):
         text += f" ({row.machines} machines with its other roles)"
-    several = len(set(regions)) > 1
+    several = leader and len(set(regions)) > 1
     return (
         f"{text}, with the leader in {row.leader_region}" if row.leader_region and several else text
     )

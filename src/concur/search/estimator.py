@@ -385,7 +385,8 @@ class ProtocolSearch:
     def write_config(self, directory: "str | os.PathLike[str]") -> list[Path]:
         """Write a file for `concur serve` for each node of the recommendation into `directory`.
 
-        They select the Redis machine, with a gateway, if that can serve the workload.
+        For a profile, such as "etcd", they are that product's own configuration. Otherwise
+        they select the Redis machine, with a gateway, if that can serve the workload.
         Return the paths. Raises BadInput if there is no recommendation, its protocol can only be
         simulated, or the directory is not new or empty.
         """

@@ -25,6 +25,7 @@ from concur.node import Config
 from concur.parts.membership import leader_candidates
 from concur.search.evaluator import Evaluator
 from concur.search.failures import COMMANDS_MAX, is_lighter, loss_tasks, successors
+from concur.search.leaders import with_every_leader
 from concur.search.objective import (
     BY_REGION,
     DOWNTIMES,
@@ -167,7 +168,7 @@ class Evidence:
                 self.doubts.setdefault(str(bound), why)
         growing = (Miss(f"its latency keeps growing{when}", 1.0) for when in self._growing(trial))
         trial = replace(trial, misses=trial.misses or tuple(growing), doubts=self.doubts)
-        evaluator.trials[self.index] = trial
+        trial = evaluator.trials[self.index] = with_every_leader(evaluator, trial)
         return trial
 
     def _stretch(self, measured: bool) -> None:

@@ -27,7 +27,9 @@ from concur.faults.episodes import failover_s
 from concur.faults.schedule import Schedule
 from concur.node import Config
 from concur.parts.membership import leader_candidates
+from concur.parts.profile import Profile
 from concur.runtime.tolerance import tiers_of
+from concur.search.placements import led_by
 from concur.search.space import Deployment
 from concur.search_hints import is_chain, two_digits
 from concur.serve.members.topology import host_regions
@@ -120,7 +122,8 @@ def loss_tasks(
     placement = Placement(one.regions, given.region_of_clients())
     lose = partial(loss_task, one.protocol, given, placement, seed=seed, span_s=span_s)
     if isinstance(survive, str):
-        return list(map(lose, lost_regions(EACH_REGION, one.protocol, given, placement)))
+        regions = lost_regions(EACH_REGION, one.protocol, given, placement)
+        return [_hitting_leader(lose(region)) for region in regions]
     task, tasks = lose(one.regions[0]), []
     for hosts in _worst_hosts(one, survive):
         at_s = task.schedule.faults[0].at_s
@@ -129,7 +132,24 @@ def loss_tasks(
         if len(set(one.regions)) > 1:
             name += f" ({', '.join(dict.fromkeys(hosts.values()))})"
         tasks.append(replace(task, schedule=replace(task.schedule, faults=crashes), lost=name))
-    return tasks
+    return list(map(_hitting_leader, tasks))
+
+
+def _hitting_leader(task: Task) -> Task:
+    """Return a loss that includes the leader, if the product may have its leader anywhere."""
+    if not isinstance(task.protocol, Profile):
+        return task
+    regions = task.replica_regions
+    if crashes := [f for f in task.schedule.faults if isinstance(f, catalogue.Crash)]:
+        members = Config.of(task.protocol.roles(), len(regions), 0).members
+        if crashes[0].host not in members:
+            return task
+        at = members.index(crashes[0].host)  # the others are its neighbours
+        faults = tuple(replace(crash, host=members[i]) for i, crash in enumerate(crashes))
+        schedule = replace(task.schedule, faults=faults)
+        return replace(task, replica_regions=regions[at:] + regions[:at], schedule=schedule)
+    lost = [r for r in regions if r in task.setting.network.sites_of(task.lost or "")]
+    return replace(task, replica_regions=led_by(lost[0], regions)) if lost else task
 
 
 def successors(task: Task) -> dict[str, str]:

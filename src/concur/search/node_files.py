@@ -14,6 +14,7 @@ from concur.errors import BadInput
 from concur.machines import Machine, all_machines
 from concur.node import Config
 from concur.parts.membership import leader_candidates
+from concur.parts.profile import Member, Profile
 from concur.protocols.chain_replication import ChainReplication
 from concur.runtime.addresses import server_hosts
 from concur.search.gateway import check_gateway, gateway_api, has_gateway
@@ -62,6 +63,8 @@ def write_deployment(
     `behind` is its measurement through the gateway, for the header.
     """
     protocol, roles = best.protocol, best.protocol.roles()
+    if isinstance(protocol, Profile):
+        return _write_product(protocol, server_regions(best), directory)
     runs_on_tcp(protocol)
     check_directory(directory)
     config = Config.of(roles, len(best.regions), 0)
@@ -111,6 +114,35 @@ def write_deployment(
         text = "\n".join((header, toml_text(values), footer))
         write_whole("configuration", directory / f"{node}.toml", text)
     return [directory / f"{node}.toml" for node in nodes]
+
+
+def server_regions(best: Deployment) -> dict[str, str]:
+    """Return the region of each server of a profile."""
+    return {f"r{at}": region for at, region in enumerate(best.regions, 1)}
+
+
+def _write_product(profile: Profile, regions: dict[str, str], directory: Path) -> list[Path]:
+    """Write a product's own configuration for each server. Raises BadInput."""
+    check_directory(directory)
+    members = {
+        node: Member(
+            f"{node}.{_host_label(region)}.example", tuple(p + 10 * i for p in profile.ports),
+            node not in profile.read_replica_ids,
+        )
+        for i, (node, region) in enumerate(regions.items())
+    }  # fmt: skip
+    paths = [directory / f"{node}{profile.suffix}" for node in members]
+    for node, path in zip(members, paths, strict=True):
+        steps = (f"{at}. {step}" for at, step in enumerate(profile.instructions(node), 2))
+        header = toml_comment(
+            f"Server {node} of {profile.product}, to run in {regions[node]}.", "",
+            STEPS[0].replace("hosts in [nodes]", "example hosts"), *steps, "",
+            *textwrap.wrap(profile.client_advice(), 98),
+        )  # fmt: skip
+        text = profile.configuration(node, members, f"{node}-storage")
+        directory.mkdir(parents=True, exist_ok=True)
+        write_whole("configuration", path, f"{header}\n{text}")
+    return paths
 
 
 def _name(machine: Machine[Any, Any]) -> str:

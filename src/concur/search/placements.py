@@ -107,7 +107,15 @@ class Arithmetic:
         wanted = [metric for metric in metrics if "latency" in metric]
         rankings = [self.ranked(paths, replicas, metric, excess) for metric in (*wanted, MEAN)]
         merged = (one for row in zip_longest(*rankings) for one in row if one is not None)
-        return list(islice(dict.fromkeys(merged), count))
+        led = (self._worst_led(paths, regions, metrics[0]) for regions in merged)
+        return list(islice(dict.fromkeys(led), count))
+
+    def _worst_led(self, paths: Paths, regions: Regions, metric: str) -> Regions:
+        """Return the placement with its worst leader first, if any replica may be the leader."""
+        if paths[1].via != "forwarded" or self.given.leader is not None:
+            return regions
+        orders = (self._ordered(led_by(home, regions), True) for home in sorted(set(regions)))
+        return max(orders, key=lambda order: self.estimate_ms(paths, order, metric))
 
     def ranked(
         self, paths: Paths, replicas: int, metric: str, excess: Callable[[Regions], int]
@@ -123,6 +131,7 @@ class Arithmetic:
         def score(regions: Regions) -> None:
             if not chain:
                 regions = self._ordered(regions, has_leader or self.given.leader is not None)
+                regions = self._worst_led(paths, regions, metric)
             if regions not in scores and self.given.leader in (None, regions[0]):
                 value, mean = self.estimate_ms(paths, regions, metric)
                 extent = sum(map(self.round_trip_ms[regions[0]].__getitem__, regions))
@@ -172,6 +181,12 @@ class Arithmetic:
             for new in self.regions:
                 yield (*regions[:at], new, *regions[at + 1 :])
                 yield tuple(new if region == old else region for region in regions)
+
+
+def led_by(leader: str, regions: Regions) -> Regions:
+    """Return `regions` with a replica in `leader` first, and the others in their order."""
+    at = regions.index(leader)
+    return leader, *regions[:at], *regions[at + 1 :]
 
 
 def _quantile(weighted: list[tuple[float, float]], share: float) -> float:

@@ -16,9 +16,11 @@ from concur.comparison.run import shortest_outage_s
 from concur.comparison.setting import Setting
 from concur.node import Config
 from concur.parts.membership import leader_candidates
+from concur.parts.profile import Profile
 from concur.protocols.chain_replication import ChainReplication
 from concur.search.failures import NOISE
 from concur.search.gateway import gateway_api, has_gateway
+from concur.search.leaders import leader_table
 from concur.search.objective import BY_REGION, DOWNTIMES, shown, value_of
 from concur.search.reproduction import parameter_text, specification
 from concur.search.results import SURVIVE, SearchResult, Trial, latency_by_region
@@ -38,7 +40,7 @@ def recommendation(found: SearchResult, details: bool = True) -> list[str]:
     conditions = [effort(found), *round_trips(found.setting.network), *found.notes]
     if best is None:
         return [*lines, *nothing_found(found), plain.assumed(found.setting), "", *conditions]
-    lines += [*opening(found, best), "", *verdicts(found, best)]
+    lines += [*opening(found, best), "", *verdicts(found, best), *product(best)]
     more = [*summary(found, best), *failures(found, best)]
     if details:
         latency = _aligned(_latency_table(best, found.gateway))
@@ -96,6 +98,19 @@ def verdicts(found: SearchResult, best: Trial) -> Iterator[str]:
             yield f"Warning: on Concur's server, {text}. Search with --costs server."
 
 
+def product(best: Trial) -> Iterator[str]:
+    """Yield what a profile's figures assume, and its latency with each leader."""
+    if isinstance(profile := best.deployment.protocol, Profile):
+        yield profile.client_advice()
+        if len(best.leaders) > 1:
+            yield (
+                f"{profile.product} cannot pin its leader. The latency above is for one in "
+                f"{best.row.leader_region}; requirements were judged with each, and every loss "
+                "included the leader."
+            )
+            yield from _aligned(list(leader_table(best)))
+
+
 def name(trial: Trial, other: Trial | None = None) -> str:
     """Return a candidate's protocol and placement, and the parameters that differ from `other`."""
     text = trial.row.protocol
@@ -106,7 +121,8 @@ def name(trial: Trial, other: Trial | None = None) -> str:
             theirs |= {k: v for k, v in own if k in trial.deployment.tuned and k.endswith("_s")}
         changed = ", ".join(f"{k}={parameter_text(v)}" for k, v in own if v != theirs.get(k))
         text += f" ({changed})" if changed else ""
-    return f"{text} on {plain.placement(trial.row)}"
+    unpinned = isinstance(trial.deployment.protocol, Profile)
+    return f"{text} on {plain.placement(trial.row, leader=not unpinned)}"
 
 
 def summary(found: SearchResult, best: Trial) -> Iterator[str]:
@@ -185,7 +201,7 @@ def client_paths(protocol: Protocol, given: Setting, gateway: Trial | None) -> I
         yield f"{api} clients use the nearest gateway, {cost}. To search for them, add --gateway."
         if gateway is not None and gateway.misses:
             yield f"Warning: through the gateway, {gateway.reason}."
-    elif api == "etcd":
+    elif api == "etcd" and not isinstance(protocol, Profile):
         yield f"{subject} the Python client; {protocol.label} cannot serve etcd clients."
     elif not undeployable(protocol):
         yield f"{subject} the Python client; a Redis gateway could not serve this workload."

@@ -12,6 +12,7 @@ from concur.comparison.faults import shared_schedule
 from concur.comparison.losses import EACH_REGION
 from concur.comparison.setting import Setting
 from concur.errors import BadInput, InputWarning
+from concur.parts.profile import Profile
 from concur.search.evaluator import Evaluator
 from concur.search.failures import failure_setting
 from concur.search.results import Trial
@@ -63,7 +64,8 @@ def compare_command(trial: Trial, evaluator: Evaluator, conditions: Mapping[str,
     if one.protocol.tags.consistency != "linearizable":
         options["consistency"] = one.protocol.tags.consistency
     if evaluator.survive == "region" and failure_setting(one, given) == given:
-        options["lose"] = EACH_REGION
+        # The losses of a profile each have another leader.
+        options["lose"] = None if isinstance(one.protocol, Profile) else EACH_REGION
     words = ["concur", "compare", *map(_specification, _sharing_faults(trial, evaluator))]
     for name, value in options.items():
         if value is not None:

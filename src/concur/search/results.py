@@ -53,6 +53,8 @@ class Trial(msgspec.Struct, frozen=True):
         A finalist's run with pauses, late messages and loss, and the `elections` that they caused.
     doubts : dict or None
         Why a requirement, or "survive", could not be confirmed. None if the search did not try.
+    leaders : tuple of Row
+        For the confirmed profile of a product, the metrics with the leader in each region.
     """
 
     index: int
@@ -63,6 +65,7 @@ class Trial(msgspec.Struct, frozen=True):
     loss: float
     noise: Noise | None = None
     doubts: dict[str, str] | None = None
+    leaders: tuple[Row, ...] = ()
 
     def __getattr__(self, name: str) -> float | None:
         if name not in NAMES:
@@ -129,6 +132,13 @@ class Trial(msgspec.Struct, frozen=True):
             "latency_ms_by_region": latency_by_region(row),
             "losses": [loss.as_json() for loss in row.losses],
             "worst": {name: max(measured(row, name).values(), default=None) for name in BY_REGION},
+            "leaders": {
+                led.replica_regions[0]: {
+                    "metrics": {name: led.figures.get(name) for name in ROW_METRICS},
+                    "latency_ms_by_region": latency_by_region(led),
+                }
+                for led in self.leaders
+            },
             "noise": self.noise and self.noise.as_json(),
             "guarantee": row.guarantee,
             "status": self.status,

@@ -15,9 +15,10 @@ from concur.comparison.setting import Setting
 from concur.errors import BadInput, whole
 from concur.histories.weaker.catalogue import implies, parse
 from concur.node import Config
+from concur.parts.profile import Profile
 from concur.parts.signatures import SIGNATURES
 from concur.parts.transactions.protocol import ShardedProtocol
-from concur.protocols import all_protocols
+from concur.protocols import all_protocols, profiles
 from concur.runtime.tolerance import Tier, tiers_of
 from concur.search.placements import Arithmetic, Paths, Regions
 from concur.search_hints import SearchContext
@@ -174,11 +175,14 @@ def _protocols(
 
 def _command_line_name(protocol: Protocol) -> str:
     kind = type(protocol)
-    return kind.name if kind in all_protocols() else f"{kind.__module__}:{kind.__qualname__}"
+    known = *all_protocols(), *profiles()
+    return kind.name if kind in known else f"{kind.__module__}:{kind.__qualname__}"
 
 
 def undeployable(protocol: Protocol) -> str:
     """Return why a protocol is not recommended unless it is named, or ""."""
+    if isinstance(protocol, Profile):
+        return f"is a profile of {protocol.product}, with the CPU costs of the model"
     if protocol.tags.exhibit:
         return "is known to be incorrect"
     if isinstance(protocol, ShardedProtocol):
