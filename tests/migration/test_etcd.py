@@ -3,6 +3,7 @@
 import re
 from contextlib import closing
 
+import grpc
 import pytest
 
 from concur.migration.etcd_client import Server
@@ -150,3 +151,14 @@ def test_tls_and_passwords(old, tmp_path):
         words = "export", f"etcds://127.0.0.1:{port}?{tls_query(tls)}", "--reset-revisions"
         assert "authentication failed" in refused(*words, f"--from=etcd://root:x@127.0.0.1:{old}")
         assert concur_json(*words, f"--from=etcd://root:secret@127.0.0.1:{old}")["keys"] == 5
+
+
+def test_a_node_sends_only_two_snapshots_at_a_time(ours, tmp_path):
+    options = ("grpc.enable_http_proxy", 0), ("grpc.http2.bdp_probe", 0)  # a small window
+    with grpc.insecure_channel(f"127.0.0.1:{ours}", options) as channel:
+        snapshot = channel.unary_stream("/etcdserverpb.Maintenance/Snapshot")
+        unread = [snapshot(b"") for _ in range(2)]
+        assert all(map(next, unread))
+        with pytest.raises(grpc.RpcError, match="too many requests"):
+            next(snapshot(b""))
+    etcdctl(ours, "snapshot", "save", tmp_path / "snapshot")

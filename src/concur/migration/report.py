@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from operator import eq
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -58,7 +58,7 @@ def check_empty(target: Url, keys: int) -> None:
 
 
 def differences(
-    copied: Mapping[K, V], found: Iterable[tuple[K, V]], same: Callable[[V, V], bool] = eq
+    copied: Mapping[K, V], found: Iterable[tuple[K, V]], same: Callable[[Any, Any], bool] = eq
 ) -> Iterator[tuple[K, V | None, V | None]]:
     """Yield each key that differs, with the copied and the found value; None if it is absent."""
     left = dict(copied)
