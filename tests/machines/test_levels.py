@@ -48,7 +48,7 @@ RELEASED = {
         SortedPop(key,count,highest) StreamAdd(key,items,now_ms,id,length_max,id_min,existing)
         StreamTrim(key,length_max,id_min) StreamDelete(key,items)""",
     QUOTAS: """LongCommit(attempts,now_ms,owner,claim_ms) LongExec(pages,grows)
-        SetQuota(size) Usage()""",
+        SetQuota(size) Usage() Unlimited(body)""",
 }
 
 

@@ -1,5 +1,6 @@
 """Commands have the same outcomes in slices, and the state before them stays readable."""
 
+import zlib
 from itertools import count
 
 import pytest
@@ -18,7 +19,7 @@ from concur.messages import encode
 NAMES = tuple(b"%d" % (number % 900) for number in range(1000))
 PAIRS = tuple((b"%d" % number, name) for number, name in enumerate(NAMES))
 INCREMENTS = ((encode(m.IncrBy(b"1", 1)), b""),) * 10
-PAGE = encode(m.ExecIf(INCREMENTS))
+PAGE = zlib.compress(encode(m.ExecIf(INCREMENTS)))
 PLAIN = Batch(Redis())
 
 
@@ -63,7 +64,7 @@ def slices_of(machine, state, command):
         m.InDatabase(1, encode(m.SetAdd(b"s", NAMES))), m.Exec((encode(m.Delete(NAMES)),)),
         LongExec((PAGE, PAGE)), LongExec((PAGE, encode(m.Get(b"not a page")))),
         m.ExecIf((*INCREMENTS, (encode(m.Get(b"1")), b"other"))),
-        LongCommit((((), INCREMENTS),), 0, b"r1", 100),
+        LongCommit((((), (PAGE,)),), 0, b"r1", 100),
         m.MSet(NAMES * 2), m.HashItems(b"h"), m.ListRemove(b"l", -3, b"1"), m.SetMembers(b"set"),
         m.SetPick(b"set", -9, 1), m.SetPop(b"set", 9, 1), m.SortedScores(b"z", NAMES),
         m.SortedRange(b"z", "rank", b"0", b"-1", reverse=True, scores=True), m.Scan(0),

@@ -22,7 +22,8 @@ exception's type name and message. That result is as deterministic as the code t
 
 import re
 from collections.abc import Callable, Coroutine, Generator, Iterable
-from functools import cached_property, lru_cache
+from contextvars import copy_context
+from functools import cached_property, lru_cache, partial
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -526,7 +527,7 @@ class Machine(Generic[S, C]):
             return after, _encode(result)
 
         try:
-            return on_fresh_stack(attempt)
+            return on_fresh_stack(partial(copy_context().run, attempt))
         except (MemoryError, RolledBack):
             raise
         except RecursionError:

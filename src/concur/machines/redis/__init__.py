@@ -39,7 +39,13 @@ from concur.machines.redis import (
     streams,
 )
 from concur.machines.redis.catalog import READS, WRITES
-from concur.machines.redis.collections import TOO_COSTLY, SlicedHandlers, bounded, sorted_matches
+from concur.machines.redis.collections import (
+    TOO_COSTLY,
+    SlicedHandlers,
+    allowed,
+    bounded,
+    sorted_matches,
+)
 from concur.machines.redis.commands import (
     COUNT_MAX,
     DATABASES,
@@ -108,6 +114,7 @@ from concur.machines.redis.commands import (
     StrLen,
     Tick,
     TypeOf,
+    Unlimited,
     Usage,
     Watch,
 )
@@ -176,11 +183,13 @@ from concur.machines.redis.snapshot import (
 from concur.machines.redis.transactions import (
     CONTAINERS,
     bodies_of,
+    exempted,
     is_read_only,
     member,
     transact,
     unwrap,
 )
+from concur.machines.redis.unlimited import Exemption, decode_wide, exempt_call, use_exemption
 from concur.machines.redis.values import (
     NOT_AN_INTEGER,
     Channels,
@@ -253,6 +262,7 @@ __all__ = [
     "ListRemove",
     "ListSet",
     "ListTrim",
+    "LongExec",
     "MGet",
     "MSet",
     "Overdue",
@@ -289,6 +299,7 @@ __all__ = [
     "StreamTrim",
     "Tick",
     "TypeOf",
+    "Unlimited",
     "Usage",
     "Watch",
 ]
@@ -336,11 +347,24 @@ class Redis(Machine[Keyspace, Any]):
     def _steps(self, state: Keyspace, command: Any) -> Steps[tuple[Keyspace, Any]]:
         if type(command) is InDatabase:
             return self._in_database(state, *unwrap(self, command))
+        if type(command) is Unlimited:
+            inner = exempt_call(lambda: exempted(self, command))
+            return Exemption().run(self._in_database(state, 0, inner))
         if type(command) in CONTAINERS:
             return transact(self, state, command)
         return _STEPS[type(command)](state, command)
 
+    def recall(self, body: bytes) -> Any:
+        try:
+            return Machine.recall(self, body)
+        except BadInput:
+            if not use_exemption():
+                raise
+        return decode_wide(self, body)
+
     def _in_database(self, state: Keyspace, number: int, command: Any) -> Steps[Any]:
+        if command is None:
+            raise BadInput("command redis: Unlimited: the body is malformed, or itself Unlimited")
         if type(command) is Watch:
             return _watch(state, command, number)
         before = database(state, number)
@@ -371,6 +395,8 @@ class Redis(Machine[Keyspace, Any]):
 
     def read_only(self, command: Any) -> bool:
         kind = type(command)
+        if kind is Unlimited:
+            return exempt_call(lambda: self.read_only(exempted(self, command)))
         if kind not in _NESTING:
             return kind in _READS
         return not (kind is Commit and command.claim_ms) and is_read_only(self, bodies_of(command))
@@ -378,6 +404,8 @@ class Redis(Machine[Keyspace, Any]):
     def may_grow(self, command: Any) -> bool:
         """A `Commit` passes, since its gateway has admitted each of its scripts."""
         kind, inside = type(command), [command]
+        if kind is Unlimited:
+            return exempt_call(lambda: self.may_grow(exempted(self, command)))
         if kind in quota.GROWING or (kind is LongExec and command.grows):
             return True
         if kind in _NESTING and kind is not Commit:
@@ -402,6 +430,8 @@ class Redis(Machine[Keyspace, Any]):
             number, inner = member(self, encode(command))
             key: Any = self.key(inner)
             return None if key is None else (number, key)
+        if kind is Unlimited:
+            return self.key(exempted(self, command))
         if kind is Watch:  # it numbers its stamps, and may evict those of other keys
             return None
         keys = getattr(command, "keys", None)
@@ -578,7 +608,7 @@ def _scan(state: Keyspace, c: Scan) -> Steps[tuple[Keyspace, Any]]:
     pattern = glob(c.match)
     left = MATCH_COST_MAX
     found: list[bytes] = []
-    examined, count = 0, min(c.count, KEYS_MAX)
+    examined, count = 0, allowed(c.count, KEYS_MAX)
     for cursor, keys in walk(state, c.cursor):
         cost = sum(map(pattern.cost, keys))
         if examined and (examined >= count or cost > left):
@@ -596,8 +626,9 @@ def _scan(state: Keyspace, c: Scan) -> Steps[tuple[Keyspace, Any]]:
 
 
 def _keys(state: Keyspace, c: KeysLike) -> Steps[tuple[Keyspace, Any]]:
-    if key_counts(state)[0] > KEYS_MAX:
-        raise Refused(f"KEYS in a store of more than {KEYS_MAX} keys, use SCAN")
+    count = key_counts(state)[0]
+    if count > (most := allowed(count, KEYS_MAX)):
+        raise Refused(f"KEYS in a store of more than {most} keys, use SCAN")
     keys: list[bytes] = []
     for _, group in walk(state, 0):
         keys += group
@@ -778,6 +809,6 @@ _APPLY: dict[type, Callable[[Keyspace, Any], tuple[Keyspace, Any]]] = {
 }  # fmt: skip
 _STEPS: SlicedHandlers = {
     Scan: _scan, KeysLike: _keys, MSet: _mset, **hashes.STEPS, **lists.STEPS, **sets.STEPS,
-    **sorted_sets.STEPS, **streams.STEPS, **groups.STEPS, **group_reports.STEPS,
+    **sorted_sets.STEPS, **streams.STEPS, **members.STEPS, **groups.STEPS, **group_reports.STEPS,
 }  # fmt: skip
 _SLICED = CONTAINERS | {InDatabase, *pieces.FIELDS, *_STEPS}

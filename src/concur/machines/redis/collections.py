@@ -7,13 +7,20 @@ keeps its TTL, and removing its last element deletes the key, unless it is a str
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from concur._internal.steps import Steps, finish, map_pages
+from concur._internal.steps import Steps, map_pages, pages
 from concur.machines.base import Refused
 from concur.machines.redis import queue_commands as q
-from concur.machines.redis.commands import ELEMENTS_MAX, MATCH_COST_MAX, REPLY_LENGTH_MAX
+from concur.machines.redis.commands import (
+    ELEMENTS_MAX,
+    KEYS_MAX,
+    LONG_ELEMENTS_MAX,
+    MATCH_COST_MAX,
+    REPLY_LENGTH_MAX,
+)
 from concur.machines.redis.globs import glob
 from concur.machines.redis.keyspace import Keyspace, lifted, rebind, unbind, value_at
 from concur.machines.redis.tree import Tree
+from concur.machines.redis.unlimited import use_exemption
 from concur.machines.redis.values import CHECKSUM_BYTES, Collection, Kind, WrongType
 
 Applied = tuple[Keyspace, Any]
@@ -25,7 +32,10 @@ TOO_LONG = f"the reply would be longer than {REPLY_LENGTH_MAX} bytes"
 TOO_MANY = "this concerns more than"
 
 SCANNED_MAX = 4096
-"""Elements that one step of a scan examines at most, whatever its count."""
+"""Elements that one step of a scan examines at most, unless it is `Unlimited`."""
+
+LONG_MATCH_FACTOR = 32
+"""The multiple of `MATCH_COST_MAX` that an `Unlimited` command may spend over several steps."""
 
 
 def bounded(found: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -35,9 +45,14 @@ def bounded(found: tuple[Any, ...]) -> tuple[Any, ...]:
     return found
 
 
+def allowed(count: int, most: int = ELEMENTS_MAX) -> int:
+    """Return how many of `count` elements a command with the count limit `most` may visit."""
+    return min(count, LONG_ELEMENTS_MAX if count > most and use_exemption() else most)
+
+
 def limited(count: int, most: int = ELEMENTS_MAX) -> int:
     """Return `count`. Raises Refused if one command may not visit so many elements."""
-    if count > most:
+    if count > most and count > (most := allowed(count, most)):
         raise Refused(f"{TOO_MANY} {most} elements; use a count, a range or a scan")
     return count
 
@@ -53,6 +68,19 @@ def read(tree: Tree, positions: range) -> list[bytes]:
     flat = tree.slice(positions.start, positions.stop)
     if weight > 2 * REPLY_LENGTH_MAX and sum(map(len, flat)) > 2 * REPLY_LENGTH_MAX:
         raise Refused(TOO_LONG)
+    return flat
+
+
+def read_steps(tree: Tree, positions: range) -> Steps[list[bytes]]:
+    """Like `read`, with pauses in a long range."""
+    if limited(len(positions)) <= ELEMENTS_MAX:
+        return read(tree, positions)
+    flat, size = list[bytes](), 0
+    for start in positions[::SCANNED_MAX]:
+        flat += (page := read(tree, range(start, min(start + SCANNED_MAX, positions.stop))))
+        if (size := size + sum(map(len, page))) > 2 * REPLY_LENGTH_MAX:
+            raise Refused(TOO_LONG)
+        yield
     return flat
 
 
@@ -98,34 +126,44 @@ def length_at(state: Keyspace, key: bytes) -> int:
 
 
 def sorted_matches(names: list[bytes], match: bytes, advice: str = "") -> Steps[list[bytes]]:
-    """Return the `names` that fit the glob `match`, sorted. Raises Refused if that is too slow."""
+    """Return the `names` that fit the glob `match`. Raises Refused if that is too slow.
+
+    They are sorted, unless they are more than a command with count limits can return.
+    """
     pattern = glob(match)
-    if sum(map(pattern.cost, names)) > MATCH_COST_MAX:
+    costs = yield from map_pages(lambda page: [sum(map(pattern.cost, page))], names)
+    most = max(*costs, sum(costs) // LONG_MATCH_FACTOR)
+    if sum(costs) > MATCH_COST_MAX and (most > MATCH_COST_MAX or not use_exemption()):
         raise Refused(TOO_COSTLY + advice)
     runs = yield from map_pages(lambda page: sorted(pattern.matching(page)), names)
-    return sorted(runs)  # only merges
+    return sorted(runs) if len(runs) <= KEYS_MAX else runs  # only merges
 
 
 def matching(flat: list[bytes], match: bytes) -> Steps[dict[bytes, bytes]]:
-    """Return the names in `flat` that fit the glob `match`, sorted, with their values."""
-    values = {key[CHECKSUM_BYTES:]: value for key, value in zip(flat[::2], flat[1::2], strict=True)}
-    yield
-    names = yield from sorted_matches(list(values), match)
-    yield
-    return {name: values[name] for name in names}
+    """Return the `sorted_matches` among the names in `flat`, with their values."""
+    values, found = dict[bytes, bytes](), dict[bytes, bytes]()
+    for page in pages(flat):
+        values.update(zip([key[CHECKSUM_BYTES:] for key in page[::2]], page[1::2], strict=True))
+        yield
+    for page in pages((yield from sorted_matches(list(values), match))):
+        found |= {name: values[name] for name in page}
+        yield
+    return found
 
 
-def scan(tree: Tree, cursor: int, match: bytes, count: int) -> tuple[int, dict[bytes, bytes]]:
+def scan(
+    tree: Tree, cursor: int, match: bytes, count: int
+) -> Steps[tuple[int, dict[bytes, bytes]]]:
     """Return the next cursor, and `matching` of about `count` names. A cursor is a checksum."""
     if cursor >> 8 * CHECKSUM_BYTES:
         return 0, {}
     start = tree.rank(cursor.to_bytes(CHECKSUM_BYTES))
-    stop, cursor = min(start + min(count, SCANNED_MAX), len(tree)), 0
+    stop, cursor = start + allowed(min(count, len(tree) - start), SCANNED_MAX), 0
     if stop < len(tree):  # names with one checksum stay together
         cursor = int.from_bytes(tree.slice(stop - 1, stop)[0][:CHECKSUM_BYTES]) + 1
         is_last = cursor >> 8 * CHECKSUM_BYTES
         stop = len(tree) if is_last else tree.rank(cursor.to_bytes(CHECKSUM_BYTES))
-    found = finish(matching(read(tree, range(start, stop)), match))
+    found = yield from matching((yield from read_steps(tree, range(start, stop))), match)
     return cursor if stop < len(tree) else 0, found
 
 

@@ -31,10 +31,13 @@ COUNT_MAX = 1 << 16
 WRITTEN_MAX = 10_000
 """Maximum number of keys in a write command, or in a transaction that is not long."""
 
-LONG_COMMANDS_MAX, LONG_KEYS_MAX = 250_000, 1_000_000
+LONG_COMMANDS_MAX, LONG_KEYS_MAX = 1_000_000, 5_000_000
 """Maximum commands in a long transaction, and keys that it names or elements that it reads. Other
 writes wait for it.
 """
+
+LONG_ELEMENTS_MAX = 2_000_000
+"""Maximum elements that one `Unlimited` command reads. Its result is encoded in one step."""
 
 KEYS_MAX = 100_000
 """Largest store, in keys, on which `KeysLike` runs. It sorts them in one step."""
@@ -80,7 +83,8 @@ Existence = Literal["", "nx", "xx"]
 Call = tuple[bytes, bytes]
 """An encoded command, and the digest of the result that it must have, or b"" for any result."""
 Calls = Annotated[tuple[Call, ...], msgspec.Meta(max_length=COUNT_MAX)]
-LongCalls = Annotated[tuple[Call, ...], msgspec.Meta(max_length=LONG_COMMANDS_MAX)]
+Pages = Annotated[tuple[bytes, ...], msgspec.Meta(max_length=WRITTEN_MAX)]
+"""Calls, as encoded `ExecIf` commands that are each compressed with zlib."""
 
 
 class Command(MachineCommand, frozen=True, gc=False):
@@ -389,14 +393,14 @@ class Commit(_Level2, frozen=True):
 
 
 class LongExec(Command, LongRunning, frozen=True):
-    """`LiftLimits`, and one long transaction of the calls in `pages`, each an encoded `ExecIf`.
+    """`LiftLimits`, and one long transaction of the calls in `pages`, which are `Unlimited`.
 
     Its submitters have no time to look inside. It therefore counts as a write, may hold commands up
     to its own feature level, and says whether it `grows` the store.
     """
 
     feature_level = QUOTAS
-    pages: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=WRITTEN_MAX)]
+    pages: Pages
     grows: bool = True
 
 
@@ -404,7 +408,14 @@ class LongCommit(Commit, LongRunning, frozen=True):
     """`LiftLimits`, and a `Commit` with the limits of a long transaction. It counts as a write."""
 
     feature_level = QUOTAS
-    attempts: Annotated[tuple[tuple[Calls, LongCalls], ...], msgspec.Meta(max_length=WRITTEN_MAX)]
+    attempts: Annotated[tuple[tuple[Calls, Pages], ...], msgspec.Meta(max_length=WRITTEN_MAX)]  # type: ignore[assignment]
+
+
+class Unlimited(Command, frozen=True):
+    """Run the encoded command `body` without count limits (`concur.machines.redis.unlimited`)."""
+
+    feature_level = QUOTAS
+    body: bytes
 
 
 class InDatabase(_Level2, frozen=True):
@@ -556,5 +567,5 @@ WRITES = (
     Set, SetWith, MSet, Delete, GetDelete, IncrBy, Append, Cas, Expire, FlushAll, Tick, Exec,
     FlushDb, GetExpire, IncrByFloat, Rename, ExecIf, Watch, Commit, InDatabase, Publish, HashSet,
     HashDelete, HashIncrBy, HashIncrByFloat, ListPush, ListPop, ListTrim, DeleteOverdue, SetQuota,
-    LongExec, LongCommit,
+    LongExec, LongCommit, Unlimited,
 )  # fmt: skip

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from itertools import chain
 
-from concur._internal.steps import Steps
+from concur._internal.steps import Steps, map_pages
 from concur.machines.redis import commands
 from concur.machines.redis.collections import (
     Applied,
@@ -21,7 +21,11 @@ from concur.machines.redis.collections import (
 from concur.machines.redis.commands import ELEMENTS_MAX
 from concur.machines.redis.keyspace import Keyspace
 from concur.machines.redis.tree import Tree
+from concur.machines.redis.unlimited import use_exemption
 from concur.machines.redis.values import Collection, add_float, add_integer, placed
+
+SMALL_FIELDS_MAX = 128
+"""As in Redis, a scan returns so small a hash whole, whatever its count."""
 
 
 def _fields(state: Keyspace, key: bytes) -> Tree:
@@ -43,16 +47,21 @@ def _get(state: Keyspace, c: commands.HashGet) -> Applied:
 
 def is_scan(state: Keyspace, c: commands.HashItems) -> bool:
     """Return whether `c` reads one step of a scan, and not the whole hash."""
-    return bool(c.cursor) or (c.cursor == 0 and length_at(state, c.key) > ELEMENTS_MAX)
+    if c.cursor != 0:
+        return c.cursor is not None
+    length = length_at(state, c.key)
+    return length > ELEMENTS_MAX or (length > max(c.count, SMALL_FIELDS_MAX) and use_exemption())
 
 
 def _items(state: Keyspace, c: commands.HashItems) -> Steps[Applied]:
     fields = _fields(state, c.key)
     if is_scan(state, c):
-        cursor, found = scan(fields, c.cursor or 0, c.match, c.count)
+        cursor, found = yield from scan(fields, c.cursor or 0, c.match, c.count)
         return state, (cursor, *bounded(tuple(chain.from_iterable(found.items()))))
     # Not `read`: however large the hash, the part that is asked for may fit in a reply.
-    found = yield from matching(fields.slice(0, limited(len(fields))), c.match)
+    positions = range(limited(len(fields)))
+    flat = yield from map_pages(lambda at: fields.slice(at[0], at[-1] + 1) if at else (), positions)
+    found = yield from matching(flat, c.match)
     parts = {"fields": found, "values": found.values(), "both": chain.from_iterable(found.items())}
     return state, bounded(tuple(parts[c.part]))
 

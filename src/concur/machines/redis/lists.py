@@ -18,11 +18,13 @@ from concur.machines.redis.collections import (
     limited,
     load,
     read,
+    read_steps,
     store,
 )
-from concur.machines.redis.commands import ELEMENTS_MAX, WRITTEN_MAX
+from concur.machines.redis.commands import WRITTEN_MAX
 from concur.machines.redis.keyspace import Keyspace
 from concur.machines.redis.tree import flatten
+from concur.machines.redis.unlimited import use_exemption
 from concur.machines.redis.values import Collection
 
 
@@ -35,9 +37,10 @@ def _keep(held: Collection, kept: range) -> Collection:
     return replace(held, items=items, first=held.first + kept.start)
 
 
-def _range(state: Keyspace, c: commands.ListRange) -> Applied:
+def _range(state: Keyspace, c: commands.ListRange) -> Steps[Applied]:
     items = load(state, c.key, "list").items
-    return state, bounded(tuple(read(items, indexes(len(items), c.start, c.stop))[1::2]))
+    flat = yield from read_steps(items, indexes(len(items), c.start, c.stop))
+    return state, bounded(tuple(flat[1::2]))
 
 
 def _push(state: Keyspace, c: commands.ListPush | q.ListPushExisting) -> Applied:
@@ -106,34 +109,39 @@ def _remove(state: Keyspace, c: q.ListRemove) -> Steps[Applied]:
     held = load(state, c.key, "list")
     matches = held.items.positions_of(c.item, 0, len(held.items), c.count < 0)
     found = []
-    for at in islice(matches, min(abs(c.count) or WRITTEN_MAX + 1, WRITTEN_MAX + 1)):
+    for at in islice(matches, min(abs(c.count), len(held.items)) or None):
         found.append(at)
+        if len(found) > WRITTEN_MAX and not use_exemption():
+            limited(len(found), WRITTEN_MAX)
         yield
     found.sort()
-    count = limited(len(found), WRITTEN_MAX)
+    count = len(found)
     while found:  # from the right, and adjacent ones together
         stop = (start := found.pop()) + 1
-        while found and found[-1] == start - 1:
+        while found and found[-1] == start - 1 and stop - start < WRITTEN_MAX:
             start = found.pop()
         held = _spliced(held, start, stop)
         yield
     return store(state, c.key, held) if count else state, count
 
 
-def _find(state: Keyspace, c: q.ListFind) -> Applied:
+def _find(state: Keyspace, c: q.ListFind) -> Steps[Applied]:
     items = load(state, c.key, "list").items
     compared, skipped = min(c.compared_max or len(items), len(items)), max(abs(c.rank) - 1, 0)
     start = len(items) - compared if c.rank < 0 else 0
     matches = items.positions_of(c.item, start, start + compared, c.rank < 0)
-    found = tuple(islice(matches, min(skipped + (c.count or len(items)), ELEMENTS_MAX + 1)))
-    limited(len(found))
-    return state, found[skipped:]
+    found = []
+    for at in islice(matches, min(skipped + (c.count or len(items)), len(items))):
+        found.append(at)
+        limited(len(found))
+        yield
+    return state, tuple(found[skipped:])
 
 
 APPLY: Handlers = {
     commands.ListLength: lambda state, c: (state, len(load(state, c.key, "list").items)),
-    commands.ListRange: _range, commands.ListPush: _push, commands.ListPop: pop,
+    commands.ListPush: _push, commands.ListPop: pop,
     commands.ListTrim: _trim, q.ListPushExisting: _push, q.ListMove: _move, q.ListSet: _set,
-    q.ListInsert: _insert, q.ListFind: _find,
+    q.ListInsert: _insert,
 }  # fmt: skip
-STEPS: SlicedHandlers = {q.ListRemove: _remove}
+STEPS: SlicedHandlers = {commands.ListRange: _range, q.ListFind: _find, q.ListRemove: _remove}

@@ -2,19 +2,20 @@
 
 from itertools import chain
 
-from concur._internal.steps import finish
+from concur._internal.steps import Steps, finish, map_pages
 from concur.machines.redis import lists, sets, sorted_sets
 from concur.machines.redis import queue_commands as q
-from concur.machines.redis.collections import Applied, Handlers, bounded, load, scan
+from concur.machines.redis.collections import Applied, Handlers, SlicedHandlers, bounded, load, scan
 from concur.machines.redis.commands import ListPop
 from concur.machines.redis.keyspace import Keyspace
 
 
-def _scan(state: Keyspace, c: q.ScanMembers) -> Applied:
-    cursor, found = scan(load(state, c.key, c.kind).items, c.cursor, c.match, c.count)
+def _scan(state: Keyspace, c: q.ScanMembers) -> Steps[Applied]:
+    cursor, found = yield from scan(load(state, c.key, c.kind).items, c.cursor, c.match, c.count)
     if c.kind == "set":
         return state, (cursor, *bounded(tuple(found)))
-    pairs = zip(found, map(sorted_sets.score_text, found.values()), strict=True)
+    scores = yield from map_pages(lambda page: map(sorted_sets.score_text, page), [*found.values()])
+    pairs = zip(found, scores, strict=True)
     return state, (cursor, *bounded(tuple(chain.from_iterable(pairs))))
 
 
@@ -35,4 +36,5 @@ def _pop_first(state: Keyspace, c: q.PopFirst) -> Applied:
     return state, None
 
 
-APPLY: Handlers = {q.ScanMembers: _scan, q.RemoveMembers: _remove, q.PopFirst: _pop_first}
+STEPS: SlicedHandlers = {q.ScanMembers: _scan}
+APPLY: Handlers = {q.RemoveMembers: _remove, q.PopFirst: _pop_first}

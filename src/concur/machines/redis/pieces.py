@@ -16,8 +16,9 @@ FIELDS: dict[type, str] = {
     c.Delete: "keys", c.Exists: "keys", c.MGet: "keys", c.HashGet: "fields",
     c.HashDelete: "fields", c.HashSet: "items", q.SetAdd: "items", q.SortedAdd: "items",
     q.RemoveMembers: "items", q.SortedScores: "items", q.StreamDelete: "items",
+    c.ListPush: "items", q.ListPushExisting: "items", q.SetContains: "items",
 }  # fmt: skip
-"""The commands whose result is the sum of those of their pieces, and the field to divide."""
+"""The commands whose result follows from those of their pieces, and the field to divide."""
 
 
 def is_divisible(command: Any) -> bool:
@@ -32,12 +33,15 @@ def apply_pieces(machine: Machine[Keyspace, Any], state: Keyspace, command: Any)
     """Return or raise what `machine.apply` does."""
     field = FIELDS[type(command)]
     after = state
-    total, size = None, 0  # the result so far, and its bytes
+    total, found, size = 0, list[Any](), 0  # the result so far: a count, or items and their bytes
     try:
         for page in pages(getattr(command, field)):
             after, result = machine.apply(after, replace(command, **{field: page}))
-            total = result if total is None else total + result
-            size += sum(map(len, filter(None, result))) if type(result) is tuple else 0
+            if type(result) is tuple:
+                found += result
+                size += sum([len(each) for each in result if type(each) is bytes])
+            else:
+                total = result + (0 if type(command) in (c.ListPush, q.ListPushExisting) else total)
             if size > c.REPLY_LENGTH_MAX:
                 raise Refused(TOO_LONG)
             yield
@@ -46,4 +50,4 @@ def apply_pieces(machine: Machine[Keyspace, Any], state: Keyspace, command: Any)
     if field != "keys" and after is not state and value_at(after, command.key) is None:
         # Deleting a key keeps its WATCH stamp, which a piece that only shrank it has dropped.
         after = unbind(state, command.key)
-    return after, total
+    return after, tuple(found) or total

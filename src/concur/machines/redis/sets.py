@@ -17,7 +17,7 @@ from concur.machines.redis.collections import (
     load,
     look_up,
     matching,
-    read,
+    read_steps,
     store,
 )
 from concur.machines.redis.commands import REPLY_LENGTH_MAX, WRITTEN_MAX
@@ -40,7 +40,8 @@ def _contains(state: Keyspace, c: q.SetContains) -> Applied:
 
 def _members(state: Keyspace, c: q.SetMembers) -> Steps[Applied]:
     items = load(state, c.key, "set").items
-    return state, bounded(tuple((yield from matching(read(items, range(len(items))), b"*"))))
+    flat = yield from read_steps(items, range(len(items)))
+    return state, bounded(tuple((yield from matching(flat, b"*"))))
 
 
 def _move(state: Keyspace, c: q.SetMove) -> Applied:

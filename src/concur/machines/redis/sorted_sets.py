@@ -20,10 +20,13 @@ from concur.machines.redis.collections import (
     load,
     look_up,
     read,
+    read_steps,
     store,
 )
+from concur.machines.redis.commands import ELEMENTS_MAX, REPLY_LENGTH_MAX
 from concur.machines.redis.keyspace import Keyspace
 from concur.machines.redis.tree import Tree
+from concur.machines.redis.unlimited import use_exemption
 from concur.machines.redis.values import (
     NOT_A_FLOAT,
     NOT_AN_INTEGER,
@@ -119,12 +122,22 @@ def _listed(entries: Sequence[bytes], scores: bool) -> Steps[tuple[bytes, ...]]:
 def _without(held: Collection, positions: range) -> Steps[Collection]:
     if len(positions) == len(held.order):
         return Collection("zset")
-    entries = read(held.order, positions)[::2]
-    gone = yield from map_pages(lambda page: sorted(map(placed, _members(page))), entries)
-    items = held.items
-    for page in pages(sorted(gone)):
+    if len(positions) > ELEMENTS_MAX or held.order.volume > REPLY_LENGTH_MAX:
+        try:
+            read(held.order, positions[: ELEMENTS_MAX + 1])
+        except Refused:
+            if not use_exemption():  # with one, any range can be removed
+                raise
+    # Group the members by their first byte, so that each update changes neighbouring leaves.
+    groups, items = dict[int, list[bytes]](), held.items
+    for at in pages(positions):
+        for name in map(placed, _members(held.order.slice(at[0], at[-1] + 1)[::2])):
+            groups.setdefault(name[0] if len(positions) > len(at) else 0, []).append(name)
         yield
-        items = items.update(dict.fromkeys(page))
+    while groups:
+        for page in pages(sorted(groups.popitem()[1])):
+            items = items.update(dict.fromkeys(page))
+            yield
     return Collection("zset", items, held.order.splice(positions.start, positions.stop))
 
 
@@ -184,7 +197,8 @@ def _range(state: Keyspace, c: q.SortedRange) -> Steps[Applied]:
     step = -1 if c.reverse else 1
     found = found[::step][c.offset if c.offset >= 0 else len(found) :]
     found = (found if c.count < 0 else found[: c.count])[::step]
-    return state, (yield from _listed(read(held.order, found)[::2][::step], c.scores))
+    flat = yield from read_steps(held.order, found)
+    return state, (yield from _listed(flat[::2][::step], c.scores))
 
 
 def _remove_range(state: Keyspace, c: q.SortedRemoveRange) -> Steps[Applied]:
@@ -198,7 +212,8 @@ def pop(state: Keyspace, c: q.SortedPop) -> Steps[Applied]:
     length = len(held.order)
     count = min(c.count, length)
     found = range(length - count, length) if c.highest else range(count)
-    taken = yield from _listed(read(held.order, found)[::2][:: -1 if c.highest else 1], True)
+    flat = yield from read_steps(held.order, found)
+    taken = yield from _listed(flat[::2][:: -1 if c.highest else 1], True)
     return store(state, c.key, (yield from _without(held, found))) if found else state, taken
 
 

@@ -11,11 +11,11 @@ outside the queue, may not write them. A claim ends when its owner's commit succ
 duration if the owner has died. Claims affect only fairness, never the outcome of a script.
 """
 
+import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import sha256
-from itertools import islice
+from itertools import chain, islice
 from typing import Any
-from zlib import crc32
 
 from msgspec.structs import replace
 
@@ -42,12 +42,14 @@ from concur.machines.redis.keyspace import (
     bind,
     database,
     expiry_at,
+    key_counts,
     lifted,
     unbind,
     value_at,
     with_database,
     with_shared,
 )
+from concur.machines.redis.unlimited import Exemption, use_exemption
 from concur.machines.redis.values import Claim, Encoded, from_encoded, to_encoded
 from concur.messages import decode, encode
 
@@ -65,9 +67,12 @@ the same. No MessagePack value starts with this byte, and a hash is longer than 
 """
 
 _DIGEST_BYTES = 32
-CONTAINERS = frozenset(
-    (commands.Exec, commands.ExecIf, commands.Commit, commands.LongExec, commands.LongCommit)
-)
+_PAGE_BYTES_MAX, _INFLATED_BYTES_MAX = 32 << 20, 256 << 20
+_PAGE_BYTES, _PAGE_CALLS = 64 << 10, 1024  # a page ends with the call that reaches either
+CONTAINERS = frozenset((
+    commands.Exec, commands.ExecIf, commands.Commit, commands.LongExec, commands.LongCommit,
+    commands.Unlimited,
+))  # fmt: skip
 _ONE_DATABASE = frozenset(READS + WRITES) - {
     *CONTAINERS, InDatabase, commands.Tick, commands.FlushAll, commands.Publish,
     commands.Published, commands.Overdue, q.LiftLimits, commands.SetQuota, commands.Usage,
@@ -76,7 +81,7 @@ _READS = frozenset(READS)
 SEARCHES = frozenset((q.ListFind, q.ListInsert, q.ListRemove))
 """The commands whose time grows with the length of a list."""
 _LEVEL_2_RANGES = frozenset((commands.HashItems, commands.ListRange))
-_VARIABLE = _LEVEL_2_RANGES | SEARCHES | {
+VARIABLE = _LEVEL_2_RANGES | SEARCHES | {
     q.ScanMembers, q.SetMembers, q.SetPick, q.SetPop, q.SortedRange, q.SortedPop,
     q.SortedRemoveRange, q.StreamRange, q.StreamRead,
 }  # fmt: skip
@@ -112,6 +117,57 @@ def bodies_of(command: Any) -> Sequence[bytes]:
     return command.bodies if type(command) is commands.Exec else (command.body,)
 
 
+def exempted(machine: _Redis, command: commands.Unlimited) -> Any:
+    """Return the command inside `command`, or None if it is malformed or itself `Unlimited`."""
+    try:
+        inner = machine.recall(command.body)
+    except BadInput:
+        return None
+    return None if type(inner) is commands.Unlimited else inner
+
+
+def members_of(machine: _Redis, command: Any) -> list[tuple[int, Any]]:
+    """Return each `member` of a transaction that is not long, or else `command` itself."""
+    if type(command) is commands.Unlimited:
+        command = exempted(machine, command)
+    if type(command) is InDatabase:
+        return [(command.number, member(machine, command.body)[1])]
+    if type(command) in (commands.Exec, commands.ExecIf, commands.Commit):
+        return [member(machine, body) for body in bodies_of(command)]
+    return [(0, command)]
+
+
+def pack(calls: Iterable[Call]) -> Steps[tuple[bytes, ...]]:
+    """Return `calls` as the pages of a long transaction."""
+    packed, page, size = [], list[Call](), 0
+    for call in calls:
+        if size >= _PAGE_BYTES or len(page) == _PAGE_CALLS:
+            packed.append((yield from _compressed(page)))
+            page, size = [], 0
+        page.append(call)
+        size += len(call[0])
+    return (*packed, (yield from _compressed(page)))
+
+
+def _compressed(calls: list[Call]) -> Steps[bytes]:
+    data, stream, parts = encode(commands.ExecIf(tuple(calls))), zlib.compressobj(1), []
+    for at in range(0, len(data), _PAGE_BYTES):
+        parts.append(stream.compress(data[at : at + _PAGE_BYTES]))
+        yield
+    return b"".join([*parts, stream.flush()])
+
+
+def _unpack(packed: Iterable[bytes]) -> Iterator[Sequence[Call]]:
+    left = _INFLATED_BYTES_MAX
+    for page in packed:
+        try:
+            data = zlib.decompressobj().decompress(page, min(left, _PAGE_BYTES_MAX) or 1)
+            left -= len(data)
+            yield decode(data, commands.ExecIf).calls
+        except (BadInput, zlib.error):
+            raise BadInput("command redis: malformed page, expected a compressed ExecIf") from None
+
+
 def keys_of(command: Any) -> tuple[bytes, ...]:
     """Return the keys that a command names."""
     if type(command) is commands.MSet:
@@ -133,13 +189,15 @@ def digest(result: bytes) -> bytes:
 class Budget:
     """Runs the commands of a transaction, and raises Refused once they exceed its limits.
 
-    `scale` multiplies the limits, of which `keys_max` is that on keys, fields and elements.
+    `scale` multiplies the limits, of which `keys_max` is that on keys, fields and elements. Under
+    an exemption, only the bytes of the results and the sum of all work are limited.
     """
 
     def __init__(self, machine: _Redis, scale: int = 1, keys_max: int = WRITTEN_MAX) -> None:
         self._machine, self._scale, self._keys_max = machine, scale, keys_max
         self._elements_max = max(2 * ELEMENTS_MAX, keys_max)
         self._keys = self._walks = self._elements = self._bytes = 0
+        self._examined = 0  # by KEYS and scans
 
     @property
     def used(self) -> float:
@@ -155,12 +213,14 @@ class Budget:
         kind = type(command)
         if kind in CONTAINERS:
             raise Refused("EXEC inside of EXEC")
-        self._walks += kind is commands.Scan or kind is commands.KeysLike
-        if kind is q.ScanMembers or (
-            kind is commands.HashItems and is_scan(database(state, number), command)
-        ):
-            self._walks += command.match != b"*"  # its result does not show what it has examined
-        if self._walks > scale * WALKS_MAX:
+        if kind is commands.Scan or kind is commands.KeysLike:
+            self._walk(command, key_counts(database(state, number))[0])
+        elif (
+            kind is q.ScanMembers
+            or (kind is commands.HashItems and is_scan(database(state, number), command))
+        ) and command.match != b"*":  # its result does not show what it has examined
+            self._walk(command, length_at(database(state, number), command.key))
+        if self._walks > scale * WALKS_MAX and not use_exemption():
             raise Refused(f"more than {WALKS_MAX} KEYS or SCAN in a transaction")
         elements = getattr(command, "items", ()) or getattr(command, "fields", ())
         self._keys += len(elements or keys_of(command)) or 1
@@ -169,15 +229,22 @@ class Budget:
         self._bytes += len(result)
         if self._bytes > scale * REPLY_LENGTH_MAX:
             raise Refused(TOO_LONG)
-        if kind in _VARIABLE:
+        if kind in VARIABLE:
             self._charge(database(state, number), command, self._machine.decode_result(result))
             self._check_keys()
-        if self._elements > scale * self._elements_max:
+        if self._elements > scale * self._elements_max and not use_exemption():
             raise Refused(f"more than {self._elements_max} elements read in a transaction")
         return state, result
 
+    def _walk(self, command: Any, length: int) -> None:
+        self._walks += 1
+        self._examined += min(getattr(command, "count", length), length)
+
     def _check_keys(self) -> None:
-        if self._keys > self._scale * self._keys_max:
+        work = self._keys + self._elements + self._examined
+        if work > self._scale * LONG_KEYS_MAX and use_exemption():
+            raise Refused(f"more than {LONG_KEYS_MAX} keys and elements in a transaction")
+        if self._keys > self._scale * self._keys_max and not use_exemption():
             raise Refused(f"more than {self._keys_max} keys in a transaction")
 
     def _charge(self, space: Keyspace, command: Any, found: Any) -> None:
@@ -204,23 +271,20 @@ class Budget:
 
 
 def transact(machine: _Redis, state: Keyspace, c: Any) -> Steps[Applied]:
-    """Apply one of `CONTAINERS`."""
-    keys_max = WRITTEN_MAX
-    if isinstance(c, LongRunning):
-        state, keys_max = lifted(state), LONG_KEYS_MAX
+    """Apply one of `CONTAINERS` other than `Unlimited`."""
+    if is_long := isinstance(c, LongRunning):
+        state = lifted(state)
     if isinstance(c, commands.Commit):
-        return _commit(machine, state, c, Budget(machine, 2, keys_max))
-    return run_calls(machine, state, _calls(machine, c), Budget(machine, 1, keys_max))
+        steps = _commit(machine, state, c, Budget(machine, 2))
+    else:
+        steps = run_calls(machine, state, _calls(c), Budget(machine))
+    return Exemption().run(steps) if is_long else steps
 
 
-def _calls(machine: _Redis, c: Any) -> Iterator[Call]:
+def _calls(c: Any) -> Iterable[Call]:
     if type(c) is commands.Exec:
-        yield from ((body, b"") for body in c.bodies)
-        return
-    for page in map(machine.decode, c.pages) if type(c) is commands.LongExec else (c,):
-        if type(page) is not commands.ExecIf:
-            raise BadInput(f"command redis: {type(page).__name__} as a page, expected ExecIf")
-        yield from page.calls
+        return ((body, b"") for body in c.bodies)
+    return chain.from_iterable(_unpack(c.pages)) if type(c) is commands.LongExec else c.calls
 
 
 def run_calls(
@@ -254,9 +318,10 @@ def _commit(machine: _Redis, state: Keyspace, c: commands.Commit, budget: Budget
     taken = {key for one in claims[:place] for key in one.keys}
     wanted: dict[tuple[int, bytes], bool] = {}  # the keys of failed attempts: whether it ran
     outcomes: list[Any] = []
+    paged: Any = _unpack if type(c) is commands.LongCommit else pages
     for guards, calls in c.attempts:
         results, blocked = None, False
-        for page in pages(calls) if taken else ():
+        for page in paged(calls) if taken else ():
             blocked = blocked or _writes_to(machine, page, taken)
             yield
         try:
@@ -264,23 +329,26 @@ def _commit(machine: _Redis, state: Keyspace, c: commands.Commit, budget: Budget
                 outcomes.append(None)
                 continue
             if not blocked:
-                state, results = yield from run_calls(machine, state, calls, budget, delay_ms)
+                each = chain.from_iterable(paged(calls))
+                state, results = yield from run_calls(machine, state, each, budget, delay_ms)
         except Refused:
             pass  # the budget is spent; a later commit has its own
         outcomes.append(blocked if results is None else results)
         if results is None:
-            for page in pages(calls):
-                wanted.update(dict.fromkeys(_accessed(machine, page), not blocked))
+            for page in paged(calls):
+                wanted.update(dict.fromkeys(accessed(machine, page), not blocked))
+                if paged is _unpack and len(wanted) > WRITTEN_MAX:
+                    break  # more than a claim or `_fresh` has room for
                 yield
     if c.claim_ms:
-        keys = tuple(islice((_checksum(*k) for k in wanted if k[0] != SCRIPTS), CLAIMED_KEYS_MAX))
+        keys = tuple(islice((checksum(*k) for k in wanted if k[0] != SCRIPTS), CLAIMED_KEYS_MAX))
         old = claims[place] if place < len(claims) else Claim(c.owner, (), now_ms, c.claim_ms)
         claims[place : place + 1] = [replace(old, keys=keys)] if keys else []
         state = with_shared(state, replace(state.shared, claims=tuple(claims[:CLAIMS_MAX])))
     return state, (tuple(outcomes), _fresh(state, [key for key, ran in wanted.items() if ran]))
 
 
-def _accessed(machine: _Redis, calls: Iterable[Call]) -> Iterator[tuple[int, bytes]]:
+def accessed(machine: _Redis, calls: Iterable[Call]) -> Iterator[tuple[int, bytes]]:
     for body, _ in calls:
         number, command = member(machine, body)
         for key in keys_of(command):
@@ -289,11 +357,11 @@ def _accessed(machine: _Redis, calls: Iterable[Call]) -> Iterator[tuple[int, byt
 
 def _writes_to(machine: _Redis, calls: Iterable[Call], taken: set[int]) -> bool:
     writes = [call for call in calls if not is_read_only(machine, call[:1])]
-    return any(_checksum(*key) in taken for key in _accessed(machine, writes))
+    return any(checksum(*key) in taken for key in accessed(machine, writes))
 
 
-def _checksum(number: int, key: bytes) -> int:
-    return crc32(key, number)
+def checksum(number: int, key: bytes) -> int:
+    return zlib.crc32(key, number)
 
 
 def _fresh(state: Keyspace, keys: Iterable[tuple[int, bytes]]) -> tuple[bytes, ...]:

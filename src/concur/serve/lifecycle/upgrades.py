@@ -229,7 +229,7 @@ class Upgrades(Service, Gate):
 
     def screen(self, message: Message) -> None:
         """Raise BadInput if a client's message holds a command that some node could not execute."""
-        for command in _commands_in(message) if self.server.machine is self.machine else ():
+        for command in commands_in(message) if self.server.machine is self.machine else ():
             try:
                 commands = self.machine.recall(command.body)
             except NotUnderstood as error:
@@ -249,7 +249,7 @@ class Upgrades(Service, Gate):
         """
         if self.room.is_ample or self.clients[client] >= QUOTAS:
             return False
-        for command in _commands_in(message) if self.server.machine is self.machine else ():
+        for command in commands_in(message) if self.server.machine is self.machine else ():
             with suppress(BadInput):
                 if self.machine.may_grow(self.machine.recall(command.body)):
                     return self.server.capacity.is_over_quota or bool(self.room.refusal())
@@ -298,7 +298,7 @@ class Upgrades(Service, Gate):
         return [Finding("release", "warning", line) for line in lines]
 
 
-def _commands_in(message: Message) -> Iterator[Command]:
+def commands_in(message: Message) -> Iterator[Command]:
     for value in (values := [*astuple(message)]):
         if type(value) is Command:
             yield value

@@ -1,11 +1,19 @@
 """Pass the frames and link events of a process's transport to the group that they are for."""
 
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from concur.effects import LinkDown, LinkUp
 from concur.errors import BadInput
+from concur.machines import Redis
+from concur.machines.redis import Commit
 from concur.messages import Message, encode
+from concur.parts.client import Request
+from concur.serve.lifecycle.upgrades import commands_in
 from concur.serve.members import book
+from concur.serve.pipeline.reservations import DELAYED_BYTES_MAX, Reservations
 from concur.serve.replica.direct import DIRECT_SUFFIX, LOCAL_CODEC, Nodes, ReadRequest, WhoIsThere
 
 if TYPE_CHECKING:
@@ -22,6 +30,7 @@ class Router:
             for name, server in self.groups.items()
             for service in server.services
         }
+        self._reservations: dict[str, Reservations] = {}
 
     def on_link(self, id: str, up: bool) -> None:
         self.directory.on_link(id, up)
@@ -74,6 +83,10 @@ class Router:
                 if server.upgrades.lacks_room(source, decoded):
                     server.host.counters["dropped: no room"] += 1
                     return
+            if type(decoded) is Request or source in server.upgrades.clients:
+                deliver = partial(server.host.receive, source, target, path, decoded)
+                if self._delays(server, source, decoded, len(message), deliver):
+                    return
             server.host.receive(source, target, path, decoded)
             return
         server = self.groups.get(group.removesuffix(DIRECT_SUFFIX))
@@ -81,6 +94,30 @@ class Router:
             _handle_direct(server, source, LOCAL_CODEC.decode(message))  # type: ignore[arg-type]
         else:  # the sender was configured with a new group before this node
             self.first.transport.counters["dropped: no such group"] += 1
+
+    def _delays(
+        self, server: "Server", source: str, message: Message, size: int,
+        deliver: Callable[[], None],
+    ) -> bool:  # fmt: skip
+        """Delay a write to keys that a script has reserved, if its sender has no replica to ask."""
+        machine, group = server.upgrades.machine, server.config.group
+        if server.machine is not machine or type(machine.inner) is not Redis:
+            return False
+        if (reserved := self._reservations.get(group)) is None:
+            reserved = self._reservations[group] = Reservations(
+                lambda: server.committed.machine_state, server.host.loop.call_later,
+                server.commits.announcements.subscribe,
+            )  # fmt: skip
+        if not reserved.live() or source.partition("/")[0] in (*server.members, *server.learners):
+            return False
+        with suppress(BadInput):
+            commands = [c for each in commands_in(message) for c in machine.recall(each.body)]
+            ranks = reserved.blocking(commands)
+            is_script = any(isinstance(c, Commit) for c in commands)  # it may be the owner's
+            if ranks and not is_script and reserved.delayed_bytes < DELAYED_BYTES_MAX:
+                reserved.wait(ranks, deliver, size)
+                return True
+        return False
 
 
 def _handle_direct(server: "Server", source: str, request: Message) -> None:

@@ -26,6 +26,8 @@ from concur.machines import Machine, Redis, Refused
 from concur.machines.base import Full
 from concur.machines.batch import RESULT_BYTES_MAX, Batch, Malformed
 from concur.machines.redis import Usage
+from concur.machines.redis.commands import LongCommit, LongExec, SetQuota
+from concur.machines.redis.transactions import members_of
 from concur.messages import decode, encode
 from concur.parts.client import FULL
 from concur.parts.transactions import steps
@@ -136,6 +138,8 @@ class Submitter:
         self.guard: Callable[[bool, Callable[[str], None]], None] | None = None
         """Passes on, now or later, the reason to reject a batch, or ""."""
         self.preamble: Preamble | None = None
+        self.rewrite: Callable[[Submission], None] | None = None
+        """May replace commands of a batch, once it has its preamble."""
         self.stopwatch: Callable[[], Callable[[], None]] | None = None
         """Called as a batch starts. It returns the function to call at its end."""
         if gate and self._ordered and not protocol.unserved(machine.inner.name, (Usage,)):
@@ -161,6 +165,8 @@ class Submitter:
         if self.preamble and (ahead := self.preamble.before(batch.commands, len(joined), timed)):
             batch.bodies, batch.commands = [*map(encode, ahead), *bodies], (*ahead, *batch.commands)
             batch.ahead, batch.joined = len(ahead), b""
+        if self.rewrite:
+            self.rewrite(batch)
         if self._protocol.serves is not None:
             self._refuse(batch, self._unserved)
         if not gate or gate.room.is_ample or not machine.may_grow(batch.accepted(batch.commands)):
@@ -220,7 +226,9 @@ class Submitter:
             return None
         if needed > gate.used:
             gate.use(needed)
-        batch.may_set_quota = needed >= QUOTAS and isinstance(inner, Redis)
+        if needed >= QUOTAS and isinstance(inner, Redis):
+            inside = {type(c) for outer in commands for _, c in members_of(inner, outer)}
+            batch.may_set_quota = not inside.isdisjoint((SetQuota, LongExec, LongCommit))
         return needed if marks else None
 
     def _finish(self, batch: Submission, sent: int, results: Results) -> None:

@@ -11,8 +11,7 @@ from concur.features import ANNOUNCED
 from concur.machines import redis as m
 from concur.machines.redis.collections import length_at
 from concur.machines.redis.keyspace import Keyspace, database
-from concur.machines.redis.transactions import bodies_of, member
-from concur.messages import encode
+from concur.machines.redis.transactions import members_of
 from concur.serve.pipeline.gate import Gate
 
 NEAR = m.ELEMENTS_MAX // 8
@@ -22,7 +21,7 @@ _GROWING = frozenset((
     m.ListPush, m.ListPushExisting, m.ListInsert, m.ListMove, m.HashSet, m.HashIncrBy,
     m.HashIncrByFloat,
 ))  # fmt: skip
-_NESTING = frozenset((m.Exec, m.ExecIf, m.Commit, m.InDatabase))
+_NESTING = frozenset((m.Exec, m.ExecIf, m.Commit, m.InDatabase, m.Unlimited))
 _RELEVANT = _GROWING | _NESTING
 
 
@@ -32,11 +31,7 @@ def needs_lift(gate: Gate, state: Keyspace, commands: tuple[Any, ...], near: int
         return False
     added = 0
     for outer in commands:
-        inside = [(0, outer)]
-        if type(outer) in _NESTING:
-            bodies = [encode(outer)] if type(outer) is m.InDatabase else bodies_of(outer)
-            inside = [member(gate.machine.inner, body) for body in bodies]
-        for number, c in inside:
+        for number, c in members_of(gate.machine.inner, outer):
             if type(c) in _GROWING:
                 added += len(getattr(c, "items", "1"))
                 key = c.keys[1] if type(c) is m.ListMove else c.key

@@ -8,6 +8,9 @@ from concur.serve.redis.resp import RequestLimits
 BATCH_KEYS_MAX = 1024
 """A server's `batch_keys_max`, twice the etcd gateway's: Redis's commands are cheaper."""
 
+REQUEST = RequestLimits(arguments_max=1 << 20, request_bytes_max=10 << 20)
+"""A server's `request`, which has as many arguments as in Redis."""
+
 
 class Limits(msgspec.Struct, frozen=True):
     """Resource limits of a `Gateway`.
@@ -49,7 +52,8 @@ class Limits(msgspec.Struct, frozen=True):
     script_instructions_max, script_bytes_max : int
         Lua instructions and bytes of Lua memory that one script may use.
     script_cpu_s : float
-        CPU seconds that one script may use, which also covers the library's C functions.
+        CPU seconds that one script may use, which also covers the library's C functions. This
+        limit and that on instructions start again while a script keeps shrinking the store.
     transaction_bytes_max : int
         Bytes of the commands of a long transaction or script. Compressed, they must also fit in
         the bytes of one request.

@@ -8,7 +8,7 @@ from concur.machines import Redis
 from concur.machines.batch import RESULT_BYTES_MAX
 from concur.messages import encode
 from concur.serve.redis import replies as r
-from concur.serve.redis.resp import array
+from concur.serve.redis.resp import array, bulk
 from concur.serve.redis.transactions import ExecReply, part_replies
 from concur.serve.system.environment import env
 
@@ -24,11 +24,19 @@ _decode = Redis().decode_result
 
 def render(reply: r.Reply, result: bytes) -> Steps[bytes]:
     """Return `reply(result)`."""
+    if len(result) > LONG_BYTES and reply in r.SCANNED:
+        found = _decode(result)
+        cursor, names = (found[0], found[1:]) if type(found[0]) is int else (0, found)
+        return array([bulk(b"%d" % cursor), (yield from _paged(r.BULKS[0], names))])
     is_paged = len(result) > LONG_BYTES and (reply in _PAGED or type(reply) is ExecReply)
     if not is_paged or type(found := _decode(result)) is not tuple:
         return reply(result)
     if type(reply) is ExecReply:
         return array((yield from render_parts(reply.parts, found)))
+    return (yield from _paged(reply, found))
+
+
+def _paged(reply: r.Reply, found: Sequence[Any]) -> Steps[bytes]:
     count, rendered = 0, []
     for page in pages(found):
         yield

@@ -10,7 +10,7 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -25,6 +25,9 @@ WORKER = Path(__file__).with_name("lua_worker.py")
 
 STUCK_S = 30.0
 """Wall-clock time, beyond the limit on CPU time, after which a script is stopped."""
+
+RENEWED_S_MAX = 300.0
+"""Wall-clock time after which a script's limits no longer start again."""
 
 
 class ScriptAborted(Exception):
@@ -42,17 +45,21 @@ class Interpreter:
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
 
     async def run(
-        self, script: Script, code: bytes, protocol: int, command: Callable[[list[bytes]], bytes]
-    ) -> tuple[bool, bytes]:
+        self, script: Script, code: bytes, protocol: int,
+        command: Callable[[list[bytes]], Awaitable[tuple[bytes, bool]]],
+    ) -> tuple[bool, bytes]:  # fmt: skip
         """Run `code`, and return whether it compiled and the reply for the client.
 
-        `command` answers each `redis.call`. An exception that it raises stops the script.
+        `command` answers each `redis.call`, and says whether the limits on instructions and time
+        start again. An exception that it raises stops the script.
         Raises ScriptAborted if the script exceeds a limit or cannot be run.
         """
         message: Any = (script.sha, code, script.load, script.keys, script.arguments, protocol)
         self.running, self.killed, finished = True, False, False
+        clock = asyncio.get_running_loop().time
+        until_s = clock() + RENEWED_S_MAX
         try:
-            async with asyncio.timeout(self._limits.script_cpu_s + STUCK_S):
+            async with asyncio.timeout(wall_s := self._limits.script_cpu_s + STUCK_S) as timeout:
                 reader, writer = await self._connect()
                 while True:
                     data = msgpack.encode(message)
@@ -64,9 +71,14 @@ class Interpreter:
                     if kind != "call":
                         finished = True
                         return kind == "done", value
-                    message = command(value)
+                    reply, renews = await command(value)
+                    if renews := renews and clock() < until_s and not timeout.expired():
+                        timeout.reschedule(clock() + wall_s)
+                    message = reply, renews
         except TimeoutError:
-            raise ScriptAborted("the interpreter did not respond") from None
+            raise ScriptAborted(
+                f"the interpreter did not respond or finish in {wall_s:g} s"
+            ) from None
         except (asyncio.IncompleteReadError, ConnectionError):
             raise ScriptAborted(self._why_ended(self.stop())) from None
         except OSError as exc:

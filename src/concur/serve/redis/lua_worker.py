@@ -2,8 +2,9 @@
 
 Its arguments are the limits on instructions, bytes and CPU seconds. Messages on the standard
 streams are MessagePack with a four-byte length. The parent sends a script. The child sends any
-number of ("call", arguments), each answered by a RESP2 reply, and then ("done", reply),
-("invalid", reply) if the script does not compile, or ("aborted", reason) before it exits.
+number of ("call", arguments), each answered by a RESP2 reply and whether the limits on instructions
+and time start again, and then ("done", reply), ("invalid", reply) if the script does not compile,
+or ("aborted", reason) before it exits.
 """
 
 import hashlib
@@ -53,11 +54,6 @@ def abort(reason: str) -> NoReturn:
     with suppress(OSError):
         send("aborted", reason)
     os._exit(0)
-
-
-def call(*arguments: bytes) -> Any:
-    send("call", arguments)
-    return receive()
 
 
 def to_json(value: Any) -> str:
@@ -123,6 +119,13 @@ def serve(instructions_max: int, bytes_max: int, cpu_s: float) -> None:
     )  # fmt: skip
     no_memory = f"it used more than {bytes_max / (1 << 20):g} MiB of memory"
     bytecodes: dict[bytes, bytes] = {}  # by SHA, oldest first
+
+    def call(*arguments: bytes) -> tuple[bytes, bool]:
+        send("call", arguments)
+        reply, renews = receive()
+        if renews:
+            signal.setitimer(signal.ITIMER_PROF, cpu_s)
+        return reply, renews
 
     def remember(sha: bytes, bytecode: bytes) -> None:
         if len(bytecode) <= CACHED_BYTES_MAX:

@@ -141,7 +141,9 @@ local function command(...)
       return { err = "ERR Lua redis lib command arguments must be strings or integers" }
     end
   end
-  return (parse(call(unpack(arguments)), 1))
+  local reply, renews = call(unpack(arguments))
+  if renews then left = instructions_max end
+  return (parse(reply, 1))
 end
 
 local library = {

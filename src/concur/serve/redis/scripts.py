@@ -7,6 +7,9 @@ Scripts that read something stale are evaluated again in the next round, with th
 that the commit returned. No client sees a script's result before the cluster has confirmed
 what the script read.
 
+A script that keeps losing to other writes reserves its keys (`concur.serve.pipeline.reservations`).
+A gateway has one reservation at a time, which ends with the job that it is for.
+
 The replica of a spare gets no log. Its runner continues from the results of earlier rounds instead.
 
 A long transaction is a job too, because preparing it and its reply takes several slices. Without
@@ -21,28 +24,51 @@ leaves its round to wait, so that scripts which renew or release a lock pass it.
 import asyncio
 import re
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from copy import copy
 from functools import partial
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from concur._internal.steps import SLICE_S, Steps, finish, pages
+from msgspec.structs import replace
+
+from concur._internal.steps import SLICE_S, Steps, pages
+from concur._internal.steps import advance as next_step
+from concur.errors import BadInput
 from concur.machines import MachineError, Redis, Refused
 from concur.machines import redis as m
 from concur.machines.base import Full
-from concur.machines.redis.commands import LONG_KEYS_MAX, Call, LongCommit, LongExec
+from concur.machines.redis.commands import (
+    LONG_COMMANDS_MAX,
+    LONG_KEYS_MAX,
+    Call,
+    LongCommit,
+    LongExec,
+)
 from concur.machines.redis.keyspace import Keyspace, advance, database, key_counts, value_at
 from concur.machines.redis.quota import used_bytes
 from concur.machines.redis.transactions import (
     MOVABLE,
     Budget,
+    accessed,
+    checksum,
     digest,
     is_read_only,
     member,
+    pack,
     refresh,
     run_calls,
 )
+from concur.machines.redis.unlimited import Exemption
 from concur.messages import encode
+from concur.serve.pipeline.reservations import (
+    RENEW_S,
+    Rank,
+    Reservation,
+    Reservations,
+    update_command,
+)
 from concur.serve.redis.commands import (
     Clock,
     CommandError,
@@ -50,11 +76,13 @@ from concur.serve.redis.commands import (
     in_database,
     parse_database,
 )
+from concur.serve.redis.exemptions import with_advice
 from concur.serve.redis.local import TABLE, publish_command
+from concur.serve.redis.long_replies import render, render_parts
 from concur.serve.redis.lua import Interpreter, ScriptAborted
 from concur.serve.redis.replies import OOM, error_reply
 from concur.serve.redis.resp import NIL_ARRAY, OK, array, bulk, error, integer
-from concur.serve.redis.transactions import Part, Script, Transaction, aborted_if_full, part_replies
+from concur.serve.redis.transactions import Part, Script, Transaction, aborted_if_full
 from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
@@ -72,6 +100,17 @@ Where commits are slow, the time is that of two commits.
 RETRY_S_MAX, LOSSES_MAX = 10.0, 20
 """A script fails once it has been retried for this long and has lost this many races. Waiting for
 the turns of other gateways is not a loss, so contention among scripts only delays it.
+"""
+
+RESERVE_LOSSES, RESERVE_ALL_LOSSES, RESERVED_KEYS_MAX = 2, 8, 4096
+"""Lost races after which a script reserves the first of its keys, and after which all keys, since
+it may count the keys or choose others each time. The loss of a slow script counts as `SLOW_LOSSES`.
+"""
+SLOW_LOSSES = 4
+
+RENEWING_CALLS = 256
+"""A script's limits on instructions and time start again after so many calls that each leave the
+store smaller than it has been during the job. No loop can do that forever.
 """
 
 WAIT_S_MAX = 60.0
@@ -127,13 +166,14 @@ class Job:
 
     __slots__ = (
         "blocked", "connection", "deadline", "log_full", "losses", "multi", "repeats",
-        "transaction",
+        "transaction", "waits", "wanted",
     )  # fmt: skip
 
     def __init__(self, connection: "RespConnection", transaction: Transaction, multi: bool) -> None:
         self.connection, self.transaction, self.multi = connection, transaction, multi
         self.deadline: float | None = None  # set by its first conflict
-        self.losses = 0
+        self.losses = self.waits = 0  # races lost, and reservations waited for
+        self.wanted: set[int] = set()  # checksums of the keys of its failed attempts
         self.log_full: str | None = None  # once it has waited for the log: the refusal, or ""
         self.blocked: Attempt | None = None  # sent again as it is until this gateway's turn comes
         self.repeats = 0  # on a spare: failures in a row that the returned values do not explain
@@ -161,7 +201,9 @@ class Attempt:
         self.calls: list[Call] = []
         self.parts: list[Part] = []
         self._may_be_long = job.connection.gateway.takes_long()
-        self.budget = Budget(_MACHINE, keys_max=LONG_KEYS_MAX if self._may_be_long else KEYS_MAX)
+        self.budget = Budget(_MACHINE, keys_max=KEYS_MAX)
+        self.exemption = Exemption()
+        self._least_bytes, self._shrinks = used_bytes(state), 0
         self.size = sum(len(body) + _CALL_BYTES for body, _ in job.transaction.guards)
         self.slow = self.waited = False
         self._db = 0
@@ -170,7 +212,7 @@ class Attempt:
 
     async def evaluate(self, lua: Interpreter) -> None:
         """Evaluate all parts of the job. Raises Refused if they exceed a transaction's limits."""
-        if self._full != "" and await _in_slices(_may_grow(self.job.transaction.bodies)):
+        if self._full != "" and await self._finish(_may_grow(self.job.transaction.bodies)):
             raise Full(self._full)
         bodies = iter(self.job.transaction.bodies)
         for part in self.job.transaction.parts:
@@ -179,7 +221,7 @@ class Attempt:
                 continue
             self.parts.append(part)
             if callable(part):  # its reply comes from the commit, so it cannot conflict
-                self._call(next(bodies), checked=False)
+                await self._finish(self._call(next(bodies), checked=False))
                 await asyncio.sleep(0)
         room = self.job.connection.gateway.room
         growth = 0 if room.is_ample else _data_bytes(self.state) - _data_bytes(self.before)
@@ -193,7 +235,7 @@ class Attempt:
         try:
             state = refresh(self.before, fresh)
             steps = run_calls(_MACHINE, state, self.calls, Budget(_MACHINE, 2, LONG_KEYS_MAX))
-            return (await _in_slices(steps))[1] is None
+            return (await self._finish(steps))[1] is None
         except Refused:
             return True
 
@@ -201,7 +243,8 @@ class Attempt:
         cache = database(self.state, m.SCRIPTS)
         cached, source = value_at(cache, script.sha), script.source
         if source is None:
-            self._call(in_database(m.SCRIPTS, m.Get(script.sha)))
+            # The SHA-1 determines the source, which would count toward the bytes of the results.
+            await self._finish(self._call(in_database(m.SCRIPTS, m.Exists((script.sha,)))))
             if not isinstance(cached, bytes):
                 return error("NOSCRIPT No matching script. Please use EVAL.")
             source = cached
@@ -215,7 +258,7 @@ class Attempt:
         self._db, cost = script.db, self._cost
         try:
             compiled, reply = await lua.run(
-                script, code, self.job.connection.protocol, partial(self._command, read_only)
+                script, code, self.job.connection.protocol, partial(self._answer, read_only)
             )
         except (ScriptAborted, Refused) as exc:
             calls, self.calls = self.calls[count:][:READS_CHECKED_MAX], self.calls[:count]
@@ -223,28 +266,44 @@ class Attempt:
             for body, _ in calls:
                 if lua.killed or not is_read_only(_MACHINE, [body]):  # a killed one must not retry
                     break
-                self._call(body)
+                await self._finish(self._call(body))
             why = str(exc)
             if why.endswith("in a transaction"):
                 why += " or script"
                 why += (
                     "; each hash field or list element counts as a key" if " keys " in why else ""
                 )
+            why += self.job.connection.gateway.scripts.advice() if type(exc) is Refused else ""
             return error(f"ERR the script was stopped and wrote nothing: {why}")
         room = script.load or key_counts(cache)[0] < CACHED_MAX
         if compiled and script.source is not None and room:
             sha = script.sha
             keep = m.Set(sha, source) if cached is None else m.Exists((sha,))
-            self._call(in_database(m.SCRIPTS, keep))
+            await self._finish(self._call(in_database(m.SCRIPTS, keep)))
         return bulk(script.sha) if compiled and script.load else reply
 
-    def _call(self, body: bytes, checked: bool = True, time_left: bool = False) -> bytes:
+    def _finish(self, steps: Steps[T]) -> Awaitable[T]:
+        return _in_slices(self.exemption.run(steps) if self._may_be_long else steps)
+
+    async def _answer(self, read_only: bool, args: list[bytes]) -> tuple[bytes, bool]:
+        """Return the reply to a `redis.call`, and whether the script's limits start again."""
+        before = self.state
+        reply = await self._finish(self._command(read_only, args))
+        if self.state is before or (size := used_bytes(self.state)) >= self._least_bytes:
+            return reply, False
+        self._least_bytes, self._shrinks = size, self._shrinks + 1
+        return reply, not self._shrinks % RENEWING_CALLS
+
+    def _call(self, body: bytes, checked: bool = True, time_left: bool = False) -> Steps[bytes]:
         """Run and record a command. With `time_left`, the script sees an expiry time as a TTL."""
         self.size += len(body) + _CALL_BYTES
-        most = self.job.connection.gateway.limits.request.request_bytes_max
+        limits = self.job.connection.gateway.limits
+        most = (
+            limits.transaction_bytes_max if self._may_be_long else limits.request.request_bytes_max
+        )
         if self.size > most:
             raise Refused(f"more than {most} bytes of commands in a transaction")
-        self.state, result = finish(self.budget.run(self.state, body))
+        self.state, result = yield from self.budget.run(self.state, body)
         command, expected = member(_MACHINE, body)[1], digest(result)
         if (ttl_ms := getattr(command, "ttl_ms", None)) is not None:
             self._deadlines.add(self.state.now_ms + ttl_ms)
@@ -255,11 +314,11 @@ class Attempt:
         self.calls.append((body, expected if checked else b""))
         return result
 
-    def _command(self, read_only: bool, args: list[bytes]) -> bytes:
+    def _command(self, read_only: bool, args: list[bytes]) -> Steps[bytes]:
         """Return the RESP2 reply to a `redis.call`."""
         self._cost += 1
-        if self._cost > CALLS_MAX and not self._may_be_long:
-            raise Refused(f"it called more than {CALLS_MAX} commands")
+        if self._cost > (most := LONG_COMMANDS_MAX if self._may_be_long else CALLS_MAX):
+            raise Refused(f"it called more than {most} commands")
         conn, entry = self.job.connection, TABLE.get(args[0].upper())
         try:
             if entry is None:
@@ -278,11 +337,13 @@ class Attempt:
                         raise CommandError(OOM + self._denial)
                     self._denial = ""
                 body = in_database(self._db, command)
-                result = self._call(body, time_left=entry.name in ("ttl", "pttl"))
+                result = yield from self._call(body, time_left=entry.name in ("ttl", "pttl"))
                 self._cost += _extra_cost(command, result)
-                return shape[0](result)
+                if not self._may_be_long:
+                    result = with_advice(conn.gateway.scripts.advice(), result)
+                return (yield from render(shape[0], result))
             if entry.name == "publish":
-                self._call(publish_command(args))
+                yield from self._call(publish_command(args))
                 return integer(conn.gateway.pubsub.receivers(args[1]))
             if entry.name == "select":
                 self._db = parse_database(args[1])
@@ -317,12 +378,15 @@ def _may_grow(bodies: list[bytes]) -> Steps[bool]:
     return False
 
 
+def _decoded(bodies: Iterable[bytes]) -> Iterator[Any]:
+    for body in bodies:
+        with suppress(BadInput):
+            yield _MACHINE.recall(body)
+
+
 def _long_exec(transaction: Transaction) -> Steps[LongExec]:
-    encoded = [encode(m.ExecIf(tuple(transaction.guards)))]
-    for page in pages(transaction.bodies):
-        encoded.append(encode(m.ExecIf(tuple([(body, b"") for body in page]))))
-        yield
-    return LongExec(tuple(encoded), (yield from _may_grow(transaction.bodies)))
+    packed = yield from pack(chain(transaction.guards, ((b, b"") for b in transaction.bodies)))
+    return LongExec(packed, (yield from Exemption().run(_may_grow(transaction.bodies))))
 
 
 def _answer(job: Job, parts: list[Part], results: Sequence[bytes] | None) -> Steps[None]:
@@ -330,9 +394,8 @@ def _answer(job: Job, parts: list[Part], results: Sequence[bytes] | None) -> Ste
     if results is None:
         job.connection.finish_job(NIL_ARRAY[job.connection.protocol])
         return
-    replies = []
-    for reply in part_replies(parts, results):
-        replies.append(reply)
+    steps = render_parts(parts, results)
+    while (replies := next_step(steps)) is None:
         yield
         if job.connection.job is not job:  # the client has disconnected
             return
@@ -373,12 +436,30 @@ class ScriptRunner:
         self._round_s = 0.0  # a maximum of recent durations, which decays
         self.advice: Callable[[], str] = lambda: ""
         """Returns what to append to the error of a limit that only this cluster has."""
+        self._reserved = Reservations(lambda: gateway.state(), gateway.later, gateway.follow)
+        self._released: set[RespConnection] = set()  # those whose next commands have waited
+        self._starving: Job | None = None  # the job that this gateway's reservation is for
+        self._reservation: Reservation | None = None
+        self._is_renewing = False
 
     def has_reservations(self) -> bool:
-        return False
+        """Return whether a script of any gateway has reserved keys."""
+        if not (live := self._reserved.live()):
+            self._released.clear()
+        return bool(live)
 
     def delays(self, connection: "RespConnection") -> bool:
-        return False
+        """Return whether the commands of `connection` must wait. It then queues again later."""
+        if connection in self._released:
+            self._released.remove(connection)
+            return False
+        if ranks := self._reserved.blocking(_decoded(connection.bodies)):
+            self._reserved.wait(ranks, partial(self._release, connection))
+        return bool(ranks)
+
+    def _release(self, connection: "RespConnection") -> None:
+        self._released.add(connection)
+        self._gateway.ready(connection)
 
     def submit(self, job: Job) -> None:
         """Run `job`, and pass the reply to its connection's `finish_job`."""
@@ -389,6 +470,7 @@ class ScriptRunner:
     def close(self) -> None:
         """Abandon all jobs and stop the interpreter."""
         self._waiting.clear()
+        self._starving = self._reservation = None
         if self._task is not None:
             self._task.cancel()
         self.lua.stop()
@@ -396,6 +478,7 @@ class ScriptRunner:
     async def _run_rounds(self) -> None:
         try:
             while self._waiting:
+                await self._update_reservation()
                 verdict = asyncio.Queue[str]()
                 self._gateway.room.admit(0, verdict.put_nowait)
                 full, began = await verdict.get(), env.monotonic()
@@ -405,11 +488,67 @@ class ScriptRunner:
                 attempts = await self._evaluate(state, began, full)
                 self._round_s = max(env.monotonic() - began, self._round_s)
                 self._fresh = await self._commit(attempts, state) if attempts else ()
+                if not attempts:
+                    self._unclaim()
                 self._round_s = max(env.monotonic() - began, 0.95 * self._round_s)
+                self._end_reservation()
                 if self._all_blocked():
                     await self._wait_for_turn()
         finally:
             self._task, self._fresh = None, ()
+
+    async def _update_reservation(self) -> None:
+        """End, widen or begin this gateway's reservation, before a round."""
+        self._end_reservation()
+        starving = (job for job in self._waiting if job.losses + job.waits >= RESERVE_LOSSES)
+        if (job := self._starving or next(starving, None)) is None:
+            return
+        keys = frozenset(job.wanted) if job.losses < RESERVE_ALL_LOSSES else None
+        if (old := self._reservation) is not None and old.keys == keys:
+            return
+        rank = old.rank if old else (self._gateway.clock_ms(), self._owner + env.random_bytes(4))
+        self._starving, self._reservation = job, Reservation(1, rank, 0, keys)
+        if not self._is_renewing:
+            self._is_renewing = True
+            self._gateway.later(RENEW_S, self._renew)
+        await self._execute(update_command(self._owner, self._reservation), True)
+        # Let the writes in flight arrive. That is worth more, the longer a round takes.
+        await asyncio.sleep(min(self._round_s / 4, RENEW_S))
+        if self._gateway.follow() and not self._gateway.is_spare:
+            self._fresh = ()  # the replica has later values
+
+    def _unclaim(self) -> None:
+        """Give up the claim of scripts that now wait for a reservation, which it would block."""
+        if any(one.owner == self._owner for one in self._gateway.state().shared.claims):
+            self._gateway.execute(encode(m.Commit((), 0, self._owner, 1)), True, lambda *_: None)
+
+    def _end_reservation(self) -> None:
+        if self._starving is not None and self._starving.connection.job is not self._starving:
+            self._starving = self._reservation = None
+            self._gateway.execute(encode(update_command(self._owner, None)), True, lambda *_: None)
+
+    def _renew(self) -> None:
+        self._end_reservation()
+        self._is_renewing = self._reservation is not None
+        if self._reservation is not None:
+            self._reservation = replace(self._reservation, renewals=self._reservation.renewals + 1)
+            body = encode(update_command(self._owner, self._reservation))
+            self._gateway.execute(body, True, lambda *_: self._gateway.later(RENEW_S, self._renew))
+
+    def _yields(self, job: Job, bodies: Sequence[bytes]) -> Steps[bool]:
+        """Make `job` wait if it writes keys of another gateway's reservation, unless that is later
+        than the one of this gateway.
+        """
+        ranks = set[Rank]()
+        for page in pages(bodies):
+            ranks |= self._reserved.blocking(_decoded(page))
+            yield
+        own = self._reservation
+        ranks = {r for r in ranks if not (r[1].startswith(self._owner) or (own and own.rank < r))}
+        if ranks:
+            job.deadline, job.waits = None, job.waits + 1
+            self._reserved.wait(ranks, partial(self.submit, job))
+        return bool(ranks)
 
     def _best_state(self) -> Keyspace:
         """Return the state to evaluate on. Any is safe, since the commit checks every result."""
@@ -459,7 +598,7 @@ class ScriptRunner:
             if Script not in map(type, job.transaction.parts):
                 if attempts:  # it would make them stale
                     self._waiting.appendleft(job)
-                else:
+                elif job.waits or not await _in_slices(self._yields(job, job.transaction.bodies)):
                     await self._run_long(job)
                 break
             if attempt is None:
@@ -469,6 +608,10 @@ class ScriptRunner:
                 except Refused as exc:
                     reply = error(f"{OOM if type(exc) is Full else 'ERR '}{exc}")
                     job.connection.finish_job(aborted_if_full(reply) if job.multi else reply)
+                    continue
+                bodies = [body for body, _ in attempt.calls] if self._reserved.live() else ()
+                if bodies and await _in_slices(self._yields(job, bodies)):
+                    _note_keys(attempt)
                     continue
                 if await self._must_wait(attempt):
                     self._gateway.room.throttle.admit(attempt.size, partial(self._resume, job))
@@ -483,7 +626,7 @@ class ScriptRunner:
     async def _must_wait(self, attempt: Attempt) -> bool:
         if attempt.job.log_full is not None or not self._gateway.room.throttle.is_active:
             return False
-        return await _in_slices(_may_grow([body for body, _ in attempt.calls]))
+        return await _in_slices(Exemption().run(_may_grow([body for body, _ in attempt.calls])))
 
     def _resume(self, job: Job, log_full: str) -> None:
         job.log_full = log_full
@@ -492,24 +635,31 @@ class ScriptRunner:
 
     async def _run_long(self, job: Job) -> None:
         t = job.transaction
-        result = await self._execute(await _in_slices(_long_exec(t)), True)
+        command, room = await _in_slices(_long_exec(t)), self._gateway.room
+        # The submitter sees only the compressed size.
+        full = room.refusal(t.size) if command.grows and not room.is_ample else ""
+        result = error(OOM + full) if full else await self._execute(command, True)
         if type(result) is bytes:
-            job.connection.finish_job(aborted_if_full(result))
+            job.connection.finish_job(aborted_if_full(result) if job.multi else result)
         else:
             await _in_slices(_answer(job, t.parts, result))
 
     async def _execute(self, command: Any, writes: bool) -> Any:
         """Return the result of a transaction or commit, or the bytes of an error reply."""
+        body, most = encode(command), self._gateway.limits.request.request_bytes_max
+        if len(body) > most + ROUND_BYTES:
+            return error(f"ERR transaction is too large: more than {most} bytes when compressed")
         done: asyncio.Future[tuple[bool, bytes]] = asyncio.get_running_loop().create_future()
         self._written_ms = self._gateway.clock_ms() if writes else 0
-        self._gateway.execute(encode(command), writes, partial(_resolve, done))
+        self._gateway.execute(body, writes, partial(_resolve, done))
         executed, data = await done
         result = _MACHINE.decode_result(data) if executed else data
         return error_reply(result) if type(result) is MachineError else result
 
     async def _commit(self, attempts: list[Attempt], state: Keyspace) -> Sequence[bytes]:
         """Commit `attempts` on `state`, answer or requeue their jobs, and return fresh values."""
-        is_long = any(each.budget.used > KEYS_MAX / m.WRITTEN_MAX for each in attempts)
+        most = self._gateway.limits.request.request_bytes_max
+        is_long = any(a.budget.used > KEYS_MAX / m.WRITTEN_MAX or a.size > most for a in attempts)
         # A first attempt that only reads needs no log entry. A retry needs a claim and a tick.
         writes = is_long or any(
             each.job.deadline is not None
@@ -517,9 +667,14 @@ class ScriptRunner:
             for each in attempts
         )
         claim_s = min(max(CLAIM_ROUNDS * self._round_s, CLAIM_S_MIN), CLAIM_S_MAX) if writes else 0
-        calls = tuple((tuple(each.job.transaction.guards), tuple(each.calls)) for each in attempts)
+        calls: Any = [
+            (a.job.transaction.guards, await _in_slices(pack(a.calls)) if is_long else a.calls)
+            for a in attempts
+        ]
         kind = LongCommit if is_long else m.Commit
-        command = kind(calls, state.now_ms, self._owner, int(claim_s * 1000))
+        command: Any = kind(calls, state.now_ms, self._owner, int(claim_s * 1000))
+        if not is_long and any(each.exemption.used for each in attempts):
+            command = m.Unlimited(encode(command))
         sent = env.monotonic()
         result = await self._execute(command, writes)
         self._commit_s = env.monotonic() - sent
@@ -551,6 +706,11 @@ def _resolve(future: "asyncio.Future[tuple[bool, bytes]]", executed: bool, data:
         future.set_result((executed, data))
 
 
+def _note_keys(attempt: Attempt) -> None:
+    wanted, keys = attempt.job.wanted, accessed(_MACHINE, attempt.calls[:RESERVED_KEYS_MAX])
+    wanted.update([checksum(*key) for key in islice(keys, RESERVED_KEYS_MAX - len(wanted))])
+
+
 async def _settle(attempt: Attempt, outcome: Any) -> bool:
     """Answer the job of `attempt`, or return True if it has to be retried."""
     job = attempt.job
@@ -564,7 +724,9 @@ async def _settle(attempt: Attempt, outcome: Any) -> bool:
         )
     else:
         job.deadline = job.deadline or env.monotonic() + RETRY_S_MAX
-        job.losses += not (outcome or attempt.waited)
+        if not (outcome or attempt.waited):
+            job.losses += SLOW_LOSSES if attempt.slow else 1
+            _note_keys(attempt)
         attempt.waited = True
         if env.monotonic() < job.deadline + (WAIT_S_MAX if job.losses < LOSSES_MAX else 0):
             job.blocked = attempt if outcome else None

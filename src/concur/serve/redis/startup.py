@@ -3,6 +3,7 @@
 import asyncio
 import ssl
 from collections.abc import Callable
+from functools import partial
 
 import msgspec
 
@@ -16,9 +17,10 @@ from concur.messages import encode
 from concur.parts.execution import SlicedExecution
 from concur.serve.interfaces import Backend, Core
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
+from concur.serve.redis.exemptions import Exemptions, advice
 from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.growth import NEAR, needs_lift
-from concur.serve.redis.limits import BATCH_KEYS_MAX, Limits
+from concur.serve.redis.limits import BATCH_KEYS_MAX, REQUEST, Limits
 from concur.serve.redis.outage import PATIENT_S, TICK_S
 from concur.serve.redis.sentinel import Sentinel
 from concur.serve.redis.server import RedisServer
@@ -41,7 +43,10 @@ def make_redis(server: Backend, clients_max: int, follow: Callable[[], bool]) ->
         raise BadInput(
             f"listen.redis: the machine is {config.machine}, expected redis for Redis clients"
         )
-    loop, limits = asyncio.get_running_loop(), Limits(batch_keys_max=BATCH_KEYS_MAX)
+    loop, limits = (
+        asyncio.get_running_loop(),
+        Limits(request=REQUEST, batch_keys_max=BATCH_KEYS_MAX),
+    )
     if clients_max < limits.connections_max:
         log.warning(
             "accepting at most %d Redis clients: the limit on open files is %d (ulimit -n)",
@@ -86,6 +91,8 @@ def make_redis(server: Backend, clients_max: int, follow: Callable[[], bool]) ->
             for node in server.replica.with_descendants()
         )
     )
+    submitter.rewrite = Exemptions(gateway, gate, submitter).rewrite
+    gateway.scripts.advice = partial(advice, gate)
     return RedisServer(gateway)
 
 

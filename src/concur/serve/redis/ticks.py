@@ -27,9 +27,9 @@ from concur.machines.redis import (
     SetWith,
     Tick,
 )
-from concur.machines.redis.commands import LongExec
+from concur.machines.redis.commands import LongExec, Unlimited
 from concur.machines.redis.keyspace import Keyspace, advance, due
-from concur.machines.redis.transactions import bodies_of, member
+from concur.machines.redis.transactions import member, members_of
 from concur.serve.pipeline.gate import Gate
 
 SLACK_MS = 200
@@ -53,8 +53,8 @@ def is_timed(machine: Any, command: Any) -> bool:
     """Return whether `command`, or any command of a transaction, may set an expiry."""
     if type(machine) is not Redis:
         return False
-    if type(command) in (Exec, ExecIf, InDatabase):
-        return any(sets_expiry(member(machine, body)[1]) for body in bodies_of(command))
+    if type(command) in (Exec, ExecIf, InDatabase, Unlimited):
+        return any(sets_expiry(each) for _, each in members_of(machine, command))
     return type(command) is LongExec or sets_expiry(command)
 
 
