@@ -48,7 +48,23 @@ RELEASED = {
         SortedPop(key,count,highest) StreamAdd(key,items,now_ms,id,length_max,id_min,existing)
         StreamTrim(key,length_max,id_min) StreamDelete(key,items)""",
     QUOTAS: """LongCommit(attempts,now_ms,owner,claim_ms) LongExec(pages,grows)
-        SetQuota(size) Usage() Unlimited(body)""",
+        SetQuota(size) Usage() Unlimited(body)
+        GroupReady(keys,group) PendingSummary(key,group)
+        PendingRange(key,group,now_ms,idle_ms_min,low,high,count,consumer)
+        ConsumerInfo(key,group,now_ms) StreamInfo(key,part,count)
+        GroupCreate(key,group,id,read,make_stream) ConsumerCreate(key,group,consumer,now_ms)
+        GroupSetId(key,group,id,read) GroupDestroy(key,group) ConsumerDelete(key,group,consumer)
+        GroupRead(keys,after,group,consumer,now_ms,count,no_ack) GroupAck(key,group,items)
+        GroupClaim(key,group,consumer,now_ms,idle_ms_min,only_ids,items,delivered_ms,deliveries,force,last)
+        GroupAutoClaim(key,group,consumer,now_ms,idle_ms_min,only_ids,low,count)
+        StreamSetId(key,id,added,deleted) Combine(keys,kind,operation,weights,aggregate,scores)
+        CombineCount(keys,kind,operation,weights,aggregate,scores,limit)
+        Pick(key,kind,count,seed,values) GetBits(key,fields) BitCount(key,start,stop,unit)
+        BitPosition(key,start,stop,unit,bit)
+        CombineStore(keys,kind,operation,weights,aggregate,scores)
+        SortedRangeStore(keys,by,low,high,reverse,offset,count) Copy(keys,overwrite)
+        Transfer(keys,overwrite,target,source,move) SetRange(key,offset,value)
+        SetBits(key,fields) BitCombine(keys,operation) PopMany(keys,end,count)""",
 }
 
 

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from concur.serve.redis import group_commands
+from concur.serve.redis import bit_commands, group_commands, library_commands
 from tests.scale import scaled
 from tests.serve import test_redis_queue_commands as queues
 from tests.serve.gateways import Rig, request, wall_ms
-from tests.serve.test_redis_clients import END, RealRedis, real  # noqa: F401
+from tests.serve.test_redis_clients import END, FUTURE, RealRedis, real  # noqa: F401
 from tests.serve.test_redis_queue_commands import PROTOCOLS, Request, parse, requests, words
 
 WORDS = queues.WORDS | {
@@ -29,6 +29,30 @@ WORDS = queues.WORDS | {
     "IDLE": ("0 0 500000 -1", "x"),
     "HOW": (", force JUSTID idle,900000 time,5 retrycount,7 lastid,3", "no idle,x lastid,x"),
     "N": ("1 2 9", "0 -1 x"),
+    "S": ("s s2 s3 absent", "text z"),
+    "Z": ("z z2 z3 s absent", "text l"),
+    "TO": ("out out hash", "out"),
+    "TWO": ("2", "0 -1 x 1 9"),
+    "MIX": (
+        ", weights,0.1,3 WEIGHTS,0,-1 weights,inf,1 aggregate,min AGGREGATE,max",
+        "weights,1,x aggregate,no weights,1 weights,nan,1 no",
+    ),
+    "L": ("l l2 absent", "text"),
+    "ZS": ("z z2 z3 absent", "s"),
+    "EXTREME": ("min MAX", "left"),
+    "ANY": ("l s z x text hash absent", "out"),
+    "WHERE": (", replace db,1 DB,0,REPLACE", "db,16 db,x db no"),
+    "B": ("b b2 ones empty none", "l"),
+    "OLD": ("b b2 ones empty", "l absent"),
+    "PLACE": ("0 1 7 8 13 70", "-1 x 4294967296"),
+    "BIT": ("0 1", "2 -1 x"),
+    "I": ("0 1 2 9 17 -1 -2 -11 -99", "x"),
+    "UNIT": (", bit BYTE", "bit,bit"),
+    "OP": ("and OR xor", "not no"),
+    "TYPE": ("u1 i1 u4 i8 u13 i33 u63 i64", "u64 i0 x8 I8"),
+    "SLOT": ("0 3 12 #0 #2", "-1 #x #"),
+    "BY": (f"0 1 -1 100 -300 {2**62} -{2**62}", "x"),
+    "OVER": (", overflow,sat OVERFLOW,fail overflow,wrap", "overflow,no no"),
 }
 GROUP_SETUP = requests("""
     xgroup create x g 0; xgroup create x '' 1-1; xgroup create x2 g $; xgroup create x2 '' 0
@@ -47,7 +71,38 @@ GROUPS = requests("""
     xadd x 4-* f v; xadd x2 4-* f v; xdel X AT; xtrim X maxlen N
 """)
 GROUP_DUMP = requests("xinfo stream x full; xinfo stream x2 full; xinfo stream none; expiretime x")
-FAMILIES = {"groups": (GROUP_SETUP, GROUPS, GROUP_DUMP)}
+ALGEBRA_SETUP = requests("sadd s3 b c d; zadd z3 0.1 a 0.7 e -inf ''; rpush out 1; expire out 999")
+ALGEBRA = requests("""
+    sunion S S S; sinter S S; sdiff S S S; sunionstore TO S S; sinterstore s S S; sdiffstore TO S S
+    sintercard TWO S S; sintercard 1 S limit N; zintercard TWO Z Z limit N; zdiffstore TO TWO Z Z
+    zunion TWO Z Z MIX MIX SCORES; zinter TWO Z Z MIX MIX SCORES; zdiff TWO Z Z SCORES
+    zunionstore TO TWO Z Z MIX; zinterstore z2 TWO Z Z MIX; zrangestore TO ZS I I REV
+    zrangestore TO ZS BOUND BOUND byscore REV limit I I; zrangestore TO lex NAME NAME bylex SCORES
+    lmpop TWO L L END FEW; blmpop WAIT TWO L L END FEW; zmpop TWO ZS ZS EXTREME FEW
+    bzmpop WAIT TWO ZS ZS EXTREME FEW
+""")
+ALGEBRA_DUMP = [*requests("persist out; smembers out; zrange out 0 -1 withscores"), *queues.DUMP]
+COPIES = requests("copy ANY ANY WHERE; move ANY BIT; select BIT; wait 0 N")
+PICKS = requests("""
+    hrandfield hash; hrandfield hash I; hrandfield hash I withvalues; hrandfield L; hrandfield L I
+    zrandmember z2; zrandmember z2 I SCORES; zrandmember L; zrandmember L I SCORES
+""")
+BIT_SETUP = requests(f"""
+    set b foobar exat {FUTURE}; setbit b2 18 1; bitfield ones set i16 0 -1; set empty ''
+""")
+BITS = requests("""
+    setrange B N ITEM; getbit B PLACE; setbit B PLACE BIT; bitcount B; bitcount OLD I I UNIT
+    bitpos B BIT; bitpos OLD BIT I; bitpos OLD BIT I I UNIT; bitop OP none B B; bitop not b b2
+    bitfield B OVER set TYPE SLOT BY incrby TYPE SLOT BY get TYPE SLOT; bitfield B; bitcount b 0 1 no
+    bitfield B OVER incrby TYPE SLOT BY; bitfield_ro B get TYPE SLOT; bitfield_ro B set u1 0 1
+""")
+FAMILIES = {
+    "groups": (GROUP_SETUP, GROUPS, GROUP_DUMP),
+    "algebra": (ALGEBRA_SETUP, ALGEBRA, ALGEBRA_DUMP),
+    "copies": (GROUP_SETUP, COPIES, [*queues.DUMP, ("select", "1"), *queues.DUMP, *GROUP_DUMP]),
+    "picks": ([], PICKS, []),
+    "bits": (BIT_SETUP, BITS, requests("mget b b2 ones empty none; expiretime b")),
+}
 
 
 def drawn(template: Request, rng: random.Random) -> Request:
@@ -69,6 +124,10 @@ def without_times(reply: Any, before: Any = b"") -> Any:
 def normalised(asked: Request, reply: Any) -> Any:
     if type(reply) is not list:
         return reply
+    if asked[0] in ("sunion", "sinter", "sdiff"):
+        return sorted(reply)
+    if asked[0] in ("zunion", "zinter", "zdiff", "zrange", "zmpop", "bzmpop"):
+        return repr(reply).replace(r"$2\r\n-0\r", r"$1\r\n0\r").replace(r",-0\r", r",0\r")
     if asked[0] == "xpending" and len(asked) > 3:
         return [[*row[:3], int(row[3][1:]) > 500_000, row[4]] for row in reply[1:]]
     return without_times(reply) if asked[0] == "xinfo" else queues.normalised(asked, reply)
@@ -100,4 +159,5 @@ def test_replies_and_data_equal_those_of_redis(real: RealRedis, protocol: int, f
 
 def test_every_command_has_a_template() -> None:
     tried = {each[0] for _, templates, _ in FAMILIES.values() for each in templates}
-    assert {each.name for each in group_commands.COMMANDS} <= tried
+    for module in (bit_commands, group_commands, library_commands):
+        assert {each.name for each in module.COMMANDS} <= tried

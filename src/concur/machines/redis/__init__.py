@@ -26,7 +26,10 @@ from concur._internal.steps import STEP_ITEMS, Steps, finish
 from concur.errors import BadInput
 from concur.machines.base import Footprint, Machine, Refused
 from concur.machines.redis import (
+    algebra,
+    bits,
     collections,
+    copies,
     group_reports,
     groups,
     hashes,
@@ -38,6 +41,7 @@ from concur.machines.redis import (
     sorted_sets,
     streams,
 )
+from concur.machines.redis.bits import load_string
 from concur.machines.redis.catalog import READS, WRITES
 from concur.machines.redis.collections import (
     TOO_COSTLY,
@@ -573,13 +577,6 @@ def _frozen(value: Any) -> Any:
 # --- command implementations ----------------------------------------------------------------------
 
 
-def _string(state: Keyspace, key: bytes) -> bytes | None:
-    value = value_at(state, key)
-    if value is None or type(value) is bytes:
-        return value
-    raise WrongType
-
-
 def _mget(state: Keyspace, c: MGet) -> tuple[Keyspace, Any]:
     values = [value_at(state, key) for key in c.keys]
     return state, bounded(tuple([value if type(value) is bytes else None for value in values]))
@@ -590,7 +587,7 @@ def _exists(state: Keyspace, c: Exists) -> tuple[Keyspace, Any]:
 
 
 def _strlen(state: Keyspace, c: StrLen) -> tuple[Keyspace, Any]:
-    return state, len(_string(state, c.key) or b"")
+    return state, len(load_string(state, c.key) or b"")
 
 
 def _expire_time(state: Keyspace, c: ExpireTime) -> tuple[Keyspace, Any]:
@@ -642,7 +639,7 @@ def _type_of(state: Keyspace, c: TypeOf) -> tuple[Keyspace, Any]:
 
 
 def _get_range(state: Keyspace, c: GetRange) -> tuple[Keyspace, Any]:
-    value = _string(state, c.key) or b""
+    value = load_string(state, c.key) or b""
     if c.stop < c.start < 0:
         return state, b""
     start, stop = (max(at + len(value), 0) if at < 0 else at for at in (c.start, c.stop))
@@ -650,7 +647,7 @@ def _get_range(state: Keyspace, c: GetRange) -> tuple[Keyspace, Any]:
 
 
 def _set_with(state: Keyspace, c: SetWith) -> tuple[Keyspace, Any]:
-    old = _string(state, c.key) if c.get else value_at(state, c.key)
+    old = load_string(state, c.key) if c.get else value_at(state, c.key)
     if c.only and (old is None) != (c.only == "nx"):
         return state, old if c.get else False
     at_ms = c.at_ms if c.ttl_ms is None else state.now_ms + c.ttl_ms
@@ -679,28 +676,28 @@ def _delete(state: Keyspace, c: Delete) -> tuple[Keyspace, Any]:
 
 
 def _get_delete(state: Keyspace, c: GetDelete) -> tuple[Keyspace, Any]:
-    return unbind(state, c.key), _string(state, c.key)
+    return unbind(state, c.key), load_string(state, c.key)
 
 
 def _incr(state: Keyspace, c: IncrBy) -> tuple[Keyspace, Any]:
-    total = add_integer(_string(state, c.key), c.by)
+    total = add_integer(load_string(state, c.key), c.by)
     return rebind(state, c.key, b"%d" % total), total
 
 
 def _incr_float(state: Keyspace, c: IncrByFloat) -> tuple[Keyspace, Any]:
-    total = add_float(_string(state, c.key), c.by)
+    total = add_float(load_string(state, c.key), c.by)
     return rebind(state, c.key, total), total
 
 
 def _append(state: Keyspace, c: Append) -> tuple[Keyspace, Any]:
-    value = (_string(state, c.key) or b"") + c.value
+    value = (load_string(state, c.key) or b"") + c.value
     if len(value) > LENGTH_MAX:
         raise Refused(f"string exceeds maximum allowed size ({LENGTH_MAX} bytes)")
     return rebind(state, c.key, value), len(value)
 
 
 def _cas(state: Keyspace, c: Cas) -> tuple[Keyspace, Any]:
-    if _string(state, c.key) != c.old:
+    if load_string(state, c.key) != c.old:
         return state, False
     return (unbind(state, c.key) if c.new is None else rebind(state, c.key, c.new)), True
 
@@ -719,7 +716,7 @@ def _expire(state: Keyspace, c: Expire) -> tuple[Keyspace, Any]:
 
 
 def _get_expire(state: Keyspace, c: GetExpire) -> tuple[Keyspace, Any]:
-    value = _string(state, c.key)
+    value = load_string(state, c.key)
     return _expire(state, Expire(c.key, c.at_ms, c.ttl_ms))[0], value
 
 
@@ -805,10 +802,11 @@ _APPLY: dict[type, Callable[[Keyspace, Any], tuple[Keyspace, Any]]] = {
     IncrByFloat: _incr_float, GetExpire: _get_expire, Rename: _rename, Watch: _watch,
     Stamps: _stamps, Publish: _publish, Published: _published, **collections.APPLY, **hashes.APPLY,
     **lists.APPLY, **sets.APPLY, **sorted_sets.APPLY, **streams.APPLY, **members.APPLY,
-    **quota.APPLY, SetWith: _set_with, Delete: _delete, **groups.APPLY,
+    **quota.APPLY, SetWith: _set_with, Delete: _delete, **groups.APPLY, **copies.APPLY,
 }  # fmt: skip
 _STEPS: SlicedHandlers = {
     Scan: _scan, KeysLike: _keys, MSet: _mset, **hashes.STEPS, **lists.STEPS, **sets.STEPS,
     **sorted_sets.STEPS, **streams.STEPS, **members.STEPS, **groups.STEPS, **group_reports.STEPS,
+    **algebra.STEPS, **bits.STEPS,
 }  # fmt: skip
 _SLICED = CONTAINERS | {InDatabase, *pieces.FIELDS, *_STEPS}

@@ -4,7 +4,7 @@ A command costs logarithmic time for each element that it reads or changes. Chan
 keeps its TTL, and removing its last element deletes the key, unless it is a stream.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from concur._internal.steps import Steps, map_pages, pages
@@ -92,6 +92,13 @@ def look_up(tree: Tree, keys: Iterable[bytes]) -> tuple[bytes | None, ...]:
         if (size := size + len(value or b"")) > REPLY_LENGTH_MAX:
             raise Refused(TOO_LONG)
     return tuple(found)
+
+
+def pairs(tree: Tree, positions: range) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the pairs at `positions`, decoding one leaf at a time."""
+    for base, leaf in tree.leaves(positions.start, positions.stop) if positions else ():
+        flat = leaf.slice(max(positions.start - base, 0), positions.stop - base)
+        yield from zip(flat[::2], flat[1::2], strict=True)
 
 
 def indexes(length: int, start: int, stop: int) -> range:

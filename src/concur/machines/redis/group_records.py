@@ -23,6 +23,7 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from concur.machines.base import INT_MAX, Refused
+from concur.machines.redis.collections import pairs
 from concur.machines.redis.tree import Tree
 from concur.machines.redis.values import Collection
 
@@ -72,13 +73,6 @@ def span(tree: Tree, prefix: bytes, low: bytes = b"") -> range:
     stem = prefix.rstrip(b"\xff")
     stop = tree.rank(stem[:-1] + bytes([stem[-1] + 1])) if stem else len(tree)
     return range(tree.rank(prefix + low), stop)
-
-
-def pairs(tree: Tree, positions: range) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the pairs at `positions`, decoding one leaf at a time."""
-    for base, leaf in tree.leaves(positions.start, positions.stop) if positions else ():
-        flat = leaf.slice(max(positions.start - base, 0), positions.stop - base)
-        yield from zip(flat[::2], flat[1::2], strict=True)
 
 
 def records(tree: Tree, prefix: bytes, low: bytes = b"") -> Iterator[tuple[bytes, Any]]:

@@ -6,13 +6,12 @@ from typing import Any
 
 from concur._internal.steps import Steps
 from concur.machines.redis import group_commands as g
-from concur.machines.redis.collections import Applied, SlicedHandlers
+from concur.machines.redis.collections import Applied, SlicedHandlers, pairs
 from concur.machines.redis.group_records import (
     GROUPS,
     ID_BYTES,
     Group,
     counters,
-    pairs,
     records,
     span,
 )

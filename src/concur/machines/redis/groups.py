@@ -15,6 +15,7 @@ from concur.machines.redis.collections import (
     Handlers,
     SlicedHandlers,
     load,
+    pairs,
     store,
 )
 from concur.machines.redis.commands import REPLY_LENGTH_MAX
@@ -26,7 +27,6 @@ from concur.machines.redis.group_records import (
     Group,
     NoGroup,
     counters,
-    pairs,
     with_counters,
 )
 from concur.machines.redis.keyspace import Keyspace, value_at

@@ -2,12 +2,13 @@
 
 from itertools import chain
 
-from concur._internal.steps import Steps, finish, map_pages
+from concur._internal.steps import Steps, map_pages
 from concur.machines.redis import lists, sets, sorted_sets
 from concur.machines.redis import queue_commands as q
 from concur.machines.redis.collections import Applied, Handlers, SlicedHandlers, bounded, load, scan
 from concur.machines.redis.commands import ListPop
 from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.library_commands import PopMany
 
 
 def _scan(state: Keyspace, c: q.ScanMembers) -> Steps[Applied]:
@@ -25,16 +26,19 @@ def _remove(state: Keyspace, c: q.RemoveMembers) -> Applied:
     return sorted_sets.remove(state, c.key, c.items)
 
 
-def _pop_first(state: Keyspace, c: q.PopFirst) -> Applied:
+def _pop_first(state: Keyspace, c: q.PopFirst | PopMany) -> Steps[Applied]:
+    count = c.count if type(c) is PopMany else 1
     for key in c.keys:
         if c.end in ("left", "right"):
-            after, found = lists.pop(state, ListPop(key, 1, c.end == "left"))
+            after, found = lists.pop(state, ListPop(key, count, c.end == "left"))
         else:
-            after, found = finish(sorted_sets.pop(state, q.SortedPop(key, 1, c.end == "max")))
+            after, found = yield from sorted_sets.pop(
+                state, q.SortedPop(key, count, c.end == "max")
+            )
         if found:
             return after, (key, *found)
     return state, None
 
 
-STEPS: SlicedHandlers = {q.ScanMembers: _scan}
-APPLY: Handlers = {q.RemoveMembers: _remove, q.PopFirst: _pop_first}
+STEPS: SlicedHandlers = {q.ScanMembers: _scan, q.PopFirst: _pop_first, PopMany: _pop_first}
+APPLY: Handlers = {q.RemoveMembers: _remove}

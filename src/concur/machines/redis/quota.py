@@ -8,7 +8,7 @@ keys would no longer commute, and replicas of a protocol that reorders them woul
 from msgspec.structs import replace
 
 from concur.machines.redis import commands as c
-from concur.machines.redis import group_commands
+from concur.machines.redis import group_commands, library_commands
 from concur.machines.redis import queue_commands as q
 from concur.machines.redis.collections import Handlers
 from concur.machines.redis.keyspace import Keyspace
@@ -19,7 +19,7 @@ EMPTY_BYTES = 64
 GROWING = frozenset((
     c.Set, c.SetWith, c.MSet, c.IncrBy, c.IncrByFloat, c.Append, c.HashSet, c.HashIncrBy,
     c.HashIncrByFloat, c.ListPush, q.ListPushExisting, q.ListSet, q.ListInsert, q.SetAdd,
-    q.SortedAdd, q.StreamAdd, *group_commands.GROWING,
+    q.SortedAdd, q.StreamAdd, *group_commands.GROWING, *library_commands.GROWING,
 ))  # fmt: skip
 """What Redis refuses when it is full, except LMOVE, with which consumers drain a queue."""
 

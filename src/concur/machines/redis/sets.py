@@ -1,4 +1,4 @@
-"""The set commands of the Redis machine."""
+"""The set commands of the Redis machine, and random picks from any collection."""
 
 from collections.abc import Iterable
 from hashlib import blake2b
@@ -22,6 +22,8 @@ from concur.machines.redis.collections import (
 )
 from concur.machines.redis.commands import REPLY_LENGTH_MAX, WRITTEN_MAX
 from concur.machines.redis.keyspace import Keyspace, unbind
+from concur.machines.redis.library_commands import Pick
+from concur.machines.redis.sorted_sets import score_text
 from concur.machines.redis.values import CHECKSUM_BYTES, Collection, placed
 
 
@@ -54,9 +56,9 @@ def _move(state: Keyspace, c: q.SetMove) -> Applied:
     return change(after, target, (c.item,), True)[0] if moves else state, bool(count)
 
 
-def _pick(state: Keyspace, c: q.SetPick | q.SetPop) -> Steps[Applied]:
+def _pick(state: Keyspace, c: q.SetPick | q.SetPop | Pick) -> Steps[Applied]:
     """Pick by a partial Fisher-Yates shuffle of the positions, or with repetition."""
-    items = load(state, c.key, "set").items
+    items = load(state, c.key, c.kind if type(c) is Pick else "set").items
     length, swapped = len(items), dict[int, int]()
     count = limited(min(c.count, length) if c.count >= 0 or not length else -c.count, WRITTEN_MAX)
     found, size = list[bytes](), 0
@@ -66,7 +68,11 @@ def _pick(state: Keyspace, c: q.SetPick | q.SetPop) -> Steps[Applied]:
         if c.count > 0:
             other = step + draw % (length - step)
             at, swapped[other] = swapped.get(other, other), swapped.get(step, step)
-        found.append(items.slice(at, at + 1)[0][CHECKSUM_BYTES:])
+        name, value = items.slice(at, at + 1)
+        found.append(name[CHECKSUM_BYTES:])
+        if type(c) is Pick and c.values:
+            size += len(found[-1])
+            found.append(score_text(value) if c.kind == "zset" else value)
         if (size := size + len(found[-1])) > REPLY_LENGTH_MAX:
             raise Refused(TOO_LONG)
         yield
@@ -87,4 +93,4 @@ APPLY: Handlers = {
     q.SetAdd: lambda state, c: change(state, c.key, c.items, True),
     q.SetContains: _contains, q.SetMove: _move,
 }  # fmt: skip
-STEPS: SlicedHandlers = {q.SetMembers: _members, q.SetPick: _pick, q.SetPop: _pop}
+STEPS: SlicedHandlers = {q.SetMembers: _members, q.SetPick: _pick, q.SetPop: _pop, Pick: _pick}

@@ -40,7 +40,7 @@ _NUMBER = re.compile(
 )
 _DOUBLE = struct.Struct(">d")
 _SIGN, _ALL = 1 << 63, (1 << 64) - 1
-_SCORE_BYTES = 8
+SCORE_BYTES = 8
 
 
 def to_float(text: bytes) -> float | None:
@@ -48,29 +48,31 @@ def to_float(text: bytes) -> float | None:
     return float(text) if _NUMBER.fullmatch(text) else None
 
 
-def _score(text: bytes) -> float:
+def parse_score(text: bytes, problem: str = NOT_A_FLOAT) -> float:
+    """Parse a number that a double can hold. Raises Refused with `problem`."""
     number, digits = to_float(text), text.lower().partition(b"e")[0]
     overflows = number is not None and math.isinf(number) and b"inf" not in digits
     if number is None or overflows or (number == 0 and digits.strip(b"+-.0")):
-        raise Refused(NOT_A_FLOAT)
+        raise Refused(problem)
     return number
 
 
-def _packed(score: float, after: bool = False) -> bytes:
+def pack_score(score: float, after: bool = False) -> bytes:
     """Return the stored form of `score` or, with `after`, the next possible one."""
     bits = int.from_bytes(_DOUBLE.pack(score + 0.0))  # the sum turns -0 into 0
-    return ((bits ^ (_ALL if bits & _SIGN else _SIGN)) + after).to_bytes(_SCORE_BYTES)
+    return ((bits ^ (_ALL if bits & _SIGN else _SIGN)) + after).to_bytes(SCORE_BYTES)
 
 
-def _unpacked(data: bytes) -> float:
-    bits = int.from_bytes(data[:_SCORE_BYTES])
+def unpack_score(data: bytes) -> float:
+    """Return the score with which `data` begins."""
+    bits = int.from_bytes(data[:SCORE_BYTES])
     score: float = _DOUBLE.unpack((bits ^ (_SIGN if bits & _SIGN else _ALL)).to_bytes(8))[0]
     return score
 
 
 def score_text(data: bytes) -> bytes:
     """Return a stored score as Redis 7.0 prints it."""
-    return b"%.17g" % _unpacked(data)
+    return b"%.17g" % unpack_score(data)
 
 
 def _rank_of(order: Tree, by: q.By, bound: bytes, is_high: bool) -> int:
@@ -80,12 +82,12 @@ def _rank_of(order: Tree, by: q.By, bound: bytes, is_high: bool) -> int:
     if by == "score":
         if (score := to_float(bound[is_open:] or b"0")) is None:  # as C's strtod does
             raise Refused("min or max is not a float")
-        return order.rank(_packed(score, after))
+        return order.rank(pack_score(score, after))
     if bound in (b"-", b"+"):
         return len(order) if bound == b"+" else 0
     if bound[:1] not in (b"(", b"["):
         raise Refused("min or max not valid string range item")
-    return order.rank(order.first[:_SCORE_BYTES] + bound[1:] + b"\0" * after)
+    return order.rank(order.first[:SCORE_BYTES] + bound[1:] + b"\0" * after)
 
 
 def _positions(order: Tree, by: q.By, low: bytes, high: bytes, reverse: bool = False) -> range:
@@ -108,11 +110,11 @@ def _select(
 
 
 def _members(entries: Sequence[bytes]) -> list[bytes]:
-    return [each[_SCORE_BYTES:] for each in entries]
+    return [each[SCORE_BYTES:] for each in entries]
 
 
 def _with_scores(entries: Sequence[bytes]) -> list[bytes]:
-    return [part for each in entries for part in (each[_SCORE_BYTES:], score_text(each))]
+    return [part for each in entries for part in (each[SCORE_BYTES:], score_text(each))]
 
 
 def _listed(entries: Sequence[bytes], scores: bool) -> Steps[tuple[bytes, ...]]:
@@ -142,7 +144,7 @@ def _without(held: Collection, positions: range) -> Steps[Collection]:
 
 
 def _add(state: Keyspace, c: q.SortedAdd) -> Applied:
-    scores = [_score(text) for text, _ in c.items]
+    scores = [parse_score(text) for text, _ in c.items]
     held = load(state, c.key, "zset")
     items: dict[bytes, bytes] = {}
     order: dict[bytes, bytes | None] = {}
@@ -152,9 +154,9 @@ def _add(state: Keyspace, c: q.SortedAdd) -> Applied:
         old, last = items.get(name) or held.items.get(name), None
         if c.only and (old is None) != (c.only == "nx"):
             continue
-        if c.increment and old is not None and math.isnan(score := score + _unpacked(old)):
+        if c.increment and old is not None and math.isnan(score := score + unpack_score(old)):
             raise Refused("resulting score is not a number (NaN)")
-        new = _packed(score)
+        new = pack_score(score)
         if c.compare and old is not None and (new <= old if c.compare == "gt" else new >= old):
             continue
         last = new
@@ -192,12 +194,16 @@ def _rank(state: Keyspace, c: q.SortedRank) -> Applied:
     return state, len(held.order) - 1 - rank if c.reverse else rank
 
 
-def _range(state: Keyspace, c: q.SortedRange) -> Steps[Applied]:
+def window(state: Keyspace, c: q.SortedRange) -> tuple[Tree, range]:
+    """Return the members by score, and the ascending positions that `c` selects."""
     held, found = _select(state, c, c.reverse)
     step = -1 if c.reverse else 1
     found = found[::step][c.offset if c.offset >= 0 else len(found) :]
-    found = (found if c.count < 0 else found[: c.count])[::step]
-    flat = yield from read_steps(held.order, found)
+    return held.order, (found if c.count < 0 else found[: c.count])[::step]
+
+
+def _range(state: Keyspace, c: q.SortedRange) -> Steps[Applied]:
+    flat, step = (yield from read_steps(*window(state, c))), -1 if c.reverse else 1
     return state, (yield from _listed(flat[::2][::step], c.scores))
 
 

@@ -49,8 +49,10 @@ from concur.machines.redis.keyspace import (
     with_database,
     with_shared,
 )
+from concur.machines.redis.library_commands import Transfer
 from concur.machines.redis.unlimited import Exemption, use_exemption
 from concur.machines.redis.values import Claim, Encoded, from_encoded, to_encoded
+from concur.machines.redis.work import HIDDEN, hidden_work
 from concur.messages import decode, encode
 
 CLAIMS_MAX, CLAIMED_KEYS_MAX = 64, 512
@@ -75,7 +77,7 @@ CONTAINERS = frozenset((
 ))  # fmt: skip
 _ONE_DATABASE = frozenset(READS + WRITES) - {
     *CONTAINERS, InDatabase, commands.Tick, commands.FlushAll, commands.Publish,
-    commands.Published, commands.Overdue, q.LiftLimits, commands.SetQuota, commands.Usage,
+    commands.Published, commands.Overdue, q.LiftLimits, commands.SetQuota, commands.Usage, Transfer,
 }  # fmt: skip
 _READS = frozenset(READS)
 SEARCHES = frozenset((q.ListFind, q.ListInsert, q.ListRemove))
@@ -198,12 +200,13 @@ class Budget:
         self._elements_max = max(2 * ELEMENTS_MAX, keys_max)
         self._keys = self._walks = self._elements = self._bytes = 0
         self._examined = 0  # by KEYS and scans
+        self._hidden = 0
 
     @property
     def used(self) -> float:
         """The largest fraction of any limit that has been used."""
         return max(
-            self._keys / WRITTEN_MAX, self._walks / WALKS_MAX,
+            self._keys / WRITTEN_MAX, self._walks / WALKS_MAX, self._hidden / LONG_KEYS_MAX,
             self._elements / (2 * ELEMENTS_MAX), self._bytes / REPLY_LENGTH_MAX,
         )  # fmt: skip
 
@@ -225,7 +228,12 @@ class Budget:
         elements = getattr(command, "items", ()) or getattr(command, "fields", ())
         self._keys += len(elements or keys_of(command)) or 1
         self._check_keys()
+        before = state
         state, result = yield from run_steps(self._machine, state, body)
+        if kind in HIDDEN:
+            self._hidden += hidden_work(before, state, number, command)
+            if self._hidden > scale * LONG_KEYS_MAX:
+                raise Refused(f"more than {LONG_KEYS_MAX} elements of work in a transaction")
         self._bytes += len(result)
         if self._bytes > scale * REPLY_LENGTH_MAX:
             raise Refused(TOO_LONG)

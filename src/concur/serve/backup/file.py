@@ -32,6 +32,7 @@ from concur.machines.base import Machine
 from concur.machines.batch import Batch
 from concur.machines.coordination.machine import KeepsStore
 from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.snapshot import needs_version_4
 from concur.serve.storage.disk import PIECE_BYTES, Disk
 from concur.serve.storage.snapshots import is_trusted
 from concur.serve.system.environment import env
@@ -116,7 +117,7 @@ def contents(header: Header, machine: Machine[Any, Any], state: Any) -> Iterator
 def _version(machine: Machine[Any, Any], state: Any) -> int:
     if isinstance(machine, Batch) and isinstance(machine.inner, KeepsStore):
         return QUOTAS if machine.used_level >= QUOTAS else FORMAT
-    return QUOTAS if isinstance(state, Keyspace) and state.quota else FORMAT
+    return QUOTAS if isinstance(state, Keyspace) and needs_version_4(state) else FORMAT
 
 
 def framed(

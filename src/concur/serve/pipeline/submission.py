@@ -32,6 +32,7 @@ from concur.messages import decode, encode
 from concur.parts.client import FULL
 from concur.parts.transactions import steps
 from concur.serve.pipeline.batch_pacer import Done, Later, Soon
+from concur.serve.pipeline.expansion import expansion
 from concur.serve.pipeline.gate import Gate
 from concur.serve.pipeline.room import Room
 
@@ -112,6 +113,7 @@ class Submission(msgspec.Struct):
     done: Callable[[Results], None]
     stop: Callable[[], None] | None = None
     may_set_quota: bool = False
+    expansion: int = 0
     ahead: int = 0
     errors: dict[int, bytes] = {}
     """The results of the refused commands, by position."""
@@ -160,6 +162,11 @@ class Submitter:
             return
         machine, gate, joined = self._machine, self.gate, Batch.join(bodies)
         batch = Submission(bodies, machine.recall(joined), joined, done)
+        if gate and isinstance(machine.inner, Redis):
+            end, batch.expansion = expansion(machine.inner, gate.room, batch.commands)
+            if end < len(bodies):
+                batch.bodies = bodies = bodies[:end]
+                batch.commands, batch.joined = batch.commands[:end], b""
         if self.stopwatch:
             batch.stop = self.stopwatch()
         if self.preamble and (ahead := self.preamble.before(batch.commands, len(joined), timed)):
@@ -236,6 +243,8 @@ class Submitter:
             batch.stop()
         if batch.may_set_quota and self.gate:
             self.gate.room.credit = 0
+        elif batch.expansion and self.gate and self.gate.room.credit is not None:
+            self.gate.room.credit -= batch.expansion
         if isinstance(results, list):
             del results[sent:]  # a replica of an earlier release also answers the mark
             for at in sorted(batch.errors) if batch.errors else ():

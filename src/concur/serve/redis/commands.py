@@ -13,6 +13,7 @@ import msgspec
 from concur.machines import redis as m
 from concur.machines.base import INT_MAX, INT_MIN
 from concur.machines.redis.globs import glob
+from concur.machines.redis.library_commands import Transfer
 from concur.machines.redis.values import to_integer
 from concur.messages import encode
 from concur.serve.redis import replies as r
@@ -82,6 +83,13 @@ def parse_int(
     return value
 
 
+def parse_choice(word: bytes, choices: str, problem: str = SYNTAX) -> Any:
+    """Return `word` in lower case. Raises `CommandError` unless `choices` lists it."""
+    if (choice := word.lower().decode("latin-1")) not in choices.split():
+        raise CommandError(problem)
+    return choice
+
+
 def parse_options(
     words: list[bytes], valued: str, flags: str = "", problem: str = SYNTAX
 ) -> dict[str, bytes]:
@@ -118,6 +126,8 @@ def parse_database(digits: bytes) -> int:
 
 def in_database(number: int, command: Any) -> bytes:
     """Encode `command` to run in database `number`."""
+    if type(command) is Transfer:
+        return encode(msgspec.structs.replace(command, source=number))
     if not number or command == m.FlushAll():
         return encode(command)
     return encode(m.InDatabase(number, encode(m.FlushDb() if command == _FLUSH_FIRST else command)))

@@ -20,7 +20,7 @@ from concur.serve.redis.commands import (
     parse_options,
     wrong_arity,
 )
-from concur.serve.redis.queue_commands import short_id, valid_id, xread_options
+from concur.serve.redis.queue_commands import checked, short_id, xread_options
 from concur.serve.redis.resp import NIL, NIL_ARRAY, array, bulk, integer, mapping, text
 
 AUTO_CLAIMED_MAX = INT_MAX // 16
@@ -121,12 +121,12 @@ def _xclaim(args: list[bytes], clock: Clock) -> Translation:
         elif option in ("time", "retrycount"):
             fields["delivered_ms" if option == "time" else "deliveries"] = parse_int(value, problem)
         elif option == "lastid":
-            fields["last"] = valid_id(parse_id, value)
+            fields["last"] = checked(parse_id, value)
     return g.GroupClaim(*head, "justid" in options, ids, force="force" in options, **fields), NESTED
 
 
 def _xautoclaim(args: list[bytes], clock: Clock) -> Translation:
-    head, low = _claimant(args, max(clock(), 0)), valid_id(parse_bound, args[5], False)
+    head, low = _claimant(args, max(clock(), 0)), checked(parse_bound, args[5], False)
     options = parse_options(args[6:], "count", "justid")
     count = parse_int(options.get("count", b"100"), "ERR COUNT must be > 0", 1, AUTO_CLAIMED_MAX)
     return g.GroupAutoClaim(*head, "justid" in options, low, count), NESTED
@@ -141,7 +141,7 @@ def _xpending(args: list[bytes], clock: Clock) -> Translation:
     if len(rest) not in (3, 4):
         raise CommandError(SYNTAX)
     count, consumer = max(parse_int(rest[2]), 0), _name(rest[3]) if rest[3:] else None
-    low, high = valid_id(parse_bound, rest[0], False), valid_id(parse_bound, rest[1], True)
+    low, high = checked(parse_bound, rest[0], False), checked(parse_bound, rest[1], True)
     return g.PendingRange(key, group, max(clock(), 0), idle_ms, low, high, count, consumer), NESTED
 
 
@@ -158,7 +158,7 @@ def _xinfo(args: list[bytes], clock: Clock) -> Translation:
 
 
 def _xsetid(args: list[bytes], clock: Clock) -> Translation:
-    id, options = valid_id(parse_id, args[2]), parse_options(args[3:], "entriesadded maxdeletedid")
+    id, options = checked(parse_id, args[2]), parse_options(args[3:], "entriesadded maxdeletedid")
     added = parse_int(options["entriesadded"]) if "entriesadded" in options else None
     if added is not None and added < 0:
         raise CommandError("ERR entries_added must be positive")

@@ -23,7 +23,7 @@ from concur.machines.redis.keyspace import database, key_counts
 from concur.machines.redis.quota import used_bytes
 from concur.machines.redis.transactions import digest
 from concur.messages import encode
-from concur.serve.redis import group_commands, queue_commands
+from concur.serve.redis import bit_commands, group_commands, library_commands, queue_commands
 from concur.serve.redis.commands import (
     COMMANDS,
     FLUSH_OPTIONS,
@@ -517,6 +517,14 @@ def _info(conn: "RespConnection", args: list[bytes]) -> bytes:
     return text("".join(lines))
 
 
+def _wait(conn: "RespConnection", args: list[bytes]) -> bytes:
+    """Reply with a lower bound: a write that survives f crashes has f copies besides the first."""
+    parse_int(args[1])
+    if parse_int(args[2], "ERR timeout is not an integer or out of range") < 0:
+        raise CommandError("ERR timeout is negative")
+    return integer(int(conn.gateway.info().get("synchronous_replicas", "0")))
+
+
 def _time(conn: "RespConnection", args: list[bytes]) -> bytes:
     seconds, ms = divmod(conn.gateway.clock_ms(), 1000)
     return array([text(str(seconds)), text(str(ms * 1000))])
@@ -667,6 +675,7 @@ LOCAL_COMMANDS = (
     LocalCommand("unsubscribe", -1, partial(_unsubscribe, False), "stop listening to channels"),
     LocalCommand("punsubscribe", -1, partial(_unsubscribe, True), "stop listening to patterns"),
     LocalCommand("pubsub", -2, _pubsub, "describe the subscriptions", slow=True),
+    LocalCommand("wait", 3, _wait, "count the further replicas that have each earlier write"),
     LocalCommand("time", 1, _time, "get this node's time"),
     LocalCommand("role", 1, _role, "get the role: master, unless cut off"),
     LocalCommand("sentinel", -2, _sentinel, "find a node that serves"),
@@ -679,6 +688,8 @@ ENTRIES: tuple[CommandSpec | LocalCommand, ...] = (
     *COMMANDS,
     *queue_commands.COMMANDS,
     *group_commands.COMMANDS,
+    *library_commands.COMMANDS,
+    *bit_commands.COMMANDS,
     *LOCAL_COMMANDS,
 )
 TABLE: dict[bytes, CommandSpec | LocalCommand] = {

@@ -23,6 +23,7 @@ from concur.serve.redis.commands import (
     CommandSpec,
     Translate,
     Translation,
+    parse_choice,
     parse_int,
     parse_keys,
     scan_options,
@@ -51,12 +52,6 @@ def _natural(digits: bytes, problem: str = "value is out of range, must be posit
     return number
 
 
-def _is_first(word: bytes, first: bytes, second: bytes) -> bool:
-    if word.upper() not in (first, second):
-        raise CommandError(SYNTAX)
-    return word.upper() == first
-
-
 def _scan(kind: Any) -> Translate:
     def translate(args: list[bytes], clock: Clock) -> Translation:
         return m.ScanMembers(args[1], kind, *scan_options(args[2:], typed=False)[:3]), r.SCANNED
@@ -67,7 +62,8 @@ def _scan(kind: Any) -> Translate:
 # --- lists and blocking pops ----------------------------------------------------------------------
 
 
-def _timeout_s(args: list[bytes]) -> float:
+def parse_timeout_s(args: list[bytes]) -> float:
+    """Parse the last of `args` as a timeout, which may be infinite. Raises `CommandError`."""
     timeout_s = to_float(args[-1])
     if timeout_s is None:
         raise CommandError("ERR timeout is not a float or out of range")
@@ -78,22 +74,22 @@ def _timeout_s(args: list[bytes]) -> float:
 
 def _pop_first(name: str, end: Any, shape: Shape) -> CommandSpec:
     def translate(args: list[bytes], clock: Clock) -> Translation:
-        _timeout_s(args)
+        parse_timeout_s(args)
         return m.PopFirst(tuple(args[1:-1]), end), shape
 
     summary = "pop from the first key that has an element, or wait for one"
-    return CommandSpec(name, -3, translate, True, (1, -2, 1), summary, timeout_s=_timeout_s)
+    return CommandSpec(name, -3, translate, True, (1, -2, 1), summary, timeout_s=parse_timeout_s)
 
 
 def _move(name: str, has_ends: bool, blocks: bool) -> CommandSpec:
     def translate(args: list[bytes], clock: Clock) -> Translation:
-        ends = [_is_first(each, b"LEFT", b"RIGHT") for each in args[3:5]] if has_ends else []
+        ends = [parse_choice(each, "left right") == "left" for each in args[3:5] if has_ends]
         if blocks:
-            _timeout_s(args)
+            parse_timeout_s(args)
         return m.ListMove((args[1], args[2]), *ends), r.BULK
 
     summary = "move an element to another list" + ", or wait for one" * blocks
-    timeout_s = _timeout_s if blocks else None
+    timeout_s = parse_timeout_s if blocks else None
     arity = 3 + 2 * has_ends + blocks
     return CommandSpec(name, arity, translate, True, TWO, summary, timeout_s=timeout_s)
 
@@ -111,7 +107,7 @@ def _lrem(args: list[bytes], clock: Clock) -> Translation:
 
 
 def _linsert(args: list[bytes], clock: Clock) -> Translation:
-    before = _is_first(args[2], b"BEFORE", b"AFTER")
+    before = parse_choice(args[2], "before after") == "before"
     return m.ListInsert(args[1], args[3], args[4], before), r.INTEGER
 
 
@@ -137,14 +133,18 @@ def _lpos(args: list[bytes], clock: Clock) -> Translation:
 # --- sets -----------------------------------------------------------------------------------------
 
 
+def random_seed() -> int:
+    """Return the seed for a random pick. It goes into the command, so all replicas agree."""
+    return int.from_bytes(env.random_bytes(8)) & INT_MAX
+
+
 def _pick(removes: bool) -> Translate:
     def translate(args: list[bytes], clock: Clock) -> Translation:
         if len(args) > 3:
             raise CommandError(SYNTAX)
         count = (_natural if removes else parse_int)(args[2]) if len(args) == 3 else 1
-        seed = int.from_bytes(env.random_bytes(8)) & INT_MAX  # in the log, so all replicas agree
         shape = r.FIRST if len(args) == 2 else r.SET if removes else r.BULKS
-        return (m.SetPop if removes else m.SetPick)(args[1], count, seed), shape
+        return (m.SetPop if removes else m.SetPick)(args[1], count, random_seed()), shape
 
     return translate
 
@@ -183,7 +183,9 @@ def _zrank(reverse: bool) -> Translate:
     return lambda args, clock: (m.SortedRank(args[1], args[2], reverse), r.INTEGER_OR_NIL)
 
 
-def _zrange(fixed_by: Any = None, fixed_reverse: bool | None = None) -> Translate:
+def zrange(fixed_by: Any = None, fixed_reverse: bool | None = None) -> Translate:
+    """Translate ZRANGE, or one of its older forms, whose name fixes two options."""
+
     def translate(args: list[bytes], clock: Clock) -> Translation:
         by, reverse, scores, limit, at = fixed_by, fixed_reverse, False, (0, -1), 4
         while at < len(args):
@@ -240,7 +242,7 @@ def _trimming(args: list[bytes], adds: bool) -> tuple[int, dict[str, Any]]:
             if more > 1 and args[at + 1] in (b"~", b"="):
                 approximate, at = args[at + 1] == b"~", at + 1
             if option == b"MINID":
-                fields["id_min"] = valid_id(parse_id, args[at + 1])
+                fields["id_min"] = checked(parse_id, args[at + 1])
             elif (length_max := parse_int(args[at + 1])) >= 0:
                 fields["length_max"] = length_max
             else:
@@ -253,7 +255,7 @@ def _trimming(args: list[bytes], adds: bool) -> tuple[int, dict[str, Any]]:
         elif adds and option == b"NOMKSTREAM":
             fields["existing"], at = True, at + 1
         elif adds:
-            valid_id(parse_new_id, args[at])
+            checked(parse_new_id, args[at])
             break
         else:
             raise CommandError(SYNTAX)
@@ -269,8 +271,8 @@ def short_id(text: bytes) -> bytes:
     return text[:64]
 
 
-def valid_id(parse: Callable[..., Any], text: bytes, *options: Any) -> bytes:
-    """Return an id if `parse` accepts it. Redis reports a bad one before later arguments."""
+def checked(parse: Callable[..., Any], text: bytes, *options: Any) -> bytes:
+    """Return `text` if `parse` accepts it. Redis reports a bad id before later arguments."""
     try:
         parse(text, *options)
     except Refused as exc:
@@ -297,7 +299,7 @@ def _xdel(args: list[bytes], clock: Clock) -> Translation:
 def _xrange(reverse: bool) -> Translate:
     def translate(args: list[bytes], clock: Clock) -> Translation:
         low, high = args[3:1:-1] if reverse else args[2:4]
-        low, high = valid_id(parse_bound, low, False), valid_id(parse_bound, high, True)
+        low, high = checked(parse_bound, low, False), checked(parse_bound, high, True)
         count, words = None, iter(args[4:])
         for word in words:
             if word.upper() != b"COUNT" or (value := next(words, None)) is None:
@@ -337,7 +339,7 @@ def xread_options(args: list[bytes], grouped: bool = False) -> ReadOptions:
             count = max(parse_int(value), 0)
         elif option == b"BLOCK":
             timeout_ms = parse_int(value, "ERR timeout is not an integer or out of range")
-            timeout_s = _timeout_s([b"%de-3" % timeout_ms])
+            timeout_s = parse_timeout_s([b"%de-3" % timeout_ms])
         elif option not in (b"GROUP", b"NOACK"):
             break
         elif not grouped:
@@ -402,12 +404,12 @@ COMMANDS = (
     _read("zrevrank", 3, _zrank(True), "get a rank, from the highest"),
     _read("zcount", 4, _plain(m.SortedCount, r.INTEGER, "score"), "get a count by score"),
     _read("zlexcount", 4, _plain(m.SortedCount, r.INTEGER, "lex"), "get a count by name"),
-    _read("zrange", -4, _zrange(), "get a range of members"),
-    _read("zrevrange", -4, _zrange("rank", True), "get members by rank, from the highest"),
-    _read("zrangebyscore", -4, _zrange("score", False), "get members by score"),
-    _read("zrevrangebyscore", -4, _zrange("score", True), "get members by score, descending"),
-    _read("zrangebylex", -4, _zrange("lex", False), "get members by name"),
-    _read("zrevrangebylex", -4, _zrange("lex", True), "get members by name, descending"),
+    _read("zrange", -4, zrange(), "get a range of members"),
+    _read("zrevrange", -4, zrange("rank", True), "get members by rank, from the highest"),
+    _read("zrangebyscore", -4, zrange("score", False), "get members by score"),
+    _read("zrevrangebyscore", -4, zrange("score", True), "get members by score, descending"),
+    _read("zrangebylex", -4, zrange("lex", False), "get members by name"),
+    _read("zrevrangebylex", -4, zrange("lex", True), "get members by name, descending"),
     *[
         _write(f"zremrangeby{by}", 4, _plain(m.SortedRemoveRange, r.INTEGER, by), "remove a range")
         for by in ("rank", "score", "lex")

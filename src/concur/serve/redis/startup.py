@@ -74,6 +74,7 @@ def make_redis(server: Backend, clients_max: int, follow: Callable[[], bool]) ->
             "node": config.node,
             "protocol": server.protocol.label,
             "leader": server.replica_status().leader or "",
+            "synchronous_replicas": str(_synchronous_replicas(server)),
         },
         clock_ms=clock_ms,
         password=config.secret(config.security.password_file) or None,
@@ -94,6 +95,16 @@ def make_redis(server: Backend, clients_max: int, follow: Callable[[], bool]) ->
     submitter.rewrite = Exemptions(gateway, gate, submitter).rewrite
     gateway.scripts.advice = partial(advice, gate)
     return RedisServer(gateway)
+
+
+def _synchronous_replicas(server: Backend) -> int:
+    """Return how many nodes besides the first are sure to hold an acknowledged write."""
+    if server.protocol.tags.consistency not in ("linearizable", "sequential"):
+        return 0
+    try:
+        return max(server.protocol.crash_tolerance(len(server.members)), 0)
+    except BadInput:  # its quorums do not fit the members that this node knows of
+        return 0
 
 
 async def serve_redis(redis: RedisServer, address: str, tls: ssl.SSLContext | None) -> str:

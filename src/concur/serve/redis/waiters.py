@@ -21,6 +21,7 @@ from concur.machines import redis as m
 from concur.machines.redis.group_commands import GroupRead, GroupReady
 from concur.machines.redis.groups import backlog
 from concur.machines.redis.keyspace import database, value_at
+from concur.machines.redis.library_commands import PopMany
 from concur.machines.redis.streams import has_entries_after
 from concur.machines.redis.values import Collection, type_name
 from concur.messages import encode
@@ -80,7 +81,7 @@ def _kind_of(taker: Waiter) -> str:
 
 def _forgets(command: Any) -> bool:
     """Return whether only the reply to `command` records what it has taken."""
-    return type(command) is m.PopFirst or (type(command) is GroupRead and command.no_ack)
+    return type(command) in (m.PopFirst, PopMany) or (type(command) is GroupRead and command.no_ack)
 
 
 class Attempt:
@@ -387,17 +388,20 @@ class Waiters:
             return
         if type(waiter.command) is GroupRead:
             return self.report_loss(waiter.keys, "its client has left, and asked for NOACK")
-        key, item, *score = found
-        command: Any = m.ListPush(key, (item,), waiter.command.end == "left")
-        if score:
-            command = m.SortedAdd(key, ((score[0], item),), "nx")
+        for at in range(1, len(found), m.WRITTEN_MAX):
+            self._put_back(waiter, found[0], found[at : at + m.WRITTEN_MAX])
+
+    def _put_back(self, waiter: Waiter, key: bytes, items: tuple[bytes, ...]) -> None:
+        command: Any = m.ListPush(key, items[::-1], waiter.command.end == "left")
+        if _kind_of(waiter) == "zset":
+            command = m.SortedAdd(key, tuple(zip(items[1::2], items[::2], strict=True)), "nx")
         body, owed = in_database(waiter.db, command), self._gateway.room.owed
         owed.append(sent := m.InDatabase(waiter.db, encode(command)) if waiter.db else command)
 
         def done(executed: bool, data: bytes) -> None:
             owed.remove(sent)
             if executed and type(_decode(data)) is not MachineError:
-                self._gateway.counters["returned_elements"] += 1
+                self._gateway.counters["returned_elements"] += len(command.items)
             else:
                 self.report_loss((key,), "its client has left, and putting it back failed")
 

@@ -17,6 +17,8 @@ from msgspec.structs import replace
 
 from concur.features import QUOTAS
 from concur.machines import Machine, Redis
+from concur.machines.redis.quota import EMPTY_BYTES
+from concur.machines.redis.snapshot import needs_version_4
 from concur.messages import encode
 from concur.node import Node
 from concur.parts.parameters import LOG_ENTRIES_MAX
@@ -63,6 +65,7 @@ class Capacity(Service):
         self._total = self._budget = 0  # of all groups in this process
         self._limit = env.memory_limit()
         self._rooms: dict[str, int] = {}
+        self._has_seen_data = False
         self._report = Report(1, {}, None)
         self._journal_bytes = 0
         self._saves: list[int] = []  # the positions of the snapshots that are being saved
@@ -167,8 +170,8 @@ class Capacity(Service):
         self._journal_bytes, memory = server.store.bytes_on_disk, None
         if server.shards is None and server.config.node in server.topology.universe:
             memory, self.used, self.quota = machine.footprint(server.committed.machine_state)
-        if self.quota and isinstance(machine, Redis) and server.upgrades.used < QUOTAS:
-            server.upgrades.use(QUOTAS)  # the quota came with a backup
+        if isinstance(machine, Redis) and server.upgrades.used < QUOTAS:
+            self._check_restored()
         if memory is not None or is_poll:
             self.memory = self._estimated() if memory is None else memory
         self._total = self._all_memory()
@@ -180,6 +183,13 @@ class Capacity(Service):
         # Until it is full, a node has room for any one batch. Most writes replace other data.
         room = self._budget - self._total + min(limit // 16, AMPLE_BYTES // 2)
         self.report("memory", 0 if self.lacks_memory else room)
+
+    def _check_restored(self) -> None:
+        """Use feature level 4 if the first data, which may have come with a backup, needs it."""
+        if self.quota or (self.used > EMPTY_BYTES and not self._has_seen_data):
+            self._has_seen_data = True
+            if needs_version_4(self.server.committed.machine_state):
+                self.server.upgrades.use(QUOTAS)
 
     def _estimated(self) -> int:
         """Return the size of a state whose machine does not know it."""

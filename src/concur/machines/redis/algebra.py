@@ -1,0 +1,143 @@
+"""Unions, intersections and differences of sets and sorted sets, and ZRANGESTORE.
+
+Both types keep their members in the same order, so a union is a merge. As in Redis, scores are
+added from the smallest source to the largest, and a result that is not a number counts as 0.
+"""
+
+import heapq
+import math
+from collections.abc import Callable, Iterable, Iterator
+from itertools import groupby
+from operator import itemgetter
+
+from concur._internal.steps import STEP_ITEMS, Steps
+from concur.machines.base import Refused
+from concur.machines.redis import library_commands as lib
+from concur.machines.redis import queue_commands as q
+from concur.machines.redis import sets, sorted_sets
+from concur.machines.redis.collections import TOO_MANY, Applied, SlicedHandlers, length_at, pairs
+from concur.machines.redis.commands import LONG_KEYS_MAX
+from concur.machines.redis.keyspace import Keyspace, bind, unbind, value_at
+from concur.machines.redis.sorted_sets import SCORE_BYTES, pack_score, parse_score, unpack_score
+from concur.machines.redis.tree import EMPTY, Tree
+from concur.machines.redis.values import CHECKSUM_BYTES, Collection, Kind, WrongType, placed
+
+Source = tuple[Tree, float]
+"""Members, and the weight of their scores."""
+Found = tuple[bytes, float] | None
+"""A member of the result with its score, or None for a step that found none."""
+
+
+def _number(score: float) -> float:
+    return 0.0 if math.isnan(score) else score
+
+
+_AGGREGATES: dict[str, Callable[[float, float], float]] = {
+    "sum": lambda a, b: _number(a + b), "min": min, "max": max,
+}  # fmt: skip
+
+
+def _source_keys(c: lib.Combine) -> tuple[bytes, ...]:
+    return c.keys[type(c) is lib.CombineStore :]
+
+
+def visits(state: Keyspace, c: lib.Combine) -> int:
+    """Return the most members that `c` reads or looks up."""
+    lengths = [length_at(state, key) for key in _source_keys(c)] or [0]
+    if c.operation == "union":
+        return sum(lengths)
+    return len(lengths) * (min(lengths) if c.operation == "inter" else lengths[0])
+
+
+def _score(data: bytes, weight: float) -> float:
+    return weight * unpack_score(data) if data else weight
+
+
+def _scored(source: Source) -> Iterator[tuple[bytes, float]]:
+    tree, weight = source
+    return ((name, _number(_score(data, weight))) for name, data in pairs(tree, range(len(tree))))
+
+
+def _union(sources: list[Source], c: lib.Combine) -> Iterator[Found]:
+    merged = heapq.merge(*map(_scored, sources), key=itemgetter(0))
+    for name, same in groupby(merged, itemgetter(0)):
+        total = None
+        for _, score in same:
+            total = score if total is None else _AGGREGATES[c.aggregate](total, score)
+        yield name, total or 0.0
+
+
+def _filtered(sources: list[Source], c: lib.Combine) -> Iterator[Found]:
+    first, *others = sources
+    for name, total in _scored(first):
+        for tree, weight in others:
+            yield None
+            if ((data := tree.get(name)) is None) == (c.operation == "inter"):
+                break
+            if data is not None:
+                total = _AGGREGATES[c.aggregate](total, _score(data, weight))
+        else:
+            yield name, total
+
+
+def _results(state: Keyspace, c: lib.Combine) -> Iterator[Found]:
+    trees = []
+    for value in [value_at(state, key) for key in _source_keys(c)]:
+        if isinstance(value, bytes) or (value and value.kind not in ("set", c.kind)):
+            raise WrongType
+        trees.append(value.items if value else EMPTY)
+    weights = [parse_score(each) for each in c.weights]
+    if visits(state, c) > LONG_KEYS_MAX:
+        raise Refused(f"{TOO_MANY} {LONG_KEYS_MAX} elements; combine fewer or smaller keys")
+    sources = list(zip(trees, weights or [1.0] * len(trees), strict=True))
+    if c.operation != "diff":
+        sources.sort(key=lambda source: len(source[0]))
+    return (_union if c.operation == "union" else _filtered)(sources, c)
+
+
+def _extended(held: Collection, page: dict[bytes, bytes]) -> Collection:
+    order = {score + name[CHECKSUM_BYTES:]: b"" for name, score in page.items() if score}
+    return Collection(held.kind, held.items.update(page), held.order.update(order))
+
+
+def _stored(state: Keyspace, key: bytes, kind: Kind, results: Iterable[Found]) -> Steps[Applied]:
+    """Replace `key`, and any TTL, by a collection of `results`. Return its size."""
+    held, page = Collection(kind), dict[bytes, bytes]()
+    for found in results:
+        if found:
+            page[found[0]] = pack_score(found[1]) if kind == "zset" else b""
+        if len(page) == STEP_ITEMS:
+            held, page = _extended(held, page), {}
+        yield
+    held = _extended(held, page)
+    return bind(state, key, held) if held.items else unbind(state, key), len(held.items)
+
+
+def _list(state: Keyspace, c: lib.Combine) -> Steps[Applied]:
+    scratch, _ = yield from _stored(Keyspace(), b"", c.kind, _results(state, c))
+    if c.kind == "set":
+        return state, (yield from sets.STEPS[q.SetMembers](scratch, q.SetMembers(b"")))[1]
+    whole = q.SortedRange(b"", "rank", b"0", b"-1", scores=c.scores)
+    return state, (yield from sorted_sets.STEPS[q.SortedRange](scratch, whole))[1]
+
+
+def _count(state: Keyspace, c: lib.CombineCount) -> Steps[Applied]:
+    count = 0
+    for found in _results(state, c):
+        if found and (count := count + 1) == c.limit:
+            break
+        yield
+    return state, count
+
+
+def _store_range(state: Keyspace, c: lib.SortedRangeStore) -> Steps[Applied]:
+    wanted = q.SortedRange(c.keys[1], c.by, c.low, c.high, c.reverse, False, c.offset, c.count)
+    entries = pairs(*sorted_sets.window(state, wanted))
+    results = ((placed(entry[SCORE_BYTES:]), unpack_score(entry)) for entry, _ in entries)
+    return (yield from _stored(state, c.keys[0], "zset", results))
+
+
+STEPS: SlicedHandlers = {
+    lib.Combine: _list, lib.CombineCount: _count, lib.SortedRangeStore: _store_range,
+    lib.CombineStore: lambda state, c: _stored(state, c.keys[0], c.kind, _results(state, c)),
+}  # fmt: skip

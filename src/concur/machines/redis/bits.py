@@ -1,0 +1,124 @@
+"""The commands of the Redis machine on parts of strings. Bit 0 is the highest of the first byte."""
+
+import operator
+from collections.abc import Iterator
+
+from concur._internal.steps import Steps
+from concur.machines.base import Refused
+from concur.machines.redis import library_commands as lib
+from concur.machines.redis.collections import Applied, SlicedHandlers
+from concur.machines.redis.commands import LENGTH_MAX
+from concur.machines.redis.keyspace import Keyspace, bind, rebind, unbind, value_at
+from concur.machines.redis.values import WrongType
+
+STEP_BYTES = 1 << 16
+
+_OPERATORS = {"and": operator.and_, "or": operator.or_, "xor": operator.xor, "not": operator.xor}
+
+
+def load_string(state: Keyspace, key: bytes) -> bytes | None:
+    """Return the string at `key`, or None if it is absent. Raises WrongType."""
+    value = value_at(state, key)
+    if value is None or type(value) is bytes:
+        return value
+    raise WrongType
+
+
+def _padded(value: bytes, length: int) -> bytearray:
+    if length > LENGTH_MAX:
+        raise Refused(f"string exceeds maximum allowed size ({LENGTH_MAX} bytes)")
+    return bytearray(value.ljust(length, b"\0"))
+
+
+def _bits(data: bytes | bytearray, at: int, count: int) -> int:
+    """Return `count` bits from the offset `at` as a number. Those beyond the end are 0."""
+    low, high = at // 8, (at + count + 7) // 8
+    number = int.from_bytes(data[low:high].ljust(high - low, b"\0"))
+    return number >> -(at + count) % 8 & (1 << count) - 1
+
+
+def _flip(data: bytearray, at: int, count: int, mask: int) -> None:
+    low, high = at // 8, (at + count + 7) // 8
+    number = int.from_bytes(data[low:high]) ^ mask << -(at + count) % 8
+    data[low:high] = number.to_bytes(high - low)
+
+
+def _set_range(state: Keyspace, c: lib.SetRange) -> Steps[Applied]:
+    value = load_string(state, c.key) or b""
+    if not c.value:
+        return state, len(value)
+    data = _padded(value, lib.reach(c))
+    data[c.offset : lib.reach(c)] = c.value
+    yield
+    return rebind(state, c.key, bytes(data)), len(data)
+
+
+def _fields(state: Keyspace, c: lib.GetBits) -> Steps[Applied]:
+    value, results = load_string(state, c.key) or b"", list[int | None]()
+    data = _padded(value, lib.reach(c)) if type(c) is lib.SetBits else value
+    for verb, is_signed, count, at, operand, overflow in c.fields:
+        yield
+        span = 1 << count
+        least = -span // 2 if is_signed else 0
+        old = (_bits(data, at, count) - least) % span + least
+        if verb == "get" or isinstance(data, bytes):
+            results.append(old)
+            continue
+        exact = old + operand if verb == "incrby" else operand if is_signed else operand % 2**64
+        new = (exact - least) % span + least
+        if overflow == "sat":
+            new = min(max(exact, least), least + span - 1)
+        elif overflow == "fail" and new != exact:
+            results.append(None)
+            continue
+        _flip(data, at, count, (old ^ new) % span)
+        results.append(old if verb == "set" else new)
+    return state if data == value else rebind(state, c.key, bytes(data)), tuple(results)
+
+
+def _chunks(value: bytes, c: lib.BitCount) -> Iterator[tuple[int, int]]:
+    """Yield the offset and the number of the bits that each step of `c` looks at."""
+    length, bounds = 8 * len(value) // c.unit, (c.start, -1 if c.stop is None else c.stop)
+    start, stop = (max(at + length, 0) if at < 0 else at for at in bounds)
+    end = min(stop + 1, length) * c.unit
+    for at in range(start * c.unit, end, 8 * STEP_BYTES):
+        yield at, min(8 * STEP_BYTES, end - at)
+
+
+def _count(state: Keyspace, c: lib.BitCount) -> Steps[Applied]:
+    value, total = load_string(state, c.key) or b"", 0
+    for at, count in () if (c.stop or 0) < c.start < 0 else _chunks(value, c):
+        total += _bits(value, at, count).bit_count()
+        yield
+    return state, total
+
+
+def _position(state: Keyspace, c: lib.BitPosition) -> Steps[Applied]:
+    if (value := load_string(state, c.key)) is None:
+        return state, -c.bit
+    end = -1
+    for at, count in _chunks(value, c):
+        end = at + count
+        if found := _bits(value, at, count) ^ (0 if c.bit else (1 << count) - 1):
+            return state, end - found.bit_length()
+        yield
+    return state, end if c.stop is None and not c.bit else -1  # zeros follow an open range
+
+
+def _combine(state: Keyspace, c: lib.BitCombine) -> Steps[Applied]:
+    values, parts = [load_string(state, key) or b"" for key in c.keys[1:]], []
+    length = max(map(len, values), default=0)
+    for at in range(0, length, STEP_BYTES):
+        size = min(STEP_BYTES, length - at)
+        number = (1 << 8 * size) - 1 if c.operation in ("and", "not") else 0
+        for value in values:
+            number = _OPERATORS[c.operation](number, _bits(value, 8 * at, 8 * size))
+            yield
+        parts.append(number.to_bytes(size))
+    return bind(state, c.keys[0], b"".join(parts)) if parts else unbind(state, c.keys[0]), length
+
+
+STEPS: SlicedHandlers = {
+    lib.SetRange: _set_range, lib.GetBits: _fields, lib.SetBits: _fields, lib.BitCount: _count,
+    lib.BitPosition: _position, lib.BitCombine: _combine,
+}  # fmt: skip

@@ -1,0 +1,111 @@
+"""Translate the requests on bits and ranges of strings."""
+
+import re
+from itertools import islice
+from typing import Any
+
+from concur.machines.redis import library_commands as lib
+from concur.serve.redis import replies as r
+from concur.serve.redis.commands import (
+    ONE,
+    SYNTAX,
+    Clock,
+    CommandError,
+    CommandSpec,
+    Translation,
+    parse_choice,
+    parse_int,
+)
+from concur.serve.redis.group_commands import NESTED
+
+OFFSET_MAX = (1 << 32) - 1
+"""The last bit of Redis's longest string. A write here ends earlier, at `LENGTH_MAX` bytes."""
+
+_TYPE = re.compile(rb"[iu]([1-9]|[1-5][0-9]|6[0-3])|i64")
+_ARGUMENTS = {"get": 2, "set": 3, "incrby": 3, "overflow": 1}
+
+
+def _offset(digits: bytes, unit: int = 1) -> int:
+    problem = "ERR bit offset is not an integer or out of range"
+    return unit * parse_int(digits, problem, 0, OFFSET_MAX // unit)
+
+
+def _setrange(args: list[bytes], clock: Clock) -> Translation:
+    if (offset := parse_int(args[2])) < 0:
+        raise CommandError("ERR offset is out of range")
+    return lib.SetRange(args[1], offset, args[3]), r.INTEGER
+
+
+def _getbit(args: list[bytes], clock: Clock) -> Translation:
+    return lib.GetBits(args[1], (("get", False, 1, _offset(args[2]), 0, "wrap"),)), r.FIRST_INTEGER
+
+
+def _setbit(args: list[bytes], clock: Clock) -> Translation:
+    at, bit = (
+        _offset(args[2]),
+        parse_int(args[3], "ERR bit is not an integer or out of range", 0, 1),
+    )
+    return lib.SetBits(args[1], (("set", False, 1, at, bit, "wrap"),)), r.FIRST_INTEGER
+
+
+def _bitfield(args: list[bytes], clock: Clock) -> Translation:
+    fields, overflow, words = list[Any](), "wrap", iter(args[2:])
+    for word in words:
+        verb = parse_choice(word, " ".join(_ARGUMENTS))
+        if len(given := list(islice(words, _ARGUMENTS[verb]))) < _ARGUMENTS[verb]:
+            raise CommandError(SYNTAX)
+        if verb == "overflow":
+            overflow = parse_choice(
+                given[0], "wrap sat fail", "ERR Invalid OVERFLOW type specified"
+            )
+            continue
+        kind, place, operand, *_ = *given, b"0"
+        if not _TYPE.fullmatch(kind):
+            raise CommandError(
+                "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not "
+                "supported but i64 is."
+            )
+        at = _offset(place[1:], int(kind[1:])) if place[:1] == b"#" else _offset(place)
+        fields.append((verb, kind[:1] == b"i", int(kind[1:]), at, parse_int(operand), overflow))
+    if all(field[0] == "get" for field in fields):
+        return lib.GetBits(args[1], tuple(fields)), NESTED
+    if args[0].upper() == b"BITFIELD_RO":
+        raise CommandError("ERR BITFIELD_RO only supports the GET subcommand")
+    return lib.SetBits(args[1], tuple(fields)), NESTED
+
+
+def _range(words: list[bytes]) -> dict[str, Any]:
+    if len(words) > 3:
+        raise CommandError(SYNTAX)
+    bounds = dict(zip(("start", "stop"), map(parse_int, words), strict=False))
+    return bounds | {"unit": 1 if words[2:] and parse_choice(words[2], "bit byte") == "bit" else 8}
+
+
+def _bitcount(args: list[bytes], clock: Clock) -> Translation:
+    if len(args) == 3:
+        raise CommandError(SYNTAX)
+    return lib.BitCount(args[1], **_range(args[2:])), r.INTEGER
+
+
+def _bitpos(args: list[bytes], clock: Clock) -> Translation:
+    if (bit := parse_int(args[2])) not in (0, 1):
+        raise CommandError("ERR The bit argument must be 1 or 0.")
+    return lib.BitPosition(args[1], bit=bool(bit), **_range(args[3:])), r.INTEGER
+
+
+def _bitop(args: list[bytes], clock: Clock) -> Translation:
+    if (operation := parse_choice(args[1], "and or xor not")) == "not" and len(args) > 4:
+        raise CommandError("ERR BITOP NOT must be called with a single source key.")
+    return lib.BitCombine(tuple(args[2:]), operation), r.INTEGER
+
+
+COMMANDS = (
+    CommandSpec("setrange", 4, _setrange, True, ONE, "overwrite a part of a value"),
+    CommandSpec("getbit", 3, _getbit, False, ONE, "get a bit"),
+    CommandSpec("setbit", 4, _setbit, True, ONE, "set or clear a bit"),
+    CommandSpec("bitfield", -2, _bitfield, True, ONE, "get or change packed integers"),
+    CommandSpec("bitfield_ro", -2, _bitfield, False, ONE, "get packed integers"),
+    CommandSpec("bitcount", -2, _bitcount, False, ONE, "count the set bits"),
+    CommandSpec("bitpos", -3, _bitpos, False, ONE, "find the first set or clear bit"),
+    CommandSpec("bitop", -4, _bitop, True, (2, -1, 1), "combine values bit by bit"),
+)
