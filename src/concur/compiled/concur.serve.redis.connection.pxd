@@ -12,7 +12,7 @@ cdef class RespConnection:
     cdef public list bodies, keys, replies
     cdef public Py_ssize_t bytes, db, held, protocol, known, known_taken, subscribed
     cdef public bint authenticated, backlog, busy, closing, resuming, paused, blocked, timed, waiting
-    cdef public bint has_written, is_pipelined, stalled, writes
+    cdef public bint has_written, is_pipelined, readonly, stalled, writes
 
     @cython.locals(lane=Lane, name=bytes)
     cdef bint _handle_simple(self, list args) except -1

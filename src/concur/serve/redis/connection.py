@@ -83,9 +83,9 @@ class RespConnection:
     __slots__ = (
         "_gateway", "_parser", "_transport", "authenticated", "backlog", "blocked", "bodies",
         "busy", "bytes", "closing", "db", "failure", "has_written", "held", "id", "is_pipelined",
-        "job", "keys", "known", "known_taken", "name", "paused", "protocol", "replies", "resuming",
-        "since_ms", "stalled", "subscribed", "timed", "transaction", "waiter", "waiting",
-        "watching", "writes",
+        "job", "keys", "known", "known_taken", "name", "paused", "protocol", "readonly", "replies",
+        "resuming", "since_ms", "stalled", "subscribed", "timed", "transaction", "waiter",
+        "waiting", "watching", "writes",
     )  # fmt: skip
 
     def __init__(self, gateway: "Gateway", transport: Any = None) -> None:
@@ -100,6 +100,7 @@ class RespConnection:
             gateway.limits.request if self.authenticated else PRE_AUTH_LIMITS, self._reject_large
         )
         self.db = 0
+        self.readonly = False  # the client accepts reads from the local replica
         self.subscribed = 0  # number of channels and patterns
         self.watching: Transaction | None = None  # the next transaction, after WATCH
         self.transaction: Transaction | None = None
@@ -197,7 +198,7 @@ class RespConnection:
         """
         if not self.authenticated or self.transaction is not None or self.db or self.subscribed:
             return False
-        if self.failure is not None or self._gateway.is_holding:
+        if self.failure is not None or self._gateway.is_holding or self.readonly:
             return False
         name = args[0]
         if name == b"GET" and len(args) == 2:
@@ -218,7 +219,7 @@ class RespConnection:
         """Like `_handle_simple`, for `data` that holds up to `_FEW` such requests."""
         if not self.authenticated or self.transaction is not None or self.db or self.subscribed:
             return False
-        found: Any = self._parser.parse_pipeline(data)
+        found: Any = None if self.readonly else self._parser.parse_pipeline(data)
         if found is None or len(found) > 2 * _FEW:
             return False
         for at in range(0, len(found), 2):
@@ -259,7 +260,8 @@ class RespConnection:
             return entry.slow or self.stalled or (len(self.replies) > _FEW and self._must_pause())
         else:
             self.reject(NOAUTH)
-        return self.stalled or (len(self.replies) > _FEW and self._must_pause())
+        may_be_full = len(self.replies) > _FEW or (self.readonly and self.known > _SMALL)
+        return self.stalled or (may_be_full and self._must_pause())
 
     def _reject_arity(self, name: str) -> None:
         message = wrong_arity(name.encode())
@@ -315,7 +317,12 @@ class RespConnection:
         elif t is None and keys > WRITTEN_MAX and needs_job(gateway, body):
             self.job, self.stalled = Job.of_command(self, body, shape[self.protocol]), True
         elif t is None:
-            self._enqueue(body, shape[self.protocol], entry.writes, timed, keys)
+            may_be_local = self.readonly and not (entry.writes or entry.scans or entry.searches)
+            is_next = not (self.bodies or self.busy or self.failure)
+            if may_be_local and is_next and (result := gateway.read_locally(body)) is not None:
+                self.add_reply(shape[self.protocol](result))
+            else:
+                self._enqueue(body, shape[self.protocol], entry.writes, timed, keys)
         else:
             t.keys += keys
             self._queue(t, shape[self.protocol], body, entry.writes, timed)
@@ -651,6 +658,7 @@ class RespConnection:
         self.discard()
         self._gateway.pubsub.forget(self)
         self.db = self.protocol = 0
+        self.readonly = False
         self.name = b""
         self.authenticated = self._gateway.password is None
         if not self.authenticated:

@@ -152,6 +152,8 @@ class Gateway(Pipeline):
         """What `invoke` knows of the cluster's room. By default there is always enough."""
         self.takes_long: Callable[[], bool] = lambda: False
         """Returns whether the cluster understands long transactions, and slices them."""
+        self.read_locally: Callable[[bytes], bytes | None] = lambda body: None
+        """Returns a read's result from the replica's state, or None if that may be too stale."""
         self.is_holding = False
         """Whether `outage` keeps the requests of clients back."""
         self._reserved = False  # scripts have reserved keys, as this batch of writes is filled
