@@ -22,6 +22,8 @@ import json
 import math
 from collections.abc import Iterable, Mapping
 
+from msgspec.structs import replace
+
 from concur.base import Role, Tags
 from concur.effects import PeerDown, Timer
 from concur.errors import BadInput
@@ -41,7 +43,7 @@ from concur.values import Map
 
 __all__ = ["Etcd"]
 
-READ_INDEX_RETRY_S = 0.5
+READ_INDEX_RETRY_S, REQUEST_S = 0.5, 5.0
 ELECTION_TICKS_MIN, ELECTION_S_MAX = 5, 50
 
 
@@ -67,6 +69,11 @@ class EtcdClient(ConnectedClient["Etcd"]):
 
     def choose_server(self, server: str, serving: bool) -> None:
         self.use(server)
+
+    def _send(self, operation: Operation, to: str = "", timeouts: int = 0, hops: int = 0) -> None:
+        """A member fails a request after its own timeout, even if the client would wait longer."""
+        last_ns = self.uptime + seconds(REQUEST_S + self.params.election_timeout_s[1])
+        super()._send(replace(operation, until_ns=min(operation.until_ns, last_ns)))
 
     def may_resend(self, operation: Operation) -> bool:
         return self._read_only(operation.body)

@@ -112,7 +112,8 @@ class Region:
     Times are those of `time.monotonic_ns`.
     """
 
-    def __init__(self, samples: Samples) -> None:
+    def __init__(self, samples: Samples, in_flight_max: int = IN_FLIGHT_MAX) -> None:
+        self._in_flight_max = in_flight_max
         self.latencies_ns: defaultdict[bool, list[int]] = defaultdict(list)  # True: of reads
         self.samples = samples
         self.served_ns: dict[bool, int] = {}
@@ -121,7 +122,7 @@ class Region:
 
     async def run(self, send: Send, workload: Workload, index: int, clients: int) -> None:
         """Act as client `index` until cancelled. A trace starts again when it ends."""
-        machine, slots = workload.machine(), asyncio.Semaphore(IN_FLIGHT_MAX)
+        machine, slots = workload.machine(), asyncio.Semaphore(self._in_flight_max)
 
         async def request(command: Any, due_ns: int) -> bytes | None:
             read = machine.read_only(command)

@@ -1,5 +1,6 @@
 """The figures of a rehearsal, and a table of them beside the predicted ones."""
 
+from collections.abc import Iterable, Iterator
 from itertools import zip_longest
 
 import msgspec
@@ -31,6 +32,7 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
 
     `write_outage_s` is that of the client region that waited longest; None if nothing was lost.
     `leader` is the region of the leader at the end, if any, and `sync_ms` the time of a disk sync.
+    `bytes_per_s[source][target]` is the payload of TCP between two sites before the loss.
     """
 
     before: dict[str, Latency]
@@ -38,6 +40,7 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     write_outage_s: float | None = None
     leader: str | None = None
     sync_ms: float = 0.0
+    bytes_per_s: dict[str, dict[str, float]] = {}
 
 
 class Rehearsal(Figures, frozen=True, kw_only=True):
@@ -53,12 +56,21 @@ class Rehearsal(Figures, frozen=True, kw_only=True):
         The requests that ended without a result.
     late_ms : float
         By how much a message was late on average, in a relay or while its node waited for a core.
+    first_leader : str or None
+        The site of the leader before the loss.
+    product : str
+        For a profile, the name and the version of the product that ran.
+    window_s : tuple
+        The part of the load, in seconds from its start, that was measured before the loss.
     """
 
     lost: str | None = None
     recovered: bool = True
     failed: int = 0
     late_ms: float = 0.0
+    first_leader: str | None = None
+    product: str = ""
+    window_s: tuple[float, float] | None = None
 
     @property
     def too_busy(self) -> bool:
@@ -87,6 +99,7 @@ def side_by_side(measured: Rehearsal, predicted: Figures) -> str:
     if measured.lost is not None:
         outage = _cells(predicted.write_outage_s, measured.write_outage_s)
         rows.append((f"write outage s, losing {measured.lost}", *outage))
+    rows += _traffic_rows(predicted, measured)
     width = max(len(row[0]) for row in rows)
     lines = [f"{row[0]:<{width}}" + "".join(f"{cell:>12}" for cell in row[1:]) for row in rows]
     lines = [line + remark for line, remark in zip_longest(lines, remarks, fillvalue="")]
@@ -111,6 +124,34 @@ def side_by_side(measured: Rehearsal, predicted: Figures) -> str:
             "average, so these figures say little. Stop other programs, or lower the load."
         )
     return "\n".join(lines)
+
+
+def between_sites(rates: Iterable[tuple[str, str, float]]) -> dict[str, dict[str, float]]:
+    """Sum rates by their source and target, without those inside a site."""
+    found: dict[str, dict[str, float]] = {}
+    for source, target, rate in sorted(rates):
+        if source != target and rate:
+            targets = found.setdefault(source, {})
+            targets[target] = targets.get(target, 0.0) + rate
+    return found
+
+
+def _traffic_rows(*columns: Figures) -> Iterator[tuple[str, str, str, str]]:
+    """Yield the traffic of each pair of sites that has a hundredth of it, and the total."""
+    rates = [
+        {
+            (a, b): rate / 1e3
+            for a, targets in one.bytes_per_s.items()
+            for b, rate in targets.items()
+        }
+        for one in columns
+    ]
+    totals = [sum(each.values()) for each in rates]
+    for pair in sorted(rates[0] | rates[1]):
+        if max(cells := [each.get(pair, 0.0) for each in rates]) >= max(totals) / 100:
+            yield f"kB/s, {pair[0]} to {pair[1]}", *_cells(*cells)
+    if any(totals):
+        yield "kB/s between all sites", *_cells(*totals)
 
 
 def _cells(predicted: float | None, measured: float | None) -> tuple[str, str, str]:

@@ -29,8 +29,8 @@ def core_waits(pids: Iterable[int]) -> tuple[int, int]:
     Both are 0 except on Linux.
     """
     waited_ns = turns = 0
-    for pid in pids:
+    for path in (one for pid in pids for one in Path(f"/proc/{pid}/task").glob("*/schedstat")):
         with suppress(OSError):
-            fields = Path(f"/proc/{pid}/schedstat").read_text(encoding="ascii").split()
+            fields = path.read_text(encoding="ascii").split()
             waited_ns, turns = waited_ns + int(fields[1]), turns + int(fields[2])
     return waited_ns, turns

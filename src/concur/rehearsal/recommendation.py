@@ -9,13 +9,16 @@ from typing import Any
 import msgspec
 
 from concur._internal.notebook import plain_arguments
-from concur.comparison.losses import Loss, losses_of, worst_loss
+from concur.comparison.losses import Loss, loss_task, losses_of, worst_loss
 from concur.comparison.run import run
 from concur.errors import BadInput, between
+from concur.parts.profile import Profile
 from concur.rehearsal.deployment import predict, rehearse_deployment
 from concur.rehearsal.figures import Figures, Rehearsal, side_by_side
+from concur.rehearsal.run import Lose
 from concur.search import ProtocolSearch
 from concur.search.failures import failure_setting, is_lighter, loss_tasks
+from concur.search.placements import led_by
 from concur.search.results import SearchResult, Trial
 from concur.search.space import overloaded_servers
 from concur.serve.config import runs_on_tcp
@@ -50,6 +53,7 @@ def rehearse_search(
 
     The files of `write_config` run on loopback under the workload. Then the servers of the
     region whose loss is predicted to cost most are killed, if the placement can survive that.
+    For a profile such as "etcd", the real product runs, and the region of its leader is killed.
 
     Parameters
     ----------
@@ -80,12 +84,29 @@ def rehearse_search(
     if found is None or (best := found.best) is None:
         raise BadInput("there is no recommendation to rehearse, expected a search that found one")
     one, notes = best.deployment, []
-    runs_on_tcp(one.protocol)
+    profile = one.protocol if isinstance(one.protocol, Profile) else None
+    if profile is None:
+        runs_on_tcp(one.protocol)
     given, worst = failure_setting(one, found.setting), _worst_region(found, best)
-    lose = worst.region if worst else None
+    lose: Lose = worst.region if worst else None
+    if profile and worst:  # the leader's, wherever that is elected
+        lose = str if worst.region in given.network.regions else given.network.region_of
     measured = _outside_event_loop(
         partial(rehearse_deployment, one, given, lose, seconds=seconds, progress=progress)
     )
+    if profile:
+        leader = measured.first_leader or one.regions[0]
+        one = msgspec.structs.replace(one, regions=led_by(leader, one.regions))
+        notes.append(
+            f"{measured.product} ran, and the profile is of {profile.product}. Both columns start "
+            f"with the leader in {leader}."
+        )
+        if lost := measured.lost:
+            task = loss_tasks(one, found.setting, 1, 0)[0]
+            tasks = (loss_task(profile, given, task.placement, lost, s) for s in best.effort.seeds)
+            (worst,) = losses_of(map(run, tasks))
+            how = "reset their connections" if profile.resets else "went silent, as dead hosts do"
+            notes.append(f"The killed servers {how} (resets={str(profile.resets).lower()}).")
     if worst is None:
         notes.append("No region was killed: some region holds too many servers to be lost.")
     elif not worst.survived:
@@ -93,7 +114,9 @@ def rehearse_search(
     if given.workload != found.setting.workload:
         notes.append("Both columns are for a load that was repeated or slowed to outlast a loss.")
         given = loss_tasks(one, found.setting, 1, 0)[0].setting  # long enough at that load
-    predicted = predict(one, given, worst, best.effort.seeds, leader=measured.leader)
+    predicted = predict(
+        one, given, worst, best.effort.seeds, leader=measured.leader, window_s=measured.window_s
+    )
     return Rehearsed(measured, predicted, tuple(notes))
 
 

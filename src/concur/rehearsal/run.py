@@ -10,17 +10,17 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from itertools import chain, islice
 from pathlib import Path
-from typing import Any
 
 from concur.comparison.setting import load_and_machine
 from concur.errors import BadInput, between
-from concur.rehearsal.clients import RedisPool, Region, Send, as_redis
-from concur.rehearsal.figures import Latency, Rehearsal
+from concur.faults.episodes import failover_s
+from concur.rehearsal.clients import Region, Send
+from concur.rehearsal.figures import Latency, Rehearsal, between_sites
 from concur.rehearsal.files import localise, region_of
 from concur.rehearsal.machine import core_waits, sync_ms
-from concur.serve.client import AsyncClient
-from concur.serve.config import NodeConfig, read
-from concur.serve.local import Cluster
+from concur.rehearsal.nodes import POLL_S, WAIT_S_MAX, Nodes
+from concur.rehearsal.products.base import Product
+from concur.serve.config import read
 from concur.serve.local.delays import Delays
 from concur.simulate import networks
 from concur.simulate.downtime import (
@@ -35,10 +35,9 @@ from concur.workloads import Workload
 
 RECORDS_MAX, RECORDS_AT_ONCE = 1000, 100
 """How many of a workload's records are written before it starts."""
-WAIT_S_MAX = 30.0
-"""How long the preferred leader may take to lead, and the cluster to recover."""
-POLL_S = 0.05
 FOREVER_NS = 1 << 62
+Lose = str | Callable[[str], str] | None
+"""The region or zone to kill, or a function that finds it from the site of the leader."""
 
 
 def rehearse(
@@ -47,7 +46,7 @@ def rehearse(
     workload: "str | os.PathLike[str] | Workload",
     *,
     clients: Sequence[str] | None = None,
-    lose: str | None = None,
+    lose: Lose = None,
     gateway: bool = False,
     seconds: float = 5.0,
     settle_s: float | None = None,
@@ -68,8 +67,9 @@ def rehearse(
         As for `concur.compare`. At most 1,000 of the workload's records are loaded first.
     clients : sequence of str, optional
         The region of each client. By default, one client in each of the network's client regions.
-    lose : str, optional
-        The region whose servers are killed with SIGKILL. Its clients go on.
+    lose : str or callable, optional
+        The region or zone whose servers are killed with SIGKILL, or a function that returns it for
+        the leader's site. Its clients go on.
     gateway : bool, default False
         Whether clients use the nearest Redis gateway instead of the Python client.
     seconds : float, default 5.0
@@ -112,7 +112,9 @@ def rehearse(
         raise BadInput("gateway: the node files have none, expected listen.redis in them")
     where = networks.network(network, needed=[*regions.values(), *(clients or ())])
     placed = {node: where.region(region) for node, region in regions.items()}
-    if lose is not None and (lose := where.region(lose)) not in placed.values():
+    if isinstance(lose, str) and {*where.sites_of(lose := where.region(lose))}.isdisjoint(
+        placed.values()
+    ):
         known = ", ".join(dict.fromkeys(placed.values()))
         raise BadInput(f"lose {lose}: has no server, expected one of {known}")
     if settle_s is None:  # long enough for a chain to take its preferred order
@@ -121,44 +123,53 @@ def rehearse(
     delays = Delays(where, placed, {f"client-{i}": home for i, home in enumerate(homes)})
     with tempfile.TemporaryDirectory(prefix="concur-rehearsal-") as folder:
         configs = localise(list(originals.values()), Path(folder))
-        try:
-            rehearsal = _Run(configs, delays, load, gateway, progress)
-            return asyncio.run(rehearsal.run(lose, seconds, settle_s))
-        except ExceptionGroup as group:  # report a client's error as itself
-            error: Exception = group
-            while isinstance(error, ExceptionGroup):
-                error = error.exceptions[0]
-            raise error from None
+        return run_once(
+            Nodes(configs, delays, gateway, progress), load, lose, seconds, settle_s, progress
+        )
 
 
-class _Run:
-    """One rehearsal."""
+def run_once(
+    cluster: Nodes | Product,
+    workload: Workload,
+    lose: Lose,
+    seconds: float,
+    settle_s: float,
+    progress: Callable[[str], None],
+) -> Rehearsal:
+    """Start `cluster`, measure it as `rehearse` describes, and stop it."""
+
+    async def run() -> Rehearsal:
+        async with AsyncExitStack() as opened:
+            progress(f"starting {len(cluster.delays.regions)} nodes")
+            await cluster.start(opened)
+            return await Run(cluster, workload, progress).run(lose, seconds, settle_s)
+
+    try:
+        return asyncio.run(run())
+    except ExceptionGroup as group:  # report a client's error as itself
+        error: Exception = group
+        while isinstance(error, ExceptionGroup):
+            error = error.exceptions[0]
+        raise error from None
+
+
+class Run:
+    """One measurement of a running cluster, with new clients."""
 
     def __init__(
-        self,
-        configs: list[NodeConfig],
-        delays: Delays,
-        workload: Workload,
-        gateway: bool,
-        progress: Callable[[str], None],
+        self, cluster: Nodes | Product, workload: Workload, progress: Callable[[str], None]
     ) -> None:
-        self.configs, self.delays, self.gateway = configs, delays, gateway
+        self.cluster, self.delays = cluster, cluster.delays
         self.workload, self.progress = workload, progress
-        outage_ns = shortest_outage_ns(delays.round_trip_max_ns())
+        outage_ns = shortest_outage_ns(self.delays.round_trip_max_ns())
         self.samples = Samples(FOREVER_NS, FOREVER_NS, outage_ns)  # the window opens at the loss
-        self.regions = {region: Region(self.samples) for region in delays.clients.values()}
+        self.homes = list(map(self.delays.network.region_of, self.delays.clients.values()))
+        self.regions = {home: Region(self.samples, cluster.in_flight_max) for home in self.homes}
 
-    async def run(self, lose: str | None, seconds: float, settle_s: float) -> Rehearsal:
-        cluster, delays = Cluster(self.configs, self.progress, self.delays), self.delays
+    async def run(self, lose: Lose, seconds: float, settle_s: float) -> Rehearsal:
+        cluster, delays = self.cluster, self.delays
         async with AsyncExitStack() as opened:
-            opened.push_async_callback(cluster.stop)
-            opened.callback(lambda: cluster.kill(cluster.processes))
-            self.progress(f"starting {len(self.configs)} nodes")
-            await cluster.start()
-            await cluster.ready()
-            observer = await opened.enter_async_context(await self._connect("observer"))
-            await self._await_preferred_leader(observer)
-            senders = await asyncio.gather(*(self._sender(c, opened) for c in delays.clients))
+            senders = await asyncio.gather(*(cluster.sender(c, opened) for c in delays.clients))
             records = islice(self.workload.records(), RECORDS_MAX)
             while some := list(islice(records, RECORDS_AT_ONCE)):
                 await asyncio.gather(*map(senders[0], some))
@@ -166,18 +177,21 @@ class _Run:
             async with asyncio.TaskGroup() as group:
                 tasks = [
                     group.create_task(self.regions[home].run(send, self.workload, i, len(senders)))
-                    for i, (home, send) in enumerate(
-                        zip(delays.clients.values(), senders, strict=True)
-                    )
+                    for i, (home, send) in enumerate(zip(self.homes, senders, strict=True))
                 ]
                 delays.chunks, delays.late_s = 0, 0.0
                 pids = [process.pid for process in cluster.processes.values()]
                 earlier = core_waits(pids)
                 before = await self._measure(seconds, settle_s)
                 waited_ns, turns = (b - a for a, b in zip(earlier, core_waits(pids), strict=True))
+                traffic = self._bytes_per_s(seconds)
+                first_leader = delays.regions.get(await cluster.leader())
+                if callable(lose):
+                    lose = lose(first_leader or delays.regions["r1"])
                 settled, killed_ns, recovered = {}, 0, True
                 if lose is not None:
-                    victims = [node for node, region in delays.regions.items() if region == lose]
+                    sites = delays.network.sites_of(lose)
+                    victims = [node for node, site in delays.regions.items() if site in sites]
                     self.progress(f"killing {', '.join(victims)} in {lose}")
                     killed_ns = time.monotonic_ns()
                     cluster.kill(victims)
@@ -189,24 +203,12 @@ class _Run:
             relays_ms = 1e3 * delays.late_s / max(delays.chunks, 1)
             return Rehearsal(
                 before=before, settled=settled, write_outage_s=outage_s, lost=lose,
-                leader=delays.regions.get(await self._leader(observer)), recovered=recovered,
+                leader=delays.regions.get(await cluster.leader()), recovered=recovered,
                 failed=sum(region.failed for region in self.regions.values()),
                 late_ms=relays_ms + waited_ns / 1e6 / max(turns, 1),
-                sync_ms=sync_ms(),
+                sync_ms=sync_ms(), bytes_per_s=traffic, first_leader=first_leader,
+                product=cluster.version, window_s=(settle_s, settle_s + seconds),
             )  # fmt: skip
-
-    async def _connect(self, name: str) -> AsyncClient:
-        first = self.configs[0]
-        return await AsyncClient.connect(first.base, protocol=first.make_protocol(), name=name)
-
-    async def _sender(self, name: str, opened: AsyncExitStack) -> Send:
-        """Connect the client `name`, and return the function with which it sends a command."""
-        if self.gateway:
-            address = await self.delays.redis_address(self.delays.clients[name])
-            pool = RedisPool(address, WAIT_S_MAX)
-            opened.push_async_callback(pool.close)
-            return lambda command: pool.send(as_redis(command))
-        return partial(_send, await opened.enter_async_context(await self._connect(name)))
 
     async def _open_sessions(self, senders: Sequence[Send]) -> None:
         """Have each client send one write, because the simulator measures with open sessions."""
@@ -219,26 +221,11 @@ class _Run:
         for write in islice(writes, 1):  # the load reports any failure that lasts
             await asyncio.gather(*(send(write) for send in senders), return_exceptions=True)
 
-    async def _leader(self, observer: AsyncClient) -> str:
-        for replica in observer.replicas:
-            if reply := await observer.local.probe(replica):
-                return reply.leader or ""
-        return ""
-
-    async def _await_preferred_leader(self, observer: AsyncClient) -> None:
-        preferred = self.configs[0].preferred_leader
-        try:
-            async with asyncio.timeout(WAIT_S_MAX):
-                while preferred and await self._leader(observer) != preferred:
-                    await asyncio.sleep(POLL_S)
-        except TimeoutError:
-            self.progress(f"{preferred} is preferred, but does not lead after {WAIT_S_MAX:g} s")
-
     async def _await_answers(self, since_ns: int) -> bool:
         """Return whether each region gets answers to reads and writes sent after `since_ns`."""
         served = [region.served_ns for region in self.regions.values()]
         with suppress(TimeoutError):
-            async with asyncio.timeout(WAIT_S_MAX):
+            async with asyncio.timeout(max(WAIT_S_MAX, 4 * failover_s(self.cluster.protocol))):
                 while any(ns <= since_ns for kinds in served for ns in kinds.values()):
                     await asyncio.sleep(POLL_S)
                 return True
@@ -250,6 +237,7 @@ class _Run:
         await asyncio.sleep(settle_s)
         for region in self.regions.values():
             region.latencies_ns.clear()
+        self.delays.sent_bytes.clear()
         await asyncio.sleep(seconds)
 
         def latency(region: Region) -> Latency:
@@ -259,6 +247,13 @@ class _Run:
 
         return {name: latency(region) for name, region in self.regions.items()}
 
+    def _bytes_per_s(self, seconds: float) -> dict[str, dict[str, float]]:
+        """Return the traffic between sites in the last measurement, which took `seconds`."""
+        site, links = self.delays.sites, self.delays.sent_bytes.items()
+        return between_sites(
+            (site[a], site[b], size / seconds) for (a, b), size in links if a in site and b in site
+        )
+
     def _write_outage_s(self, since_ns: int, seconds: float) -> float:
         """Return the write downtime since `since_ns`, as the simulator defines it.
 
@@ -267,17 +262,9 @@ class _Run:
         now_ns, span_ns = time.monotonic_ns(), round(seconds * 1e9)
         self.samples.from_ns = since_ns
         self.samples.finish(now_ns)
-        paths = self.configs[0].make_protocol().request_paths
-        replicas = len(self.configs[0].founders)
+        paths, replicas = self.cluster.protocol.request_paths, self.cluster.voters
         outage_ns = shortest_outages_ns(paths(replicas), replicas, self.delays.round_trip_max_ns())
         calm = (since_ns - span_ns, since_ns), (now_ns - span_ns, now_ns)
         outage_ns = lowered_after_loss(outage_ns, self.samples, *calm)
-        regions = list(self.delays.clients.values())
-        downtime = Downtime(self.samples, regions, outage_ns, self.workload.open_loop)
+        downtime = Downtime(self.samples, self.homes, outage_ns, self.workload.open_loop)
         return downtime.metrics()["write_unavailable_s"]
-
-
-async def _send(client: AsyncClient, command: Any) -> Any:
-    if client.machine.name == "redis":
-        command = as_redis(command)
-    return await (client.read if client.machine.read_only(command) else client.propose)(command)

@@ -1,0 +1,236 @@
+"""The processes of a real product, and a client like the one that its profile simulates."""
+
+import asyncio
+import os
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from contextlib import AsyncExitStack, closing, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, ClassVar
+
+from concur.errors import BadInput, IndefiniteError
+from concur.machines import kv
+from concur.parts.connected import CALLS_MAX
+from concur.parts.profile import Member, Profile
+from concur.rehearsal.clients import Send
+from concur.serve.local.delays import CLIENT, Delays
+from concur.serve.local.ports import free_ports
+from concur.serve.local.relay import Route, Streams
+from concur.workloads.coordination import as_bytes
+
+HOST = "127.0.0.1"
+READY_S_MAX, STATUS_S_MAX, POLL_S = 90.0, 3.0, 0.1
+WHILE_STDIN = 'exec 3<&0; (read line <&3; kill -s KILL -- "-$$") & exec "$@"'
+"""Runs a command in the shell's own process group, and kills that when standard input closes."""
+
+
+def written(command: Any) -> bytes | None:
+    """Return the value that a write stores, or None if it deletes. Conditions are left out."""
+    match command:
+        case kv.Put(_, value) | kv.Append(_, value) | kv.Cas(_, _, value) if value is not None:
+            return as_bytes(value)
+    return None
+
+
+class Connection(ABC):
+    """One connection with several requests in flight."""
+
+    def __init__(self, streams: Streams) -> None:
+        self.reader, self.writer = streams
+        self._waiting: dict[int, asyncio.Future[Any]] = {}
+        self.reading = asyncio.create_task(self._read_all())
+
+    @abstractmethod
+    async def call(self, command: Any) -> None:
+        """Execute a command of the kv machine. Raises ConnectionError."""
+
+    @abstractmethod
+    async def receive(self) -> None:
+        """Read the next responses, and `resolve` them. Raises EOFError or OSError."""
+
+    async def request(self, number: int, data: bytes) -> Any:
+        """Send `data`, and return the response to request `number`."""
+        if self.reading.done():
+            raise ConnectionResetError
+        self.writer.write(data)
+        self._waiting[number] = response = asyncio.get_running_loop().create_future()
+        return await response
+
+    def resolve(self, number: int, response: Any) -> None:
+        if (future := self._waiting.pop(number, None)) and not future.done():
+            future.set_result(response)
+
+    def close(self) -> None:
+        self.writer.transport.abort()
+
+    async def _read_all(self) -> None:
+        with closing(self), suppress(OSError, EOFError):
+            while True:
+                await self.receive()
+        for future in self._waiting.values():
+            if not future.done():
+                future.set_exception(ConnectionResetError())
+
+
+class Product(ABC):
+    """The servers of `delays.regions`, with their files in `folder`. All listen on loopback."""
+
+    commands: ClassVar[tuple[type, ...]] = (kv.Get, kv.Put, kv.Delete, kv.Append, kv.Cas)
+    has_sessions: ClassVar[bool] = False
+    """Whether a timeout ends the connection, and the end of a connection fails its reads."""
+    in_flight_max = CALLS_MAX
+
+    def __init__(self, protocol: Profile, delays: Delays, folder: Path) -> None:
+        self.protocol, self.delays, self.folder, self.version = protocol, delays, folder, ""
+        self.members = {
+            node: Member(HOST, tuple(free_ports(3)), node not in protocol.read_replica_ids)
+            for node in delays.regions
+        }
+        self.voters = sum(member.votes for member in self.members.values())
+        self.processes: dict[str, asyncio.subprocess.Process] = {}
+        self._spawned: list[asyncio.subprocess.Process] = []
+
+    @classmethod
+    @abstractmethod
+    def command(cls) -> list[str]:
+        """Return a server's command, without its file. Raises BadInput if it is not installed."""
+
+    @abstractmethod
+    async def configure(self, node: str) -> str:
+        """Set up the relays and the storage of `node`, and return its configuration."""
+
+    @abstractmethod
+    async def leads(self, streams: Streams) -> bool | None:
+        """Ask a server whether it leads, and note its `version`. None: it has no leader."""
+
+    @abstractmethod
+    async def connect(self, streams: Streams, earlier: Any) -> Connection:
+        """Return a client's connection, which takes over from its `earlier` one, if any."""
+
+    def pause_s(self) -> float:
+        """Return how long a client waits before it reconnects."""
+        return 0.001
+
+    async def start(self, opened: AsyncExitStack) -> None:
+        """Start the servers, which end with `opened`. Raises BadInput."""
+        opened.push_async_callback(self._stop)
+        for node in self.members:
+            (self.folder / node / "storage").mkdir(0o700, parents=True)
+            (self.folder / node / "config").write_text(await self.configure(node), "utf-8")
+        await self.revive()
+
+    async def revive(self) -> None:
+        """Start each server that is not running, and wait until all have a leader."""
+        self.delays.cut.clear()
+        for node in [node for node in self.members if node not in self.processes]:
+            with (self.folder / node / "log").open("wb") as log:
+                self.processes[node] = await asyncio.create_subprocess_exec(
+                    "sh", "-c", WHILE_STDIN, "sh", *self.command(), "./config",
+                    cwd=self.folder / node, stdin=asyncio.subprocess.PIPE, stdout=log, stderr=log,
+                    env={"PATH": os.defpath},  # variables could open ports, or name a real cluster
+                    start_new_session=True,
+                )  # fmt: skip
+            self._spawned.append(self.processes[node])
+        now = asyncio.get_running_loop().time
+        until_s = now() + READY_S_MAX
+        while None in await asyncio.gather(*map(self._status, self.processes)):
+            for node, process in self.processes.items():
+                if process.returncode is not None or now() > until_s:
+                    lines = (self.folder / node / "log").read_text("utf-8", "replace").splitlines()
+                    last = lines[-1] if lines else "nothing"
+                    raise BadInput(
+                        f"{self.protocol.label} did not start; {node} logged {last:.300}"
+                    )
+            await asyncio.sleep(POLL_S)
+
+    def kill(self, nodes: Iterable[str]) -> None:
+        """Kill servers. Without `resets`, the relays keep that from their peers."""
+        for node in list(nodes):
+            if not self.protocol.resets:
+                self.delays.cut |= {(node, other) for other in self.delays.sites}
+            with suppress(ProcessLookupError):
+                self.processes.pop(node).kill()
+
+    async def leader(self) -> str:
+        """Return the server that leads, or ""."""
+        return next(iter([node for node in self.processes if await self._status(node)]), "")
+
+    async def sender(self, name: str, opened: AsyncExitStack) -> Send:
+        """Connect the client `name`, and return the function with which it sends a command."""
+        client = _Client(self, name)
+        await self.delays.listen(f"{HOST}:{client.port}", client.relay)
+        opened.callback(asyncio.create_task(client.stay_connected()).cancel)
+        try:
+            await asyncio.wait_for(client.connected.wait(), READY_S_MAX)
+        except TimeoutError:
+            raise BadInput(f"{self.protocol.label} accepts no client; raise deadline_s") from None
+        return client.send
+
+    async def _status(self, node: str) -> bool | None:
+        with suppress(OSError):
+            async with asyncio.timeout(STATUS_S_MAX):
+                streams = await asyncio.open_connection(HOST, self.members[node].ports[0])
+                with closing(streams[1]):
+                    return await self.leads(streams)
+        return None
+
+    async def _stop(self) -> None:
+        self.kill(self.processes)
+        for process in self._spawned:
+            if process.stdin:
+                process.stdin.close()
+            await process.wait()
+        await self.delays.stop()
+
+
+class _Client:
+    """Stays connected to the nearest live server, as `concur.parts.connected` does."""
+
+    def __init__(self, product: Product, name: str) -> None:
+        self.product, self.name, self.server, self.port = product, name, "", free_ports(1)[0]
+        self.connection: Connection | None = None
+        self.connected = asyncio.Event()
+
+    async def relay(self, near: Streams) -> None:
+        address = f"{HOST}:{self.product.members[self.server].ports[0]}"
+        await self.product.delays.join(near, Route(self.name + CLIENT, self.server), address)
+
+    async def stay_connected(self) -> None:
+        product, trip_s = (
+            self.product,
+            partial(self.product.delays.round_trip_s, self.name + CLIENT),
+        )
+        homes = product.delays.clients
+        turn = [name for name in homes if homes[name] == homes[self.name]].index(self.name)
+        while product.processes:
+            least_s = min(map(trip_s, product.processes))
+            nearest = sorted(node for node in product.processes if trip_s(node) == least_s)
+            self.server = nearest[turn % len(nearest)]
+            await asyncio.sleep(least_s)  # TCP's handshake, which a relay cannot delay
+            with suppress(OSError, EOFError):
+                streams = await asyncio.open_connection(HOST, self.port)
+                with closing(streams[1]):
+                    async with asyncio.timeout(product.protocol.deadline_s):
+                        self.connection = await product.connect(streams, self.connection)
+                    self.connected.set()
+                    await self.connection.reading
+            await asyncio.sleep(product.pause_s())
+
+    async def send(self, command: Any) -> None:
+        product, used = self.product, None
+        try:
+            async with asyncio.timeout(product.protocol.deadline_s):
+                while True:
+                    while self.connection is None or self.connection.reading.done():
+                        self.connected.clear()
+                        await self.connected.wait()
+                    with suppress(ConnectionError):
+                        used = self.connection
+                        return await used.call(command)
+                    if product.has_sessions or not isinstance(command, kv.Get | kv.Scan):
+                        break
+        except TimeoutError:
+            if used and (product.has_sessions or self.server not in product.processes):
+                used.close()
+        raise IndefiniteError(f"{product.protocol.label} gave no result")

@@ -1,0 +1,115 @@
+"""Run etcd. Members share one list of addresses, so a header tells the relay who is calling."""
+
+import re
+import shutil
+import struct
+from collections import defaultdict
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import ngh2
+
+from concur.errors import BadInput
+from concur.machines import kv
+from concur.parts.profile import Member
+from concur.rehearsal.products.base import HOST, Connection, Product, written
+from concur.serve.etcd.schema import pb
+from concur.serve.local.relay import CHUNK_BYTES_MAX, Route, Streams
+
+PEER_URL = re.compile(rb"\r\nX-PeerURLs: http://[\d.]+:(\d+)", re.IGNORECASE)
+HEADERS = (
+    (b":method", b"POST"), (b":scheme", b"http"), (b":authority", HOST.encode()),
+    (b"content-type", b"application/grpc"), (b"te", b"trailers"),
+)  # fmt: skip
+PREFIX = struct.Struct(">xI")
+
+
+class _PeerRoute(Route):
+    """Looks for the header in every request, because a probe without it may come first."""
+
+    def __init__(self, callee: str, members: Mapping[str, Member]) -> None:
+        super().__init__("", callee)
+        self._names = {member.ports[1]: name for name, member in members.items()}
+
+    def inspect(self, chunk: bytes) -> bytes:
+        if not self.caller and (found := PEER_URL.search(chunk)):
+            self.caller = self._names.get(int(found[1]), "")
+        return chunk
+
+
+class _Channel(Connection):
+    """Unary gRPC calls."""
+
+    def __init__(self, streams: Streams) -> None:
+        super().__init__(streams)
+        self._bodies: defaultdict[int, bytes] = defaultdict(bytes)
+        self._http = ngh2.Connection(ngh2.Role.CLIENT)
+        self._http.initiate_connection({ngh2.Setting.INITIAL_WINDOW_SIZE: 1 << 24})
+        self._http.set_local_window_size(1 << 28)
+
+    async def unary(self, method: bytes, request: Any) -> bytes:
+        if not self._http.can_send_request:
+            self.close()
+            await self.reading
+            raise ConnectionResetError
+        data = request.SerializeToString()
+        stream = self._http.send_request(((b":path", b"/etcdserverpb." + method), *HEADERS))
+        self._http.send_data(stream, PREFIX.pack(len(data)) + data, end_stream=True)
+        if not (body := await self.request(stream, self._http.data_to_send())):
+            raise ConnectionError  # an error has only trailers
+        return bytes(body[PREFIX.size :])
+
+    async def receive(self) -> None:
+        if not (data := await self.reader.read(CHUNK_BYTES_MAX)):
+            raise EOFError
+        self._http.receive_data(data)
+        self.writer.write(self._http.data_to_send())
+        for event in self._http.events():
+            if isinstance(event, ngh2.DataReceived):
+                self._bodies[event.stream_id] += event.data
+            elif isinstance(event, ngh2.StreamClosed):
+                self.resolve(event.stream_id, self._bodies.pop(event.stream_id, b""))
+
+    async def call(self, command: Any) -> None:
+        if isinstance(command, kv.Scan):
+            start = f"/{command.start}".encode()
+            await self.unary(
+                b"KV/Range", pb.RangeRequest(key=start, range_end=b"\0", limit=command.limit)
+            )
+            return
+        key = f"/{command.key}".encode()
+        if isinstance(command, kv.Get):
+            await self.unary(b"KV/Range", pb.RangeRequest(key=key))
+        elif (value := written(command)) is None:
+            await self.unary(b"KV/DeleteRange", pb.DeleteRangeRequest(key=key))
+        else:
+            await self.unary(b"KV/Put", pb.PutRequest(key=key, value=value))
+
+
+class RealEtcd(Product):
+    """Each member advertises its second port, which is a relay, and listens on its third."""
+
+    commands = (*Product.commands, kv.Scan)
+
+    @classmethod
+    def command(cls) -> list[str]:
+        if not (path := shutil.which("etcd")):
+            raise BadInput("etcd: not found, expected it on PATH (in Debian: etcd-server)")
+        return [str(Path(path).absolute()), "--config-file"]
+
+    async def configure(self, node: str) -> str:
+        _, front, behind = (f"{HOST}:{port}" for port in self.members[node].ports)
+        await self.delays.listen(
+            front, lambda near: self.delays.join(near, _PeerRoute(node, self.members), behind)
+        )
+        return self.protocol.configuration(node, self.members, "storage")
+
+    async def leads(self, streams: Streams) -> bool | None:
+        body = await _Channel(streams).unary(b"Maintenance/Status", pb.StatusRequest())
+        status = pb.StatusResponse.FromString(body)
+        self.version = f"etcd {status.version}"
+        return bool(status.leader == status.header.member_id) if status.leader else None
+
+    async def connect(self, streams: Streams, earlier: Any) -> Connection:
+        return _Channel(streams)

@@ -1,0 +1,159 @@
+"""Run ZooKeeper. Each server has its own list of addresses, and so its own relay to each peer.
+
+The JVM is started directly, because `zkServer.sh` turns on JMX, which listens on all interfaces.
+"""
+
+import asyncio
+import os
+import random
+import re
+import shutil
+import struct
+from contextlib import suppress
+from functools import cached_property, partial
+from itertools import count, permutations
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+from concur.errors import BadInput
+from concur.machines import kv
+from concur.parts.profile import Member
+from concur.protocols.zookeeper import ZooKeeper
+from concur.rehearsal.products.base import HOST, Connection, Product, written
+from concur.serve.local.ports import free_ports
+from concur.serve.local.relay import Route, Streams
+
+DEBIAN_JARS = ("/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar")
+JVM_OPTIONS = (
+    "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData",
+    "-Dzookeeper.preAllocSize=1024",
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", f"-Djdk.net.hosts.file={os.devnull}",
+)  # fmt: skip
+"""They keep the servers light enough to share a machine, and from looking up names."""
+CREATE, DELETE, GET_DATA, SET_DATA = 1, 2, 4, 5
+RESULTS = (0, -101, -110)
+"""The codes of a request that was executed: success, no such node, and the node exists."""
+CONNECT_TRIES, CONNECT_WAIT_S = 5, 0.1
+"""A follower's attempts to reach a new leader. The relay accepts at once, so it makes them."""
+
+
+def _record(*fields: int | bytes) -> bytes:
+    """Encode integers and byte strings in ZooKeeper's format, Jute."""
+    return b"".join(
+        struct.pack(">i", f) if isinstance(f, int) else struct.pack(">i", len(f)) + f
+        for f in fields
+    )
+
+
+async def _read_frame(reader: asyncio.StreamReader) -> bytes:
+    return await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
+
+
+class _ElectionRoute(Route):
+    """Replaces the address at which the caller asks to be called back with that of a relay."""
+
+    def __init__(self, caller: str, callee: str, own_port: int, relay_port: int) -> None:
+        super().__init__(caller, callee)
+        self._own, self._relay = (_record(f"{HOST}:{p}".encode()) for p in (own_port, relay_port))
+
+    def inspect(self, chunk: bytes) -> bytes:
+        return chunk.replace(self._own, self._relay)
+
+
+class _Session(Connection):
+    """Each key is a znode. ZooKeeper has no upsert, so all clients share the set of `paths`."""
+
+    def __init__(self, streams: Streams, credentials: bytes, zxid: int, paths: set[bytes]) -> None:
+        super().__init__(streams)
+        self.credentials, self.zxid, self._paths, self._xids = credentials, zxid, paths, count(1)
+
+    async def receive(self) -> None:
+        xid, zxid, code = struct.unpack_from(">iqi", await _read_frame(self.reader))
+        self.zxid = max(self.zxid, zxid)
+        self.resolve(xid, code)
+
+    async def call(self, command: Any) -> None:
+        xid, path = next(self._xids), f"/_{quote(command.key, safe='')}".encode()
+        if isinstance(command, kv.Get):
+            request = _record(xid, GET_DATA, path) + b"\0"
+        elif (value := written(command)) is None:
+            request = _record(xid, DELETE, path, -1)
+            self._paths.discard(path)
+        elif path in self._paths:
+            request = _record(xid, SET_DATA, path, value, -1)
+        else:  # with one entry in its ACL, which allows everything
+            request = _record(xid, CREATE, path, value, 1, 31, b"world", b"anyone", 0)
+            self._paths.add(path)
+        if await self.request(xid, _record(request)) not in RESULTS:
+            raise ConnectionError
+
+
+class RealZooKeeper(Product):
+    """The ensemble of a `ZooKeeper` profile."""
+
+    protocol: ZooKeeper
+    has_sessions = True
+
+    @classmethod
+    def command(cls) -> list[str]:
+        home, java = os.environ.get("ZOOKEEPER_HOME"), shutil.which("java")
+        jars = sorted(Path(home).absolute().glob("lib/*.jar")) if home else DEBIAN_JARS
+        if not (java and jars and Path(jars[0]).exists()):
+            raise BadInput(
+                "ZooKeeper: not found, expected java on PATH, and a release in ZOOKEEPER_HOME or "
+                "Debian's package zookeeper"
+            )
+        main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
+        return [str(Path(java).absolute()), *JVM_OPTIONS, "-cp", ":".join(map(str, jars)), main]
+
+    @cached_property
+    def _paths(self) -> set[bytes]:
+        return set()
+
+    @cached_property
+    def _relayed(self) -> dict[tuple[str, str], Member]:
+        """How each server sees each other one."""
+        return {
+            (node, peer): self.members[peer]._replace(ports=(0, *free_ports(2)))
+            for node, peer in permutations(self.members, 2)
+        }
+
+    async def configure(self, node: str) -> str:
+        view = {peer: self._relayed.get((node, peer), own) for peer, own in self.members.items()}
+        for peer in view.keys() - {node}:
+            ports = self.members[node].ports[2], self._relayed[peer, node].ports[2]
+            for at, route in ((1, Route(node, peer)), (2, _ElectionRoute(node, peer, *ports))):
+                relay = partial(self._relay, route, at)
+                await self.delays.listen(f"{HOST}:{view[peer].ports[at]}", relay)
+        (self.folder / node / "storage" / "myid").write_text(node.removeprefix("r"), "ascii")
+        # All clients come from one address here.
+        return self.protocol.configuration(node, view, "./storage") + "maxClientCnxns=0\n"
+
+    async def _relay(self, route: Route, at: int, near: Streams) -> None:
+        address = f"{HOST}:{self.members[route.callee].ports[at]}"
+        await asyncio.sleep(self.delays.round_trip_s(route.caller, route.callee))  # the handshake
+        for _ in range(CONNECT_TRIES):
+            with suppress(ConnectionRefusedError):
+                return await self.delays.join(near, route, address)
+            await asyncio.sleep(CONNECT_WAIT_S)
+
+    async def leads(self, streams: Streams) -> bool | None:
+        streams[1].write(b"srvr")
+        found = re.search(rb"(?s)version: ([\d.]+).*Mode: (\w+)", await streams[0].read())
+        if found is None:
+            return None
+        self.version = f"ZooKeeper {found[1].decode()}"
+        return found[2] == b"leader"
+
+    async def connect(self, streams: Streams, earlier: _Session | None) -> Connection:
+        """Open a session, or resume one. An expired one gets empty credentials, and is closed."""
+        zxid = earlier.zxid if earlier else 0
+        credentials = earlier.credentials if earlier else bytes(8) + _record(bytes(16))
+        request = struct.pack(">iqi", 0, zxid, self.protocol.session_timeout_ms) + credentials
+        streams[1].write(_record(request + b"\0"))
+        credentials = (await _read_frame(streams[0]))[8 : 8 + len(credentials)]
+        return _Session(streams, credentials, zxid, self._paths)
+
+    def pause_s(self) -> float:
+        return random.uniform(0, self.protocol.reconnect_s_max)
