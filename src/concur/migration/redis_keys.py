@@ -107,6 +107,16 @@ class Key:
             cursor, flat = yield from self._page(scan, self.name, cursor or 0, "COUNT")
             yield from self._add(verb, [flat[i : i + width] for i in range(0, len(flat), width)])
 
+    def _hash(self) -> Task:
+        try:
+            yield from self._scanned("HSCAN", "HSET", 2)
+        except Rejected:  # Concur may scan a hash in one step, whose reply is then too large
+            if self._count > 1:
+                raise
+            for field in (yield from self._read("HKEYS", self.name)):
+                if (value := (yield from self._read("HGET", self.name, field))) is not None:
+                    yield from self._add("HSET", [[field, value]])
+
     def _ranked(self, read: str, verb: str, *scores: str) -> Task:
         at = 0
         while flat := (yield from self._page(read, self.name, at, offset=at - 1, tail=scores)):
@@ -177,7 +187,7 @@ class Key:
 
 _READERS: dict[bytes, Callable[[Key], Task]] = {
     b"string": Key._string,
-    b"hash": lambda key: key._scanned("HSCAN", "HSET", 2),
+    b"hash": Key._hash,
     b"set": lambda key: key._scanned("SSCAN", "SADD", 1),
     b"list": lambda key: key._ranked("LRANGE", "RPUSH"),
     b"zset": lambda key: key._ranked("ZRANGE", "ZADD", "WITHSCORES"),
