@@ -69,6 +69,8 @@ def test_scans_honour_their_count(state):
     state, _ = REDIS.apply(state, m.HashSet(b"few", tuple((name, b"") for name in NAMES[:500])))
     scan = m.HashItems(b"few", cursor=0, count=7)
     assert (len(run(state, scan)), len(run(state, unlimited(scan)))) == (1000, 15)
+    state, _ = REDIS.apply(state, m.HashSet(b"big", tuple((n, bytes(9000)) for n in NAMES[:9])))
+    assert len(run(state, unlimited(m.HashItems(b"big", cursor=0, count=1)))) == 3
 
 
 def test_the_wrapper_has_the_properties_of_its_command():

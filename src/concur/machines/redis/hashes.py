@@ -19,12 +19,12 @@ from concur.machines.redis.collections import (
     store,
 )
 from concur.machines.redis.commands import ELEMENTS_MAX
-from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.keyspace import Keyspace, value_at
 from concur.machines.redis.tree import Tree
 from concur.machines.redis.unlimited import use_exemption
 from concur.machines.redis.values import Collection, add_float, add_integer, placed
 
-SMALL_FIELDS_MAX = 128
+SMALL_FIELDS_MAX, SMALL_BYTES_MAX = 128, 64 << 10
 """As in Redis, a scan returns so small a hash whole, whatever its count."""
 
 
@@ -49,8 +49,15 @@ def is_scan(state: Keyspace, c: commands.HashItems) -> bool:
     """Return whether `c` reads one step of a scan, and not the whole hash."""
     if c.cursor != 0:
         return c.cursor is not None
-    length = length_at(state, c.key)
-    return length > ELEMENTS_MAX or (length > max(c.count, SMALL_FIELDS_MAX) and use_exemption())
+    return length_at(state, c.key) > ELEMENTS_MAX or (exceeds_count(state, c) and use_exemption())
+
+
+def exceeds_count(state: Keyspace, c: commands.HashItems) -> bool:
+    """Return whether the hash is not small, and has more fields than the scan `c` asks for."""
+    held = value_at(state, c.key)
+    if type(held) is not Collection or len(held.items) <= c.count:
+        return False
+    return len(held.items) > SMALL_FIELDS_MAX or held.items.volume > SMALL_BYTES_MAX
 
 
 def _items(state: Keyspace, c: commands.HashItems) -> Steps[Applied]:

@@ -13,6 +13,7 @@ from concur.messages import Message, encode
 from concur.parts.client import Request
 from concur.serve.lifecycle.upgrades import commands_in
 from concur.serve.members import book
+from concur.serve.members.topology import processes
 from concur.serve.pipeline.reservations import DELAYED_BYTES_MAX, Reservations
 from concur.serve.replica.direct import DIRECT_SUFFIX, LOCAL_CODEC, Nodes, ReadRequest, WhoIsThere
 
@@ -108,7 +109,10 @@ class Router:
                 lambda: server.committed.machine_state, server.host.loop.call_later,
                 server.commits.announcements.subscribe,
             )  # fmt: skip
-        if not reserved.live() or source.partition("/")[0] in (*server.members, *server.learners):
+        if not reserved.live():
+            return False
+        node = processes(server.protocol, server.topology, server.nodes).get(source.split("/")[0])
+        if node in (*server.members, *server.learners):
             return False
         with suppress(BadInput):
             commands = [c for each in commands_in(message) for c in machine.recall(each.body)]

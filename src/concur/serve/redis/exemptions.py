@@ -11,12 +11,13 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from concur._internal.steps import STEP_ITEMS
 from concur.features import QUOTAS
 from concur.machines import MachineError, Redis, Refused
 from concur.machines import redis as m
 from concur.machines.base import INT_MAX
 from concur.machines.redis.collections import SCANNED_MAX, indexes, length_at
-from concur.machines.redis.hashes import SMALL_FIELDS_MAX
+from concur.machines.redis.hashes import exceeds_count
 from concur.machines.redis.keyspace import Keyspace, database, key_counts
 from concur.machines.redis.transactions import SEARCHES, VARIABLE, keys_of, members_of
 from concur.messages import encode
@@ -93,8 +94,9 @@ def _load(space: Keyspace, c: Any, added: int) -> float:
     if kind is m.Scan or kind is m.KeysLike:
         return NEAR / m.WALKS_MAX + min(count, key_counts(space)[0] + added) / m.KEYS_MAX
     length = added + sum([length_at(space, key) for key in keys_of(c)])
-    if kind is m.HashItems and c.cursor == 0 and length > max(count, SMALL_FIELDS_MAX):
-        return 1
+    if kind is m.HashItems and c.cursor == 0:
+        # No error would reveal a misjudgment, so the replica must have the hash to rule it out.
+        return 1 if exceeds_count(space, c) or not length_at(space, c.key) else NEAR / m.WALKS_MAX
     if kind is m.ScanMembers or (kind is m.HashItems and c.cursor):
         return NEAR / m.WALKS_MAX + min(count, length) / SCANNED_MAX
     if kind in SEARCHES:
@@ -106,7 +108,7 @@ def _load(space: Keyspace, c: Any, added: int) -> float:
         return min(count, length) / SCANNED_MAX
     if kind is m.ListRange:
         length = len(indexes(length, c.start, c.stop))
-    elif kind in (m.SortedRange, m.SortedRemoveRange) and length > SMALL_FIELDS_MAX + added:
+    elif kind in (m.SortedRange, m.SortedRemoveRange) and length > STEP_ITEMS + added:
         with suppress(Refused):
             length = added + _MACHINE.apply(space, m.SortedCount(c.key, c.by, c.low, c.high))[1]
     return (length if count < 0 or kind is m.HashItems else min(count, length)) / m.ELEMENTS_MAX

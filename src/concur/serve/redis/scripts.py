@@ -617,6 +617,8 @@ class ScriptRunner:
                     self._gateway.room.throttle.admit(attempt.size, partial(self._resume, job))
                     continue
                 state, attempt.slow = attempt.state, env.monotonic() - start > limit_s
+                if attempt.slow and job.deadline is not None:
+                    job.deadline += env.monotonic() - start
             attempts.append(attempt)
             size, used = size + attempt.size, used + attempt.budget.used
             if env.monotonic() - began > limit_s:
@@ -724,7 +726,7 @@ async def _settle(attempt: Attempt, outcome: Any) -> bool:
         )
     else:
         job.deadline = job.deadline or env.monotonic() + RETRY_S_MAX
-        if not (outcome or attempt.waited):
+        if not attempt.waited and (attempt.slow or not outcome):  # a slow one outlasts its claim
             job.losses += SLOW_LOSSES if attempt.slow else 1
             _note_keys(attempt)
         attempt.waited = True
