@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, NamedTuple
 
 from concur.base import parameter
+from concur.messages import Message
 from concur.parts.parameters import HeartbeatProtocol
 from concur.search_hints import SearchContext
 
@@ -31,8 +32,6 @@ class Profile(HeartbeatProtocol):
     """The usual ports of a `Member`."""
     suffix: ClassVar[str] = ""
     """That of a configuration file."""
-    framing_bytes: ClassVar[int] = 0
-    """By how much the product's average message is larger than the simulated one."""
 
     resets: bool = parameter(
         default=False,
@@ -52,6 +51,10 @@ class Profile(HeartbeatProtocol):
     def failover_s(self) -> float:
         """About how long a failover takes. Clients notice a lost request only at its deadline."""
         return max(self.election_timeout_s[1], self.deadline_s / 2)
+
+    def wire_bytes(self, message: Message) -> int | None:
+        """Return the size of the product's counterpart of a message; None if it is about equal."""
+        return None
 
     def configuration(self, node: str, members: Mapping[str, Member], storage: str) -> str:
         """Return the product's own configuration file for `node`. Raises BadInput."""

@@ -36,7 +36,7 @@ from concur.parts.membership import OPERATOR
 from concur.parts.parameters import cluster_wide
 from concur.parts.profile import Member, Profile, is_multiple, request_deadline_s, round_up_s
 from concur.protocols.raft import Raft
-from concur.protocols.raft.messages import AppendEntries
+from concur.protocols.raft.messages import Appended, AppendEntries
 from concur.protocols.raft.replica import Replica
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
 from concur.values import Map
@@ -247,7 +247,7 @@ class Etcd(Profile, Raft):
     situations = ()
     tags = Tags(leader=True, recovers_wiped=False)
     settable = ("pre_vote",)
-    ports, suffix, framing_bytes = (2379, 2380), ".yaml", 40
+    ports, suffix = (2379, 2380), ".yaml"
     replica = EtcdMember
 
     heartbeat_s: float = cluster_wide("heartbeat_s", test_ratios=(1 / 8, 1 / 10))
@@ -290,6 +290,23 @@ class Etcd(Profile, Raft):
             Role("client", EtcdClient, "c", "clients", "client", cost="client", links="stream"),
             OPERATOR,
         )
+
+    def wire_bytes(self, message: Message) -> int | None:
+        """A Raft message in its HTTP chunk has 61 bytes, but appends have a compact stream."""
+        match message:
+            case AppendEntries(round=0):
+                return 23 + sum(30 + len(c.body) for e in message.entries for c in e.commands)
+            case AppendEntries() | Appended():
+                return 66 if message.round else 61  # some heartbeats name a ReadIndex
+            case MsgReadIndex() | MsgReadIndexResp():
+                return 79
+            case Forward(command):
+                return 85 + len(command.body)
+            case Call(command):
+                return 58 + len(command.body)
+            case Answer():
+                return 105 + len(message.result or b"")
+        return None
 
     def configuration(self, node: str, members: Mapping[str, Member], storage: str) -> str:
         tick_s, timeout_s = self.heartbeat_s, self.election_timeout_s[0]

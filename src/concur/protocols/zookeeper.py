@@ -32,11 +32,11 @@ from concur.errors import BadInput
 from concur.messages import Command, Count, Message
 from concur.node import on, seconds
 from concur.parts.client import Request
-from concur.parts.connected import Call, ConnectedClient, ConnectedServer, Forward
+from concur.parts.connected import Answer, Call, ConnectedClient, ConnectedServer, Forward
 from concur.parts.parameters import cluster_wide
 from concur.parts.profile import Member, Profile, is_multiple, request_deadline_s, round_up_s
 from concur.protocols.zab import Zab
-from concur.protocols.zab.messages import Ack, AckEpoch, Notification, Pong
+from concur.protocols.zab.messages import Ack, AckEpoch, Notification, Ping, Pong, Propose
 from concur.protocols.zab.replica import DISCOVERY, FOLLOWING, LOOKING, Replica
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
 from concur.values import Map
@@ -255,7 +255,7 @@ class ZooKeeper(Profile, Zab):
     situations = ()
     tags = Tags(leader=True, recovers_wiped=False, consistency="sequential")
     settable = ("reconnect_s_max", "read_replicas")
-    ports, suffix, framing_bytes = (2181, 2888, 3888), ".cfg", 22
+    ports, suffix = (2181, 2888, 3888), ".cfg"
     replica = ZooKeeperServer
 
     heartbeat_s: float = cluster_wide("heartbeat_s", default=1.0, doc="half of tickTime")
@@ -310,6 +310,21 @@ class ZooKeeper(Profile, Zab):
     def session_timeout_ms(self) -> int:
         """The session timeout, after two thirds of which a client leaves a silent server."""
         return round(1500 * self.deadline_s)
+
+    def wire_bytes(self, message: Message) -> int | None:
+        """A QuorumPacket has a header of 20 bytes, and a response the 68 bytes of a Stat."""
+        match message:
+            case Ack() | Commit() | Ping() | Pong():
+                return 20
+            case Propose():
+                return sum(71 + len(command.body) for command in message.transaction.commands)
+            case Forward(command):
+                return 43 + len(command.body)
+            case Call(command):
+                return 16 + len(command.body)
+            case Answer():
+                return 89 + len(message.result or b"")
+        return None
 
     def configuration(self, node: str, members: Mapping[str, Member], storage: str) -> str:
         tick_s, timeout_s = 2 * self.heartbeat_s, self.election_timeout_s[0]

@@ -1,13 +1,14 @@
-"""What the simulator adds for a product's profile: resets, and a quick check of stale reads."""
+"""What the simulator adds for a product's profile: resets, message sizes and a quick check."""
 
 from collections import defaultdict
 from typing import Any
 
-from concur.effects import Complete, Decide, Indefinite, Observe, PeerDown
+from concur.effects import Complete, Decide, Indefinite, Multicast, Observe, PeerDown, Send
 from concur.histories import History, Operation
 from concur.histories.linearizability.admission import agrees, dropped
 from concur.machines import Machine
 from concur.parts.connected import ConnectedClient
+from concur.parts.profile import Profile
 from concur.simulate.hosts import NodeSlot
 from concur.simulate.world import World
 
@@ -29,6 +30,19 @@ def reset_connections(world: World) -> None:
                         world.at(at_ns, slot.arrive, slot.envelope(PeerDown(host)))
 
     world.on_fault = notify
+
+
+def count_wire_bytes(world: World, profile: Profile) -> None:
+    """From now on, count each message on its link with the size that it has in the product."""
+    earlier = world.on_transmit
+
+    def count(slot: NodeSlot, to: str, effect: Send | Multicast, size: int, at_ns: int) -> None:
+        if real := profile.wire_bytes(effect.message):
+            world.link(slot.host.name, world.places[to].host.name, True).sent_bytes += real - size
+        if earlier is not None:
+            earlier(slot, to, effect, size, at_ns)
+
+    world.on_transmit = count
 
 
 class LogOrder:

@@ -39,7 +39,7 @@ from concur.simulate.monitor import Monitor
 from concur.simulate.named_metrics import FRESHNESS, TRANSACTIONAL, metric
 from concur.simulate.networks import Network, network
 from concur.simulate.preload import preloaded
-from concur.simulate.profiles import LogOrder, reset_connections
+from concur.simulate.profiles import LogOrder, count_wire_bytes, reset_connections
 from concur.simulate.revisions import Revisions
 from concur.simulate.scenario import Scenario
 from concur.simulate.settings import apply_settings
@@ -302,6 +302,7 @@ class Simulation:
         )
         if isinstance(self.protocol, Profile):
             reset_connections(world)
+            count_wire_bytes(world, self.protocol)
             if self.protocol.tags.consistency == "sequential":
                 self._log_order = LogOrder(world)
         self._measure(world, load)

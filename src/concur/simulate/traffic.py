@@ -43,8 +43,7 @@ class TrafficMeter:
     def _totals(self) -> tuple[Counter[tuple[str, str]], Counter[tuple[str, str]]]:
         sizes: Counter[tuple[str, str]] = Counter()
         messages: Counter[tuple[str, str]] = Counter()
-        protocol = self._world.protocol
-        frame_bytes = protocol.framing_bytes if isinstance(protocol, Profile) else FRAME_BYTES
+        frame_bytes = 0 if isinstance(self._world.protocol, Profile) else FRAME_BYTES
         for link in self._world.links():
             pair = self._world.region_of(link.source), self._world.region_of(link.target)
             sizes[pair] += link.sent_bytes + frame_bytes * link.sent_messages
