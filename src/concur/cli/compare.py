@@ -43,8 +43,8 @@ def compare(
     lose: Annotated[
         list[str] | None,
         WORLD.option(
-            "Also keep this region down, or with each-region every region in turn, and show "
-            "the outage and the settled latency. Several regions are lost one at a time.",
+            "Also keep this region or zone down, or each-region or each-zone in turn, and show "
+            "the outage and the settled latency. Several are lost one at a time.",
             "REGION",
         ),
     ] = None,
@@ -67,6 +67,9 @@ def compare(
         ),
     ] = None,
     client_regions: options.ClientRegions = None,
+    witness: options.Witness = None,
+    read_replicas: options.ReadReplicas = None,
+    prices: options.Prices = None,
     seconds: Annotated[
         float | None,
         RUN.option(
@@ -100,7 +103,7 @@ def compare(
     check_s_max: options.CheckSMax = 60.0,
     html: options.Html = None,
     table: Annotated[
-        bool, OUTPUT.option("Print only the table of metrics, and that of --lose.", flag="--table")
+        bool, OUTPUT.option("Print only the tables of metrics, losses and costs.", flag="--table")
     ] = False,
     json: options.Json = False,
     details: options.Details = False,
@@ -120,7 +123,7 @@ def compare(
             f"--table and --{'json' if json else 'details'}: both given, expected only one"
         )
     if html is not None:
-        options.check_report(html, network, workload, faults, costs, *protocols or ())
+        options.check_report(html, network, workload, faults, costs, prices, *protocols or ())
     plan = prepare(
         _candidates(protocols, settings),
         network=with_transport(with_one_way(network, one_way), transport),
@@ -142,7 +145,10 @@ def compare(
         consistency=consistency,
         sweep=sweep,
         sweep_max=sweep_max,
-        lose=",".join(lose) if lose else None,
+        lose=options.joined(lose),
+        witness=options.joined(witness),
+        read_replicas=options.joined(read_replicas),
+        prices=prices,
         seeds=options.seeds_of(seed, seeds),
         check_s_max=check_s_max,
     )

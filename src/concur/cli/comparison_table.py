@@ -9,11 +9,13 @@ from rich.text import Text
 
 from concur.cli.terminal import out, printable
 from concur.comparison import conditions
+from concur.comparison.bills import bill_tables
 from concur.comparison.candidates import EXHIBIT, NO_LOG, WEAKER
 from concur.comparison.failure_tables import Table, failure_tables
 from concur.comparison.findings import findings, opening, violations
 from concur.comparison.formatting import figure, numbered, spread, violation
 from concur.comparison.results import Results, Row
+from concur.comparison.roles import LACKS
 from concur.simulate.named_metrics import FRESHNESS, METRICS, TRANSACTIONAL
 
 Cell = tuple[str, str]
@@ -38,6 +40,7 @@ TEXT_WIDTH_MAX = 100
 SKIPPED = {
     "needs": "single site only",
     "cannot serve": "not this workload",
+    LACKS: "not these roles",
     WEAKER: "weaker consistency",
     NO_LOG: "no log",
     EXHIBIT: "incorrect",
@@ -76,6 +79,7 @@ def print_comparison(found: Results, details: bool = True) -> None:
             print_failures(console, table)
     elif any(row.losses for row in found.rows):
         print_failures(console, failure_tables(found)[-1])
+    _bills(console, found, traffic=details)
     _sweeps(console, found)
     console.print()
     notes = [f"{name}: {changed}" for name, changed in legend.items()]
@@ -95,13 +99,14 @@ def print_comparison(found: Results, details: bool = True) -> None:
 
 
 def print_table(found: Results) -> None:
-    """Print only the metrics, and the losses of regions if there are any."""
+    """Print only the metrics, and the losses and the bills if there are any."""
     found, legend = numbered(found)
     console = out()
     _metrics(console, found)
     (_transactions if found.is_transactional else _freshness)(console, found)
     if any(row.losses for row in found.rows):
         print_failures(console, failure_tables(found)[-1])
+    _bills(console, found, traffic=False)
     for name, changed in legend.items():
         _paragraph(console, f"{name}: {changed}", "dim")
     for line in found.left_out:
@@ -115,6 +120,11 @@ def print_failures(console: Console, table: Table) -> None:
     names, *cells = map(list, zip(*table.lines, strict=True))
     columns = dict(zip(table.headings[1:], cells, strict=True))
     _wide_table(console, table.headings[0], names, columns)
+
+
+def _bills(console: Console, found: Results, traffic: bool) -> None:
+    for table in bill_tables({r.protocol: r for r in found.rows}, found.setting.prices, traffic):
+        print_failures(console, table)
 
 
 def _paragraph(console: Console, text: str, style: str = "") -> None:

@@ -31,7 +31,7 @@ Network = Annotated[
     WORLD.option(
         "rack, lan, datacenter, wan-3, wan-5, aws-15, or your own round-trip times: a "
         "table, JSON, a .toml file or a folder of ping output. To use only some regions: "
-        "rtt.csv:regions=lima+quito+bogota.",
+        "rtt.csv:regions=lima+quito+bogota. To split them into zones: wan-3:zones=3.",
         "NAME|FILE",
     ),
 ]
@@ -163,6 +163,30 @@ ClientRegions = Annotated[
         "A,B,...",
     ),
 ]
+Witness = Annotated[
+    list[str] | None,
+    PLACEMENT.option(
+        "Make one of the replicas a witness in this region or zone: it votes, but serves no "
+        "clients and does not stay leader; repeatable.",
+        "REGION",
+    ),
+]
+ReadReplicas = Annotated[
+    list[str] | None,
+    PLACEMENT.option(
+        "Add a replica that serves reads and does not vote in each of these regions or zones. "
+        "For local reads, name a bound, as in raft:staleness_s=1.",
+        "A,B,...",
+    ),
+]
+Prices = Annotated[
+    str | None,
+    WORLD.option(
+        "Prices of servers and traffic, for cost_per_month: a .toml file, or 'example' for "
+        "made-up ones. Needs a workload with a fixed rate.",
+        "FILE",
+    ),
+]
 Warmup = Annotated[
     float | None,
     RUN.option(
@@ -189,6 +213,11 @@ def check_report(html: Path, *inputs: object) -> None:
     for text in (str(one).removeprefix("@") for one in inputs if one and html.exists()):
         if any(os.path.exists(f) and html.samefile(f) for f in (text, text.partition(":")[0])):
             raise BadInput(f"report {html}: is also an input, expected another file")
+
+
+def joined(values: list[str] | None) -> str | None:
+    """Return the values of a repeated option as one list with commas."""
+    return ",".join(values) if values else None
 
 
 def seeds_of(seed: int | None, seeds: str | None) -> range:

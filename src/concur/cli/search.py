@@ -64,9 +64,9 @@ def search(
     survive: Annotated[
         list[str] | None,
         GOAL.option(
-            "Stay available after the loss of any region, or N machines. These losses are "
+            "Stay available after the loss of any region or zone, or N machines. These losses are "
             "simulated for the winner. Default: 1.",
-            "region|N",
+            "region|zone|N",
         ),
     ] = None,
     consistency: Annotated[
@@ -80,7 +80,7 @@ def search(
         str | None,
         GOAL.option(
             "The second metric of the Pareto front. Default: cpu_us_per_command, or latency_ms_p99 "
-            "if the objective is a cost or unavailable_s.",
+            "if the objective is a cost or unavailable_s, or else cost_per_month with --prices.",
             "METRIC",
         ),
     ] = None,
@@ -105,6 +105,9 @@ def search(
         str | None, PLACEMENT.option("The regions that may hold replicas. Default: all.", "A,B,...")
     ] = None,
     client_regions: options.ClientRegions = None,
+    witness: options.Witness = None,
+    read_replicas: options.ReadReplicas = None,
+    prices: options.Prices = None,
     placements: Annotated[
         int | None,
         PLACEMENT.option(
@@ -188,7 +191,9 @@ def search(
 
     network = with_one_way(network, one_way)
     if html is not None:
-        options.check_report(html, network, workload, faults, costs, store, *protocols or ())
+        options.check_report(
+            html, network, workload, faults, costs, prices, store, *protocols or ()
+        )
     _check_outputs(protocols, emit_config, rehearse)
     if sweep_max is not None:
         between("--sweep-max", sweep_max, 1.0, 1e9)
@@ -206,7 +211,8 @@ def search(
         "network": network, "workload": workload, "clients": clients, "machine": machine,
         "disk_sync_ms": disk_sync_ms, "cpu_budget": cpu_budget, "client_regions": client_regions,
         "check_s_max": check_s_max, "seconds": seconds, "warmup_s": warmup, "costs": costs,
-        "gateway": gateway,
+        "gateway": gateway, "witness": options.joined(witness), "prices": prices,
+        "read_replicas": options.joined(read_replicas),
     }  # fmt: skip
     if costs is not None and (emit_config is not None or rehearse):
         _check_client_path(conditions | {"replica_regions": replica_regions, "leader": leader})
@@ -223,7 +229,7 @@ def search(
     knee = None
     if (sweep or sweep_max is not None) and found.best is not None and not stopped:
         try:
-            knee = _sweep(found.best, conditions, sweep_max)
+            knee = _sweep(found.best, conditions | {"witness": found.setting.witnesses}, sweep_max)
         except BadInput as error:  # the recommendation is still worth printing
             warnings.warn(str(error), InputWarning, stacklevel=1)
     output = found.as_json() | ({"sweep": knee} if knee else {})

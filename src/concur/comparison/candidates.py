@@ -6,6 +6,7 @@ import msgspec
 
 import concur.protocols
 from concur.base import Protocol, parse_parameter
+from concur.comparison.roles import lacks_roles, with_roles
 from concur.comparison.setting import Setting
 from concur.errors import BadInput, whole
 from concur.histories.weaker import implies, parse
@@ -90,12 +91,13 @@ def with_served_workload(protocols: "Named | Sequence[Named] | None", given: Set
 
 
 def skip_reason(protocol: Protocol, given: Setting) -> str:
-    """Return why a protocol does not suit the network or the workload, or "" if it does."""
+    """Return why a protocol does not suit the network, the workload or the roles, or ""."""
     if not protocol.tags.runs_machine:
         return NO_LOG
     if needs := given.network.lacks(protocol.environment_needs()):
         return f"needs a single-site network with: {', '.join(needs).replace('_', ' ')}"
-    return protocol.unserved(given.machine.name, given.workload.command_types())
+    unserved = protocol.unserved(given.machine.name, given.workload.command_types())
+    return unserved or lacks_roles(protocol, given)
 
 
 def too_weak(protocol: Protocol, consistency: str) -> str:
@@ -125,15 +127,24 @@ def chosen(
         skipped |= {p.label: why for p in named if (why := too_weak(p, consistency))}
         skipped |= {p.label: why for p in named if (why := skip_reason(p, given))}
     for one in found:
-        if one.protocol.label not in skipped or one.protocol != type(one.protocol)():
-            one.protocol.validate(one.replicas or given.replicas)
-    wanted = [one for one in found if one.protocol.label not in skipped]
+        is_changed = one.protocol.label in skipped and one.protocol != type(one.protocol)()
+        if is_changed and not lacks_roles(one.protocol, given):
+            _validated(one, given)
+    wanted = _labelled([one for one in found if one.protocol.label not in skipped])
+    wanted = [_validated(one, given) for one in wanted]
     for one in wanted:
         require_served(one.protocol, given.workload)
     if not wanted:
         why = "; ".join(f"{name} {reason}" for name, reason in skipped.items()) or "none was named"
         raise BadInput(f"nothing to compare: {why}, expected a protocol that runs a log")
-    return _labelled(wanted), skipped
+    return wanted, skipped
+
+
+def _validated(one: Candidate, given: Setting) -> Candidate:
+    replicas = one.replicas or given.replicas
+    protocol = with_roles(one.protocol, given, replicas)
+    protocol.validate(replicas)
+    return msgspec.structs.replace(one, protocol=protocol)
 
 
 def _labelled(candidates: list[Candidate]) -> list[Candidate]:

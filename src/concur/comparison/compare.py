@@ -6,7 +6,7 @@
 
 import os
 import warnings
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from typing import Any
 
@@ -66,6 +66,9 @@ def compare(
     disk_sync_ms: float | None = None,
     cpu_budget: int | None = None,
     gateway: bool = False,
+    witness: "str | Sequence[str] | None" = None,
+    read_replicas: "str | Sequence[str] | None" = None,
+    prices: "str | os.PathLike[str] | Mapping[str, Any] | None" = None,
     consistency: str = "linearizable",
     sweep: bool = False,
     sweep_max: float | None = None,
@@ -134,6 +137,15 @@ def compare(
     gateway : bool, default False
         Whether clients connect to the nearest replica's gateway, as Redis clients do, instead of
         running the protocol. Costs that have a gateway imply it.
+    witness : str or list of str, optional
+        The region of each witness: one of the `replicas`, which votes but serves no clients and
+        does not stay leader. By default, no other replica goes there.
+    read_replicas : str or list of str, optional
+        The region of each read replica, which does not vote and is not among the `replicas`. The
+        protocol's `staleness_s` makes its reads local.
+    prices : str, path or dict, optional
+        A price list (docs/reference/networks.md), or "example". Rows then have `cost_per_month` and
+        a `bill`. The workload must have a fixed rate.
     consistency : str, default "linearizable"
         The weakest acceptable model (docs/guides/consistency.md). The protocols that guarantee it
         are ranked together. A weaker one runs only if it is named, and is not ranked against them.
@@ -143,7 +155,7 @@ def compare(
     sweep_max : float, optional
         The highest load of the sweep, in commands per second. Implies `sweep`.
     lose : str or list of str, optional
-        "each-region", or the names of regions. In further runs without `faults`, each of them
+        "each-region", "each-zone", or the names of some. In further runs without `faults`, each
         fails and stays down. A row's `losses` give the outage and the settled latency.
     jobs : int, optional
         How many processes run at once. Default: one for each core, or for each worker of the
@@ -197,6 +209,9 @@ def compare(
         disk_sync_ms=disk_sync_ms,
         cpu_budget=cpu_budget,
         gateway=gateway,
+        witness=witness,
+        read_replicas=read_replicas,
+        prices=prices,
         consistency=consistency,
         sweep=sweep,
         sweep_max=sweep_max,
@@ -303,6 +318,7 @@ def prepare(
     rates = rate_range(given, sweep_max) if sweep or sweep_max is not None else None
     if rates is not None and not given.workload.open_loop:
         given = msgspec.structs.replace(given, workload=at_rate(given, rates[0]).workload)
+    given.check_prices()
     candidates, skipped = chosen(protocols, given, consistency)
     wanted = tuple(one.protocol for one in candidates)
     if given.spares and not any(protocol.tags.membership for protocol in wanted):
@@ -330,20 +346,21 @@ def prepare(
                 spec, wanted, seed=seed, seconds=given.seconds, network=given.network, **sizes
             )
         left_out += withheld(spec, wanted, **sizes)
+    count_in = given.network.count_in
     labels = tuple(one.label for one in candidates)
     for label, placement in zip(labels, placements, strict=True):
         for fault in schedules[len(placement.replicas), numbers[0]].faults:
-            if isinstance(fault, RegionDown) and fault.region not in placement.replicas:
+            if isinstance(fault, RegionDown) and not count_in(fault.region, placement.servers):
                 left_out.append(f"region-down on {label}: it has no replica in {fault.region}")
     notes = [str(w.message) for w in caught if w.category is InputWarning]
     for replicas in sorted({len(placement.replicas) for placement in placements}):
-        notes += note_unplaced("replica", given.replica_regions, replicas)
+        notes += note_unplaced("replica", given.witnesses + given.replica_regions, replicas)
     losses = []
     for index, (label, protocol) in enumerate(zip(labels, wanted, strict=True)):
         placement = placements[index]
         for region in () if lose is None else lost_regions(lose, protocol, given, placement):
             losses.append(loss_task(protocol, given, placement, region, index=index))
-            if region not in placement.replicas:
+            if not count_in(region, placement.servers):
                 left_out.append(f"the loss of {region} on {label}: it has no replica there")
         timeout_s = getattr(protocol, "election_timeout_s", None)
         if isinstance(timeout_s, tuple) and sum(timeout_s) / 2 < (vote := vote_s(given, placement)):
@@ -462,7 +479,8 @@ class _Execution:
                 faults = shared_faults.faults
                 down = sorted({fault.region for fault in faults if isinstance(fault, RegionDown)})
                 tolerated = protocol.crash_tolerance(len(regions))
-                fatal = tuple(region for region in down if regions.count(region) > tolerated)
+                count_in = plan.setting.network.count_in
+                fatal = tuple(region for region in down if count_in(region, regions) > tolerated)
                 if protocol.tags.consistency != "linearizable":
                     fatal = ()  # it may stay available beyond its tolerance, by serving stale data
                 accepted = not too_weak(protocol, plan.consistency)

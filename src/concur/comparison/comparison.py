@@ -77,6 +77,7 @@ class Comparison(Results, frozen=True):
             "disk_sync_ms": given.costs.disk.sync_ns / 1e6,
             "cpu_budget": given.costs.cores,
             "costs": msgspec.to_builtins(given.costs),
+            "prices": msgspec.to_builtins(given.prices),
             "seeds": list(self.seeds),
             "fault_stories": {
                 str(seed): [msgspec.structs.asdict(fault) for fault in faults]
@@ -97,6 +98,7 @@ class Comparison(Results, frozen=True):
         for row in self.rows:
             record = {k: v for k, v in row.as_json().items() if not isinstance(v, dict | list)}
             record.pop("sweep", None)
+            record.pop("bill", None)
             busiest = row.bottleneck
             record["bottleneck"] = busiest and f"{busiest.resource} {busiest.node}"
             record["headroom"] = busiest and busiest.headroom
@@ -142,6 +144,10 @@ class Comparison(Results, frozen=True):
     def plot_sweep(self, ax: "Axes | None" = None) -> "Figure":
         """Return a matplotlib figure of latency against throughput. Needs `sweep=True`."""
         return self._plot("sweep", ax)
+
+    def plot_cost(self, ax: "Axes | None" = None) -> "Figure":
+        """Return a matplotlib figure of the monthly cost against latency. Needs `prices`."""
+        return self._plot("cost", ax)
 
     def _plot(self, name: str, ax: "Axes | None") -> "Figure":
         from concur.comparison.report.charts import figure_of

@@ -4,6 +4,7 @@ from collections import Counter
 
 from concur.comparison.formatting import capitalised, counted, figure, names
 from concur.comparison.results import Results, Row
+from concur.comparison.summary import roles
 from concur.simulate.networks import PRESETS, Network
 from concur.workloads import Recorded
 
@@ -40,11 +41,12 @@ def measured(found: Results) -> str:
 
 def placements(found: Results) -> list[str]:
     """Return where the leader and the replicas are: one sentence for each distinct placement."""
-    groups: dict[tuple[str | None, tuple[str, ...]], list[Row]] = {}
+    groups: dict[tuple[str | None, tuple[str, ...], str], list[Row]] = {}
     for row in [row for row in found.rows if not row.baseline] or found.rows:
-        groups.setdefault((row.leader_region, row.replica_regions), []).append(row)
+        more = "".join(f"; {role}" for role in roles(row))
+        groups.setdefault((row.leader_region, row.replica_regions, more), []).append(row)
     given, lines = found.setting, []
-    for (leader, regions), rows in groups.items():
+    for (leader, regions, more), rows in groups.items():
         text = "no leader" if leader is None else f"leader in {leader}"
         chosen = given.leader is None and not any("leader=" in row.protocol for row in rows)
         if chosen and regions[:1] == (leader,):
@@ -54,6 +56,7 @@ def placements(found: Results) -> list[str]:
         text += " in " + ", ".join(f"{r} ({n})" if n > 1 else r for r, n in counts)
         if len(given.network.regions) == 1:
             text = f"{counted(len(regions), 'replica')} at one site"
+        text += more
         lines.append(f"{names(rows)}: {text}." if len(groups) > 1 else f"{capitalised(text)}.")
     unplaced = given.workload.client_regions(given.clients) is None
     if isinstance(given.workload, Recorded) and unplaced and len(given.network.regions) > 1:

@@ -36,6 +36,8 @@ class Table(NamedTuple):
 def failure_tables(found: Results) -> list[Table]:
     """Return those tables of headroom, downtime, phases and losses that have something to show."""
     losses = loss_table({row.protocol: row.losses for row in found.rows})
+    if found.setting.network.zones:
+        losses = losses._replace(title="Loss of a region or zone")
     return [
         table
         for table in (_headroom(found), _downtime(found), _phases(found), losses)

@@ -75,7 +75,8 @@ def _deployment(
     spares: int | None,
 ) -> _Deployment:
     weakest = min(ranked, key=lambda p: p.crash_tolerance(replicas))
-    return _Deployment(weakest, replicas, clients, _spares(faults, tags, spares))
+    spares = len(weakest.read_replica_ids) + _spares(faults, tags, spares)
+    return _Deployment(weakest, replicas, clients, spares)
 
 
 def _spares(faults: "str | Schedule", tags: Tags, given: int | None) -> int:

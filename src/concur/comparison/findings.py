@@ -7,6 +7,7 @@ from collections import Counter
 from concur._internal.plural import listed
 from concur._internal.text import shell_command
 from concur.comparison import summary
+from concur.comparison.bills import cost_line, unpriced
 from concur.comparison.capacity import FULL
 from concur.comparison.formatting import counted, figure, names, satisfies, undecided_advice
 from concur.comparison.losses import TOO_FEW_REQUESTS
@@ -18,7 +19,8 @@ from concur.faults.lasting import LASTING
 from concur.histories.verdict import NOTHING_COMPLETED
 from concur.sessions import IN_FLIGHT_MAX
 from concur.simulate.metrics import OUTAGE_NS
-from concur.simulate.named_metrics import METRICS
+from concur.simulate.named_metrics import COST, METRICS
+from concur.simulate.networks import Network
 
 RANKED = (
     ("throughput", "Highest throughput", "Throughput", "commands/s"),
@@ -28,8 +30,9 @@ RANKED = (
     ("latency_ms_p99", "Lowest p99 latency", "p99 latency", "ms"),
     ("unavailable_s", "Least downtime", "Downtime", "s"),
     ("cpu_us_per_command", "Least CPU per command (modelled)", "Modelled CPU per command", "µs"),
+    (COST, "Lowest cost", "Cost", "a month"),
 )
-BRIEFLY_RANKED = ("throughput", "latency_ms_p99", "unavailable_s")
+BRIEFLY_RANKED = ("throughput", "latency_ms_p99", "unavailable_s", COST)
 READS_DIFFER = 1.2
 """Reads and writes are ranked separately if one takes this many times as long in some protocol."""
 SURPRISE = 1.05
@@ -52,14 +55,15 @@ def findings(found: Results, details: bool = True) -> list[str]:
         *_stalls(found.rows),
         *_nothing_answered(measured),
         *_failing_regions(measured),
-        *_lost_quorums(measured),
-        *_losses(measured),
+        *_lost_quorums(found.setting.network, measured),
+        *_losses(found.setting.network, measured),
         *_saturation(found, measured),
+        *unpriced(found),
         *_knees(measured),
         *_ranking(found, ranked, details),
         *(line for rows in weaker for line in _weaker(found, rows)),
         *_short_gaps(measured) * details,
-        *_staleness(measured),
+        *staleness(measured),
         *_machines(found, contenders),
         *_leaders(measured),
         *(line for rows in rank_groups(explained) for line in _fast_paths(rows)),
@@ -86,6 +90,7 @@ def opening(found: Results) -> list[str]:
         summary.failure(best, "--faults or --lose"),
         f"Headroom: {summary.headroom(best)}.",
         summary.assumed(found.setting),
+        *cost_line(best, found.setting.prices),
     ]
 
 
@@ -178,10 +183,11 @@ def _failing_regions(rows: list[Row]) -> list[str]:
     ]
 
 
-def _lost_quorums(rows: list[Row]) -> list[str]:
+def _lost_quorums(network: Network, rows: list[Row]) -> list[str]:
     return [
         f"{row.protocol} does not survive the loss of {region}, which holds "
-        f"{row.replica_regions.count(region)} of its {counted(len(row.replica_regions), 'replica')}"
+        f"{network.count_in(region, row.replica_regions)} of its "
+        f"{counted(len(row.replica_regions), 'replica')}"
         ": it is down until the region returns, however long that takes."
         for row in rows
         for region in row.fatal_regions
@@ -189,7 +195,7 @@ def _lost_quorums(rows: list[Row]) -> list[str]:
     ]
 
 
-def _losses(rows: list[Row]) -> list[str]:
+def _losses(network: Network, rows: list[Row]) -> list[str]:
     lines = []
     for row in rows:
         if fatal := [loss.region for loss in row.losses if loss.survived is False]:
@@ -210,7 +216,8 @@ def _losses(rows: list[Row]) -> list[str]:
             each = "each of " * (len(row.losses) > 1)
             which += ", one at a time" * (len(row.losses) > 1)
             lines.append(f"{row.protocol} survives the loss of {each}{which}, with {cost}.")
-        if idle := [loss.region for loss in row.losses if loss.region not in row.replica_regions]:
+        lost = (loss.region for loss in row.losses)
+        if idle := [name for name in lost if not network.count_in(name, row.server_regions)]:
             lines.append(f"{row.protocol} has no replica to lose in {' or '.join(idle)}.")
     return lines
 
@@ -395,7 +402,8 @@ def _with_range(row: Row, name: str, unit: str) -> str:
 # --- explanations ---------------------------------------------------------------------------------
 
 
-def _staleness(rows: list[Row]) -> list[str]:
+def staleness(rows: list[Row]) -> list[str]:
+    """Return a sentence for each row that had stale reads."""
     return [
         f"{row.protocol}: {figure(percent)}% of its reads missed an acknowledged write, by a "
         f"median of {_shown(row, 'staleness_ms_p50')} ms."
@@ -428,7 +436,7 @@ def _fast_paths(rows: list[Row]) -> list[str]:
 
 def _machines(found: Results, rows: list[Row]) -> list[str]:
     """Point out the protocols that have more resources than their replicas."""
-    larger = [row for row in rows if row.machines > len(row.replica_regions)]
+    larger = [row for row in rows if row.machines > len(row.server_regions)]
     if not larger or len(rows) < 2 or found.setting.costs.cores is not None:
         return []
     uses = listed([f"{row.protocol} uses {row.machines} machines" for row in larger])

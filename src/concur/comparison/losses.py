@@ -2,8 +2,8 @@
 
 Pass each `loss_task` to `concur.comparison.run.run`, and the results to `losses_of`.
 
-All servers of the region stop. Its clients keep running and count in every figure, as users do
-when their nearest data center fails.
+All servers of the region or zone stop. Its clients keep running and count in every figure, as users
+do when their nearest data center fails.
 """
 
 import math
@@ -28,7 +28,7 @@ from concur.faults.schedule import Schedule
 from concur.simulate.downtime import KINDS, LOSS_MARGIN
 from concur.workloads import Recorded
 
-EACH_REGION = "each-region"
+EACH_REGION, EACH_ZONE = "each-region", "each-zone"
 SETTLE_FAILOVERS, SETTLE_ROUND_TRIPS = 3, 4
 """A cluster gets at least their sum to settle, and is then measured for as long again."""
 LOSS_AFTER_S_MAX = 1.0
@@ -152,7 +152,7 @@ def settling_s(protocol: Protocol, given: Setting) -> float:
 def lost_regions(
     lose: "str | Sequence[str]", protocol: Protocol, given: Setting, placement: Placement
 ) -> tuple[str, ...]:
-    """Return the regions named by `lose`; "each-region" names those with a replica.
+    """Return the places named by `lose`; "each-region" and "each-zone" name those with a replica.
 
     Raises BadInput for an unknown region, and on a network with only one.
     """
@@ -162,13 +162,13 @@ def lost_regions(
         raise BadInput(f"lose: {lose!r:.60}, expected {EACH_REGION} or the names of regions")
     if len(network.regions) == 1:
         raise BadInput(f"lose: {network.name} has one region, expected a network such as wan-3")
-    if list(names) == [EACH_REGION]:
-        single = [role.count for role in protocol.roles() if role.place == "replica"] == [1]
-        return tuple(dict.fromkeys(placement.replicas[: 1 if single else None]))
+    single = [role.count for role in protocol.roles() if role.place == "replica"] == [1]
+    sites = placement.servers[: 1 if single else None]
+    each = {EACH_ZONE: sites, EACH_REGION: tuple(map(network.region_of, sites))}
     try:
-        return tuple(dict.fromkeys(map(network.region, names)))
+        return tuple(dict.fromkeys(x for n in names for x in each.get(n) or [network.region(n)]))
     except BadInput as error:
-        raise BadInput(f"lose: {error}; or {EACH_REGION}") from None
+        raise BadInput(f"lose: {error}; or {EACH_REGION} or {EACH_ZONE}") from None
 
 
 def loss_task(

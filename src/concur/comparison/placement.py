@@ -11,7 +11,8 @@ A chain whose regions are listed keeps their order, as a real cluster does.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 import msgspec
 
@@ -28,20 +29,26 @@ SAMPLED_COMMANDS = 400
 
 
 class Placement(msgspec.Struct, frozen=True):
-    """The region of each replica, the leader first, and of each client."""
+    """The site of each voter (the leader first, witnesses last), client and read replica."""
 
     replicas: tuple[str, ...]
     clients: tuple[str, ...]
+    read_replicas: tuple[str, ...] = ()
+
+    @property
+    def servers(self) -> tuple[str, ...]:
+        """The sites of `r1`, `r2` and so on."""
+        return self.replicas + self.read_replicas
 
     def on(self, network: Network) -> Network:
         """Return the network with this placement."""
         return msgspec.structs.replace(
-            network, replica_regions=self.replicas, client_regions=self.clients
+            network, replica_regions=self.servers, client_regions=self.clients
         )
 
     def region_of(self, replica: str) -> str:
         """Return the region of `r1`, `r2` and so on; spares continue round robin."""
-        return self.replicas[(int(replica[1:]) - 1) % len(self.replicas)]
+        return self.servers[(int(replica[1:]) - 1) % len(self.servers)]
 
 
 def place(
@@ -63,40 +70,59 @@ def place_for_paths(
 ) -> Placement:
     """Do as `place` does for a protocol with these `paths` of a read and a write."""
     network, clients = given.network, given.region_of_clients()
-    listed = [
-        given.replica_regions[i % len(given.replica_regions)]
-        for i in range(replicas if given.replica_regions else 0)
-    ]
-    if leader is not None and listed and leader not in listed:
-        raise BadInput(
-            f"leader region {leader}: has no replica, expected one of "
-            f"{', '.join(dict.fromkeys(listed))}"
-        )
+    witnesses, full = given.witnesses, replicas - len(given.witnesses)
+    listed = list(network.spread(given.replica_regions, full, witnesses))
+    sites = tuple(dict.fromkeys(listed)) or given.replica_sites()
+    homes = [site for site in sites if leader is None or site in network.sites_of(leader)]
+    if not homes:
+        has = "only a witness" if network.count_in(leader or "", witnesses) else "no replica"
+        raise BadInput(f"leader region {leader}: has {has}, expected one of {', '.join(sites)}")
 
     if listed and is_chain(paths):
-        head = listed.pop(listed.index(leader) if leader else 0)
-        return Placement((head, *listed), clients)
+        listed.remove(homes[0])
+        return Placement((homes[0], *listed), clients)
 
     def around(home: str) -> tuple[str, ...]:
-        nearest = sorted(
-            set(listed or network.regions),
-            key=lambda region: (region != home, round_trip_ns(network, home, region), region),
-        )
-        left = Counter(listed)
-        rounds = (r for turn in range(replicas) for r in nearest if not listed or turn < left[r])
-        return tuple(next(rounds) for _ in range(replicas))
+        trips = {site: round_trip_ns(network, home, site) for site in sites}
+        chosen = listed or spread_out(network, home, trips, full, witnesses)
+        return *in_turns(home, trips, chosen), *witnesses
 
+    homes = [site for site in homes if listed or site not in witnesses] or homes
     weights = requests_by_region(given, clients)
 
     def total_latency_ns(regions: tuple[str, ...]) -> int:
         return sum(n * write_latency_ns(network, regions, client) for client, n in weights.items())
 
-    homes = sorted(set(listed or network.regions)) if leader is None else [leader]
-    regions = min(map(around, homes), key=total_latency_ns)
+    regions = min(map(around, sorted(homes)), key=total_latency_ns)
     movable = not listed and len(network.regions) > 1 and replicas <= MOVED_REPLICAS_MAX
     if movable and any(path.via != "leader" for path in paths):
         regions = _local_search(given, regions, paths, weights, fixed=int(leader is not None))
-    return Placement(regions, clients)
+    return Placement(regions, clients, given.read_replicas)
+
+
+def spread_out(
+    network: Network, home: str, trips: Mapping[str, float], count: int, taken: Sequence[str] = ()
+) -> list[str]:
+    """Return `count` of the sites in `trips`, which are the round trips from `home`.
+
+    The first is `home`. Each next is the nearest of the least used zones, counting those `taken`,
+    in the least used regions.
+    """
+    region = {site: network.region_of(site) for site in trips}
+    found, regions, zones = [home], Counter[str](), Counter(taken)
+    while len(found) < count:
+        regions[region[found[-1]]] += 1
+        zones[found[-1]] += 1
+        found.append(
+            min(trips, key=lambda s: (regions[region[s]], zones[s], s != home, trips[s], s))
+        )
+    return found
+
+
+def in_turns(home: str, trips: Mapping[str, float], sites: Sequence[str]) -> tuple[str, ...]:
+    """Order replicas round robin over their `sites`: `home`, and the others by their `trips`."""
+    turns = ((turn, site) for site, n in Counter(sites).items() for turn in range(n))
+    return tuple(site for *_, site in sorted((turn, s != home, trips[s], s) for turn, s in turns))
 
 
 def _local_search(
@@ -109,6 +135,7 @@ def _local_search(
     """Make the best move until none helps. The first `fixed` replicas stay where they are."""
     network, reads = given.network, round(100 * read_share(given))
     trips = {a: {b: round_trip_ns(network, a, b) for b in network.regions} for a in network.regions}
+    zones = by_region(network, given.replica_sites())
 
     def total_latency_ns(regions: tuple[str, ...]) -> float:
         return sum(
@@ -121,15 +148,25 @@ def _local_search(
 
     def moves(regions: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
         yield regions  # wins a tie
+        used = Counter(map(network.region_of, regions))
         for i in range(fixed, len(regions)):
-            for new in sorted(network.regions):
-                if regions.count(new) < regions.count(regions[i]):  # as evenly spread as before
+            for region, sites in zones.items():
+                if used[region] < used[network.region_of(regions[i])]:  # as evenly spread as before
+                    new = min(sites, key=regions.count)
                     yield *regions[:i], new, *regions[i + 1 :]
         yield from reversals(regions, fixed)
 
     while (best := min(moves(regions), key=total_latency_ns)) != regions:
         regions = best
     return regions
+
+
+def by_region(network: Network, sites: Sequence[str]) -> dict[str, list[str]]:
+    """Group `sites` by their regions, and keep their order."""
+    zones: dict[str, list[str]] = {}
+    for site in sites:
+        zones.setdefault(network.region_of(site), []).append(site)
+    return zones
 
 
 def vote_s(given: Setting, placement: Placement) -> float:
@@ -151,15 +188,19 @@ def vote_s(given: Setting, placement: Placement) -> float:
 
 def read_share(given: Setting) -> float:
     """Return the share of read-only commands in a sample of the workload."""
-    kinds: Counter[bool] = Counter()
+    kinds = Counter(map(given.machine.read_only, sampled_commands(given)))
+    return kinds[True] / max(kinds.total(), 1)
+
+
+def sampled_commands(given: Setting) -> Iterator[Any]:
+    """Yield the first commands of some clients."""
     clients = range(0, given.clients, max(given.clients // 20, 1))
     for index in clients:
         script = given.workload.client(index, given.clients, 0)
         for _ in range(SAMPLED_COMMANDS // len(clients)):
             if (drawn := script.next_command(0, None)) is None:
                 break
-            kinds[given.machine.read_only(drawn[1])] += 1
-    return kinds[True] / max(kinds.total(), 1)
+            yield drawn[1]
 
 
 def round_trip_ns(network: Network, one: str, other: str) -> int:

@@ -27,7 +27,8 @@ from concur.faults.timeline import FaultSpan
 from concur.machines.transactions import Transactions
 from concur.node import Config
 from concur.runtime.addresses import server_hosts
-from concur.simulate.named_metrics import METRICS
+from concur.simulate.named_metrics import COST, METRICS
+from concur.simulate.prices import Bill
 from concur.simulate.traffic import Traffic
 
 SEEDS_TO_RANK = 4
@@ -82,7 +83,7 @@ class Row(msgspec.Struct, frozen=True):
     spread: dict[str, tuple[float, float]]
     runs: tuple[Run, ...]
     replica_regions: tuple[str, ...] = ()
-    """The region of each replica."""
+    """The region or zone of each voter."""
     sweep: Sweep | None = None
     guarantee: str = "linearizable"
     """The consistency model that the protocol declares; `consistency` is the verdict on it."""
@@ -97,6 +98,8 @@ class Row(msgspec.Struct, frozen=True):
     spared: bool = False
     """Whether the lasting faults of the comparison were withheld from it, so it is not ranked."""
     losses: tuple[Loss, ...] = ()
+    witness_regions: tuple[str, ...] = ()
+    """Those of `replica_regions` whose replica is a witness."""
 
     def __getattr__(self, name: str) -> float | None:
         if name not in ROW_METRICS:
@@ -168,6 +171,36 @@ class Row(msgspec.Struct, frozen=True):
             own[1] += flow.messages_per_s / len(self.runs)
         return tuple(Traffic(*pair, *rates[pair]) for pair in sorted(rates))
 
+    @property
+    def bill(self) -> Bill | None:
+        """The parts of `cost_per_month`; None if that is unknown."""
+        if self.figures.get(COST) is None:
+            return None
+        bills = sorted((run.bill for run in self.runs if run.bill), key=lambda bill: bill.total)
+        middle = (
+            msgspec.structs.astuple(bills[at]) for at in (len(bills) // 2, ~(len(bills) // 2))
+        )
+        return Bill(*map(statistics.fmean, zip(*middle, strict=True)))
+
+    @property
+    def read_replica_regions(self) -> tuple[str, ...]:
+        """The region or zone of each read replica."""
+        return self.runs[0].read_replica_regions
+
+    @property
+    def server_regions(self) -> tuple[str, ...]:
+        """The region or zone of each voter and read replica."""
+        return self.replica_regions + self.read_replica_regions
+
+    def sites_json(self) -> dict[str, Any]:
+        """Return the roles, the traffic and the bill, for the JSON of comparisons and searches."""
+        return {
+            "witness_regions": list(self.witness_regions),
+            "read_replica_regions": list(self.read_replica_regions),
+            "traffic": msgspec.to_builtins(list(self.traffic)),
+            "bill": msgspec.to_builtins(self.bill),
+        }
+
     def as_json(self) -> dict[str, Any]:
         """Return the row as `concur compare --json` prints it; a missing metric is null."""
         row: dict[str, Any] = {"protocol": self.protocol}
@@ -180,7 +213,6 @@ class Row(msgspec.Struct, frozen=True):
             "clients": max(run.clients for run in self.runs),
             "fast_path_share": self.fast_path_share,
             "latency_ms_by_region": self.latency_ms_by_region,
-            "traffic": msgspec.to_builtins(list(self.traffic)),
             "failing_regions": self.failing_regions,
             "unavailable_s_by_region": self.unavailable_s_by_region,
             "phases": msgspec.to_builtins(self.phases),
@@ -190,6 +222,7 @@ class Row(msgspec.Struct, frozen=True):
             "replicas": len(self.replica_regions),
             "machines": self.machines,
             "replica_regions": list(self.replica_regions),
+            **self.sites_json(),
             "guarantee": self.guarantee,
             "accepted": self.accepted,
             "stalled_by": None if self.stalled_by is None else list(self.stalled_by),
@@ -286,7 +319,7 @@ def row_of(
     figures, spread = ({}, {}) if broken else _figures(runs)
     servers = [role.count for role in protocol.roles() if role.place == "replica"]
     baseline = servers == [1] and not protocol.tags.crash_tolerant
-    config = Config.of(protocol.roles(), len(replica_regions), 0)
+    config = Config.of(protocol.roles(), len(replica_regions), 0, len(protocol.read_replica_ids))
     where = "" if failed is None or failed in runs else " of the sweep"
     if failed is not None and failed.lost:
         where = f" without {failed.lost}"
@@ -305,6 +338,7 @@ def row_of(
         replica_regions=replica_regions[:1] if baseline else replica_regions,
         sweep=None if broken else sweep,
         losses=() if broken else losses_of(without_usual_gaps(one, runs) for one in loss_runs),
+        witness_regions=tuple(replica_regions[int(id[1:]) - 1] for id in protocol.witness_ids),
         machines=len(server_hosts(config, protocol.roles())),
         stalled_by=_stalled_by(protocol, len(replica_regions)) if replica_regions else None,
     )
@@ -342,4 +376,4 @@ def values_of(runs: tuple[Run, ...], name: str) -> list[float]:
     values = [metrics[name] for metrics in measured if metrics["commands"] or not needs_commands]
     if name.startswith(("read_", "write_")) and "unavailable" not in name:  # 0 without any
         return list(filter(None, values))
-    return values
+    return [] if name == COST and 2 * len(values) <= len(runs) else values

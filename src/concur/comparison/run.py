@@ -15,6 +15,7 @@ from concur.comparison.capacity import PIPELINE, Bottleneck, bottleneck, pipelin
 from concur.comparison.faults import fault_spans, spares_in
 from concur.comparison.measurement import Measurement
 from concur.comparison.phases import (
+    FAILED_SHARE_MAX,
     LATENCIES,
     ByRegion,
     Phase,
@@ -29,8 +30,11 @@ from concur.comparison.transactions import transaction_metrics
 from concur.faults.schedule import Schedule
 from concur.histories import Verdict
 from concur.properties import Violation
+from concur.runtime.addresses import server_hosts
 from concur.simulate.downtime import Downtime, longest_gaps_s, lowered_after_loss
 from concur.simulate.metrics import Samples
+from concur.simulate.named_metrics import COST
+from concur.simulate.prices import Bill
 from concur.simulate.request import Request
 from concur.simulate.simulation import SECONDS_MAX
 from concur.simulate.traffic import Traffic
@@ -70,7 +74,8 @@ class Task(msgspec.Struct, frozen=True):
     @property
     def placement(self) -> Placement:
         """Where replicas and clients are. Cutting a trace moves clients, so it is never stored."""
-        return Placement(self.replica_regions, self.setting.region_of_clients())
+        given = self.setting
+        return Placement(self.replica_regions, given.region_of_clients(), given.read_replicas)
 
 
 class Run(msgspec.Struct, frozen=True):
@@ -132,6 +137,9 @@ class Run(msgspec.Struct, frozen=True):
     """The server that was made to take over, so that the outage is no random sample."""
     traffic: tuple[Traffic, ...] = ()
     """What each site sent to each other in the measured time; after a loss, once settled."""
+    bill: Bill | None = None
+    """None without prices, or if the cluster did not carry its load and so sent too little."""
+    read_replica_regions: tuple[str, ...] = ()
 
     def value(self, metric: str, region: str | None = None) -> float | None:
         """Return a `metric`, for the clients of `region` if given; None if it was not measured.
@@ -200,7 +208,8 @@ def _run_once(task: Task) -> Run:
         seconds = seconds + 0.002 if given.workload.open_loop else SECONDS_MAX
     replicas, spares = len(placement.replicas), given.spares
     if spares is None:
-        spares = spares_in(task.schedule, replicas)
+        spares = spares_in(task.schedule, len(placement.servers))
+    spares += len(placement.read_replicas)
     done = Measurement(
         task.protocol,
         replicas=replicas,
@@ -227,7 +236,8 @@ def _run_once(task: Task) -> Run:
     measured = [r for r in samples.requests() if samples.from_ns <= r.due_ns <= samples.to_ns]
     downtime, phases, resumed = _around_faults(task, done, measured)
     metrics = done.metrics_ | downtime.metrics() | done.freshness()
-    by_region, failing = _by_region(measured, placement.clients)
+    groups = given.client_groups()
+    by_region, failing = _by_region(measured, groups)
     faults, settled_ns = task.schedule.faults, done.settled_ns_
     fault_ns = origin_ns + min((fault.at_s for fault in faults), default=math.inf) * 1e9
     late = [r for r in measured if r.timed and r.due_ns >= settled_ns]
@@ -243,6 +253,8 @@ def _run_once(task: Task) -> Run:
     queueing = done.queued_ > QUEUED_SHARE_MAX * len(late)
     queueing &= done.verdict_.valid is True and not done.violations_
     calm = resumed if task.lost else not faults
+    if bill := _bill(given, done) if saturated_at is None else None:
+        metrics[COST] = bill.total
     return Run(
         index=task.index,
         seed=task.seed,
@@ -271,14 +283,27 @@ def _run_once(task: Task) -> Run:
         shortest_outage_s=downtime.shortest_s(),
         bottleneck=bottleneck(_shares(task, done, late), served),
         clients=given.clients,
-        floor=None if faults else phase_of(late, placement.clients, FLOOR_ERRORS),
+        floor=None if faults else phase_of(late, groups, FLOOR_ERRORS),
         growth=_growth(late),
-        calm_gap_s=longest_gaps_s((r for r in measured if r.end_ns < fault_ns), placement.clients),
-        longest_gap_s=longest_gaps_s(measured, placement.clients) if faults else {},
+        calm_gap_s=longest_gaps_s((r for r in measured if r.end_ns < fault_ns), groups),
+        longest_gap_s=longest_gaps_s(measured, groups) if faults else {},
         gaps_s=gaps_s,
         traffic=done.traffic_,
+        bill=bill,
+        read_replica_regions=placement.read_replicas,
         successor=task.successor,
         more_clients_may_help=queueing and bool(calm or saturated_at),
+    )
+
+
+def _bill(given: Setting, done: Measurement) -> Bill | None:
+    world, failed = done.world_, done.metrics_["unanswered"]
+    if given.prices is None or failed >= FAILED_SHARE_MAX * (failed + done.metrics_["commands"]):
+        return None
+    witnesses = done.protocol.witness_ids
+    others = [h for h in server_hosts(world.config, done.protocol.roles()) if h not in witnesses]
+    return given.prices.bill(
+        given.network, done.traffic_, map(world.region_of, others), map(world.region_of, witnesses)
     )
 
 
@@ -319,9 +344,12 @@ def _around_faults(
     task: Task, done: Measurement, measured: list[Request]
 ) -> tuple[Downtime, dict[str, Phase], bool | None]:
     """Return the downtime of a run, its phases, and whether it recovered from its loss."""
+    samples, origin_ns, regions = done.samples_, done.origin_ns_, task.setting.client_groups()
+    downtime = done.downtime_
+    if task.setting.network.zones:  # the simulation reports each site by itself
+        downtime = Downtime(samples, regions, downtime.outage_ns, task.setting.workload.open_loop)
     if not task.schedule.faults:
-        return done.downtime_, {}, None
-    samples, origin_ns, regions = done.samples_, done.origin_ns_, task.placement.clients
+        return downtime, {}, None
 
     def at_ns(seconds: float) -> int:
         return origin_ns + round(seconds * 1e9)
@@ -330,7 +358,7 @@ def _around_faults(
         spans = fault_spans(task.schedule, seconds=(samples.to_ns - origin_ns) / 1e9)
         faults = [(at_ns(span.from_s), at_ns(span.to_s)) for span in spans]
         timed = [r for r in measured if r.timed]
-        return done.downtime_, around_faults(timed, regions, faults), None
+        return downtime, around_faults(timed, regions, faults), None
     lost = at_ns(task.schedule.faults[0].at_s), at_ns(task.setting.seconds)
     middle_ns, healed_ns = done.settled_ns_, at_ns(task.schedule.heal_at_s)
     calm = (samples.from_ns, lost[0]), (middle_ns, healed_ns)

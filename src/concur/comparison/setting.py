@@ -4,7 +4,7 @@ import math
 import os
 import warnings
 from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Any
 
@@ -18,6 +18,7 @@ from concur.simulate import networks
 from concur.simulate.cost_file import read_costs, with_cpu_budget
 from concur.simulate.costs import DEFAULT, Costs, Gateway
 from concur.simulate.networks import Network
+from concur.simulate.prices import Prices, read_prices
 from concur.simulate.simulation import CLIENTS_MAX, SECONDS_MAX
 from concur.workloads import Mix, Recorded, Workload, default_workload, workload
 
@@ -62,9 +63,42 @@ class Setting(msgspec.Struct, frozen=True):
     whole_trace: bool = False
     """The workload is a trace, and the run measures all of it and ends with it."""
     clients_given: bool = True
+    witnesses: tuple[str, ...] = ()
+    """The site of each witness. They count among the `replicas`, but not in `replica_regions`."""
+    read_replicas: tuple[str, ...] = ()
+    """The site of each read replica."""
+    avoided: tuple[str, ...] = ()
+    """The sites that are left to these two roles, unless `replica_regions` is given."""
+    prices: Prices | None = None
+
+    def replica_sites(self) -> tuple[str, ...]:
+        """Return the sites that may hold replicas that can lead, sorted."""
+        listed = {site for name in self.replica_regions for site in self.network.sites_of(name)}
+        return tuple(sorted(listed or {*self.network.regions} - {*self.avoided}))
+
+    def check_prices(self) -> None:
+        """Raise BadInput if there are prices, but no load that is the same for all candidates."""
+        if self.prices is not None and not self.workload.open_loop:
+            raise BadInput(
+                "prices: in a closed loop the slowest candidate sends least and looks cheapest, "
+                "expected a fixed load such as ycsb-b:rate_total=200, or a trace with times"
+            )
 
     def region_of_clients(self) -> tuple[str, ...]:
-        """Return the region of each client. Raises BadInput if a trace names an unknown one."""
+        """Return the site of each client. Raises BadInput if a trace names an unknown region."""
+        return self.network.spread(self.client_places(), self.clients)
+
+    def client_groups(self) -> tuple[str, ...]:
+        """Return the name under which each client's latency and downtime are reported.
+
+        That is its region, unless all clients there were placed by the names of zones.
+        """
+        places = self.client_places()
+        region = {name: self.network.region_of(name) for name in set(places)}
+        return tuple(region[name] if region[name] in region else name for name in places)
+
+    def client_places(self) -> tuple[str, ...]:
+        """Return the region or zone that the options or the trace name for each client."""
         recorded = self.workload.client_regions(self.clients)
         if recorded is not None:
             try:
@@ -107,6 +141,9 @@ def setting(
     disk_sync_ms: float | None = None,
     cpu_budget: int | None = None,
     gateway: bool = False,
+    witness: "str | Sequence[str] | None" = None,
+    read_replicas: "str | Sequence[str] | None" = None,
+    prices: "str | os.PathLike[str] | Mapping[str, Any] | None" = None,
 ) -> Setting:
     """Look up names and files, and fill in defaults. `compare` documents the parameters.
 
@@ -115,6 +152,7 @@ def setting(
     load, state = load_and_machine(workload, machine)
     named = [*_names(replica_regions), *_names(client_regions)]
     named += load.recording().regions if isinstance(load, Recorded) else ()
+    named += [*_names(witness), *_names(read_replicas)] if named else []
     where = networks.network(network, needed=[*named, leader] if named and leader else named)
     if not isinstance(network, Network):
         _note_wrong_unit(where)
@@ -124,8 +162,12 @@ def setting(
         between("seconds", seconds, 0.1, SECONDS_MAX)
         if isinstance(load, Recorded):
             load = _first_seconds(load, seconds)
+    leader = None if leader is None else where.region(leader)
+    listed = _regions(where, replica_regions) or where.replica_regions
+    listed, witnesses = _witness_sites(where, listed, named_witnesses := _regions(where, witness))
+    readers = _regions(where, read_replicas)
     if replicas is None:
-        replicas = max(REPLICAS, len(_names(replica_regions) or where.replica_regions))
+        replicas = max(REPLICAS, len(listed) + len(witnesses))
     whole("replicas", replicas, 1, 1000)
     if spares is not None:
         whole("spares", spares, 0, 1000)
@@ -156,15 +198,42 @@ def setting(
         raise BadInput(f"warmup: {warmup_s:g}, expected less than the {seconds:g} s of the run")
     return Setting(
         where, load, state, replicas, count, seconds, warmup_s, check_s_max, spares, costs,
-        leader=None if leader is None else where.region(leader),
-        replica_regions=_regions(where, replica_regions) or where.replica_regions,
+        leader=leader,
+        replica_regions=listed,
         # Sorted, so that no result depends on the order of a matrix's rows.
         client_regions=(
-            _regions(where, client_regions) or where.client_regions or tuple(sorted(where.regions))
+            _regions(where, client_regions)
+            or where.client_regions
+            or tuple(sorted(where.whole_regions()))
         ),
         whole_trace=whole_trace,
         clients_given=clients is not None,
+        witnesses=witnesses,
+        read_replicas=where.spread(readers, len(readers)),
+        avoided=_avoided(where, named_witnesses, [name for name in readers if name != leader]),
+        prices=None if prices is None else read_prices(prices, where),
     )  # fmt: skip
+
+
+def _witness_sites(
+    where: Network, listed: tuple[str, ...], witnesses: tuple[str, ...]
+) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the list of replicas' regions less one entry for each witness, and their sites."""
+    left = list(reversed(listed))
+    for name in witnesses:
+        if name in left and len(left) > 1:
+            left.remove(name)
+    return tuple(reversed(left)), where.spread(witnesses, len(witnesses), left)
+
+
+def _avoided(where: Network, witnesses: Sequence[str], readers: Sequence[str]) -> tuple[str, ...]:
+    """Return the sites of witnesses, and those of read replicas if three regions can still vote."""
+    avoided, reading = (
+        {s for n in each for s in where.sites_of(n)} for each in (witnesses, readers)
+    )
+    if len({where.region_of(site) for site in where.regions if site not in reading}) >= 3:
+        avoided |= reading
+    return tuple(sorted(avoided)) if len(avoided) < len(where.regions) else ()
 
 
 def _costs(
@@ -190,6 +259,8 @@ def _costs(
 
 
 def _names(names: "str | Sequence[str] | None") -> Sequence[str]:
+    if not isinstance(names, Iterable | None):
+        raise BadInput(f"regions: {names!r:.60}, expected the names of regions")
     return [name.strip() for name in names.split(",")] if isinstance(names, str) else names or ()
 
 
@@ -229,7 +300,7 @@ def with_more_clients(given: Setting) -> Setting | None:
     fixed = given.clients_given or load.rate or load.flood != 1 or load.clients_recorded()
     if fixed or (factor := min(4, CLIENTS_ADDED_MAX // given.clients)) < 2:
         return None
-    regions = given.region_of_clients()  # each region keeps its share
+    regions = given.client_places()  # each region keeps its share
     return msgspec.structs.replace(given, clients=factor * given.clients, client_regions=regions)
 
 

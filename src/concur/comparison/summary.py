@@ -20,14 +20,26 @@ P99_COMMANDS_MIN = 100
 def placement(row: Row, leader: bool = True) -> str:
     """Return where a row runs, as in "3 replicas in paris (2) and london, with the leader in…"."""
     regions = row.replica_regions
-    places = listed([f"{r} ({n})" if n > 1 else r for r, n in Counter(regions).items()])
-    text = f"{counted(len(regions), 'replica')} in {places}"
-    if row.machines > len(regions):
+    text = f"{counted(len(regions), 'replica')} in {_places(regions)}"
+    if row.machines > len(row.server_regions):
         text += f" ({row.machines} machines with its other roles)"
-    several = leader and len(set(regions)) > 1
-    return (
-        f"{text}, with the leader in {row.leader_region}" if row.leader_region and several else text
+    parts = roles(row)
+    if leader and row.leader_region and len(set(regions)) > 1:
+        parts.insert(0, f"the leader in {row.leader_region}")
+    return f"{text}, with {listed(parts)}" if parts else text
+
+
+def roles(row: Row) -> list[str]:
+    """Return where the witnesses and the read replicas are, if there are any."""
+    kinds = (
+        (row.witness_regions, "the witness", "the witnesses"),
+        (row.read_replica_regions, "an added read replica", "added read replicas"),
     )
+    return [f"{many if at[1:] else one} in {_places(at)}" for at, one, many in kinds if at]
+
+
+def _places(sites: tuple[str, ...]) -> str:
+    return listed([f"{site} ({n})" if n > 1 else site for site, n in Counter(sites).items()])
 
 
 def latency(row: Row) -> str:

@@ -149,7 +149,7 @@ class LiveRun(Run):
 
     def _restart(self) -> None:
         setup, self.now_ns, self.applied = self.setup, 0, []
-        regions = setup.network.client_regions or setup.network.regions
+        regions = setup.network.client_regions or setup.network.whole_regions()
         self.observers = list[Observer]()
         for protocol, name in zip(setup.protocols, setup.machines, strict=True):
             protocol.require_served(name)

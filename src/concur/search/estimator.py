@@ -88,8 +88,8 @@ class ProtocolSearch:
         Bounds on the median over the seeds, such as "unavailable_s<2", or for the clients of one
         region, "latency_ms_p99@tokyo<200". Those on latency must also hold after each loss of
         `survive`, whichever replica takes over. Downtime is judged on its 95th percentile.
-    survive : int or "region", default 1
-        Stay available after the loss of any this many machines, or of any one region.
+    survive : int, "region" or "zone", default 1
+        Stay available after the loss of any this many machines, or of any one region or zone.
         These losses are simulated for the winner; 0 simulates none.
     consistency : str, optional
         The weakest acceptable model. Default: "linearizable", or any if `protocols` are named.
@@ -97,7 +97,7 @@ class ProtocolSearch:
         The replica counts to try. Default: the two smallest odd counts that can `survive`.
     placements : int, optional
         How many placements are simulated for each setting. Default: 3, or one for each minute of
-        `budget_s`, up to 30.
+        `budget_s`, up to 30. A search that weighs "cost_per_month" against a bound adds up to four.
     strategy : {"auto", "halving", "grid", "random", "optuna"}, default "auto"
         How candidates are screened. "auto" follows the arithmetic estimate for a latency without
         faults, and is otherwise "halving". "optuna" needs the extra of that name.
@@ -105,7 +105,7 @@ class ProtocolSearch:
         How many candidates "random" and "optuna" try. Default: 30.
     tradeoff : str, optional
         The second metric of the Pareto front. Default: "cpu_us_per_command", or "latency_ms_p99" if
-        the objective is a cost or "unavailable_s".
+        the objective is a cost or "unavailable_s", or else "cost_per_month" if there are prices.
     seeds : int or iterable of int, default range(4)
         The seeds for screening. The finalists get as many of the following ones, at least four.
     budget_s : float, optional
@@ -197,6 +197,9 @@ class ProtocolSearch:
         disk_sync_ms: float | None = None,
         cpu_budget: int | None = None,
         gateway: bool = False,
+        witness: str | Sequence[str] | None = None,
+        read_replicas: str | Sequence[str] | None = None,
+        prices: "str | os.PathLike[str] | Mapping[str, Any] | None" = None,
         check_s_max: float = 60.0,
         progress: Progress | None = None,
     ) -> Self:
@@ -206,7 +209,7 @@ class ProtocolSearch:
         ----------
         network, workload, faults, clients, warmup_s, machine, spares, client_regions
             As for `compare`.
-        costs, disk_sync_ms, cpu_budget, gateway, check_s_max
+        costs, disk_sync_ms, cpu_budget, gateway, witness, read_replicas, prices, check_s_max
             As for `compare`.
         replicas : int or list of int, optional
             The replica counts to try, if the constructor does not give them.
@@ -230,7 +233,7 @@ class ProtocolSearch:
         """
         started_s = time.monotonic()
         self.set_params(**plain(self.get_params()))
-        goal = objective(self.minimize, self.maximize, self.require, self.tradeoff)
+        goal = objective(self.minimize, self.maximize, self.require, self.tradeoff, bool(prices))
         spec = faults if isinstance(faults, str | Schedule) else f"@{os.fspath(faults)}"
         has_faults = spec not in ("none", Schedule())
         screen, seeds = strategy_named(self.strategy, goal, has_faults), seeds_of(self.seeds)
@@ -239,7 +242,8 @@ class ProtocolSearch:
             "seconds": seconds, "warmup_s": warmup_s, "check_s_max": check_s_max, "spares": spares,
             "leader": leader, "replica_regions": replica_regions, "client_regions": client_regions,
             "costs": costs, "disk_sync_ms": disk_sync_ms, "cpu_budget": cpu_budget,
-            "gateway": gateway,
+            "gateway": gateway, "witness": witness, "read_replicas": read_replicas,
+            "prices": prices,
         }  # fmt: skip
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", InputWarning)
@@ -248,6 +252,7 @@ class ProtocolSearch:
             warnings.warn(warning.message, stacklevel=3)
         if gateway:
             check_gateway(given)
+        given.check_prices()
         goal = goal.located(given)
         limits = self._limits(goal, replicas, faults=has_faults)
         candidates, skipped = deployments(self.protocols, given, limits)
@@ -343,6 +348,7 @@ class ProtocolSearch:
             placements=placements,
             metrics=tuple(dict.fromkeys((goal.metric, *(r.subject for r in goal.requirements)))),
             faults=faults,
+            bounds=goal.requirements,
         )
 
     def _run(

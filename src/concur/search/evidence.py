@@ -108,7 +108,7 @@ class Evidence:
         """Return for how long a run must measure to judge a bound on latency."""
         given = self.evaluator.given
         kind, _, statistic = LATENCIES[bound.metric].rpartition("_")
-        clients = requests_by_region(given, given.region_of_clients())
+        clients = requests_by_region(given, given.client_groups())
         share = clients[bound.region] / clients.total() if bound.region else 1.0
         requests = max(REQUESTS_MIN, TAIL_REQUESTS_MIN / (1 - QUANTILES.get(statistic, 0.99)))
         needed_s = requests / max(self.rate * share * self._shares[kind], 1e-9)

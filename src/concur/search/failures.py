@@ -12,7 +12,6 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.comparison.losses import (
-    EACH_REGION,
     LOSS_AFTER_S_MAX,
     is_repeatable,
     loss_task,
@@ -119,17 +118,17 @@ def loss_tasks(
     """Return a run for each loss that the candidate must `survive`; `loss_task` has `span_s`."""
     before_s = given.warmup_s + LOSS_AFTER_S_MAX + failover_s(one.protocol)
     given = failure_setting(one, given, before_s + sum(span_s) if span_s else 0.0, commands_max)
-    placement = Placement(one.regions, given.region_of_clients())
+    placement = Placement(one.regions, given.region_of_clients(), given.read_replicas)
     lose = partial(loss_task, one.protocol, given, placement, seed=seed, span_s=span_s)
     if isinstance(survive, str):
-        regions = lost_regions(EACH_REGION, one.protocol, given, placement)
+        regions = lost_regions(f"each-{survive}", one.protocol, given, placement)
         return [_hitting_leader(lose(region)) for region in regions]
     task, tasks = lose(one.regions[0]), []
-    for hosts in _worst_hosts(one, survive):
+    for hosts in _worst_hosts(one, placement, survive):
         at_s = task.schedule.faults[0].at_s
         crashes = tuple(catalogue.Crash(at_s=at_s, host=host) for host in hosts)
         name = "+".join(hosts)
-        if len(set(one.regions)) > 1:
+        if len(set(placement.servers)) > 1:
             name += f" ({', '.join(dict.fromkeys(hosts.values()))})"
         tasks.append(replace(task, schedule=replace(task.schedule, faults=crashes), lost=name))
     return list(map(_hitting_leader, tasks))
@@ -162,19 +161,20 @@ def successors(task: Task) -> dict[str, str]:
     region_of = host_regions(protocol, config, regions)
     crashed = [fault.host for fault in task.schedule.faults if isinstance(fault, catalogue.Crash)]
     able = leader_candidates(protocol, config) or config.members
-    left = [h for h in able if (h not in crashed if crashed else region_of[h] != task.lost)]
+    down = task.setting.network.sites_of(task.lost or "")
+    left = [h for h in able if (h not in crashed if crashed else region_of[h] not in down)]
     determined = protocol.moves_leader or is_chain(protocol.request_paths(len(regions)))
     if not protocol.tags.leader or determined or able[0] in left:
         return {}
     return {region_of[host]: host for host in reversed(left)}
 
 
-def _worst_hosts(one: Deployment, count: int) -> Iterator[dict[str, str]]:
+def _worst_hosts(one: Deployment, placement: Placement, count: int) -> Iterator[dict[str, str]]:
     """Yield sets of `count` servers with their regions: each run of neighbours in the placement.
 
     Replicas are in the order of their chain, or by distance from the leader. So the sets include
     the leader with its nearest successors, the followers of its fastest quorum, and the tail of a
-    chain. Of sets that look alike, only the first is used.
+    chain. Of sets that look alike, only the first is used. Read replicas form sets of their own.
     """
     config = Config.of(one.protocol.roles(), len(one.regions), 0)
     chain = is_chain(one.protocol.request_paths(len(one.regions)))
@@ -187,6 +187,9 @@ def _worst_hosts(one: Deployment, count: int) -> Iterator[dict[str, str]]:
             if looks not in seen:
                 seen.add(looks)
                 yield hosts
+    readers = sorted(one.protocol.read_replica_ids, key=placement.region_of)
+    for first in range(max(len(readers) - count, 0) + 1) if count and readers else ():
+        yield {id: placement.region_of(id) for id in readers[first : first + count]}
 
 
 def noise_tasks(one: Deployment, given: Setting, seed: int) -> tuple[Task, Task]:

@@ -34,6 +34,7 @@ STEPS = (
     "2. Beyond loopback, fill in [security].",
 )
 CLIENTS = "The Python client is concur.serve.Client, given any of the addresses in [nodes]."
+LOCAL_READS = "Only clients that ask get local reads: READONLY in Redis, staleness_s in Python."
 CHAIN = "It follows the order of these names, and returns to it after a failure."
 OWN_CODE = "It imports {names}, which must be found from the directory in which it runs."
 
@@ -64,11 +65,12 @@ def write_deployment(
     """
     protocol, roles = best.protocol, best.protocol.roles()
     if isinstance(protocol, Profile):
-        return _write_product(protocol, server_regions(best), directory)
+        return _write_product(protocol, server_regions(best, setting), directory)
     runs_on_tcp(protocol)
     check_directory(directory)
-    config = Config.of(roles, len(best.regions), 0)
-    region_of, nodes = host_regions(protocol, config, best.regions), server_hosts(config, roles)
+    config = Config.of(roles, len(best.regions), 0, len(setting.read_replicas))
+    region_of = host_regions(protocol, config, best.regions + setting.read_replicas)
+    nodes, serving = server_hosts(config, roles), {*config.universe} - {*protocol.witness_ids}
     check_gateway(setting)
     etcd = gateway_api(setting) == "etcd"
     api, port = ("etcd", ETCD_PORT) if etcd else ("redis", REDIS_PORT)
@@ -80,6 +82,8 @@ def write_deployment(
     machine = "coordination" if etcd else "redis" if gateway else _name(setting.machine)
     paths = " ".join((*client_paths(protocol, setting, behind), CLIENTS))
     notes = ["", *textwrap.wrap(paths, 98)]
+    if protocol.get_params().get("staleness_s"):
+        notes.append(LOCAL_READS)
     if isinstance(protocol, ChainReplication):
         chain = config.members[: protocol.length(len(config.members))]
         members = ", ".join(f"{name} ({region_of[name]})" for name in chain)
@@ -90,6 +94,8 @@ def write_deployment(
     for i, node in enumerate(nodes):
         values: dict[str, Any] = {"cluster": directory.resolve().name or "concur", "node": node}
         values |= {"protocol": best.name, "machine": machine, "directory": f"{node}-storage"}
+        if setting.read_replicas:
+            values["members"] = list(config.members)
         if candidates := leader_candidates(protocol, config):
             values["preferred_leader"] = candidates[0]
         if setting.costs.thrifty_ns and protocol.allows_thrifty(len(config.members)):
@@ -101,7 +107,7 @@ def write_deployment(
             for j, name in enumerate(nodes)
         }
         values["listen"] = {
-            api: f"127.0.0.1:{port + i}" if gateway and node in config.members else "",
+            api: f"127.0.0.1:{port + i}" if gateway and node in serving else "",
             "admin": f"127.0.0.1:{ADMIN_PORT + i}",
         }
         start = shell_command("concur", "serve", "--config", Path(f"{node}.toml"))
@@ -116,9 +122,9 @@ def write_deployment(
     return [directory / f"{node}.toml" for node in nodes]
 
 
-def server_regions(best: Deployment) -> dict[str, str]:
+def server_regions(best: Deployment, setting: Setting) -> dict[str, str]:
     """Return the region of each server of a profile."""
-    return {f"r{at}": region for at, region in enumerate(best.regions, 1)}
+    return {f"r{at}": region for at, region in enumerate(best.regions + setting.read_replicas, 1)}
 
 
 def _write_product(profile: Profile, regions: dict[str, str], directory: Path) -> list[Path]:

@@ -16,13 +16,13 @@ from concur.comparison.placement import requests_by_region
 from concur.comparison.results import ROW_METRICS, Row, values_of
 from concur.comparison.setting import Setting
 from concur.errors import BadInput
-from concur.simulate.named_metrics import METRICS
+from concur.simulate.named_metrics import COST, METRICS
 
 NAMES = (*ROW_METRICS, "machines")
 COMPARISONS = {"<=": operator.le, ">=": operator.ge, "<": operator.lt, ">": operator.gt}
 COSTS = (
     "machines", "cpu_us_per_command", "commands_per_cpu_s", "messages_per_command",
-    "bytes_per_command",
+    "bytes_per_command", COST,
 )  # fmt: skip
 DOWNTIMES = {metric: field for field, metric in OUTAGES.items()}
 BY_REGION = (*LATENCIES, *DOWNTIMES)
@@ -125,6 +125,8 @@ class Requirement(msgspec.Struct, frozen=True):
         floor = row.runs[0].floor
         if self.metric in LATENCIES and "<" in self.comparison and floor is not None:
             return (floor.value(self.metric, self.region) or 0.0) > self.bound
+        if self.metric == COST and "<" in self.comparison and row.bill:
+            return row.bill.nodes > self.bound
         return self.metric == "machines" and self.miss(row) is not None
 
     def judged(self, row: Row) -> str:
@@ -188,21 +190,31 @@ class Objective(msgspec.Struct, frozen=True):
         return self.metric in DOWNTIMES or any(r.metric in BY_REGION for r in self.requirements)
 
     def located(self, given: Setting) -> "Objective":
-        """Return it with the network's names for regions. Raises BadInput if one has no client."""
-        requirements = []
+        """Return it with the network's names for regions.
+
+        A bound for a region whose clients are reported by zone applies to each zone. Raises
+        BadInput if a region has no client, or the cost has no prices.
+        """
+        if given.prices is None and COST in (*self.metrics, self.tradeoff):
+            raise BadInput(f"metric {COST}: needs prices, expected --prices FILE or example")
+        network, requirements = given.network, []
         for one in self.requirements:
-            if one.region is not None:
-                try:
-                    region = given.network.region(one.region)
-                except BadInput as error:
-                    raise BadInput(f"requirement {one}: {error}") from None
-                if region not in (homes := +requests_by_region(given, given.region_of_clients())):
-                    raise BadInput(
-                        f"requirement {one}: {region} has no clients, expected one of "
-                        f"{', '.join(homes)}"
-                    )
-                one = msgspec.structs.replace(one, region=region)
-            requirements.append(one)
+            if one.region is None:
+                requirements.append(one)
+                continue
+            try:
+                region = network.region(one.region)
+            except BadInput as error:
+                raise BadInput(f"requirement {one}: {error}") from None
+            homes = +requests_by_region(given, given.client_groups())
+            if not (own := [home for home in homes if region in (home, network.region_of(home))]):
+                why = "has no clients"
+                if network.region_of(region) in homes:
+                    why = "is measured with its region unless --client-regions names only zones"
+                raise BadInput(
+                    f"requirement {one}: {region} {why}, expected one of {', '.join(homes)}"
+                )
+            requirements += [msgspec.structs.replace(one, region=home) for home in own]
         return msgspec.structs.replace(self, requirements=tuple(requirements))
 
     def loss(self, row: Row, name: str | None = None) -> float:
@@ -244,7 +256,11 @@ class Objective(msgspec.Struct, frozen=True):
 
 
 def objective(
-    minimize: str | None, maximize: str | None, require: str | Iterable[str], tradeoff: str | None
+    minimize: str | None,
+    maximize: str | None,
+    require: str | Iterable[str],
+    tradeoff: str | None,
+    priced: bool = False,
 ) -> Objective:
     """Parse the arguments of a search. Raises BadInput."""
     if minimize is not None and maximize is not None:
@@ -259,7 +275,8 @@ def objective(
         given, other = ("minimize", "maximize") if maximize is None else ("maximize", "minimize")
         raise BadInput(f"{given} {name}: would find the worst candidate, expected {other} {name}")
     if tradeoff is None:
-        tradeoff = "latency_ms_p99" if name in (*COSTS, "unavailable_s") else "cpu_us_per_command"
+        cost = COST if priced else "cpu_us_per_command"
+        tradeoff = "latency_ms_p99" if name in (*COSTS, "unavailable_s") else cost
     if _known(tradeoff) == name:
         raise BadInput(f"tradeoff {tradeoff}: is the objective, expected another metric")
     texts = [require] if isinstance(require, str) else require

@@ -11,7 +11,7 @@ from concur.diagrams.canvas import WIDE_IN, Chart, canvas, short
 from concur.simulate.networks import Network
 
 CAPTION = (
-    "Regions with a short round trip are close together. Filled marks hold replicas, and the star "
+    "Regions with a short round trip are close together. Filled marks hold voters, and the star "
     "the leader. The figures are the median latency of each region's clients."
 )
 SPREAD_STEPS = 100
@@ -21,10 +21,17 @@ def placement_map(network: Network, row: Row) -> Chart:
     """Draw the regions that have replicas or clients. Needs matplotlib."""
     import numpy as np
 
-    replicas, latency = Counter(row.replica_regions), row.latency_ms_by_region
-    regions = list(dict.fromkeys((*replicas, *latency, *network.regions[:2])))
+    latency = row.latency_ms_by_region
+    # Among several regions, the zones of one would be drawn on top of each other.
+    place = network.region_of if len(network.whole_regions()) > 1 else str
+    replicas = Counter(map(place, row.replica_regions))
+    roles = {"witness": row.witness_regions, "read replica": row.read_replica_regions}
+    homes = (site for name in latency for site in network.sites_of(name))
+    site = {place(one): one for one in network.regions}
+    regions = list(dict.fromkeys(map(place, (*row.server_regions, *homes, *list(site)[:2]))))
+    sites = [site[region] for region in regions]
     # Classical scaling, refined by stress majorization. Roots keep near regions legible.
-    wanted = np.sqrt([[round_trip_ns(network, a, b) * (a != b) for b in regions] for a in regions])
+    wanted = np.sqrt([[round_trip_ns(network, a, b) * (a != b) for b in sites] for a in sites])
     centre = np.eye(len(regions)) - 1 / len(regions)
     points = np.linalg.eigh(-centre @ wanted**2 @ centre)[1][:, :-3:-1]
     points *= np.where(points[0] < 0, -1, 1)
@@ -36,7 +43,7 @@ def placement_map(network: Network, row: Row) -> Chart:
     with canvas(WIDE_IN, 5.0) as (drawn, _):
         axes = drawn.subplots()
         for region, (x, y) in at.items():
-            count, leads = replicas[region], region == row.leader_region
+            count, leads = replicas[region], region == place(row.leader_region or "")
             for other in replicas if count else ():
                 axes.plot((x, at[other][0]), (y, at[other][1]), color=colour, linewidth=0.6)
             axes.scatter(
@@ -44,6 +51,7 @@ def placement_map(network: Network, row: Row) -> Chart:
                 facecolors=colour if count else "none", edgecolors=colour if count else MUTED,
             )  # fmt: skip
             label = short(region, 24) + f" ({count})" * (count > 1)
+            label += "".join(f", {role}" for role in roles if region in map(place, roles[role]))
             label += f", {figure(latency[region]['p50'])} ms" if region in latency else ""
             axes.annotate(
                 label, (x, y), (0, 10), textcoords="offset points", ha="center", color=INK

@@ -8,10 +8,13 @@ from concur._internal.plural import listed
 from concur._internal.text import shell_command
 from concur.base import Protocol
 from concur.comparison import summary as plain
+from concur.comparison.bills import cost_line
 from concur.comparison.conditions import round_trips
 from concur.comparison.failure_tables import Table, loss_table
+from concur.comparison.findings import staleness
 from concur.comparison.formatting import counted, figure
 from concur.comparison.results import separated
+from concur.comparison.roles import OPTIONS
 from concur.comparison.run import shortest_outage_s
 from concur.comparison.setting import Setting
 from concur.node import Config
@@ -70,7 +73,7 @@ def opening(found: SearchResult, best: Trial) -> list[str]:
         assumed.append("bounded clock drift")
     return [
         f"{verb} {name(best)}.", plain.latency(best.row), failure, room,
-        plain.assumed(found.setting, *assumed),
+        plain.assumed(found.setting, *assumed), *cost_line(best.row, found.setting.prices),
     ]  # fmt: skip
 
 
@@ -81,6 +84,9 @@ def verdicts(found: SearchResult, best: Trial) -> Iterator[str]:
         yield f"  Settings: {shell_command(specification(best))}"
     if goal.metric not in ("latency_ms_p50", "latency_ms_p99"):
         yield f"Objective: {_with_range(best, goal.metric)}."
+    if best.row.read_replica_regions and best.row.guarantee != "linearizable":
+        yield f"Local reads are not linearizable: they guarantee {best.row.guarantee} consistency."
+        yield from staleness([best.row])
     for one in goal.requirements:
         verdict, _, why = found.verdicts[str(one)].partition(": ")
         yield f"{verdict.capitalize()}: {one.judged(best.row)}{f', but {why}' if why else ''}."
@@ -119,6 +125,7 @@ def name(trial: Trial, other: Trial | None = None) -> str:
         own = trial.deployment.protocol.get_params().items()
         if trial.deployment.regions != other.deployment.regions:  # times follow the placement
             theirs |= {k: v for k, v in own if k in trial.deployment.tuned and k.endswith("_s")}
+        theirs |= {k: v for k, v in own if k in OPTIONS}  # the placement names the roles
         changed = ", ".join(f"{k}={parameter_text(v)}" for k, v in own if v != theirs.get(k))
         text += f" ({changed})" if changed else ""
     unpinned = isinstance(trial.deployment.protocol, Profile)
@@ -142,8 +149,16 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
     lost = counted(protocol.crash_tolerance(len(regions)), "replica")
     if not protocol.crash_tolerance(len(regions)):
         survives = "It tolerates no failure"
-    elif not overloaded_servers(protocol, regions, "region"):
+    elif not overloaded_servers(protocol, regions, "region", found.setting.network):
         survives = f"It survives the loss of {lost}, or of any one region"
+    elif not overloaded_servers(protocol, regions, "zone"):
+        survives = (
+            f"Note that it survives the loss of {lost} or any one zone, but not of every region"
+        )
+    elif found.setting.network.zones:
+        survives = (
+            f"Note that it survives the loss of {lost}, but not of every zone (--survive zone)"
+        )
     elif len(found.setting.network.regions) > 1:
         survives = (
             f"Note that it survives the loss of {lost}, but not of every region (--survive region)"
@@ -210,7 +225,9 @@ def client_paths(protocol: Protocol, given: Setting, gateway: Trial | None) -> I
 def _plain(metric: str) -> str:
     """Return a metric's name in words, such as "read latency p99"."""
     return (
-        re.sub(r"_(ms|us)(?=_)", "", metric).replace("unavailable_s", "downtime").replace("_", " ")
+        re.sub(r"_(ms|us)(?=_)|_per_month", "", metric)
+        .replace("unavailable_s", "downtime")
+        .replace("_", " ")
     )
 
 
@@ -255,10 +272,10 @@ def _aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
 def losses(found: SearchResult, trial: Trial) -> Table:
     """Return the table of `compare --lose` for the losses of a finalist."""
     table = loss_table({trial.row.protocol: trial.row.losses})
-    if found.survive == "region":
-        return table
+    if isinstance(found.survive, str):
+        return table._replace(title=f"Loss of a {found.survive}")
     caption = table.caption.partition(". ")[0] + "."
-    return table._replace(title=f"Loss of {counted(int(found.survive), 'server')}", caption=caption)
+    return table._replace(title=f"Loss of {counted(found.survive, 'server')}", caption=caption)
 
 
 def _loss_lines(found: SearchResult, trial: Trial) -> Iterator[str]:

@@ -5,6 +5,7 @@ from html import escape
 from typing import TYPE_CHECKING
 
 from concur._internal.drawing.palette import INK, MUTED, looks
+from concur.comparison.bills import bill_tables
 from concur.comparison.formatting import figure
 from concur.comparison.report.page import document, reproduce, section
 from concur.comparison.summary import placement
@@ -39,7 +40,9 @@ def html(found: SearchResult, *, command: str = "") -> str:
     facts = {
         "objective": str(goal),
         "requirements": ", ".join(map(str, goal.requirements)) or "none",
-        "survives": "a region" if found.survive == "region" else f"{found.survive} down",
+        "survives": f"a {found.survive}"
+        if isinstance(found.survive, str)
+        else f"{found.survive} down",
         "network": given.network.label,
         "workload": given.workload.name,
         "faults": found.faults,
@@ -85,6 +88,7 @@ def html(found: SearchResult, *, command: str = "") -> str:
         parts.append(_section("Details", _list(line for line in more if line not in lines)))
         rows = (map(_text, cells) for cells in words.latency_cells(best))
         parts.append(_section("Expected latency", _table(("clients in", "p50 ms", "p99 ms"), rows)))
+        parts += map(section, bill_tables({best.row.protocol: best.row}, given.prices))
         if best.row.losses:
             parts.append(section(words.losses(found, best)))
     cut = f"Only the best {ROWS_MAX} are listed." if len(found.trials) > ROWS_MAX else ""

@@ -9,7 +9,6 @@ import msgspec
 
 from concur._internal.text import shell_command
 from concur.comparison.faults import shared_schedule
-from concur.comparison.losses import EACH_REGION
 from concur.comparison.setting import Setting
 from concur.errors import BadInput, InputWarning
 from concur.parts.profile import Profile
@@ -22,6 +21,7 @@ from concur.workloads import Recorded
 
 PASSED_ON = (
     "workload", "machine", "clients", "client_regions", "costs", "disk_sync_ms", "cpu_budget",
+    "prices",
 )  # fmt: skip
 WIDE = str.maketrans(",+", "\N{FULLWIDTH COMMA}\N{FULLWIDTH PLUS SIGN}")
 """These characters separate regions in a list. Within a name, their wide forms match them."""
@@ -57,15 +57,16 @@ def compare_command(trial: Trial, evaluator: Evaluator, conditions: Mapping[str,
     options |= {"seeds": f"{seeds[0]}:{seeds[-1] + 1}", "replicas": len(one.regions)}
     if len(given.network.regions) > 1:
         options |= {"replica_regions": one.regions, "leader": one.regions[0]}
+    options |= {"witness": given.witnesses or None, "read_replicas": given.read_replicas or None}
     if evaluator.faults != "none":
         options["faults"] = evaluator.faults
     if one.protocol.tags.membership:
         options["spares"] = given.spares
     if one.protocol.tags.consistency != "linearizable":
         options["consistency"] = one.protocol.tags.consistency
-    if evaluator.survive == "region" and failure_setting(one, given) == given:
+    if isinstance(evaluator.survive, str) and failure_setting(one, given) == given:
         # The losses of a profile each have another leader.
-        options["lose"] = None if isinstance(one.protocol, Profile) else EACH_REGION
+        options["lose"] = None if isinstance(one.protocol, Profile) else f"each-{evaluator.survive}"
     words = ["concur", "compare", *map(_specification, _sharing_faults(trial, evaluator))]
     for name, value in options.items():
         if value is not None:
@@ -78,7 +79,7 @@ def _word(name: str, value: Any) -> str:
         return str(os.fspath(value))
     if isinstance(value, str | int | float):
         return str(value).removesuffix(".0") if isinstance(value, float) else str(value)
-    if name.endswith("regions"):
+    if name.endswith(("regions", "witness", "read_replicas")):
         return ",".join(region.translate(WIDE) for region in value)
     return f"{name.upper()}_FILE"
 
@@ -92,7 +93,7 @@ def _network(source: Any, given: Setting) -> Any:
         try:
             network(source)
         except BadInput:
-            names = [region.translate(WIDE) for region in given.network.regions]
+            names = [region.translate(WIDE) for region in given.network.whole_regions()]
             return with_regions(os.fspath(source), names)
     return source
 

@@ -127,6 +127,7 @@ class Trial(msgspec.Struct, frozen=True):
             "replica_regions": list(self.deployment.regions),
             "leader_region": row.leader_region,
             "machines": row.machines,
+            **row.sites_json(),
             "metrics": {name: row.figures.get(name) for name in ROW_METRICS},
             "spread": row.spread,
             "latency_ms_by_region": latency_by_region(row),
@@ -267,8 +268,8 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
         for rank, trial in enumerate(self.trials, 1):
             plain = trial.as_json()
             record = {k: v for k, v in plain.items() if not isinstance(v, dict | list)}
-            record.pop("noise", None)
-            record.pop("bottleneck", None)
+            for name in ("noise", "bottleneck", "bill"):
+                record.pop(name, None)
             record |= {"rank": rank, "pareto": trial.index in front, "seeds": len(plain["seeds"])}
             record["replica_regions"] = ",".join(trial.deployment.regions)
             record["estimate_ms"] = trial.deployment.estimate_ms
@@ -311,6 +312,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
             "simulated_s": self.simulated_s,
             "network": given.network.label,
             "workload": given.workload.name,
+            "prices": msgspec.to_builtins(given.prices),
             "faults": self.faults,
             "seconds": given.seconds,
             "warmup_s": given.warmup_s,

@@ -10,24 +10,28 @@ import msgspec
 
 from concur._internal.gc_pause import gc_paused
 from concur.base import Protocol
-from concur.comparison.candidates import Candidate, Named, candidate, skip_reason
+from concur.comparison.candidates import Candidate, Named, candidate, skip_reason, too_weak
+from concur.comparison.roles import with_roles
 from concur.comparison.setting import Setting
 from concur.errors import BadInput, whole
 from concur.histories.weaker.catalogue import implies, parse
 from concur.node import Config
 from concur.parts.profile import Profile
+from concur.parts.roles import RoleProtocol
 from concur.parts.signatures import SIGNATURES
 from concur.parts.transactions.protocol import ShardedProtocol
 from concur.protocols import all_protocols, profiles
 from concur.runtime.tolerance import Tier, tiers_of
-from concur.search.placements import Arithmetic, Paths, Regions
+from concur.search.objective import Requirement
+from concur.search.placements import Arithmetic, Paths, Regions, ReplicaRead
 from concur.search_hints import SearchContext
+from concur.simulate.networks import Network
 
 CANDIDATES_MAX = 100_000
 
 
 class Deployment(msgspec.Struct, frozen=True):
-    """A candidate: a protocol with its parameters, and the region of each replica.
+    """A candidate: a protocol with its parameters, and the site of each voter.
 
     `name` selects the protocol on a command line. `choices` are the decisions that led here, each
     as a name and a value, and `estimate_ms` is the objective's latency by round-trip arithmetic.
@@ -71,6 +75,7 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     placements: int
     metrics: tuple[str, ...]
     faults: bool
+    bounds: tuple[Requirement, ...] = ()
 
 
 class _Wanted(NamedTuple):
@@ -83,8 +88,8 @@ class _Wanted(NamedTuple):
 
 def replica_counts(given: int | Iterable[int] | None, survive: int | str) -> tuple[int, ...]:
     """Return the counts to try; by default the two smallest odd ones that can `survive`."""
-    if survive != "region" and (type(survive) is not int or not 0 <= survive < 500):
-        raise BadInput(f"survive: {survive!r}, expected region, or a number of machines")
+    if survive not in ("region", "zone") and (type(survive) is not int or not 0 <= survive < 500):
+        raise BadInput(f"survive: {survive!r}, expected region, zone, or a number of machines")
     if given is None:
         least = 2 * survive + 1 if isinstance(survive, int) else 3
         return least, least + 2
@@ -94,9 +99,14 @@ def replica_counts(given: int | Iterable[int] | None, survive: int | str) -> tup
     return tuple(dict.fromkeys(counts))
 
 
-def overloaded_servers(protocol: Protocol, regions: Regions, survive: int | str) -> int:
-    """Return by how many servers a placement fails to `survive`; 0 if it survives."""
-    return _excess(_tiers(protocol, len(regions)), survive, regions)
+def overloaded_servers(
+    protocol: Protocol, regions: Regions, survive: int | str, network: Network | None = None
+) -> int:
+    """Return by how many servers a placement of voters fails to `survive`; 0 if it survives.
+
+    Without the `network`, each site counts as a region.
+    """
+    return _excess(_tiers(protocol, len(regions)), survive, network, regions)
 
 
 def _tiers(protocol: Protocol, replicas: int) -> tuple[Tier, ...]:
@@ -105,7 +115,11 @@ def _tiers(protocol: Protocol, replicas: int) -> tuple[Tier, ...]:
     return members, *tiers_of(protocol, config)
 
 
-def _excess(tiers: tuple[Tier, ...], survive: int | str, regions: Regions) -> int:
+def _excess(
+    tiers: tuple[Tier, ...], survive: int | str, network: Network | None, regions: Regions
+) -> int:
+    if survive == "region" and network and network.zones:
+        regions = tuple(map(network.region_of, regions))
     return _excess_of_pattern(tiers, survive, tuple(map(regions.index, regions)))
 
 
@@ -131,6 +145,8 @@ def deployments(
     """
     wanted, skipped = _protocols(protocols, given, limits.consistency)
     _check_grid(limits.param_grid, [each.candidate for each in wanted])
+    if protocols is None and limits.consistency is None:
+        limits = msgspec.structs.replace(limits, consistency="linearizable")
     space = _Space(given, limits)
     found: dict[tuple[Protocol, Regions], Deployment] = {}
     for want in wanted:
@@ -248,7 +264,7 @@ class _Space:
                 msgspec.structs.replace(self.given, leader=leader)
             )
         arithmetic, survive = self._arithmetic[leader], self.limits.survive
-        if leader not in (None, *arithmetic.regions):
+        if not arithmetic.homes:
             raise BadInput(
                 f"leader region {leader}: expected one of {', '.join(arithmetic.regions)}"
             )
@@ -260,19 +276,23 @@ class _Space:
         for shape, example in shapes.items():
             count, paths = shape[:2]
             if (leader, shape) not in self._shortlists:
-                excess = partial(_excess, _tiers(example, count), survive)
+                excess = partial(_excess, _tiers(example, count), survive, self.given.network)
                 self._shortlists[leader, shape] = arithmetic.shortlist(
-                    paths, count, self.limits.metrics, self.limits.placements, excess
-                )
+                    paths, count, self.limits.metrics, self.limits.placements, excess,
+                    self.limits.bounds, survive,
+                )  # fmt: skip
             if not self._shortlists[leader, shape]:
-                lost = "a region" if survive == "region" else f"{survive} of its machines"
+                lost = f"a {survive}" if isinstance(survive, str) else f"{survive} of its machines"
+                places = {*arithmetic.regions, *self.given.witnesses}
+                if survive == "region":
+                    places = set(map(self.given.network.region_of, places))
                 self.problem = f"no placement of {count} replicas survives the loss of {lost}"
                 if not shape[2]:
                     self.problem += ", since it tolerates no crash; see --survive 0"
-                elif survive == "region" and len(arithmetic.regions) < 3:
+                elif isinstance(survive, str) and len(places) < 3:
                     self.problem += (
-                        f", since a majority needs replicas in three regions, and they may only "
-                        f"be in {' and '.join(arithmetic.regions)}"
+                        f", since a majority needs replicas in three {survive}s, and they may only "
+                        f"be in {' and '.join(sorted(places))}"
                     )
             for rank, regions in enumerate(self._shortlists[leader, shape]):
                 estimate_ms, _ = arithmetic.estimate_ms(paths, regions, self.limits.metrics[0])
@@ -291,6 +311,7 @@ class _Space:
     ) -> Iterator[tuple[Protocol, dict[str, int]]]:
         """Yield each valid setting of a protocol, with the index of each parameter's value."""
         trip, one, base = arithmetic.round_trip_ms, want.candidate, want.candidate.protocol
+        regions += self.given.witnesses + self.given.read_replicas
         context = SearchContext(
             replicas=replicas,
             round_trip_s=max(trip[a][b] for a in regions for b in regions) / 1e3
@@ -299,6 +320,10 @@ class _Space:
             faults=self.limits.faults,
         )
         grid = base.search_space(context) if want.tunable else {}
+        model = self.limits.consistency
+        may_lag = want.tunable and self.given.read_replicas and isinstance(base, RoleProtocol)
+        if may_lag and model and (allowed := parse(model)).consistency.name == "bounded-staleness":
+            grid["staleness_s"] = 0.0, allowed.parameter / 1e9
         grid |= _own(self.limits.param_grid, base)
         grid = {name: values for name, values in grid.items() if name not in one.fixed}
         for indices in product(*(range(len(values)) for values in grid.values())):
@@ -307,7 +332,9 @@ class _Space:
                 **{name: grid[name][i] for name, i in chosen.items()}
             )
             try:
-                protocol.validate(replicas)
+                protocol = with_roles(protocol, self.given, replicas).validate(replicas)
+                if model and (why := too_weak(protocol, model)):
+                    raise BadInput(f"{why}; see --consistency")
             except BadInput as error:
                 self.problem = str(error).removeprefix(f"{protocol.label}: ")
                 if _own(self.limits.param_grid, base):
@@ -321,4 +348,8 @@ def _shape(protocol: Protocol, replicas: int) -> tuple[int, Paths, int, tuple[Ti
     config = Config.of(protocol.roles(), replicas, 0)
     count = len(config.members)  # some protocols have a fixed number of replicas
     tiers = tiers_of(protocol, config)
-    return count, protocol.request_paths(count), protocol.crash_tolerance(count), tiers
+    read, write = protocol.request_paths(count)
+    if protocol.read_replica_ids:
+        local = protocol.tags.consistency != "linearizable"
+        read = ReplicaRead(read.via, read.quorum, read.rounds, local)
+    return count, (read, write), protocol.crash_tolerance(count), tiers

@@ -105,6 +105,10 @@ METRICS: dict[str, Metric] = {
             "abort_percent", "aborts %", "%", "lower",
             "attempts at a transaction that aborted; the client then tries again",
         ),
+        Metric(
+            "cost_per_month", "cost/month", "a month", "lower",
+            "price of all servers, and of the traffic between sites at the offered load", 0,
+        ),
     )
 }  # fmt: skip
 """Every metric by name, in display order."""
@@ -113,6 +117,8 @@ FRESHNESS = tuple(name for name in METRICS if name.startswith(("stale", "visibil
 """The metrics that only `compare` and `search` measure (`concur.comparison.freshness`)."""
 TRANSACTIONAL = ("read_rounds", "read_rounds_max", "write_rounds", "abort_percent")
 """Likewise, for protocols with transactions over shards (`concur.comparison.transactions`)."""
+COST = "cost_per_month"
+"""Likewise, with prices (`concur.simulate.prices`)."""
 
 
 def metric(name: str) -> Metric:

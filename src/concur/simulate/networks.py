@@ -11,11 +11,12 @@ returns a preset and `network("rtt.csv")` reads a file; docs/reference/networks.
 
 import os
 import re
+from collections import Counter
 from collections.abc import Sequence
 from decimal import ROUND_HALF_EVEN, Context, Decimal
 from functools import lru_cache
 from importlib.resources import files
-from itertools import cycle
+from itertools import cycle, islice
 from pathlib import Path
 from typing import Any
 
@@ -124,9 +125,10 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
         return _delay_table(self.distribution, mean_ns, round(mean_ns * self.jitter))
 
     def round_trips_ms(self) -> list[float]:
-        """Return the mean round trip of each pair of different regions."""
-        ns = self.one_way_ns
-        return [(ns[a][b] + ns[b][a]) / 1e6 for a in range(len(ns)) for b in range(a)]
+        """Return the mean round trip of each pair of sites in different regions."""
+        ns, region = self.one_way_ns, list(map(self.region_of, self.regions))
+        pairs = ((a, b) for a in range(len(ns)) for b in range(a) if region[a] != region[b])
+        return [(ns[a][b] + ns[b][a]) / 1e6 for a, b in pairs]
 
     def lacks(self, needs: tuple[str, ...]) -> tuple[str, ...]:
         """Return the `needs` that this network does not meet: separate regions share no switch."""
@@ -146,10 +148,20 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
             raise BadInput(f"network {self.name}: cannot place {n} clients, expected 0 or more")
         return self.spread(self.client_regions or self.whole_regions(), n)
 
-    def spread(self, names: Sequence[str], n: int) -> tuple[str, ...]:
-        """Return n sites, round robin over `names`. A region gives each of its zones in turn."""
-        turns = {name: cycle(self.sites_of(name)) for name in names}
-        return tuple(next(turns[names[i % len(names)]]) for i in range(n))
+    def spread(self, names: Sequence[str], n: int, taken: Sequence[str] = ()) -> tuple[str, ...]:
+        """Return n sites, round robin over `names`.
+
+        A region gives the zone that is least used so far, counting the sites in `taken`.
+        """
+        used, found = Counter(taken), []
+        for zones in islice(cycle(map(self.sites_of, names)), n):
+            found.append(min(zones, key=used.__getitem__))
+            used[found[-1]] += 1
+        return tuple(found)
+
+    def count_in(self, name: str, sites: Sequence[str]) -> int:
+        """Return how many of `sites` lie in the region or zone `name`."""
+        return sum(map(sites.count, self.sites_of(name)))
 
     def whole_regions(self) -> tuple[str, ...]:
         """Return the regions, with one name for all the zones of each."""

@@ -51,6 +51,11 @@ class Prices(msgspec.Struct, frozen=True):
     gb_between_zones: dict[str, float]
     gb_between_regions: dict[str, float]
 
+    @property
+    def unit(self) -> str:
+        """The unit of a bill, as in "USD a month"."""
+        return f"{self.currency} a month".lstrip()
+
     def bill(
         self,
         network: Network,

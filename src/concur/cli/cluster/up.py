@@ -253,8 +253,9 @@ def _placed(
     if len(servers) > replicas:
         raise BadInput(f"--replica-regions: {len(servers)} regions, expected at most {replicas}")
     note_unplaced("replica", servers or found.replica_regions, replicas)
-    servers = servers or found.place_replicas(replicas)
-    clients = tuple(dict.fromkeys(clients or found.client_regions or servers))
+    servers = found.spread(servers, replicas) or found.place_replicas(replicas)
+    homes = clients or found.client_regions or servers
+    clients = tuple(dict.fromkeys(site for name in homes for site in found.sites_of(name)))
     return replace(found, replica_regions=servers, client_regions=clients)
 
 

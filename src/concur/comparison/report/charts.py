@@ -305,6 +305,33 @@ def sweep(found: Results, ax: "Axes | None" = None) -> Chart:
         return Chart(drawn, "sweep", "Throughput against latency", "; ".join(described))
 
 
+def cost(found: Results, ax: "Axes | None" = None) -> Chart:
+    """Draw each protocol's monthly cost against its latency, from the median to the p99."""
+    rows, look, prices = [r for r in found.rows if r.bill], appearance(found), found.setting.prices
+    assert prices is not None
+    with canvas(WIDE_IN, max(3.6, 0.6 + 0.17 * len(rows)), ax) as (drawn, size):
+        axes = ax or drawn.subplots()
+        for row in rows:
+            chosen = look[row.protocol]
+            axes.plot(
+                [_number(row, "latency_ms_p50"), _number(row, "latency_ms_p99")],
+                [_number(row, "cost_per_month")] * 2, color=chosen.colour, linestyle=chosen.line,
+                marker=chosen.marker, markevery=[0], linewidth=1.4, label=row.protocol,
+            )  # fmt: skip
+        axes.margins(0.05, 0.15)
+        axes.set_xlabel("latency, ms")
+        axes.set_ylabel(f"cost, {prices.unit}", parse_math=False)
+        axes.set_title(prices.name, loc="left", color=MUTED, parse_math=False)
+        axes.ticklabel_format(useOffset=False, style="plain")
+        axes.grid(True)
+        if ax is None:
+            right = 1 - _room(rows) - 0.05
+            drawn.subplots_adjust(left=0.08, right=right, top=1 - 0.3 / size, bottom=0.45 / size)
+            _legend(drawn, rows, look, size)
+        what = "; ".join(f"{r.protocol}: {figure(r.cost_per_month)} {prices.unit}" for r in rows)
+        return Chart(drawn, "cost", "Cost against latency", what)
+
+
 def _overlaid(found: Results, name: str, ax: "Axes") -> None:
     """Draw the chart `timeline` or `latency`, which otherwise has several panels, into one."""
     for row in drawable(found):
@@ -328,7 +355,7 @@ def _overlaid(found: Results, name: str, ax: "Axes") -> None:
 
 
 def figure_of(found: Results, name: str, ax: "Axes | None" = None) -> "Figure":
-    """Return the chart `latency`, `regions`, `timeline` or `sweep` as a pyplot figure, or in `ax`.
+    """Return the chart of `Comparison.plot_NAME` as a pyplot figure, or in `ax`.
 
     Raises BadInput if matplotlib is missing or the comparison has no data for it.
     """
@@ -336,6 +363,9 @@ def figure_of(found: Results, name: str, ax: "Axes | None" = None) -> "Figure":
     found, _ = numbered(found)
     if name == "sweep" and not any(row.sweep for row in found.rows):
         raise BadInput("plot_sweep: there is no sweep, expected compare(..., sweep=True)")
+    if name == "cost" and not any(row.bill for row in found.rows):
+        raise BadInput("plot_cost: no protocol has a cost, expected compare(..., prices=FILE)")
+    single = {"regions": regions, "sweep": sweep, "cost": cost}
     if not any(row.figures.get("latency_ms_p50") for row in found.rows):
         raise BadInput(f"plot_{name}: no protocol has metrics, expected a valid run with answers")
     if ax is not None:
@@ -343,17 +373,16 @@ def figure_of(found: Results, name: str, ax: "Axes | None" = None) -> "Figure":
 
         if not isinstance(ax, Axes):
             raise BadInput(f"plot_{name}: ax is {ax!r:.60}, expected one matplotlib Axes")
-        if name in ("regions", "sweep"):
-            (regions if name == "regions" else sweep)(found, ax)
+        if name in single:
+            single[name](found, ax)
         else:
             _overlaid(found, name, ax)
         ax.legend()
         return ax.figure.figure
     draw: dict[str, Callable[[Results], Chart]] = {
         "latency": quantiles if len(drawable(found)) > CURVES_MAX else latencies,
-        "regions": regions,
         "timeline": timeline,
-        "sweep": sweep,
+        **single,
     }
     token = WITH_PYPLOT.set(True)
     try:

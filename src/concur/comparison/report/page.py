@@ -15,6 +15,7 @@ from concur._internal.drawing.palette import DASHES, Look
 from concur._internal.output import write_whole
 from concur._internal.plural import listed
 from concur.comparison import conditions
+from concur.comparison.bills import bill_tables
 from concur.comparison.failure_tables import Table, failure_tables
 from concur.comparison.findings import (
     favours_near_clients,
@@ -76,6 +77,7 @@ def html(found: Results, *, command: str = "") -> str:
         _table(found, legend),
         _transactions(found) if found.is_transactional else _freshness(found),
         _regions(found),
+        *map(section, bill_tables({r.protocol: r for r in found.rows}, found.setting.prices)),
         *map(section, failure_tables(found)),
         _charts(found),
         _checked(found),
@@ -281,7 +283,7 @@ def _metric_table(
 
 
 def section(table: Table) -> str:
-    """Return a table about failures as a section of a report."""
+    """Return a table as a section of a report."""
     return (
         f'<section aria-label="{table.title}"><h2>{table.title}</h2>'
         f'<div class="wide" tabindex="0" role="region" aria-label="Table: {table.title}">'
@@ -335,6 +337,7 @@ BARS = (
     ("bytes_per_command", "Bytes per command", "Clients included.", "bytes per command"),
 )
 SWEEP = "The offered load rises along each line, without faults. A ring marks the knee."
+COST = "The mark is the median latency, and its line ends at the 99th percentile."
 TIMELINE = (
     "Answered commands per second in seed {seed}; each panel has its own scale. Faults are shaded "
     "amber and the warm-up grey."
@@ -356,6 +359,8 @@ def _charts(found: Results) -> str:
     parts = [*parts[: bool(missing)], '<div class="charts">']
     if any(row.sweep for row in rows):
         parts.append(_drawn(charts.sweep(found), SWEEP))
+    if any(row.bill for row in rows):
+        parts.append(_drawn(charts.cost(found), COST))
     timeline = TIMELINE.format(seed=found.seeds[0])
     parts.append(_drawn(charts.timeline(found), timeline, below=_faults(found)))
     if any(row.figures["latency_ms_p50"] is not None for row in rows):
