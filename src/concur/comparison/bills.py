@@ -21,7 +21,7 @@ def cost_line(row: Row, prices: Prices | None) -> list[str]:
 def unpriced(found: Results) -> list[str]:
     """Return the sentence on the rows that have no bill although there are prices."""
     rows = [row for row in found.rows if found.setting.prices and row.figures and not row.bill]
-    return [f"No cost is given for not carrying the whole load: {names(rows)}."] if rows else []
+    return [f"No cost is given for {names(rows)}, which did not carry the load."] if rows else []
 
 
 def bill_tables(rows: dict[str, Row], prices: Prices | None, traffic: bool = True) -> list[Table]:

@@ -1,0 +1,100 @@
+"""Zones, witnesses, read replicas and prices in a search."""
+
+import json
+import shlex
+import subprocess
+import sys
+import tomllib
+
+import pytest
+
+from concur import ProtocolSearch
+from concur.errors import BadInput
+
+pytestmark = pytest.mark.filterwarnings("ignore:no round trip between the zones")
+
+QUICK = {"workload": "ycsb-a:rate_total=30", "seconds": 3, "clients": 6}
+RAFT = "raft:reads=quorum"
+
+
+def searcher(**goal):
+    return ProtocolSearch(RAFT, replicas=3, placements=1, n_jobs=1, **goal)
+
+
+def test_neither_zones_nor_read_replicas_survive_a_region():
+    with pytest.raises(BadInput, match=r"survives the loss of a region.* only be in tokyo$"):
+        searcher(survive="region").fit(
+            network="wan-3:zones=3", replica_regions="tokyo", read_replicas="ireland,virginia"
+        )
+
+
+def test_surviving_a_zone_keeps_the_replicas_in_the_region_of_the_clients():
+    search = searcher(survive="zone", require="latency_ms_p50@tokyo<5")
+    best = search.fit(network="aws-15:zones=3", client_regions="tokyo", **QUICK).best_
+    assert best.confirmed
+    assert [loss.region for loss in best.row.losses] == ["tokyo-a", "tokyo-b", "tokyo-c"]
+    assert "but not of every region" in search.recommendation()
+
+
+@pytest.mark.parametrize(
+    ("goal", "region"),
+    [
+        ({"minimize": "cost_per_month"}, "tokyo"),
+        ({"minimize": "cost_per_month", "require": "latency_ms_p50<100"}, "ireland"),
+        ({"require": "cost_per_month<101"}, "ireland"),
+    ],
+)
+def test_cost_is_weighed_against_latency(goal, region):
+    nodes = {"default": 500, "ireland": 100, "tokyo": 10}
+    search = searcher(survive=0, **goal).set_params(replicas=1)
+    prices = {"node_per_month": nodes, "gb_between_regions": 0}
+    best = search.fit(network="aws-15", client_regions="virginia", prices=prices, **QUICK).best_
+    assert (best.deployment.regions, best.cost_per_month) == ((region,), nodes[region])
+
+
+def test_the_leader_avoids_a_region_whose_traffic_is_expensive():
+    prices = {"node_per_month": 0, "gb_between_regions": {"default": 1, "tokyo": 0.01}}
+    search = searcher(survive="region", minimize="cost_per_month")
+    assert search.fit(network="wan-3", prices=prices, **QUICK).best_.row.leader_region == "tokyo"
+
+
+def test_the_command_and_the_node_files_have_the_roles(tmp_path):
+    search = searcher(
+        survive="region", minimize="latency_ms_mean", consistency="bounded-staleness=2s"
+    )
+    best = search.fit(
+        network="wan-5:zones=2", replica_regions="ireland,oregon", witness="virginia",
+        read_replicas="tokyo", client_regions="tokyo,virginia", prices="example", **QUICK,
+    ).best_  # fmt: skip
+    assert best.confirmed
+    assert [loss.region for loss in best.row.losses] == ["ireland", "oregon", "tokyo", "virginia"]
+    assert {at for loss in best.row.losses for at in loss.leaders} == {"ireland-a", "oregon-a"}
+
+    command = shlex.split(search.result_.command.replace("--lose each-region", "--json --jobs 1"))
+    (row,) = json.loads(subprocess.check_output([sys.executable, "-m", *command]))["rows"]
+    assert (row["cost_per_month"], row["latency_ms_p99"]) == (
+        best.cost_per_month,
+        best.latency_ms_p99,
+    )
+
+    files = [tomllib.loads(path.read_text()) for path in search.write_config(tmp_path / "nodes")]
+    assert [bool(one["listen"]["redis"]) for one in files] == [True, True, False, True]
+    roles = {"witnesses": ["r3"], "read_replicas": ["r4"], "staleness_s": 2}
+    assert files[3]["parameters"].items() >= roles.items()
+    assert files[3]["members"] == ["r1", "r2", "r3"]
+    assert [files[3]["nodes"][r].split(".")[1] for r in ("r3", "r4")] == ["virginia-a", "tokyo-a"]
+
+
+@pytest.mark.parametrize(
+    ("goal", "conditions", "error"),
+    [
+        ({"minimize": "cost_per_month"}, {}, "needs prices"),
+        ({}, {"prices": "example"}, "closed loop"),
+        ({}, {"witness": "tokyo", "leader": "tokyo"}, "leader region tokyo"),
+        ({"require": "latency_ms_p50@tokyo-a<9"}, {}, "measured with its region"),
+        ({"param_grid": {"staleness_s": [1]}}, {"read_replicas": "tokyo"}, "--consistency"),
+    ],
+)
+def test_bad_input_is_refused(goal, conditions, error):
+    with pytest.raises(BadInput, match=error):
+        searcher(consistency="linearizable", **goal).fit(network="wan-3:zones=2", **conditions)
