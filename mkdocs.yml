@@ -57,6 +57,7 @@ nav:
       - Draw a run: guides/diagrams.md
       - Compare protocols: guides/compare.md
       - Search: guides/search.md
+      - Witnesses, zones and cost: guides/placement.md
       - Route around slow replicas: guides/routing.md
       - Large and small messages: guides/transports.md
       - Calibrate: guides/calibrate.md

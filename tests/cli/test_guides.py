@@ -65,3 +65,13 @@ def test_the_documented_fault_schedule_runs(tmp_path):
     )  # fmt: skip
     assert [fault["from_s"] for fault in found["fault_stories"]["0"]] == [1, 4, 6]
     assert found["rows"][0]["unavailable_s"] > 0.5
+
+
+def test_the_guide_to_placement_answers_its_questions(tmp_path):
+    steps = [
+        f"{step.rstrip()} --seconds 2 --jobs 1" for step in blocks("guides/placement.md", "sh")
+    ]
+    witness, readers, bill = run_guide(steps, tmp_path)
+    assert "survives the loss of each of ireland, oregon and virginia" in witness
+    assert "satisfies bounded-staleness=2s" in readers
+    assert "servers 300, traffic between zones" in bill

@@ -52,14 +52,19 @@ def with_zones(
             reject(here, "given twice", "each region once")
         groups[region] = _zone_names(here, region, given, rows)
     is_split = any(region in rows for region in groups)
+    delays_ns = [list(row) for row in fields["one_way_ns"]]
     if between_ns is None:
         between_ns = to_ns(INTER_ZONE_RTT_MS / 2)
+        # A whole region's own round trip may be longer, which would make other zones the nearest.
+        slow = [i for i, row in enumerate(rows) if row in groups and delays_ns[i][i] >= between_ns]
+        for i in slow:
+            delays_ns[i][i] = between_ns // 2
+        assumed = f"{INTER_ZONE_RTT_MS:g} ms" + ", and half of that within a zone" * bool(slow)
         if is_split:
-            note(f"no round trip between the zones of a region; using {INTER_ZONE_RTT_MS:g} ms")
+            note(f"no round trip between the zones of a region; using {assumed}")
     elif not is_split:
         reject(f"{where}, inter_zone_rtt_ms", "no region is split", "zones.REGION = 3 beside it")
     sites = [(site, i) for i, row in enumerate(rows) for site in groups.get(row, (row,))]
-    delays_ns = fields["one_way_ns"]
     return {
         **fields,
         "regions": region_names(f"{where}, zones", [site for site, _ in sites]),
