@@ -59,6 +59,7 @@ nav:
       - Search: guides/search.md
       - Witnesses, zones and cost: guides/placement.md
       - Route around slow replicas: guides/routing.md
+      - Witnesses and read replicas: guides/roles.md
       - Large and small messages: guides/transports.md
       - Calibrate: guides/calibrate.md
       - Dask and Ray: guides/scale-out.md

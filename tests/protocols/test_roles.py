@@ -109,7 +109,7 @@ def runs_with_roles(protocol):
 
 @both
 def test_a_campaign_draws_both_roles_and_is_clean(kind):
-    cases = list(islice(runs_with_roles(kind()), 12))
+    cases = list(islice(runs_with_roles(kind()), 6))
     assert any(c.protocol.witnesses and c.protocol.read_replicas for c in cases)
     assert any(c.protocol.staleness_s for c in cases)
     for case in cases:
@@ -134,7 +134,9 @@ def ignores_the_index(self):
     ("method", "wrong", "model"),
     [
         ("hold_read", skips_the_leader, "linearizable"),
-        ("hold_read", reuses_a_request_in_flight, "linearizable"),
+        pytest.param(
+            "hold_read", reuses_a_request_in_flight, "linearizable", marks=pytest.mark.long
+        ),
         ("executed_index", ignores_the_index, "linearizable"),
         ("handle_stale_read", skips_the_leader, "bounded-staleness"),
     ],

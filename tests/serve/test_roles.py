@@ -1,13 +1,13 @@
 """Witnesses and read replicas in a real cluster."""
 
-
 import pytest
 from msgspec.structs import replace
-from redis.asyncio import Redis
+from redis.asyncio import Redis, ResponseError
 
 from concur import MultiPaxos, Raft
 from concur.errors import BadInput, DefiniteError
 from concur.machines.kv import Get, Put
+from concur.machines.redis.keyspace import key_total
 from concur.messages import encode
 from concur.parts import roles
 from concur.protocols.adaptive_log import AdaptiveLog
@@ -73,6 +73,27 @@ def test_only_clients_that_ask_read_locally_and_only_within_their_bound(tmp_path
                 assert await lenient.read(Get("k")) == 1
                 with pytest.raises(BadInput, match="expected one of r1, r2, r4"):
                     await strict.read(Get("k"), consistency="local", node="r3")
+
+    play(main)
+
+
+def test_readonly_reads_need_no_leader_until_readwrite(tmp_path):
+    async def main():
+        protocol = Raft(**ROLES, staleness_s=60, deadline_s=2)
+        async with nodes(tmp_path, protocol, 3, "redis", 1) as cluster:
+            reader = await current(cluster.servers["r4"])
+            async with redis_at(reader) as redis:
+                await redis.readonly()
+                pipeline = redis.pipeline(transaction=False).readonly().set("k", "v").get("k")
+                assert (await pipeline.execute())[-1] == b"v"
+                await until(lambda: key_total(reader.replica.machine_state))
+                for name in ("r1", "r2"):
+                    await cluster.crash(name)
+                await until(lambda: reader.redis.gateway.outage.is_cut_off)
+                assert await redis.mget("k", "other") == [b"v", None]
+                await redis.readwrite()
+                with pytest.raises(ResponseError, match="not executed"):
+                    await redis.get("k")
 
     play(main)
 

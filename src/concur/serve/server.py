@@ -50,7 +50,7 @@ from concur.serve.members.changes import Changes
 from concur.serve.members.description import Description, Report
 from concur.serve.members.gossip import Directory
 from concur.serve.members.preferred_leader import keep_leadership
-from concur.serve.members.roles import codec_of
+from concur.serve.members.roles import codec_of, read_locally
 from concur.serve.members.topology import (
     as_seen_by_clients,
     reconfigure,
@@ -401,6 +401,7 @@ class Server:
             from concur.serve.redis.startup import join_cluster, make_redis, serve_redis
 
             self.redis = make_redis(self, clients_max, self.commits.announcements.subscribe)
+            self.redis.gateway.read_locally = partial(read_locally, self, self.reads)
             opened.push_async_callback(self.redis.close)
             self.addresses["redis"] = await serve_redis(self.redis, config.listen.redis, tls)
             join_cluster(self, self.redis.gateway, self.subscribers)

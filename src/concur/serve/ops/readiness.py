@@ -1,7 +1,8 @@
 """Decide whether a node is ready, so that a rolling restart can move on to the next node.
 
-A voting node is ready when it has caught up, reaches a majority and knows a leader. A spare has
-nothing to catch up with. `/ready` and `/status` also demand of every replica that a write commits.
+A voting node is ready when it has caught up, reaches a majority and knows a leader. A read replica
+must be up to date, and any other spare has nothing to catch up with.
+`/ready` and `/status` also demand of every replica that a write commits.
 
 Catching up is proved once per process, in the same way for every protocol with a log. The node's
 client submits a *probe* command in a session opened since the process started. Replicas execute the

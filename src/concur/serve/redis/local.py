@@ -279,6 +279,11 @@ def _quit(conn: "RespConnection", args: list[bytes]) -> bytes:
     return b""
 
 
+def _readonly(conn: "RespConnection", args: list[bytes]) -> bytes:
+    conn.readonly = args[0].upper() == b"READONLY"
+    return OK
+
+
 def _reset(conn: "RespConnection", args: list[bytes]) -> bytes:
     conn.reset()
     return b"+RESET\r\n"
@@ -658,6 +663,8 @@ LOCAL_COMMANDS = (
     LocalCommand("client", -2, _client, "name or describe connections", slow=True),
     LocalCommand("select", 2, _select, "select a database"),
     LocalCommand("quit", -1, _quit, "close the connection", before_auth=True, immediate=True),
+    LocalCommand("readonly", 1, _readonly, "allow stale reads at a read replica"),
+    LocalCommand("readwrite", 1, _readonly, "make reads linearizable again"),
     LocalCommand("reset", 1, _reset, "reset the connection", before_auth=True, immediate=True),
     LocalCommand("multi", 1, _multi, "begin a transaction", immediate=True),
     LocalCommand("exec", 1, _exec, "execute a transaction", immediate=True),
