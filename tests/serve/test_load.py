@@ -171,6 +171,23 @@ class Busy(FakeRedis):
         return super().answer(connection, words)
 
 
+class Unforgiving(FakeRedis):
+    """Refuses everything on its first connection."""
+
+    failed: asyncio.Transport | None = None
+
+    def answer(self, connection: asyncio.Transport, words: list[bytes]) -> bytes:
+        self.failed = self.failed or connection
+        return b"-TRYAGAIN\r\n" if connection is self.failed else super().answer(connection, words)
+
+
+def test_the_load_replaces_a_connection_that_has_failed() -> None:
+    source = Counting(3)
+    with serving(Unforgiving()) as server:
+        run(lambda: loaded([server], [source]))
+    assert [type(answer) for answer in source.answers] == [ErrorReply, bool, bool]
+
+
 class Full(FakeRedis):
     def answer(self, connection: asyncio.Transport, words: list[bytes]) -> bytes:
         return b"-OOM command not allowed\r\n"

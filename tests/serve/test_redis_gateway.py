@@ -399,6 +399,8 @@ def test_histories_are_linearizable_despite_reordered_and_lost_replies(data: st.
             done(TIMED_OUT)
         for number in range(3):
             read_replies(number)
+            if clients[number].connection.failure:
+                clients[number] = rig.client()
 
     for _ in range(40):
         step()
@@ -407,6 +409,11 @@ def test_histories_are_linearizable_despite_reordered_and_lost_replies(data: st.
             answer()
         in_transit.clear()
         rig.run()
+    for key in (b"a", b"b"):  # also, a history needs one success to be checked
+        f, k, value = machine.event(command := redis.Get(key))
+        open_[0].append((history.invoke(next(processes), f, k, value, time), command))
+        clients[0].send(request("get", key))
+    rig.run()
     for number in range(3):
         read_replies(number)
     assert open_ == [[], [], []]

@@ -13,6 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 
 from concur.errors import ConcurError
+from concur.serve.load.resp import ENDS_CONNECTION
 from concur.serve.load.wire import MORE, Answer, ErrorReply, Garbled, Wire
 
 Address = tuple[str, int]
@@ -66,7 +67,7 @@ class _Connection(asyncio.Protocol):
         self.ready: asyncio.Future[None] | None = None
         self.started_ns = -1
         """When the outstanding request was sent, or -1 if there is none."""
-        self.done = False
+        self.done = self.is_renewing = False
 
     # --- the hot path -----------------------------------------------------------------------------
 
@@ -113,7 +114,11 @@ class _Connection(asyncio.Protocol):
         self.source.on_reply(refusal, sent_ns, now)
         if refusal.kind == "fatal":
             raise FatalReply(f"the server replied {refusal.text!r}")
-        self.load.loop.call_later(BACK_OFF_S, self.begin)
+        if refusal.text.startswith(ENDS_CONNECTION):
+            self.is_renewing = True
+            self.abort()
+        else:
+            self.load.loop.call_later(BACK_OFF_S, self.begin)
 
     def _on_unsolicited(self, answer: Answer) -> None:
         """Handle a reply without a request: either the reply to the greeting, or an error."""
@@ -183,6 +188,10 @@ class _Connection(asyncio.Protocol):
             self.ready.set_exception(ConnectionResetError(0, "the server closed the connection"))
             return
         if self.done or load.closed:
+            return
+        if self.is_renewing:  # at the same address
+            self.is_renewing, self.attempts = False, self.attempts - 1
+            load.spawn(self._reconnect())
             return
         why = "the connection was closed" if error is None else str(error)
         if not load.reconnect:

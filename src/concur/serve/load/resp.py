@@ -8,6 +8,8 @@ DEFINITE = frozenset(
 )
 """Error codes that mean that the command was not executed and may be retried."""
 INDEFINITE = frozenset(("INDEFINITE", "UNBLOCKED"))
+ENDS_CONNECTION = ("TRYAGAIN", "LOADING", "INDEFINITE")
+"""Error codes after which Concur executes nothing more from that connection."""
 SHOWN_BYTES_MAX = 40
 LINE_BYTES_MAX = 64 << 10
 VALUE_BYTES_MAX = 512 << 20

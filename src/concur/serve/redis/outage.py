@@ -58,7 +58,7 @@ class Outage:
         self._gateway = gateway
         self._now_s = 0.0  # counts ticks, since a pause of this process is no client's silence
         self._held: dict[RespConnection, float] = {}  # each with its deadline
-        self._failed: dict[RespConnection, tuple[float, float]] = {}  # its first and last error
+        self._failed: dict[RespConnection, tuple[float, float]] = {}  # when to close, last error
 
     def update(self, is_cut_off: bool, is_in_doubt: bool = False) -> None:
         """Take the node's present standing, and hold, release or send requests accordingly.
@@ -87,7 +87,8 @@ class Outage:
         conn.fail(_retryable(FOLLOWS_FAILURE) if retries else FOLLOWS_FAILURE)
         self._held.pop(conn, None)
         if not conn.is_lost():
-            self._failed[conn] = self._now_s, self._now_s
+            # After LOADING a resend is harmless, and BullMQ retries without a pause until closed.
+            self._failed[conn] = self._now_s + (SILENT_S if retries else FAILED_S), self._now_s
         return _retryable(reply) if retries else reply
 
     def turn_away(self, conn: "RespConnection") -> bytes:
@@ -128,8 +129,8 @@ class Outage:
         self._now_s = now_s = self._now_s + TICK_S
         for conn in [conn for conn, deadline_s in self._held.items() if now_s >= deadline_s]:
             conn.advance()
-        for conn, (first_s, last_s) in list(self._failed.items()):
-            if now_s >= min(first_s + FAILED_S, last_s + SILENT_S) and conn.is_between_requests():
+        for conn, (end_s, last_s) in list(self._failed.items()):
+            if now_s >= min(end_s, last_s + SILENT_S) and conn.is_between_requests():
                 conn.finish()
 
     def forget(self, conn: "RespConnection") -> None:
