@@ -13,6 +13,7 @@ from concur.parts import roles
 from concur.protocols.adaptive_log import AdaptiveLog
 from concur.serve import config
 from concur.serve.client import AsyncClient
+from concur.serve.local.ports import free_ports
 from concur.serve.members.roles import codec_of
 from tests.serve.servers import Nodes, nodes
 from tests.serve.sites import playing_on, until
@@ -83,6 +84,10 @@ def test_readonly_reads_need_no_leader_until_readwrite(tmp_path):
         async with nodes(tmp_path, protocol, 3, "redis", 1) as cluster:
             reader = await current(cluster.servers["r4"])
             async with redis_at(reader) as redis:
+                async with redis.pipeline() as watching:
+                    await watching.immediate_execute_command("READONLY")
+                    await watching.watch("k")
+                    assert not any(c.readonly for c in reader.redis.gateway.connections.values())
                 await redis.readonly()
                 pipeline = redis.pipeline(transaction=False).readonly().set("k", "v").get("k")
                 assert (await pipeline.execute())[-1] == b"v"
@@ -94,6 +99,27 @@ def test_readonly_reads_need_no_leader_until_readwrite(tmp_path):
                 await redis.readwrite()
                 with pytest.raises(ResponseError, match="not executed"):
                     await redis.get("k")
+
+    play(main)
+
+
+def test_a_read_replica_joins_a_running_cluster_without_a_vote(tmp_path):
+    async def main():
+        async with nodes(tmp_path, Raft()) as cluster:
+            first, address = cluster.config("r1"), f"127.0.0.1:{free_ports(1)[0]}"
+            edit = {"parameters": first.parameters | ROLES, "nodes": first.nodes | {"r4": address}}
+            new = replace(first, node="r4", directory="../r4", listen=config.Listen())
+            new = replace(new, join=(first.nodes["r1"],))
+            async with await AsyncClient.connect(first.base) as client:
+                cluster.configs = [replace(each, **edit) for each in (*cluster.configs, new)]
+                for name in ("r1", "r2", "r3"):
+                    await client.propose(Put("k", name))
+                    await cluster.crash(name)
+                    await cluster.start(name)
+                await cluster.servers["r1"].changes.add("r4", address)
+                reader = await current(await cluster.start("r4"))
+                await until(lambda: not reader.status()["joining"])
+                assert reader.members == ("r1", "r2", "r3")
 
     play(main)
 

@@ -280,6 +280,8 @@ def _quit(conn: "RespConnection", args: list[bytes]) -> bytes:
 
 
 def _readonly(conn: "RespConnection", args: list[bytes]) -> bytes:
+    if conn.watching is not None and args[0].upper() == b"READONLY":
+        raise CommandError("ERR READONLY is not allowed while keys are watched")
     conn.readonly = args[0].upper() == b"READONLY"
     return OK
 
@@ -316,6 +318,7 @@ def _discard(conn: "RespConnection", args: list[bytes]) -> bytes:
 def _watch(conn: "RespConnection", args: list[bytes]) -> bytes:
     if conn.transaction is not None:
         return error("ERR WATCH inside MULTI is not allowed")
+    conn.readonly = False  # a value older than its stamp would let EXEC lose an update
     t = conn.watching = conn.watching or Transaction()
     keys = tuple(args[1:])
     stamps = in_database(conn.db, m.Stamps(keys))
