@@ -226,6 +226,7 @@ class ZooKeeperServer(Replica, ConnectedServer["ZooKeeper"]):
         elif self.candidacy == "open" and len(self.supporters) + 1 >= self.majority:
             self.candidacy = "finalizing"
             self.set_timer("finalize", seconds(FINALIZE_S))
+            self.set_timer("election", seconds(FINALIZE_S + self.params.election_timeout_s[0]))
 
     @on(Timer("finalize"))
     def finalize(self) -> None:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from concur.parts.profile import Profile
+from concur.simulate.overhead import Overhead
 
 if TYPE_CHECKING:
     from concur.simulate.world import World
@@ -38,6 +39,7 @@ class TrafficMeter:
 
     def __init__(self, world: "World") -> None:
         self._world = world
+        self._overhead = None if isinstance(world.protocol, Profile) else Overhead(world)
         self._bytes, self._messages = self._totals()
 
     def _totals(self) -> tuple[Counter[tuple[str, str]], Counter[tuple[str, str]]]:
@@ -55,6 +57,8 @@ class TrafficMeter:
         sizes, messages = self._totals()
         sizes -= self._bytes
         messages -= self._messages
+        if self._overhead is not None:
+            self._overhead.add_to(sizes, messages, span_s)
         return tuple(
             Traffic(*pair, sizes[pair] / span_s, messages[pair] / span_s) for pair in sorted(sizes)
         )
