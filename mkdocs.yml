@@ -57,6 +57,7 @@ nav:
       - Draw a run: guides/diagrams.md
       - Compare protocols: guides/compare.md
       - Search: guides/search.md
+      - Your own etcd or ZooKeeper: guides/products.md
       - Witnesses, zones and cost: guides/placement.md
       - Route around slow replicas: guides/routing.md
       - Witnesses and read replicas: guides/roles.md

@@ -214,8 +214,9 @@ def search(
         "gateway": gateway, "witness": options.joined(witness), "prices": prices,
         "read_replicas": options.joined(read_replicas),
     }  # fmt: skip
-    if costs is not None and (emit_config is not None or rehearse):
-        _check_client_path(conditions | {"replica_regions": replica_regions, "leader": leader})
+    if rehearse or (costs is not None and emit_config is not None):
+        placed = conditions | {"replica_regions": replica_regions, "leader": leader}
+        _check_client_path(placed, protocols if rehearse else None)
     stopped = False
     try:
         with ticking("searching") as show:
@@ -379,14 +380,21 @@ def _check_outputs(protocols: list[str] | None, folder: Path | None, rehearse: b
                 runs_on_tcp(protocol)
 
 
-def _check_client_path(conditions: dict[str, Any]) -> None:
-    """Raise BadInput now if the costs simulate a gateway that cannot serve the workload."""
+def _check_client_path(conditions: dict[str, Any], rehearsed: list[str] | None) -> None:
+    """Raise BadInput now if a gateway, or a `rehearsed` product, cannot serve the workload."""
+    from concur.comparison.candidates import candidate
     from concur.comparison.setting import setting
+    from concur.parts.profile import Profile
     from concur.search.gateway import check_gateway
 
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", InputWarning)  # the search reports them
-        check_gateway(setting(**conditions))
+        check_gateway(given := setting(**conditions))
+    for name in rehearsed or ():
+        if isinstance(profile := candidate(name).protocol, Profile):
+            from concur.rehearsal.products import product_of
+
+            product_of(profile, given.workload)
 
 
 def _write_outputs(searcher: "ProtocolSearch", folder: Path | None, html: Path | None) -> None:

@@ -72,7 +72,8 @@ def redis_request(command: Any) -> bytes:
 class RedisPool:
     """A Redis client with one connection for each request in flight."""
 
-    def __init__(self, address: str, deadline_s: float) -> None:
+    def __init__(self, address: str, deadline_s: float, local_reads: bool = False) -> None:
+        self._greeting = encode_request(b"READONLY") if local_reads else b""
         self._address, self._deadline_s = split_address(address), deadline_s
         self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
 
@@ -82,12 +83,15 @@ class RedisPool:
         answer: Any = MORE
         while self._idle and self._idle[-1][0].at_eof():
             self._idle.pop()[1].close()
+        greeting = b"" if self._idle else self._greeting
         reader, writer = (
             self._idle.pop() if self._idle else await asyncio.open_connection(*self._address)
         )
         try:
-            writer.write(request)
+            writer.write(greeting + request)
             async with asyncio.timeout(self._deadline_s):
+                if greeting:
+                    await reader.readline()
                 while answer is MORE and (data := await reader.read(1 << 16)):
                     answer = wire.receive(data)
         except OSError as error:

@@ -16,7 +16,7 @@ from concur.parts.profile import Profile
 from concur.rehearsal.figures import Figures, Latency, Rehearsal, between_sites
 from concur.rehearsal.products import product_of
 from concur.rehearsal.products.base import Product
-from concur.rehearsal.run import Lose, rehearse, run_once
+from concur.rehearsal.run import Lose, Run, rehearse, run_once
 from concur.search.node_files import server_regions, write_deployment
 from concur.search.space import Deployment
 from concur.serve.local.delays import Delays
@@ -42,10 +42,11 @@ def rehearse_deployment(
     with tempfile.TemporaryDirectory(prefix="concur-nodes-") as folder:
         if isinstance(deployment.protocol, Profile):
             product = real_product(deployment, given, Path(folder))
-            return run_once(product, given.workload, lose, seconds, PRODUCT_SETTLE_S, progress)
+            rehearsal = Run(product, given.workload, progress, given.client_groups())
+            return run_once(rehearsal, lose, seconds, PRODUCT_SETTLE_S)
         files = write_deployment(deployment, given, Path(folder, "nodes"))
         return rehearse(
-            files, given.network, given.workload, clients=given.region_of_clients(), lose=lose,
+            files, given.network, given.workload, clients=given.client_places(), lose=lose,
             gateway=given.costs.gateway is not None, seconds=seconds, progress=progress,
         )  # fmt: skip
 
@@ -55,7 +56,7 @@ def real_product(deployment: Deployment, given: Setting, folder: Path) -> Produc
     profile = deployment.protocol
     assert isinstance(profile, Profile)
     clients = {f"client-{i}": home for i, home in enumerate(given.region_of_clients())}
-    delays = Delays(given.network, server_regions(deployment), clients)
+    delays = Delays(given.network, server_regions(deployment, given), clients)
     return product_of(profile, given.workload)(profile, delays, folder)
 
 
@@ -77,7 +78,7 @@ def predict(
     With a light load, the arrivals of a few seconds are far from average. Pass the rehearsal's
     `window_s` to simulate the very requests that it measured.
     """
-    placement = Placement(deployment.regions, given.region_of_clients())
+    placement = Placement(deployment.regions, given.region_of_clients(), given.read_replicas)
     phases: list[Phase] = []
     rates: list[tuple[str, str, float]] = []
     from_s, to_s = given.warmup_s, given.seconds
@@ -93,7 +94,7 @@ def predict(
         samples = done.samples_
         rates += [(t.source, t.target, t.bytes_per_s / len(seeds)) for t in done.traffic_]
         timed = [r for r in samples.requests() if r.timed and r.due_ns >= samples.from_ns]
-        phases += around_faults(timed, placement.clients, ()).values()
+        phases += around_faults(timed, given.client_groups(), ()).values()
     before = _latencies(median_phase(phases).latency_ms_by_region)
     sync_ms = given.costs.disk.sync_ns / 1e6
     if loss is None:

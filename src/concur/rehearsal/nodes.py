@@ -32,6 +32,7 @@ class Nodes:
     ) -> None:
         self.configs, self.delays, self.gateway, self.progress = configs, delays, gateway, progress
         self.protocol, self.voters = configs[0].make_protocol(), len(configs[0].founders)
+        self.staleness_s = configs[0].parameters.get("staleness_s") or None
 
     async def start(self, opened: AsyncExitStack) -> None:
         """Start the servers, which end with `opened`. Raises BadInput."""
@@ -49,13 +50,15 @@ class Nodes:
 
     async def _connect(self, name: str) -> AsyncClient:
         first = self.configs[0]
-        return await AsyncClient.connect(first.base, protocol=first.make_protocol(), name=name)
+        return await AsyncClient.connect(
+            first.base, protocol=first.make_protocol(), name=name, staleness_s=self.staleness_s
+        )
 
     async def sender(self, name: str, opened: AsyncExitStack) -> Send:
         """Connect the client `name`, and return the function with which it sends a command."""
         if self.gateway:
             address = await self.delays.redis_address(self.delays.clients[name])
-            pool = RedisPool(address, WAIT_S_MAX)
+            pool = RedisPool(address, WAIT_S_MAX, local_reads=bool(self.staleness_s))
             opened.push_async_callback(pool.close)
             return lambda command: pool.send(as_redis(command))
         return partial(_send, await opened.enter_async_context(await self._connect(name)))

@@ -10,6 +10,7 @@ import msgspec
 
 from concur._internal.notebook import plain_arguments
 from concur.comparison.losses import Loss, loss_task, losses_of, worst_loss
+from concur.comparison.placement import Placement
 from concur.comparison.run import run
 from concur.errors import BadInput, between
 from concur.parts.profile import Profile
@@ -90,7 +91,7 @@ def rehearse_search(
     given, worst = failure_setting(one, found.setting), _worst_region(found, best)
     lose: Lose = worst.region if worst else None
     if profile and worst:  # the leader's, wherever that is elected
-        lose = str if worst.region in given.network.regions else given.network.region_of
+        lose = str if found.survive == "zone" else given.network.region_of
     measured = _outside_event_loop(
         partial(rehearse_deployment, one, given, lose, seconds=seconds, progress=progress)
     )
@@ -102,8 +103,8 @@ def rehearse_search(
             f"with the leader in {leader}."
         )
         if lost := measured.lost:
-            task = loss_tasks(one, found.setting, 1, 0)[0]
-            tasks = (loss_task(profile, given, task.placement, lost, s) for s in best.effort.seeds)
+            placement = Placement(one.regions, given.region_of_clients(), given.read_replicas)
+            tasks = (loss_task(profile, given, placement, lost, s) for s in best.effort.seeds)
             (worst,) = losses_of(map(run, tasks))
             how = "reset their connections" if profile.resets else "went silent, as dead hosts do"
             notes.append(f"The killed servers {how} (resets={str(profile.resets).lower()}).")
@@ -121,14 +122,14 @@ def rehearse_search(
 
 
 def _worst_region(found: SearchResult, best: Trial) -> Loss | None:
-    """Return the worst loss of a region, or None if some region holds too many servers."""
-    one = best.deployment
+    """Return the worst loss of a region or zone, or None if one holds too many servers."""
+    one, unit = best.deployment, "zone" if found.survive == "zone" else "region"
     lighter = is_lighter(failure_setting(one, found.setting).workload, found.setting.workload)
-    if found.survive == "region" and best.row.losses and best.confirmed and not lighter:
+    if found.survive == unit and best.row.losses and best.confirmed and not lighter:
         return worst_loss(best.row.losses)
-    if overloaded_servers(one.protocol, one.regions, "region"):
+    if overloaded_servers(one.protocol, one.regions, unit, found.setting.network):
         return None
-    tasks = (t for s in best.effort.seeds for t in loss_tasks(one, found.setting, "region", s))
+    tasks = (t for s in best.effort.seeds for t in loss_tasks(one, found.setting, unit, s))
     return worst_loss(losses_of(map(run, tasks)))
 
 

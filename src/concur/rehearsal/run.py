@@ -111,38 +111,31 @@ def rehearse(
     if gateway and not any(config.listen.redis for config in originals.values()):
         raise BadInput("gateway: the node files have none, expected listen.redis in them")
     where = networks.network(network, needed=[*regions.values(), *(clients or ())])
-    placed = {node: where.region(region) for node, region in regions.items()}
-    if isinstance(lose, str) and {*where.sites_of(lose := where.region(lose))}.isdisjoint(
-        placed.values()
-    ):
+    sites = where.spread(list(map(where.region, regions.values())), len(regions))
+    placed = dict(zip(regions, sites, strict=True))
+    if isinstance(lose, str) and not where.count_in(lose := where.region(lose), sites):
         known = ", ".join(dict.fromkeys(placed.values()))
         raise BadInput(f"lose {lose}: has no server, expected one of {known}")
     if settle_s is None:  # long enough for a chain to take its preferred order
         settle_s = 1 + 3 * first.make_protocol().get_params().get("election_timeout_s", (0,))[-1]
-    homes = map(where.region, clients or where.client_regions or where.regions)
+    places = list(map(where.region, clients or where.client_regions or where.whole_regions()))
+    groups = [whole if (whole := where.region_of(name)) in places else name for name in places]
+    homes = where.spread(places, len(places))
     delays = Delays(where, placed, {f"client-{i}": home for i, home in enumerate(homes)})
     with tempfile.TemporaryDirectory(prefix="concur-rehearsal-") as folder:
         configs = localise(list(originals.values()), Path(folder))
-        return run_once(
-            Nodes(configs, delays, gateway, progress), load, lose, seconds, settle_s, progress
-        )
+        cluster = Nodes(configs, delays, gateway, progress)
+        return run_once(Run(cluster, load, progress, groups), lose, seconds, settle_s)
 
 
-def run_once(
-    cluster: Nodes | Product,
-    workload: Workload,
-    lose: Lose,
-    seconds: float,
-    settle_s: float,
-    progress: Callable[[str], None],
-) -> Rehearsal:
-    """Start `cluster`, measure it as `rehearse` describes, and stop it."""
+def run_once(rehearsal: "Run", lose: Lose, seconds: float, settle_s: float) -> Rehearsal:
+    """Start a cluster, measure it as `rehearse` describes, and stop it."""
 
     async def run() -> Rehearsal:
         async with AsyncExitStack() as opened:
-            progress(f"starting {len(cluster.delays.regions)} nodes")
-            await cluster.start(opened)
-            return await Run(cluster, workload, progress).run(lose, seconds, settle_s)
+            rehearsal.progress(f"starting {len(rehearsal.delays.regions)} nodes")
+            await rehearsal.cluster.start(opened)
+            return await rehearsal.run(lose, seconds, settle_s)
 
     try:
         return asyncio.run(run())
@@ -154,16 +147,20 @@ def run_once(
 
 
 class Run:
-    """One measurement of a running cluster, with new clients."""
+    """One measurement of a running cluster, with new clients, which are reported by `homes`."""
 
     def __init__(
-        self, cluster: Nodes | Product, workload: Workload, progress: Callable[[str], None]
+        self,
+        cluster: Nodes | Product,
+        workload: Workload,
+        progress: Callable[[str], None],
+        homes: Sequence[str] = (),
     ) -> None:
         self.cluster, self.delays = cluster, cluster.delays
         self.workload, self.progress = workload, progress
         outage_ns = shortest_outage_ns(self.delays.round_trip_max_ns())
         self.samples = Samples(FOREVER_NS, FOREVER_NS, outage_ns)  # the window opens at the loss
-        self.homes = list(map(self.delays.network.region_of, self.delays.clients.values()))
+        self.homes = list(homes or self.delays.clients.values())
         self.regions = {home: Region(self.samples, cluster.in_flight_max) for home in self.homes}
 
     async def run(self, lose: Lose, seconds: float, settle_s: float) -> Rehearsal:

@@ -202,7 +202,9 @@ def _limits_of_requirements(found: SearchResult, best: Trial) -> Iterator[str]:
 def client_paths(protocol: Protocol, given: Setting, gateway: Trial | None) -> Iterator[str]:
     """Yield which clients the figures are for, and what the `gateway` costs Redis clients."""
     subject, api = "The figures and requirements are for", gateway_api(given)
-    if given.costs.gateway is not None:
+    if isinstance(protocol, Profile):
+        yield f"{subject} clients at their nearest server."
+    elif given.costs.gateway is not None:
         yield f"{subject} {api} clients, each at the gateway of its nearest server."
     elif has_gateway(protocol, given):
         yield f"{subject} the Python client, which runs the protocol."
@@ -216,7 +218,7 @@ def client_paths(protocol: Protocol, given: Setting, gateway: Trial | None) -> I
         yield f"{api} clients use the nearest gateway, {cost}. To search for them, add --gateway."
         if gateway is not None and gateway.misses:
             yield f"Warning: through the gateway, {gateway.reason}."
-    elif api == "etcd" and not isinstance(protocol, Profile):
+    elif api == "etcd":
         yield f"{subject} the Python client; {protocol.label} cannot serve etcd clients."
     elif not undeployable(protocol):
         yield f"{subject} the Python client; a Redis gateway could not serve this workload."

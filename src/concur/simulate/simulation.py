@@ -559,6 +559,9 @@ class Simulation:
         spares: int,
     ) -> World:
         whole("check_every", self.check_every, 0, 10**12)
+        costs = self.costs
+        if isinstance(self.protocol, Profile):  # its servers are their own gateways
+            costs = costs and structs.replace(costs, gateway=None)
         return World(
             self.protocol,
             replicas=self.replicas,
@@ -567,7 +570,7 @@ class Simulation:
             network=net,
             machine=specification,
             seed=self.seed,
-            costs=self.costs,
+            costs=costs,
             properties=self.properties,
             check_every=self.check_every,
             recorder=recorder,

@@ -1,0 +1,104 @@
+"""Real etcd and ZooKeeper run behind the relays, on loopback, and end with the rehearsal."""
+
+import asyncio
+import subprocess
+from contextlib import AsyncExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from concur.comparison.setting import setting
+from concur.errors import BadInput
+from concur.protocols import as_protocol
+from concur.rehearsal import predict, rehearse_deployment
+from concur.rehearsal.deployment import real_product
+from concur.rehearsal.products.base import HOST, WHILE_STDIN
+from concur.rehearsal.run import Run
+from concur.search.space import Deployment
+from concur.serve.local.ports import free_ports
+from concur.serve.local.relay import Relay, Route
+from concur.simulate.networks import network
+
+REGIONS = ("virginia", "ireland", "tokyo")
+GIVEN = setting(network="wan-3", workload="ycsb-a:rate=8,keys=5", clients=3)
+LOOPBACK, LISTENING = "0100007F", "0A"
+
+
+def deployment(name):
+    return Deployment(name, as_protocol(name), REGIONS, (), 0, 0)
+
+
+def listeners(pid):
+    sockets = {str(fd.resolve().name) for fd in Path(f"/proc/{pid}/fd").iterdir()}
+    tables = (path.read_text() for path in Path("/proc/net").glob("tcp*"))
+    rows = (line.split() for table in tables for line in table.splitlines())
+    return {r[1][-13:-5] for r in rows if r[3] == LISTENING and f"socket:[{r[9]}]" in sockets}
+
+
+@pytest.mark.parametrize("name", ["etcd", "zookeeper"])
+def test_the_product_listens_on_loopback_and_survives_its_leader(name, tmp_path):
+    try:
+        product = real_product(deployment(f"{name}:resets=true"), GIVEN, tmp_path)
+    except BadInput as error:
+        pytest.skip(str(error))
+
+    async def rehearse():
+        async with AsyncExitStack() as opened:
+            await product.start(opened)
+            processes = list(product.processes.values())
+            if Path("/proc/net").exists():
+                assert [listeners(process.pid) for process in processes] == [{LOOPBACK}] * 3
+            return processes, await Run(product, GIVEN.workload, print).run(str, 1.5, 0)
+
+    processes, found = asyncio.run(rehearse())
+    assert [process.returncode for process in processes] == [-9] * 3
+    assert found.recovered
+    assert found.product.lower().startswith(name)
+    assert found.lost == found.first_leader != found.leader
+    assert {*found.bytes_per_s[found.lost]} == {*REGIONS} - {found.lost}
+    assert min(one.write_ms for one in found.before.values() if one.writes) > 60  # a round trip
+
+
+def test_a_server_ends_when_its_parent_does():
+    command = "sh", "-c", WHILE_STDIN, "sh", "sleep", "30"
+    assert subprocess.run(command, input=b"", start_new_session=True, check=False).returncode == -9
+
+
+@pytest.mark.parametrize(("load", "error"), [("ycsb-a", "not found"), ("ycsb-e", "Scan")])
+def test_what_cannot_run_is_refused(load, error, monkeypatch, tmp_path):
+    monkeypatch.setenv("ZOOKEEPER_HOME", str(tmp_path))
+    with pytest.raises(BadInput, match=error):
+        rehearse_deployment(deployment("zookeeper"), setting(network="wan-3", workload=load))
+
+
+@pytest.mark.long
+def test_concurs_own_bytes_are_as_predicted():
+    found = rehearse_deployment(deployment("raft"), GIVEN, seconds=10)
+    expected = predict(deployment("raft"), GIVEN, window_s=found.window_s)
+    for region in REGIONS:
+        assert found.bytes_per_s[region] == pytest.approx(expected.bytes_per_s[region], rel=0.15)
+
+
+def test_a_relay_counts_each_direction_and_holds_the_data_of_a_cut_link():
+    async def double(streams):
+        streams[1].write(2 * await streams[0].readexactly(3))
+
+    async def exchange():
+        front, back = free_ports(2)
+        await relay.listen(f"{HOST}:{back}", double)
+        await relay.listen(
+            f"{HOST}:{front}", lambda s: relay.join(s, Route("a", "b"), f"{HOST}:{back}")
+        )
+        reader, writer = await asyncio.open_connection(HOST, front)
+        with closing(writer):
+            relay.cut.add(("b", "a"))
+            writer.write(b"abc")
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(reader.read(1), 0.2)
+            relay.cut.clear()
+            assert await reader.read() == b"abcabc"
+        await relay.stop()
+
+    relay = Relay(network("wan-3"), {"a": "virginia", "b": "ireland"})
+    asyncio.run(exchange())
+    assert relay.sent_bytes == {("a", "b"): 3, ("b", "a"): 6}
