@@ -119,6 +119,15 @@ def test_servers_of_other_roles_are_billed():
     assert row.cost_per_month == 100 * row.machines > 300
 
 
+def test_local_reads_are_billed_with_their_values():
+    strong, weak = compare(
+        ["raft", "raft:staleness_s=2"], network="wan-3:zones=2", read_replicas="tokyo-a",
+        replica_regions="ireland-a", client_regions="tokyo-b", prices=PRICES,
+        **QUICK | {"workload": "ycsb-c:rate_total=60,value_bytes=1000"},
+    ).rows  # fmt: skip
+    assert weak.bill.between_zones == pytest.approx(strong.bill.between_zones, rel=0.1)
+
+
 def test_a_saturated_protocol_has_no_cost():
     slow = "raft:batch_max=1,pipeline_max=1"
     found = compare(["raft", slow], network="wan-3", prices=PRICES, **QUICK)

@@ -101,6 +101,9 @@ class Measurement(Simulation):
             world.leader = world.places[known[0]].host.name  # for faults that hit "the leader"
         return world.region_of(world.leader) if world.leader else None
 
+    def _may_preload(self) -> bool:
+        return super()._may_preload() or not self.record
+
     def _start(self, world: World) -> None:
         self._visibility = Visibility(world) if self.visibility else None
         world.start()

@@ -5,7 +5,9 @@ import math
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable
+from functools import partial
 from statistics import median
+from typing import Any
 
 import msgspec
 
@@ -210,7 +212,8 @@ def _run_once(task: Task) -> Run:
     if spares is None:
         spares = spares_in(task.schedule, len(placement.servers))
     spares += len(placement.read_replicas)
-    done = Measurement(
+    measurement = partial(
+        Measurement,
         task.protocol,
         replicas=replicas,
         clients=given.clients,
@@ -225,7 +228,12 @@ def _run_once(task: Task) -> Run:
         successor=task.successor,
         settled_s=task.settled_s,
         visibility=task.visibility or task.protocol.tags.consistency != "linearizable",
-    ).run(given.workload, faults=task.schedule, seconds=seconds, warmup_s=given.warmup_s)
+    )
+    load: dict[str, Any] = {"faults": task.schedule, "seconds": seconds, "warmup_s": given.warmup_s}
+    done = measurement().run(given.workload, **load)
+    if given.prices and not (done.preloaded_ or task.lost) and any(given.workload.preload()):
+        # Checking a weak model needs an empty store, whose short replies would lower the bill.
+        done.traffic_ = measurement(record=False).run(given.workload, **load).traffic_
     samples, origin_ns = done.samples_, done.origin_ns_
     span_ns = max(samples.to_ns - origin_ns, 1)
     writes = samples.writes_answered

@@ -249,8 +249,7 @@ class Simulation:
         spares = self.count_spares(faults)
         if regions := requests.client_regions(self.clients):  # a trace places its clients
             net = structs.replace(net, client_regions=tuple(map(net.region, regions)))
-        # A weaker model may order the load phase's writes last, which would excuse stale reads.
-        preload = preload and self.protocol.tags.consistency == "linearizable"
+        preload = preload and self._may_preload()
         replicated = preloaded(specification, requests, history) if preload else specification
         self.preloaded_, records = replicated is not specification, len(self.history_)
         self._revisions = Revisions(replicated) if requests.translated and self.record else None
@@ -331,6 +330,10 @@ class Simulation:
         if recorder is not None:
             recorder.end(self)
         return self
+
+    def _may_preload(self) -> bool:
+        # A weaker model may order the load phase's writes last, which would excuse stale reads.
+        return self.protocol.tags.consistency == "linearizable"
 
     def _label_anarchy(self, specification: "Machine[Any, Any]") -> None:
         anarchy = self._anarchy
