@@ -10,6 +10,7 @@ from concur.features import QUOTAS
 from concur.machines import redis as m
 from concur.machines.redis.transactions import checksum
 from concur.messages import encode
+from concur.serve.lifecycle.releases import Known
 from concur.serve.pipeline import reservations
 from concur.serve.pipeline.reservations import Reservation, Reservations, update_command
 from concur.serve.redis import MACHINE, exemptions, long_replies, replies
@@ -39,10 +40,32 @@ def test_level_4_is_used_only_near_a_limit(tmp_path):
     play(main)
 
 
-def test_a_misjudged_read_is_repeated(tmp_path, monkeypatch):
+def test_a_refusal_during_an_upgrade_names_the_old_node(tmp_path, monkeypatch):
     async def main():
         async with gateways(tmp_path) as (_, one, _):
             await one.sadd("s", "x")
+            for ask in (
+                lambda: one.srandmember("s", -10_001),
+                lambda: one.delete(*NAMES[:10_001]),
+                lambda: one.eval("return redis.call('srandmember', 's', -10001)", 0),
+                one.pipeline().delete(*NAMES[:6000]).delete(*NAMES[:6000]).execute,
+            ):
+                with pytest.raises(ResponseError, match="upgrade r3 first"):
+                    await ask()
+
+    monkeypatch.setattr(Known, "level_of", lambda _, node: QUOTAS - (node == "r3"))
+    play(main)
+
+
+@pytest.mark.parametrize("writes", [False, True])
+def test_a_misjudged_command_is_repeated(tmp_path, monkeypatch, writes):
+    async def main():
+        async with gateways(tmp_path) as (_, one, _):
+            await one.sadd("s", "x")
+            if writes:
+                fill = one.pipeline(False).rpush("l", *"x" * 6000).rpush("l", *"x" * 6000)
+                found = await fill.incr("n").lrem("l", 0, "x").llen("l").get("n").execute()
+                assert found == [6000, 12_000, 1, 12_000, 0, b"1"]
             assert await one.srandmember("s", -10_001) == [b"x"] * 10_001
 
     monkeypatch.setattr(exemptions, "_load", lambda *_: 0)

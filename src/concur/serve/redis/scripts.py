@@ -104,9 +104,11 @@ the turns of other gateways is not a loss, so contention among scripts only dela
 
 RESERVE_LOSSES, RESERVE_ALL_LOSSES, RESERVED_KEYS_MAX = 2, 8, 4096
 """Lost races after which a script reserves the first of its keys, and after which all keys, since
-it may count the keys or choose others each time. The loss of a slow script counts as `SLOW_LOSSES`.
+it may count the keys or choose others each time.
 """
-SLOW_LOSSES = 4
+
+COSTLY_S, COSTLY_LOSSES = 1.0, 4
+"""Any failure of so long an evaluation counts as so many losses, since it may outlast its claim."""
 
 RENEWING_CALLS = 256
 """A script's limits on instructions and time start again after so many calls that each leave the
@@ -205,7 +207,7 @@ class Attempt:
         self.exemption = Exemption()
         self._least_bytes, self._shrinks = used_bytes(state), 0
         self.size = sum(len(body) + _CALL_BYTES for body, _ in job.transaction.guards)
-        self.slow = self.waited = False
+        self.slow = self.costly = self.waited = False
         self._db = 0
         self._deadlines: set[int] = set()  # the expiry times of the TTLs that its commands set
         self._cost = 0  # of the calls of scripts, in units of a plain command
@@ -510,7 +512,7 @@ class ScriptRunner:
         self._starving, self._reservation = job, Reservation(1, rank, 0, keys)
         if not self._is_renewing:
             self._is_renewing = True
-            self._gateway.later(RENEW_S, self._renew)
+            self._renew_later()
         await self._execute(update_command(self._owner, self._reservation), True)
         # Let the writes in flight arrive. That is worth more, the longer a round takes.
         await asyncio.sleep(min(self._round_s / 4, RENEW_S))
@@ -533,7 +535,10 @@ class ScriptRunner:
         if self._reservation is not None:
             self._reservation = replace(self._reservation, renewals=self._reservation.renewals + 1)
             body = encode(update_command(self._owner, self._reservation))
-            self._gateway.execute(body, True, lambda *_: self._gateway.later(RENEW_S, self._renew))
+            self._gateway.execute(body, True, self._renew_later)
+
+    def _renew_later(self, *_: object) -> None:
+        self._gateway.later(RENEW_S, self._renew)
 
     def _yields(self, job: Job, bodies: Sequence[bytes]) -> Steps[bool]:
         """Make `job` wait if it writes keys of another gateway's reservation, unless that is later
@@ -610,14 +615,15 @@ class ScriptRunner:
                     job.connection.finish_job(aborted_if_full(reply) if job.multi else reply)
                     continue
                 bodies = [body for body, _ in attempt.calls] if self._reserved.live() else ()
-                if bodies and await _in_slices(self._yields(job, bodies)):
+                if await _in_slices(self._yields(job, bodies)):
                     _note_keys(attempt)
                     continue
                 if await self._must_wait(attempt):
                     self._gateway.room.throttle.admit(attempt.size, partial(self._resume, job))
                     continue
                 state, attempt.slow = attempt.state, env.monotonic() - start > limit_s
-                if attempt.slow and job.deadline is not None:
+                attempt.costly = env.monotonic() - start > COSTLY_S
+                if attempt.costly and job.deadline is not None:
                     job.deadline += env.monotonic() - start
             attempts.append(attempt)
             size, used = size + attempt.size, used + attempt.budget.used
@@ -640,7 +646,7 @@ class ScriptRunner:
         command, room = await _in_slices(_long_exec(t)), self._gateway.room
         # The submitter sees only the compressed size.
         full = room.refusal(t.size) if command.grows and not room.is_ample else ""
-        result = error(OOM + full) if full else await self._execute(command, True)
+        result: Any = error(OOM + full) if full else await self._execute(command, True)
         if type(result) is bytes:
             job.connection.finish_job(aborted_if_full(result) if job.multi else result)
         else:
@@ -726,8 +732,8 @@ async def _settle(attempt: Attempt, outcome: Any) -> bool:
         )
     else:
         job.deadline = job.deadline or env.monotonic() + RETRY_S_MAX
-        if not attempt.waited and (attempt.slow or not outcome):  # a slow one outlasts its claim
-            job.losses += SLOW_LOSSES if attempt.slow else 1
+        if not attempt.waited and (attempt.costly or not outcome):
+            job.losses += COSTLY_LOSSES if attempt.costly else 1
             _note_keys(attempt)
         attempt.waited = True
         if env.monotonic() < job.deadline + (WAIT_S_MAX if job.losses < LOSSES_MAX else 0):

@@ -92,7 +92,7 @@ def make_redis(server: Backend, clients_max: int, follow: Callable[[], bool]) ->
             for node in server.replica.with_descendants()
         )
     )
-    submitter.rewrite = Exemptions(gateway, gate, submitter).rewrite
+    submitter.rewrite = Exemptions(gateway, gate).rewrite
     gateway.scripts.advice = partial(advice, gate)
     return RedisServer(gateway)
 
