@@ -26,7 +26,7 @@ WORKER = Path(__file__).with_name("lua_worker.py")
 STUCK_S = 30.0
 """Wall-clock time, beyond the limit on CPU time, after which a script is stopped."""
 
-RENEWED_S_MAX = 300.0
+RENEWED_S_MAX = 900.0
 """Wall-clock time after which a script's limits no longer start again."""
 
 
