@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from concur import ProtocolSearch, Simulation, compare
 from concur.comparison.placement import round_trip_ns
-from concur.errors import BadInput, IndefiniteError
+from concur.errors import BadInput
 from concur.faults.catalogue import Crash, Isolation
 from concur.faults.schedule import Schedule
 from concur.machines.kv import Get, Put
@@ -15,6 +15,8 @@ from concur.protocols.etcd import Etcd, EtcdMember
 from concur.protocols.zookeeper import ZooKeeper, ZooKeeperServer
 from concur.serve.config import runs_on_tcp
 from concur.simulate.networks import network
+from concur.simulate.simulation import Failed
+from concur.values import Map
 from tests.scale import scaled
 
 WAN = network("wan-3")
@@ -76,7 +78,7 @@ def run(protocol, *faults, load="ycsb-a:rate=10,keys=2", seconds=8, **options):
 def test_observers_make_no_quorum():
     crashes = (Crash(at_s=3, host=host) for host in ("r2", "r3"))
     done = run(ZooKeeper(read_replicas=("r4", "r5")), *crashes)
-    writes = [op for op in done.history_.operations() if op.type == "ok" and op.f == "write"]
+    writes = [op for op in done.history_.operations() if op.type == "ok" and op.f == "put"]
     assert writes
     assert not [op for op in writes if op.call_ns > 3e9 and op.return_ns < 8e9]
 
@@ -85,7 +87,7 @@ def test_etcd_loses_the_writes_that_it_forwards_to_a_dead_leader():
     done = run(Etcd(resets=True), Crash(at_s=3, host="r1"))
     lost = [op for op in done.history_.operations() if op.type == "info" and op.call_ns < 7e9]
     assert done.verdict_.valid is True
-    assert {op.f for op in lost} == {"write"}
+    assert {op.f for op in lost} == {"put"}
     assert sum(3e9 < op.call_ns < 4e9 for op in lost) >= 8
 
 
@@ -125,13 +127,11 @@ def test_a_server_must_refuse_a_client_that_has_seen_more(server):
     behind = next(name for name in ("r2", "r3") if name != client.server)
     world.block([("r1", behind)])
     simulation.propose(Put("x", 2))
-    world.crash(client.server)
-    world.block([("c1", name) for name in ("r1", "r2", "r3") if name != behind])
-    world.run(world.now + 10**8)
+    client.server, world.places[behind].node.calls = behind, Map({"c1": ()})
     if server is IgnoresZxid:
         assert simulation.propose(Get("x")) == 1
     else:
-        with pytest.raises(IndefiniteError):
+        with pytest.raises(Failed, match="connection was lost"):
             simulation.propose(Get("x"))
 
 
