@@ -31,7 +31,10 @@ from concur.search.placements import led_by
 from concur.search.space import Deployment
 
 PRODUCTS = ("etcd", "zookeeper")
-NETWORKS = {"wan-5": (5, None), "aws-15": (3, ("frankfurt", "london", "ohio", "mumbai"))}
+NETWORKS: dict[str, tuple[int, tuple[str, ...]]] = {
+    "wan-5": (5, ()),
+    "aws-15": (3, ("frankfurt", "london", "ohio", "mumbai")),
+}
 """The number of servers, and the regions. Each has a client, and the first ones a server."""
 LOADS = (
     "uniform:reads=0.85,updates=0.15,keys=80,value_bytes=200,rate=12",

@@ -117,7 +117,7 @@ class ConnectedClient(Client[P]):
 
     @on(PeerDown)
     def on_peer_down(self, peer: str) -> None:
-        if peer == self.server and self.params.resets:
+        if peer == self.server:
             self.disconnect()
 
     @on(LinkUp)

@@ -35,7 +35,7 @@ class Profile(HeartbeatProtocol):
 
     resets: bool = parameter(
         default=False,
-        scope="node",
+        scope="cluster",
         doc="a crash resets connections, as when a process is killed; false: the host goes silent",
     )
     snapshot_every = 100_000

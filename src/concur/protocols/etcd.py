@@ -244,7 +244,7 @@ class Etcd(Profile, Raft):
     name, product = "etcd", "etcd 3.4.23"
     summary = f"A profile of {product}: Raft behind the client's nearest member."
     write_cost = ("3", "4N")
-    situations = ()
+    situations = ()  # type: ignore[assignment]
     tags = Tags(leader=True, recovers_wiped=False)
     settable = ("pre_vote",)
     ports, suffix = (2379, 2380), ".yaml"

@@ -193,7 +193,7 @@ class ZooKeeperServer(Replica, ConnectedServer["ZooKeeper"]):
 
     @on(PeerDown)
     def on_peer_down(self, peer: str) -> None:
-        if self.params.resets and (peer == self.leader or self.phase == LOOKING):
+        if peer == self.leader or self.phase == LOOKING:
             self.start_election()
 
     @on(LinkUp)
@@ -253,7 +253,7 @@ class ZooKeeper(Profile, Zab):
     name, product = "zookeeper", "ZooKeeper 3.8.0"
     summary = f"A profile of {product}: Zab behind the client's nearest server, with local reads."
     write_cost = ("3", "3N")
-    situations = ()
+    situations = ()  # type: ignore[assignment]
     tags = Tags(leader=True, recovers_wiped=False, consistency="sequential")
     settable = ("reconnect_s_max", "read_replicas")
     ports, suffix = (2181, 2888, 3888), ".cfg"

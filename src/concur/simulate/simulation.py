@@ -300,7 +300,8 @@ class Simulation:
             liveness=Liveness(world, self.samples_, healed_ns, bound_ns, round_trip_ns),
         )
         if isinstance(self.protocol, Profile):
-            reset_connections(world)
+            if self.protocol.resets:
+                reset_connections(world)
             count_wire_bytes(world, self.protocol)
             if self.protocol.tags.consistency == "sequential":
                 self._log_order = LogOrder(world)
