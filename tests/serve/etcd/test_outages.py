@@ -72,6 +72,18 @@ def test_calls_that_require_no_leader_go_on_when_one_comes_in_time(tmp_path):
     run(main())
 
 
+def test_a_node_that_was_cut_off_before_its_last_commit_serves_serializable_reads(tmp_path):
+    async def main():
+        async with served(tmp_path, 2, no_leader_s=0.2) as nodes:
+            await nodes.cluster.crash("r2")
+            nodes.gateway().replica.revision += 1
+            await until(lambda: not nodes.gateway().is_led)
+            reply = await (await nodes.grpc()).call("Range", key=b"k", serializable=True)
+            assert reply.header.revision == 1
+
+    run(main())
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="the options are Linux's")
 def test_the_kernel_is_told_to_drop_dead_clients(tmp_path):
     async def main():

@@ -53,8 +53,8 @@ def find(leases: Leases, lease_id: int) -> Lease:
 
 
 def random_id(random_bytes: Callable[[int], bytes]) -> int:
-    """Return a lease id with 62 random bits, above any that the machine picks."""
-    return 1 << 62 | int.from_bytes(random_bytes(8)) >> 2
+    """Return a lease id with 61 random bits, above those that the machine picks."""
+    return 1 << 62 | int.from_bytes(random_bytes(8)) >> 3
 
 
 def grant(leases: Leases, lease_id: int, ttl_ms: int) -> tuple[Leases, int]:

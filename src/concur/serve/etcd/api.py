@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from concur.machines.coordination import State
 from concur.machines.coordination import commands as c
-from concur.machines.coordination.leases import random_id
 from concur.machines.digest import entries
 from concur.serve.etcd import errors, locks, probes, translation
 from concur.serve.etcd.calls import Call
@@ -19,7 +18,6 @@ from concur.serve.etcd.schema import pb
 from concur.serve.etcd.sessions import Session
 from concur.serve.etcd.snapshot import SnapshotStream
 from concur.serve.etcd.watches import WatchStream
-from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
     from concur.serve.etcd.gateway import Gateway
@@ -48,7 +46,8 @@ def get_range(gateway: "Gateway", call: Call, request: Any) -> None:
             _reply(gateway, call, pb.RangeResponse, command, result)
 
     keys = translation.keys_visited(replica.state(), command)
-    if request.serializable and replica.current() is not None:
+    is_cut_off = replica.ready and not gateway.is_led  # it cannot learn of its last commits
+    if request.serializable and (is_cut_off or replica.current() is not None):
         gateway.run(call, job(replica.state()))
     elif keys > gateway.limits.list_keys_max or (command.end and not replica.ready):
         _run_when_current(gateway, call, job)
@@ -113,7 +112,7 @@ def grant(gateway: "Gateway", call: Call, request: Any) -> None:
     def on_result(result: tuple[int, int]) -> None:
         gateway.reply(call, pb.LeaseGrantResponse(ID=result[1], TTL=ttl_s), result[0])
 
-    lease = request.ID or random_id(env.random_bytes)
+    lease = request.ID or next(gateway.lease_ids)
     gateway.submit(call, c.Grant(1000 * ttl_s, lease), on_result)
 
 

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Container, Iterator
+from itertools import count
 from typing import Any
 
 from concur._internal.loggers import get_logger
@@ -11,6 +12,7 @@ from concur.effects import Outcome
 from concur.errors import BadInput
 from concur.machines import Refused
 from concur.machines.coordination import State
+from concur.machines.coordination.leases import random_id
 from concur.machines.coordination.machine import KeepsStore
 from concur.serve.etcd import errors, translation
 from concur.serve.etcd.api import Method
@@ -27,6 +29,7 @@ from concur.serve.interfaces import Backend
 from concur.serve.pipeline.batching import Pipeline, Request
 from concur.serve.replica.announcements import Announcements
 from concur.serve.replica.majority import Majority
+from concur.serve.system.environment import env
 
 log = get_logger("concur.serve")
 
@@ -70,6 +73,8 @@ class Gateway:
         self.building_bytes = 0
         """The size of the responses that are being built, and of queued watch requests."""
         self.member_id = numeric_id(server.config.node)
+        self.lease_ids = count(random_id(env.random_bytes))
+        """They ascend, as in etcd, from a start that no earlier store or other node has had."""
         self.put_response = pb.PutResponse()
         """Shared by all puts without `prev_kv`: a reply sets the header, and encodes it at once."""
         self._cluster_id = 0

@@ -8,12 +8,10 @@ from typing import Any
 
 from concur.machines import Refused
 from concur.machines.coordination import commands as c
-from concur.machines.coordination.leases import random_id
 from concur.serve.etcd.errors import Code, Error, Rejected
 from concur.serve.etcd.schema import pb
 from concur.serve.etcd.sessions import Session, Steps
 from concur.serve.etcd.translation import fields_of
-from concur.serve.system.environment import env
 
 TTL_MS = 60_000
 """The lease that a contender gets if it brings none."""
@@ -43,7 +41,7 @@ def _acquire(session: Session, request: Any, value: bytes) -> Steps[tuple[Any, i
     """Join the queue, wait to be its first, and return the `LeaderKey` and the revision."""
     name, lease = request.name, request.lease
     if not lease:
-        _, lease = yield from session.execute(c.Grant(TTL_MS, random_id(env.random_bytes)))
+        _, lease = yield from session.execute(c.Grant(TTL_MS, next(session.gateway.lease_ids)))
     key = b"%b/%x" % (name, lease)
     # A client may repeat its call at another node while this one still withdraws it. So each
     # attempt rewrites the key, and withdraws only its own version.
