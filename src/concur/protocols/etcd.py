@@ -155,6 +155,12 @@ class EtcdMember(Replica, ConnectedServer["Etcd"]):
         self.handle_announce_commit(self.id, AnnounceCommit(self.servers))
         self.advance_reads()
 
+    def handle_appended(self, source: str, m: Appended) -> None:
+        """Also send an empty append to a follower that answers a heartbeat while it is behind."""
+        super().handle_appended(source, m)
+        if m.round and m.index < self.log.last_index:
+            self.handle_announce_commit(self.id, AnnounceCommit((source,)))
+
     # --- reads ------------------------------------------------------------------------------------
 
     def advance_reads(self) -> None:

@@ -320,7 +320,7 @@ class ZooKeeper(Profile, Zab):
             case Propose():
                 return sum(71 + len(command.body) for command in message.transaction.commands)
             case Forward(command):
-                return 43 + len(command.body)
+                return 62 + len(command.body)
             case Call(command):
                 return 16 + len(command.body)
             case Answer():
