@@ -4,12 +4,12 @@ import json
 import shlex
 import subprocess
 import sys
-import tomllib
 
 import pytest
 
 from concur import ProtocolSearch
 from concur.errors import BadInput
+from concur.serve.config import read
 
 pytestmark = pytest.mark.filterwarnings("ignore:no round trip between the zones")
 
@@ -77,12 +77,13 @@ def test_the_command_and_the_node_files_have_the_roles(tmp_path):
         best.latency_ms_p99,
     )
 
-    files = [tomllib.loads(path.read_text()) for path in search.write_config(tmp_path / "nodes")]
-    assert [bool(one["listen"]["redis"]) for one in files] == [True, True, False, True]
-    roles = {"witnesses": ["r3"], "read_replicas": ["r4"], "staleness_s": 2}
-    assert files[3]["parameters"].items() >= roles.items()
-    assert files[3]["members"] == ["r1", "r2", "r3"]
-    assert [files[3]["nodes"][r].split(".")[1] for r in ("r3", "r4")] == ["virginia-a", "tokyo-a"]
+    files = [read(path) for path in search.write_config(tmp_path / "nodes")]
+    assert [bool(one.listen.redis) for one in files] == [True, True, False, True]
+    roles = {"witnesses": ("r3",), "read_replicas": ("r4",)}
+    assert files[3].parameters["staleness_s"] == 2
+    assert files[3].make_protocol().get_params().items() >= roles.items()
+    assert list(files[3].founders) == ["r1", "r2", "r3"]
+    assert [files[3].nodes[r].split(".")[1] for r in ("r3", "r4")] == ["virginia-a", "tokyo-a"]
 
 
 @pytest.mark.parametrize(

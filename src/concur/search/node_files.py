@@ -95,7 +95,7 @@ def write_deployment(
         values: dict[str, Any] = {"cluster": directory.resolve().name or "concur", "node": node}
         values |= {"protocol": best.name, "machine": machine, "directory": f"{node}-storage"}
         if setting.read_replicas:
-            values["members"] = list(config.members)
+            values["members"] = len(config.members)
         if candidates := leader_candidates(protocol, config):
             values["preferred_leader"] = candidates[0]
         if setting.costs.thrifty_ns and protocol.allows_thrifty(len(config.members)):

@@ -89,7 +89,7 @@ class _Wanted(NamedTuple):
 def replica_counts(given: int | Iterable[int] | None, survive: int | str) -> tuple[int, ...]:
     """Return the counts to try; by default the two smallest odd ones that can `survive`."""
     if survive not in ("region", "zone") and (type(survive) is not int or not 0 <= survive < 500):
-        raise BadInput(f"survive: {survive!r}, expected region, zone, or a number of machines")
+        raise BadInput(f"survive: {survive!r}, expected region, or a number of machines, or zone")
     if given is None:
         least = 2 * survive + 1 if isinstance(survive, int) else 3
         return least, least + 2
