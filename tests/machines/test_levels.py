@@ -64,7 +64,8 @@ RELEASED = {
         CombineStore(keys,kind,operation,weights,aggregate,scores)
         SortedRangeStore(keys,by,low,high,reverse,offset,count) Copy(keys,overwrite)
         Transfer(keys,overwrite,target,source,move) SetRange(key,offset,value)
-        SetBits(key,fields) BitCombine(keys,operation) PopMany(keys,end,count)""",
+        SetBits(key,fields) BitCombine(keys,operation) PopMany(keys,end,count)
+        RandomKey(seed)""",
 }
 
 

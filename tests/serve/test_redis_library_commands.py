@@ -93,13 +93,15 @@ BIT_SETUP = requests(f"""
 BITS = requests("""
     setrange B N ITEM; getbit B PLACE; setbit B PLACE BIT; bitcount B; bitcount OLD I I UNIT
     bitpos B BIT; bitpos OLD BIT I; bitpos OLD BIT I I UNIT; bitop OP none B B; bitop not b b2
-    bitfield B OVER set TYPE SLOT BY incrby TYPE SLOT BY get TYPE SLOT; bitfield B; bitcount b 0 1 no
+    bitfield B OVER set TYPE SLOT BY incrby TYPE SLOT BY get TYPE SLOT; bitfield B
+    bitcount b 0 1 no; incrbyfloat text -inf; hincrbyfloat hash a Infinity
     bitfield B OVER incrby TYPE SLOT BY; bitfield_ro B get TYPE SLOT; bitfield_ro B set u1 0 1
 """)
 FAMILIES = {
     "groups": (GROUP_SETUP, GROUPS, GROUP_DUMP),
     "algebra": (ALGEBRA_SETUP, ALGEBRA, ALGEBRA_DUMP),
     "copies": (GROUP_SETUP, COPIES, [*queues.DUMP, ("select", "1"), *queues.DUMP, *GROUP_DUMP]),
+    "one key": (requests("flushall"), requests("randomkey; set a 1; del a"), []),
     "picks": ([], PICKS, []),
     "bits": (BIT_SETUP, BITS, requests("mget b b2 ones empty none; expiretime b")),
 }

@@ -163,8 +163,8 @@ class Key:
             yield from self._write(*claims[at : at + PAGE_ELEMENTS])
         last: Command = "XSETID", name, info[b"last-generated-id"]
         if self._modern:
-            last += "ENTRIESADDED", info[b"entries-added"]
-            last += "MAXDELETEDID", info[b"max-deleted-entry-id"]
+            last += "ENTRIESADDED", info.get(b"entries-added", length)
+            last += "MAXDELETEDID", info.get(b"max-deleted-entry-id", b"0-0")
         yield from self._emit(last)
 
     def _groups(self) -> Task:

@@ -15,6 +15,7 @@ history of those operations can be checked against either machine.
 
 import re
 from collections.abc import Callable, Generator, Iterable
+from itertools import chain
 from operator import attrgetter
 from typing import Any
 
@@ -124,6 +125,7 @@ from concur.machines.redis.commands import (
 )
 from concur.machines.redis.digest import contents
 from concur.machines.redis.globs import glob
+from concur.machines.redis.key_table import SCAN_BUCKETS
 from concur.machines.redis.keyspace import (
     Keyspace,
     advance,
@@ -145,6 +147,7 @@ from concur.machines.redis.keyspace import (
     with_database,
     with_shared,
 )
+from concur.machines.redis.library_commands import RandomKey
 from concur.machines.redis.queue_commands import (
     AnyExists,
     Length,
@@ -634,6 +637,16 @@ def _keys(state: Keyspace, c: KeysLike) -> Steps[tuple[Keyspace, Any]]:
     return state, bounded(tuple(found))
 
 
+def _random_key(state: Keyspace, c: RandomKey) -> Steps[tuple[Keyspace, Any]]:
+    (draw, start), found = divmod(c.seed, SCAN_BUCKETS), dict[bytes, None]()
+    for _, keys in chain(walk(state, start), walk(state, 0)):
+        found |= dict.fromkeys(keys)
+        if len(found) >= 32:  # a single bucket would favor the keys that follow empty ones
+            break
+        yield
+    return state, list(found)[draw % len(found)] if found else None
+
+
 def _type_of(state: Keyspace, c: TypeOf) -> tuple[Keyspace, Any]:
     return state, type_name(value_at(state, c.key))
 
@@ -807,6 +820,6 @@ _APPLY: dict[type, Callable[[Keyspace, Any], tuple[Keyspace, Any]]] = {
 _STEPS: SlicedHandlers = {
     Scan: _scan, KeysLike: _keys, MSet: _mset, **hashes.STEPS, **lists.STEPS, **sets.STEPS,
     **sorted_sets.STEPS, **streams.STEPS, **members.STEPS, **groups.STEPS, **group_reports.STEPS,
-    **algebra.STEPS, **bits.STEPS,
+    **algebra.STEPS, **bits.STEPS, RandomKey: _random_key,
 }  # fmt: skip
 _SLICED = CONTAINERS | {InDatabase, *pieces.FIELDS, *_STEPS}

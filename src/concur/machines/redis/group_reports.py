@@ -94,10 +94,12 @@ def _group(group: Group, c: g.StreamInfo, size: ReplySize) -> Steps[tuple[Any, .
 def _stream(state: Keyspace, c: g.StreamInfo) -> Steps[Applied]:
     stream, size, groups = load_stream(state, c.key), ReplySize(), []
     items, (added, deleted) = stream.items, counters(stream)
+    # Without counters, both are unknown. Clients know their absence from Redis 6.
+    history = ("max-deleted-entry-id", id_text(deleted), "entries-added", added)
     head = (
         "length", len(items), "radix-tree-keys", 0, "radix-tree-nodes", 0,
-        "last-generated-id", id_text(stream.last), "max-deleted-entry-id", id_text(deleted),
-        "entries-added", added, "recorded-first-entry-id", id_text(items.first),
+        "last-generated-id", id_text(stream.last), *(history if stream.order else ()),
+        "recorded-first-entry-id", id_text(items.first),
     )  # fmt: skip
     if c.part == "stream":
         ends = [size.entry(*items.slice(at - 1, at)) if items else None for at in (1, len(items))]

@@ -71,6 +71,12 @@ class Pick(Level4, frozen=True):
     values: bool = False
 
 
+class RandomKey(Level4, frozen=True):
+    """RANDOMKEY: return the key that `seed` picks, or None if there is none."""
+
+    seed: Count
+
+
 class Copy(Level4, frozen=True):
     """COPY: copy a value and its TTL, unless the destination exists. Returns whether it did."""
 
@@ -142,6 +148,6 @@ def reach(command: object) -> int:
     return command.offset + len(command.value) if type(command) is SetRange else LENGTH_MAX
 
 
-READS = (Combine, CombineCount, Pick, GetBits, BitCount, BitPosition)
+READS = (Combine, CombineCount, Pick, RandomKey, GetBits, BitCount, BitPosition)
 GROWING = (CombineStore, SortedRangeStore, Copy, Transfer, SetRange, SetBits, BitCombine)
 WRITES = (*GROWING, PopMany)

@@ -6,6 +6,7 @@ A score is stored as eight bytes that sort as the numbers do.
 import math
 import re
 import struct
+from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 
 from concur._internal.steps import Steps, map_pages, pages
@@ -87,7 +88,12 @@ def _rank_of(order: Tree, by: q.By, bound: bytes, is_high: bool) -> int:
         return len(order) if bound == b"+" else 0
     if bound[:1] not in (b"(", b"["):
         raise Refused("min or max not valid string range item")
-    return order.rank(order.first[:SCORE_BYTES] + bound[1:] + b"\0" * after)
+    name, prefix = bound[1:] + b"\0" * after, order.first[:SCORE_BYTES]
+    if order and not order.slice(len(order) - 1)[0].startswith(prefix) and use_exemption():
+        # Redis leaves differing scores unspecified, but finds names that rise with the scores.
+        positions = range(len(order))
+        return bisect_left(positions, name, key=lambda at: order.slice(at, at + 1)[0][SCORE_BYTES:])
+    return order.rank(prefix + name)
 
 
 def _positions(order: Tree, by: q.By, low: bytes, high: bytes, reverse: bool = False) -> range:

@@ -13,7 +13,7 @@ from concur.machines.redis.values import Collection
 ADDED_BYTES, COPIED_BYTES, COMBINED_BYTES = 64, 64 << 10, 1 << 10
 """The bytes that count as one element: if added to the store, copied, or examined bit by bit."""
 
-HIDDEN = frozenset((*lib.READS, *lib.GROWING, g.PendingRange))
+HIDDEN = frozenset((*lib.READS, *lib.GROWING, g.PendingRange)) - {lib.RandomKey}
 
 
 def hidden_work(before: Keyspace, after: Keyspace, number: int, c: Any) -> int:

@@ -221,7 +221,13 @@ def _ranged(kind: Callable[[bytes, int, int], Any], shape: Shape) -> Translate:
 
 
 def _incrbyfloat(args: list[bytes], clock: Clock) -> Translation:
+    if _is_infinite(args[2]):
+        raise CommandError("ERR increment would produce NaN or Infinity")
     return m.IncrByFloat(args[1], args[2]), r.BULK
+
+
+def _is_infinite(number: bytes) -> bool:
+    return number[number[:1] in b"+-" :].lower() in (b"inf", b"infinity")
 
 
 def _mget(args: list[bytes], clock: Clock) -> Translation:
@@ -404,7 +410,7 @@ def _whole(kind: Callable[..., Any], shape: Shape, *options: Any) -> Translate:
 
 
 def _of_field(kind: Callable[..., Any], shape: Shape) -> Translate:
-    return lambda args, clock: (kind(args[1], *_fields(args[2:3]), *args[3:]), shape)
+    return lambda args, clock: (kind(args[1], *_fields(args[2:3])), shape)
 
 
 def _of_fields(kind: Callable[..., Any], shape: Shape) -> Translate:
@@ -423,6 +429,12 @@ def _hset(shape: Shape, absent: bool = False) -> Translate:
 
 def _hincrby(args: list[bytes], clock: Clock) -> Translation:
     return m.HashIncrBy(args[1], _fields(args[2:3])[0], parse_int(args[3])), r.INTEGER
+
+
+def _hincrbyfloat(args: list[bytes], clock: Clock) -> Translation:
+    if _is_infinite(args[3]):
+        raise CommandError("ERR value is NaN or Infinity")
+    return m.HashIncrByFloat(args[1], _fields(args[2:3])[0], args[3]), r.BULK
 
 
 def _hscan(args: list[bytes], clock: Clock) -> Translation:
@@ -509,9 +521,7 @@ COMMANDS = (
     CommandSpec("hexists", 3, _of_field(m.HashFieldLength, r.PRESENT), False, ONE, "test a field"),
     CommandSpec("hstrlen", 3, _of_field(m.HashFieldLength, r.LENGTH), False, ONE, "get a length"),
     CommandSpec("hincrby", 4, _hincrby, True, ONE, "add to a field"),
-    CommandSpec(
-        "hincrbyfloat", 4, _of_field(m.HashIncrByFloat, r.BULK), True, ONE, "add to a field"
-    ),
+    CommandSpec("hincrbyfloat", 4, _hincrbyfloat, True, ONE, "add to a field"),
     CommandSpec("hlen", 2, _whole(m.HashLength, r.INTEGER), False, ONE, "count the fields"),
     CommandSpec("hgetall", 2, _whole(m.HashItems, r.MAP), False, ONE, "get all fields and values"),
     CommandSpec("hkeys", 2, _whole(m.HashItems, r.BULKS, "fields"), False, ONE, "get all fields"),

@@ -141,6 +141,10 @@ def _pick(name: str, kind: Any, option: str, paired: r.Shape) -> CommandSpec:
     return CommandSpec(name, -2, translate, False, ONE, "get random elements")
 
 
+def _randomkey(args: list[bytes], clock: Clock) -> Translation:
+    return lib.RandomKey(random_seed()), r.BULK
+
+
 def _copy(args: list[bytes], clock: Clock) -> Translation:
     options, keys = parse_options(args[3:], "db", "replace"), (args[2], args[1])
     if "db" in options:
@@ -164,6 +168,7 @@ COMMANDS = (
     _mpop("bzmpop", "min max", blocks=True),
     _pick("hrandfield", "hash", "withvalues", (r.BULKS[0], r.reply_with(_pairs))),
     _pick("zrandmember", "zset", "withscores", r.SCORED_PAIRS),
+    CommandSpec("randomkey", 1, _randomkey, False, NONE, "get a random key"),
     CommandSpec("copy", -3, _copy, True, TWO, "copy a key"),
     CommandSpec("move", 3, _move, True, ONE, "move a key to another database"),
 )

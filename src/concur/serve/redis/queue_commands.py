@@ -143,6 +143,8 @@ def _pick(removes: bool) -> Translate:
         if len(args) > 3:
             raise CommandError(SYNTAX)
         count = (_natural if removes else parse_int)(args[2]) if len(args) == 3 else 1
+        if count < -INT_MAX:
+            raise CommandError("ERR value is out of range")
         shape = r.FIRST if len(args) == 2 else r.SET if removes else r.BULKS
         return (m.SetPop if removes else m.SetPick)(args[1], count, random_seed()), shape
 
