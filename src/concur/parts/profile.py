@@ -1,6 +1,5 @@
 """`Profile`: a protocol that stands for another product in the simulator, such as etcd."""
 
-import math
 from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, NamedTuple
 
@@ -74,8 +73,8 @@ class Profile(HeartbeatProtocol):
 
 def round_up_s(seconds: float) -> float:
     """Round up to one significant digit, so that multiples are round numbers too."""
-    unit = 10.0 ** math.floor(math.log10(seconds))
-    return round(math.ceil(seconds / unit - 1e-9) * unit, 9)
+    digits, exponent = f"{seconds:e}".split("e")
+    return float(f"{-(-float(digits) // 1)}e{exponent}")
 
 
 def request_deadline_s(context: SearchContext) -> float:
@@ -85,4 +84,4 @@ def request_deadline_s(context: SearchContext) -> float:
 
 def is_multiple(value: float, unit: float) -> bool:
     """Return whether `value` is a whole number of `unit`s."""
-    return math.isclose(value, round(value / unit) * unit)
+    return abs(value - round(value / unit) * unit) < 1e-9

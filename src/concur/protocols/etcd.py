@@ -18,10 +18,9 @@ to a majority. A read takes the same, but first waits for its member's previous 
 nearest member; etcd's own client rotates over the endpoints that it is given.
 """
 
-import json
-import math
 from collections.abc import Iterable, Mapping
 
+import msgspec
 from msgspec.structs import replace
 
 from concur.base import Role, Tags
@@ -269,9 +268,7 @@ class Etcd(Profile, Raft):
         yield from super().problems(replicas)
         low_s, high_s = self.election_timeout_s
         least_s = round(ELECTION_TICKS_MIN * self.heartbeat_s, 9)
-        if not (
-            least_s <= low_s <= ELECTION_S_MAX and math.isclose(high_s, 2 * low_s, rel_tol=0.01)
-        ):
+        if not (least_s <= low_s <= ELECTION_S_MAX and abs(high_s - 2 * low_s) < 0.002):
             yield (
                 f"election_timeout_s {self.election_timeout_s}: expected [T,2T], with T between "
                 f"{ELECTION_TICKS_MIN} heartbeats ({least_s:g} s) and {ELECTION_S_MAX} s"
@@ -335,7 +332,9 @@ class Etcd(Profile, Raft):
             "pre-vote": self.pre_vote,
             "snapshot-count": self.snapshot_every,
         }
-        return "".join(f"{key}: {json.dumps(value)}\n" for key, value in settings.items())
+        return "".join(
+            f"{key}: {msgspec.json.encode(value).decode()}\n" for key, value in settings.items()
+        )
 
     def instructions(self, node: str) -> Iterable[str]:
         yield "Beyond loopback, put this host's IP address in the listen URLs, and set up TLS."
