@@ -80,6 +80,7 @@ def test_observers_make_no_quorum():
     done = run(ZooKeeper(read_replicas=("r4", "r5")), *crashes)
     writes = [op for op in done.history_.operations() if op.type == "ok" and op.f == "put"]
     assert writes
+    assert not done.violations_
     assert not [op for op in writes if op.call_ns > 3e9 and op.return_ns < 8e9]
 
 

@@ -9,7 +9,8 @@ from concur.protocols.zab.replica import Replica
 
 def audit(nodes: Mapping[str, Any], memory: Memory) -> Iterator[str]:
     """Commits survive any discovery, and a follower holds only what its leader has proposed."""
-    voters = [r for r in of_class(nodes, Replica).values() if not (r.recovering or r.installing)]
+    members = (r for r in of_class(nodes, Replica).values() if r.id in r.config.members)
+    voters = [r for r in members if not (r.recovering or r.installing)]
     yield from audit_logs({r.id: _standing(r) for r in voters}, memory)
     yield from audit_crash_vectors(voters, lambda ids: len(ids) >= voters[0].majority)
     for leader in [r for r in voters if r.leads()]:
