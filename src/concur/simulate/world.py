@@ -129,7 +129,7 @@ class World:
         recorder: "Recorder | None" = None,
     ) -> None:
         protocol.validate(replicas)
-        regions = network.place_replicas(replicas + spares)
+        regions = map(network.region_of, network.place_replicas(replicas + spares))
         self.protocol = protocol.located({f"r{at}": each for at, each in enumerate(regions, 1)})
         self.network = network
         self.machine = self.node_machine = machine
@@ -204,8 +204,6 @@ class World:
 
     def _build(self, replicas: int, clients: int, spares: int) -> None:
         roles = self.protocol.roles()
-        if spares and not self.protocol.tags.membership:
-            raise BadInput(f"spares: {spares}, but {self.protocol.label} never changes its members")
         self.config = Config.of(roles, replicas, clients, spares)
         ids = dict(self.config.roles)
         for role in roles:
