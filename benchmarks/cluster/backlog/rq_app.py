@@ -11,8 +11,8 @@ from benchmarks.cluster.backlog import job
 
 retry = redis.retry.Retry(ConstantBackoff(1), -1)  # a worker exits on any error that reaches it
 if job.SERVICE:
-    sentinel = redis.Sentinel(job.NODES, sentinel_kwargs={"retry": None})
-    connection = sentinel.master_for(job.SERVICE, retry=retry, socket_timeout=150)
+    sentinel = redis.Sentinel(job.NODES, sentinel_kwargs={"retry": None})  # type: ignore[no-untyped-call]
+    connection = sentinel.master_for(job.SERVICE, retry=retry, socket_timeout=150)  # type: ignore[no-untyped-call]
 else:
     connection = redis.Redis(*job.NODES[0], retry=retry, socket_timeout=150)
 queue = Queue(connection=connection)

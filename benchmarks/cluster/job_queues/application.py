@@ -10,7 +10,7 @@ from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 
-from benchmarks.cluster.harness.processes import ClusterError, NotInstalled, Process
+from benchmarks.cluster.harness.processes import ClusterError, NotInstalled, Process, family
 from concur.serve.load.drive import Address
 
 HERE = Path(__file__).parent
@@ -125,6 +125,11 @@ class Application:
 
 def kill_group(process: Process) -> None:
     """Kill a process and its children. It leads a process group of its own."""
+    if process.running:  # RQ runs each job in a child with another group
+        with suppress(ProcessLookupError, FileNotFoundError):
+            os.kill(process.pid, signal.SIGSTOP)
+            for pid in family(process.pid)[1:]:
+                os.kill(pid, signal.SIGKILL)
     with suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
     process.popen.wait()
