@@ -7,7 +7,7 @@ import pytest
 
 import concur
 from concur.serve.ops.store_limits import configure
-from tests.serve.etcd.wire import NO_LEADER, run, served
+from tests.serve.etcd.wire import NO_LEADER, hold_batches, run, served
 from tests.serve.sites import until
 
 RESUMABLE = 14, "etcdserver: request timed out"
@@ -80,6 +80,18 @@ def test_a_node_that_was_cut_off_before_its_last_commit_serves_serializable_read
             await until(lambda: not nodes.gateway().is_led)
             reply = await (await nodes.grpc()).call("Range", key=b"k", serializable=True)
             assert reply.header.revision == 1
+
+    run(main())
+
+
+def test_a_read_in_flight_fails_when_the_leader_is_lost(tmp_path):
+    async def main():
+        async with served(tmp_path, 2, no_leader_s=0.2) as nodes:
+            batches, _ = hold_batches(nodes.gateway())
+            read = (await nodes.grpc()).start("Range", key=b"k")
+            await until(lambda: batches)
+            await nodes.cluster.crash("r2")
+            assert await read.end() == NO_LEADER
 
     run(main())
 

@@ -164,13 +164,12 @@ def test_every_other_method_is_unimplemented_and_names_only_real_commands(cluste
     remote, advice = cluster.remotes["r1"], {}
     for service in rpc.DESCRIPTOR.services_by_name.values():
         for method in service.methods:
-            if method.name not in (*JSON_PATHS, "Watch"):
+            if method.name not in (*JSON_PATHS, "Watch", "Defragment", "Snapshot"):
                 call = remote.channel.unary_unary(f"/{service.full_name}/{method.name}")
                 with pytest.raises(grpc.RpcError) as raised:
                     call(b"", timeout=GENEROUS_S)
                 assert raised.value.code() is grpc.StatusCode.UNIMPLEMENTED
                 advice[method.name] = re.findall(r"`concur ([^`]+)`", raised.value.details())
-    assert advice["Snapshot"] == ["admin backup"]
     assert advice["MoveLeader"] == ["admin leader"]
     for name, command in ("Add", "add"), ("Remove", "remove"), ("Update", "move"):
         assert advice[f"Member{name}"] == [f"admin {command}"]

@@ -257,7 +257,7 @@ def held(etcd):
         "undecided": etcd.undecided, "connections": gateway.connections, "streams": gateway.streams,
         "building": gateway.building_bytes, "held": gateway._held_bytes, "jobs": gateway._jobs,
         "watchers": hub.count, "waiting": gateway.replica.waiting,
-        "queued": pipeline.writes.waiting,
+        "queued": pipeline.writes.waiting, "reads": gateway.reads,
         "pending": serves and (pipeline.pending or pipeline.pending_bytes),
     } | {name: value for name, value in vars(hub).items() if hasattr(value, "__len__")}  # fmt: skip
     return {name: value for name, value in values.items() if value}

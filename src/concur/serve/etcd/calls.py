@@ -100,6 +100,7 @@ class Call(ABC):
     def close(self) -> None:
         """Note that the call has ended, for whatever reason."""
         self.open = False
+        self.connection.gateway.reads.pop(self, None)
         if (stream := self.stream) is not None:
             self.stream = None
             self.connection.draining.pop(self, None)

@@ -68,6 +68,8 @@ class Gateway:
         self.connections: dict[Connection, None] = {}
         self.streams: dict[Call, float] = {}
         """The calls that last, and when each began."""
+        self.reads: dict[Call, None] = {}
+        """The calls with a read in flight. If the leader is lost, they need not time out."""
         self._unled: deque[tuple[float, Call, Callable[[], None], int]] = deque()
         self.counters: Counter[str] = Counter()
         self.building_bytes = 0
@@ -144,6 +146,8 @@ class Gateway:
         """Execute `command`, which visits about `keys`. If it fails, `call` ends with the error."""
 
         def done(answer: bytes | Outcome) -> None:
+            if reads:
+                self.reads.pop(call, None)
             if type(result := result_of(answer)) is Error:
                 call.fail(result)
             elif call.open:
@@ -154,6 +158,8 @@ class Gateway:
         body, reads = MACHINE.encode(command), MACHINE.read_only(command)
         request = Request(body, done, lambda: not call.open, keys)
         if self.is_led:
+            if reads:
+                self.reads[call] = None
             self.pipeline.add(request, reads)
         else:
             self.when_led(call, lambda: self.pipeline.add(request, reads), len(body))
@@ -293,6 +299,8 @@ class Gateway:
             # The Go client resumes a watch at another node, unless the error is "no leader".
             self.end_streams(errors.STOPPED)
         elif self._leaderless:
+            while self.reads:
+                self.reads.popitem()[0].fail(errors.NO_LEADER)
             for call, began_s in list(self.streams.items()):
                 # A node that has not caught up cannot start a watch, but another node may.
                 is_stuck = type(call.stream) is WatchStream and not replica.ready
