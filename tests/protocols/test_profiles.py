@@ -156,6 +156,15 @@ def test_random_faults_break_nothing(name, seed):
     assert (done.verdict_.valid, done.violations_) == (True, ())
 
 
+def test_losing_the_server_of_a_client_for_good_is_no_violation():
+    simulation = Simulation(ZooKeeper(), replicas=3, clients=3, network=WAN)
+    done = simulation.run(
+        "ycsb-a:rate=2,keys=2", faults=Schedule((), 3, core=("r1", "r2")), seconds=18
+    )
+    assert done.metrics_["unanswered"]
+    assert not done.violations_
+
+
 def search(name, **options):
     found = ProtocolSearch(name, replicas=3, survive=0, n_jobs=1, placements=1, **options)
     return found.fit(

@@ -176,8 +176,12 @@ class ZooKeeperServer(Replica, ConnectedServer["ZooKeeper"]):
     # --- observers, which count toward no quorum --------------------------------------------------
 
     def send(self, to: str, message: Message) -> None:
-        if self.id in self.config.members or not isinstance(message, Ack | Pong):
+        if self.id in self.config.members or not isinstance(message, Ack):
             super().send(to, message)
+
+    def handle_pong(self, source: str, m: Pong) -> None:
+        if source in self.config.members:
+            super().handle_pong(source, m)
 
     def handle_ack_epoch(self, source: str, m: AckEpoch) -> None:
         if source in self.config.members or self.phase != DISCOVERY:

@@ -1,7 +1,7 @@
 """Decide whether a slow or failed request shows that a protocol is stuck.
 
 The property is `every_command_completes_after_healing`: once all faults are over, a request is
-answered within the liveness bound. Five kinds of failure are not the protocol's fault.
+answered within the liveness bound. Six kinds of failure are not the protocol's fault.
 
 * **Overload.** A request that a full queue rejects is not a violation. Neither is one that times
   out while queues are full and other requests are answered.
@@ -13,6 +13,8 @@ answered within the liveness bound. Five kinds of failure are not the protocol's
 * **A short deadline.** With `deadline_s` below its default, single timeouts are expected. The run
   is then in violation only if no request at all is answered for the whole bound. Even that is not
   checked if the deadline leaves no time to retry at another replica.
+* **A product's failover.** The client of a profile repeats no write, and learns of a dead server
+  only from a request. Its first failure is excused, and so are those of the failover that follows.
 """
 
 from math import ceil
@@ -22,6 +24,7 @@ from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.node import seconds
 from concur.parts.client import CONFLICT, DEADLINE_PASSED, FORGOTTEN, OVERLOADED
 from concur.parts.parameters import BatchedProtocol, LogProtocol
+from concur.parts.profile import Profile
 from concur.sessions import SESSIONS_MAX
 from concur.simulate.metrics import Samples
 from concur.simulate.world import World
@@ -69,6 +72,7 @@ class Liveness:
         # Servers cannot tell a distant client from a dead one, and abort it after `recovery_s`.
         self._aborts_all = seconds(getattr(protocol, "recovery_s", 1e6)) < round_trip_ns
         self._silent_from_ns: int | None = None
+        self._first_failure_ns: dict[str, int] = {}
 
     def needs_more_requests(self) -> bool:
         """Return whether all requests time out, and it is too early to call that a violation."""
@@ -86,7 +90,9 @@ class Liveness:
         elif isinstance(outcome, Definite) and outcome.error.startswith((OVERLOADED, CONFLICT)):
             self.refusal = f"{command}, sent alone at {_s(sent_ns)}: {outcome.error}", client
             self.had_conflicts |= outcome.error.startswith(CONFLICT)
-        elif is_timeout(outcome) and self._short_deadline:
+        elif self._fails_over(client, sent_ns, time) or (
+            is_timeout(outcome) and self._short_deadline
+        ):
             self._timed_out_early(client, sent_ns, time)
         elif is_timeout(outcome) and self._waited_for_its_turn(sent_ns, time):
             self.world.count["timeouts behind a narrow pipeline"] += 1
@@ -108,6 +114,12 @@ class Liveness:
             return
         what = f"has no answer after {_s(self.world.now - sent_ns)}"
         self._report(client, command, sent_ns, what)
+
+    def _fails_over(self, client: str, sent_ns: int, time: int) -> bool:
+        if not isinstance(profile := self.world.protocol, Profile):
+            return False
+        first_ns = self._first_failure_ns.setdefault(client, time)
+        return sent_ns <= first_ns + seconds(2 * profile.failover_s)
 
     def _timed_out_early(self, client: str, sent_ns: int, time: int) -> None:
         if not self._can_retry or sent_ns <= self.answered_ns or self.violation is not None:
