@@ -44,7 +44,8 @@ SCRIPTS = [
     "return {v[1], v[2] == cjson.null, v[3]}",
     "return cjson.encode(cjson.decode('\"\\t\\127\"'))",
     "return {(pcall(cjson.decode, '{')), (pcall(cjson.encode, type))}", "#!lua\nreturn 1",
-    "#!lua flags=no-writes\nredis.call('del', 's')",
+    "#!lua flags=no-writes\nredis.call('del', 's')", "#!js\nreturn 1", "#!lua a=b\nreturn 1",
+    "#!lua flags=no-writes,x?\nreturn 1", "#!lua",
 ]  # fmt: skip
 REQUESTS: list[tuple[Any, ...]] = [
     ("script", "flush"), ("flushall",), *[("eval", each, 1, "k", "v", "w") for each in SCRIPTS],

@@ -11,12 +11,16 @@ from itertools import groupby
 from operator import itemgetter
 
 from concur._internal.steps import STEP_ITEMS, Steps
-from concur.machines.base import Refused
 from concur.machines.redis import library_commands as lib
 from concur.machines.redis import queue_commands as q
 from concur.machines.redis import sets, sorted_sets
-from concur.machines.redis.collections import TOO_MANY, Applied, SlicedHandlers, length_at, pairs
-from concur.machines.redis.commands import LONG_KEYS_MAX
+from concur.machines.redis.collections import (
+    Applied,
+    SlicedHandlers,
+    length_at,
+    limited,
+    pairs,
+)
 from concur.machines.redis.keyspace import Keyspace, bind, unbind, value_at
 from concur.machines.redis.sorted_sets import SCORE_BYTES, pack_score, parse_score, unpack_score
 from concur.machines.redis.tree import EMPTY, Tree
@@ -87,8 +91,7 @@ def _results(state: Keyspace, c: lib.Combine) -> Iterator[Found]:
             raise WrongType
         trees.append(value.items if value else EMPTY)
     weights = [parse_score(each) for each in c.weights]
-    if visits(state, c) > LONG_KEYS_MAX:
-        raise Refused(f"{TOO_MANY} {LONG_KEYS_MAX} elements; combine fewer or smaller keys")
+    limited(visits(state, c))
     sources = list(zip(trees, weights or [1.0] * len(trees), strict=True))
     if c.operation != "diff":
         sources.sort(key=lambda source: len(source[0]))
@@ -132,7 +135,9 @@ def _count(state: Keyspace, c: lib.CombineCount) -> Steps[Applied]:
 
 def _store_range(state: Keyspace, c: lib.SortedRangeStore) -> Steps[Applied]:
     wanted = q.SortedRange(c.keys[1], c.by, c.low, c.high, c.reverse, False, c.offset, c.count)
-    entries = pairs(*sorted_sets.window(state, wanted))
+    order, positions = sorted_sets.window(state, wanted)
+    limited(len(positions))
+    entries = pairs(order, positions)
     results = ((placed(entry[SCORE_BYTES:]), unpack_score(entry)) for entry, _ in entries)
     return (yield from _stored(state, c.keys[0], "zset", results))
 

@@ -56,7 +56,7 @@ class ReplySize:
     @property
     def is_ample(self) -> bool:
         """Whether a command that may return fewer entries should stop, so that it never fails."""
-        return self._size >= REPLY_LENGTH_MAX // 4
+        return self._size >= REPLY_LENGTH_MAX // 16
 
     def add(self, data: bytes) -> bytes:
         self._size += ROW_BYTES + len(data)

@@ -5,7 +5,7 @@ the machine command and the shape of its reply, or raises `CommandError` with th
 client.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import msgspec
@@ -90,23 +90,26 @@ def parse_choice(word: bytes, choices: str, problem: str = SYNTAX) -> Any:
     return choice
 
 
-def parse_options(
+def parse_options(words: list[bytes], valued: str, flags: str = "") -> dict[str, bytes]:
+    """Return the last value of `each_option`."""
+    return dict(each_option(words, valued, flags))
+
+
+def each_option(
     words: list[bytes], valued: str, flags: str = "", problem: str = SYNTAX
-) -> dict[str, bytes]:
-    """Return the last value of each option in `words`, which is empty for a flag.
+) -> Iterator[tuple[str, bytes]]:
+    """Yield each option in `words` with its value, which is empty for a flag.
 
     `valued` and `flags` list their names in lower case. Any other word raises `CommandError`, and
     takes the place of `{}` in `problem`.
     """
-    found, rest = dict[str, bytes](), iter(words)
+    rest = iter(words)
     for word in rest:
         name = word[:128].lower().decode("latin-1")
         value = b"" if name in flags.split() else None
         if value is None and (name not in valued.split() or (value := next(rest, None)) is None):
             raise CommandError(problem.format(word[:128].decode(errors="replace")))
-        found.pop(name, None)
-        found[name] = value
-    return found
+        yield name, value
 
 
 def parse_keys(words: list[bytes]) -> tuple[bytes, ...]:

@@ -16,6 +16,7 @@ from concur.serve.redis.commands import (
     CommandError,
     CommandSpec,
     Translation,
+    each_option,
     parse_int,
     parse_options,
     wrong_arity,
@@ -113,8 +114,7 @@ def _xclaim(args: list[bytes], clock: Clock) -> Translation:
     now_ms, ids, fields = max(clock(), 0), tuple(takewhile(is_id, args[5:])), dict[str, Any]()
     head, rest = _claimant(args, now_ms), args[5 + len(ids) :]
     unknown = "ERR Unrecognized XCLAIM option '{}'"
-    options = parse_options(rest, "idle time retrycount lastid", "force justid", unknown)
-    for option, value in options.items():
+    for option, value in each_option(rest, "idle time retrycount lastid", "force justid", unknown):
         problem = f"ERR Invalid {option.upper()} option argument for XCLAIM"
         if option == "idle":
             fields["delivered_ms"] = now_ms - max(parse_int(value, problem), 0)
@@ -122,7 +122,9 @@ def _xclaim(args: list[bytes], clock: Clock) -> Translation:
             fields["delivered_ms" if option == "time" else "deliveries"] = parse_int(value, problem)
         elif option == "lastid":
             fields["last"] = checked(parse_id, value)
-    return g.GroupClaim(*head, "justid" in options, ids, force="force" in options, **fields), NESTED
+        else:
+            fields[option] = True
+    return g.GroupClaim(*head, fields.pop("justid", False), ids, **fields), NESTED
 
 
 def _xautoclaim(args: list[bytes], clock: Clock) -> Translation:

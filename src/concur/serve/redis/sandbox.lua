@@ -177,7 +177,10 @@ local library = {
       return { err = find(text, " ", 1, true) and text or "ERR " .. text }
     end,
     status_reply = function(text) return { ok = text } end,
-    sha1hex = function(text) return sha1(text .. "") end,
+    sha1hex = function(text)
+      if text == nil then error("wrong number of arguments", 2) end
+      return sha1(text .. "")
+    end,
     setresp = function(version) if version ~= 2 then error("only RESP2 is supported in scripts", 2) end end,
     replicate_commands = function() return true end,
     log = function() end,

@@ -251,6 +251,8 @@ class Attempt:
                 return error("NOSCRIPT No matching script. Please use EVAL.")
             source = cached
         shebang = _SHEBANG.match(source)
+        if not shebang and source.startswith(b"#!"):
+            return error(f"ERR {_shebang_problem(source)}")
         read_only = script.read_only or bool(shebang and b"no-writes" in (shebang[1] or b""))
         self._denial = "" if shebang else self._full
         if self._full and shebang and not (script.load or _OOM_FLAGS.search(shebang[0])):
@@ -407,6 +409,19 @@ def _answer(job: Job, parts: list[Part], results: Sequence[bytes] | None) -> Ste
 def _data_bytes(state: Keyspace) -> int:
     """Return the size without the script cache, which a script that deletes needs too."""
     return used_bytes(state) - database(state, m.SCRIPTS).values.size
+
+
+def _shebang_problem(source: bytes) -> str:
+    """Say why the first line of `source` does not match `_SHEBANG`."""
+    engine, *options = source[:256].partition(b"\n")[0].decode(errors="replace").split()
+    if engine != "#!lua":
+        return f"Unexpected engine in script shebang: {engine}"
+    for option in options:
+        if not option.startswith("flags="):
+            return f"Unknown lua shebang option: {option}"
+        for flag in re.findall(r"[^,]*[^a-z,-][^,]*", option.removeprefix("flags=")):
+            return f"Unexpected flag in script shebang: {flag}"
+    return "Invalid script shebang"
 
 
 def _stopped_clock(now_ms: int) -> Clock:
