@@ -13,6 +13,7 @@ from concur.machines import Machine
 from concur.machines import machine as machine_named
 from concur.node import Config
 from concur.parts.membership import OPERATOR, Order
+from concur.parts.profile import Profile
 from concur.properties import STANDARD, Property
 from concur.protocols import as_protocol
 from concur.runtime.addresses import placement
@@ -273,6 +274,8 @@ def reject_unsupported(
     protocol: Protocol, machine: Machine[Any, Any], offered: tuple[str, ...], *, timed: bool
 ) -> None:
     """Raise BadInput if the model checker cannot explore `protocol` with the `offered` needs."""
+    if isinstance(protocol, Profile):
+        raise BadInput(f"{protocol.label}: a profile of another product, which is only simulated")
     if not machine.pure:
         raise BadInput(
             f"machine {machine.name}: changes an object in place, but the checker must restore "
