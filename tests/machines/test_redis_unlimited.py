@@ -1,5 +1,7 @@
 """Count limits do not apply inside `Unlimited`, and still apply to everything else."""
 
+from contextvars import copy_context
+
 import pytest
 
 from concur._internal.steps import advance, finish
@@ -8,6 +10,7 @@ from concur.machines import MachineError, Redis
 from concur.machines import redis as m
 from concur.machines.base import run_steps
 from concur.machines.redis.transactions import pack
+from concur.machines.redis.unlimited import exempt_call
 from concur.messages import encode
 
 REDIS = Redis()
@@ -56,6 +59,11 @@ def test_only_the_exempted_command_passes_its_limit(state, command, result):
     assert type(run(state, command)) is MachineError
     assert REDIS.decode_result((done or finish(steps))[1]) == result
     assert type(run(state, command)) is MachineError
+
+
+def test_a_callback_that_an_exempt_step_schedules_is_not_exempt(state):
+    inherited = exempt_call(copy_context)
+    assert type(inherited.run(run, state, m.ListRange(b"l", 0, -1))) is MachineError
 
 
 def test_trimming_removes_the_members_with_their_scores(state):

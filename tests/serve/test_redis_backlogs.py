@@ -7,13 +7,14 @@ from redis import ResponseError
 
 from concur._internal.steps import finish
 from concur.features import QUOTAS
+from concur.machines import Refused
 from concur.machines import redis as m
 from concur.machines.redis.transactions import checksum
 from concur.messages import encode
 from concur.serve.lifecycle.releases import Known
 from concur.serve.pipeline import reservations
 from concur.serve.pipeline.reservations import Reservation, Reservations, update_command
-from concur.serve.redis import MACHINE, exemptions, long_replies, replies
+from concur.serve.redis import MACHINE, exemptions, long_replies, replies, ticks
 from tests.serve.sites import playing_on
 from tests.serve.test_redis_scripts import with_client
 from tests.serve.test_room import connect, gateways
@@ -36,6 +37,44 @@ def test_level_4_is_used_only_near_a_limit(tmp_path):
             assert await wide.execute() == [70_000, NAMES, 70_000]
             assert await two.pipeline().lrange("l", 0, -1).ping().execute() == [NAMES, True]
             assert await two.delete(*NAMES, "l") == 1
+
+    play(main)
+
+
+def test_commands_within_the_count_limits_do_not_use_level_4(tmp_path, monkeypatch):
+    async def main():
+        async with gateways(tmp_path) as (cluster, one, _):
+            await one.hset("h", mapping=dict.fromkeys(NAMES[:500], 1))
+            await one.rpush("l", *NAMES[:9500])
+            await one.rpush("l", *"x" * 10_000)
+            assert await one.pipeline().lrem("l", 0, NAMES[0]).execute() == [1]
+            assert await one.pipeline(False).lrem("l", 0, "x").incr("n").execute() == [10_000, 1]
+            await one.pipeline().incr("n").hscan("h").hscan("absent").execute()
+            lookalike = MACHINE.encode_error(Refused("more than 3 retries"))
+            await one.pipeline().rpush("log", lookalike).lrange("log", 0, -1).execute()
+            assert await one.lrem("log", 0, lookalike) == 1
+            # A read that finds an overdue key is repeated behind a tick, which is a write.
+            monkeypatch.setattr(ticks, "SLACK_MS", 0)
+            monkeypatch.setattr(
+                ticks.RedisPreamble, "confirm", lambda _, ahead, __: type(ahead[-1]) is m.Tick
+            )
+            assert await one.hscan("absent") == (0, {})
+            assert cluster.servers["r1"].upgrades.used < QUOTAS
+
+    monkeypatch.setattr(exemptions, "LAG_S", 0)
+    play(main)
+
+
+@pytest.mark.parametrize("name", ["raft", "epaxos"])
+@pytest.mark.parametrize("transaction", [False, True])
+def test_a_large_removal_runs_once_and_in_order(tmp_path, name, transaction):
+    async def main():
+        async with gateways(tmp_path, name) as (_, one, two):
+            await one.rpush("l", *"x" * 6000)
+            await one.rpush("l", *"x" * 6000)
+            pipeline = one.pipeline(transaction).incr("n").lrem("l", 0, "x").rpush("l", "x")
+            assert await pipeline.execute() == [1, 12_000, 1]
+            assert await two.lrange("l", 0, -1) == [b"x"]
 
     play(main)
 

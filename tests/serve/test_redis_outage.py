@@ -112,6 +112,29 @@ def test_requests_wait_unsent_for_a_majority(outage_s, reply, n):
     assert rig.client().ask("GET", "n") == b"$1\r\n%d\r\n" % n
 
 
+def test_a_long_pipeline_is_answered_to_its_end_despite_pauses():
+    rig = Rig()
+    ends, endless = rig.client(), rig.client()
+    ends.send(INCR)
+    endless.send(INCR)
+    rig.turn()
+    rig.fail(Indefinite("no answer"))
+    for part in range(11):
+        if part < 4:
+            ends.send(INCR * 300)
+        endless.send(INCR * 300)
+        wait(rig, 3)
+        assert ends.wire.closing == (part >= 4)
+    assert codes(ends) == [b"-INDEFINITE"] + [b"-TRYAGAIN"] * 1200
+    assert endless.wire.closing
+
+
+def test_a_spare_names_no_master():
+    rig = Rig()
+    rig.gateway.gets_log = lambda: False
+    assert rig.client().ask("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "concur") == b"*-1\r\n"
+
+
 def test_a_cut_off_node_releases_its_waiting_clients():
     rig = Rig()
     blocked, subscriber, late, pipelined = (rig.client() for _ in range(4))

@@ -24,34 +24,40 @@ class Exemption:
     """Runs steps without the count limits. `used` says whether that may have changed a result."""
 
     used = False
+    is_running = False
+    """A callback or task that a step schedules inherits its context, but must not be exempt."""
+
+    def call(self, function: Callable[[], T]) -> T:
+        """Return the result of `function`, which runs as one step."""
+        token = _current.set(self)
+        self.is_running = True
+        try:
+            return function()
+        finally:
+            self.is_running = False
+            _current.reset(token)
 
     def run(self, steps: Steps[T]) -> Steps[T]:
-        while True:
-            token = _current.set(self)
-            try:
-                next(steps)
-            except StopIteration as end:
-                result: T = end.value
-                return result
-            finally:
-                _current.reset(token)
-            yield
+        try:
+            while True:
+                yield self.call(steps.__next__)
+        except StopIteration as end:
+            result: T = end.value
+            return result
 
 
 def exempt_call(function: Callable[[], T]) -> T:
     """Return the result of `function`, which runs with an exemption."""
-    token = _current.set(Exemption())
-    try:
-        return function()
-    finally:
-        _current.reset(token)
+    return Exemption().call(function)
 
 
 def use_exemption() -> bool:
     """Return whether the running command may exceed the count limit that it has reached."""
-    if (exemption := _current.get()) is not None:
-        exemption.used = True
-    return exemption is not None
+    exemption = _current.get()
+    if exemption is None or not exemption.is_running:
+        return False
+    exemption.used = True
+    return True
 
 
 class _Tagged(msgspec.Struct, array_like=True):

@@ -78,7 +78,8 @@ class Reservations:
             return []
         now_s = env.monotonic()
         if stored is not self._stored:
-            before, self._stored, self._seen_s = self._seen_s, stored, {}
+            self._stored = stored
+            before, self._seen_s = self._seen_s, {}
             for data in stored.items.slice()[1::2]:
                 with suppress(msgspec.DecodeError):  # of a later version
                     one = msgspec.msgpack.decode(data, type=Reservation)
@@ -87,7 +88,8 @@ class Reservations:
 
     def blocking(self, commands: Iterable[Any]) -> set[Rank]:
         """Return the reservations of keys that `commands` write."""
-        live, found = self.live(), set[Rank]()
+        live = self.live()
+        found: set[Rank] = set()
         for outer in commands if live else ():
             for number, c in members_of(_MACHINE, outer):
                 if number != m.SCRIPTS and type(c) is not m.Watch and not _MACHINE.read_only(c):

@@ -112,6 +112,8 @@ class Submission(msgspec.Struct):
     """The encoded batch, or nothing once `bodies` have changed."""
     done: Callable[[Results], None]
     stop: Callable[[], None] | None = None
+    repeat: Callable[[], None] | None = None
+    """Submits the caller's commands again, as timed ones."""
     may_set_quota: bool = False
     expansion: int = 0
     ahead: int = 0
@@ -172,6 +174,7 @@ class Submitter:
         if self.preamble and (ahead := self.preamble.before(batch.commands, len(joined), timed)):
             batch.bodies, batch.commands = [*map(encode, ahead), *bodies], (*ahead, *batch.commands)
             batch.ahead, batch.joined = len(ahead), b""
+            batch.repeat = partial(self._start, bodies, True, done)
         if self.rewrite:
             self.rewrite(batch)
         if self._protocol.serves is not None:
@@ -250,9 +253,9 @@ class Submitter:
             for at in sorted(batch.errors) if batch.errors else ():
                 if at <= len(results):  # otherwise the batch was cut short before it
                     results.insert(at, batch.errors[at])
-            if (ahead := batch.ahead) and self.preamble:
+            if (ahead := batch.ahead) and self.preamble and batch.repeat:
                 if not self.preamble.confirm(batch.commands[:ahead], results):
-                    self._start(batch.bodies[ahead:], True, batch.done)
+                    batch.repeat()
                     return
                 del results[:ahead]
         batch.done(results)

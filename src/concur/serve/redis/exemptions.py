@@ -1,14 +1,22 @@
 """Decide which commands of a batch to send as `Unlimited`.
 
-Once a write has used feature level 4, the cluster cannot go back to an earlier release. Until then,
-only the commands that come near a count limit are exempted, as judged by the local replica. If that
-lags too far, a refused command is repeated, unless a later write of its batch has already run.
+Once a batch with a write has used feature level 4, the cluster cannot go back to an earlier
+release. Until then, such a batch carries its commands as they are, and one that a count limit
+refuses is repeated as `Unlimited`. Two things rule out a repetition, so the gateway estimates each
+command's size from its own replica:
+
+* A later write has already run. A batch therefore ends with a command that is near a limit.
+* The rest of its transaction has run. A transaction is therefore exempted just before the limit.
+
+A protocol that does not slice its writes exempts only removals, which then take one long step.
 """
 
 import re
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from concur._internal.steps import STEP_ITEMS
@@ -16,7 +24,7 @@ from concur.features import QUOTAS
 from concur.machines import MachineError, Redis, Refused
 from concur.machines import redis as m
 from concur.machines.base import INT_MAX
-from concur.machines.redis.collections import SCANNED_MAX, indexes, length_at
+from concur.machines.redis.collections import SCANNED_MAX, TOO_LONG, indexes, length_at, load
 from concur.machines.redis.hashes import exceeds_count
 from concur.machines.redis.keyspace import Keyspace, database, key_counts
 from concur.machines.redis.transactions import SEARCHES, VARIABLE, keys_of, members_of
@@ -28,8 +36,10 @@ from concur.serve.system.environment import env
 if TYPE_CHECKING:
     from concur.serve.redis.gateway import Gateway
 
-NEAR = 0.5
-"""The fraction of a limit from which a command is exempted. The margin is for a lagging replica."""
+NEAR, IMMINENT = 0.5, 0.9
+"""The fractions of a limit from which a command ends its batch, and from which it has its
+transaction exempted. The margins are for a lagging replica.
+"""
 
 LAG_S = 1.0
 """For how long the replica is presumed to lack the elements of this gateway's bulk writes."""
@@ -37,10 +47,13 @@ LAG_S = 1.0
 _MACHINE = Redis()
 _NEW = {k for k in Redis.commands if k.feature_level >= QUOTAS and {"key", "keys"} & set(dir(k))}
 _COUNTED = VARIABLE | _NEW | {m.Scan, m.KeysLike, m.ListPop}
-_RELEVANT = _COUNTED | {m.Exec, m.ExecIf, m.InDatabase}
+_REMOVALS = {m.ListRemove, m.SortedRemoveRange}
+_TRANSACTIONS = {m.Exec, m.ExecIf}
+_RELEVANT = _COUNTED | _TRANSACTIONS | {m.InDatabase}
 _PLAIN = set(Redis.commands) - {m.Commit, m.Unlimited}  # the script runner decides about those
 _SEARCHED_PER_MATCH = 512  # searching so many elements uses about as much of a budget as one match
-_LIMIT_ERROR = re.compile(rb"Refused.{0,40}(more than|too long)", re.DOTALL)  # also within EXEC
+_COUNT_LIMIT = re.compile("more than|too long")
+_REFUSED = encode(Refused.__name__)
 
 
 def advice(gate: Gate) -> str:
@@ -53,96 +66,161 @@ class Exemptions:
 
     def __init__(self, gateway: "Gateway", gate: Gate) -> None:
         self._gateway, self._gate = gateway, gate
-        self._has_misjudged = False
-        self._bulk, self._bulk_until_s = 0, 0.0  # elements that the replica may not have yet
+        self._refused: deque[int] = deque(maxlen=1024)  # hashes of the bodies to exempt next time
+        self._bulk = 0  # elements that the replica may not have yet
+        self._bulk_until_s = 0.0
 
     def rewrite(self, batch: Submission) -> None:
-        """Wrap the commands that may exceed a count limit, if the cluster allows it."""
-        added = self._bulk if self._bulk and env.monotonic() < self._bulk_until_s else 0
-        # A command with very many elements fills its batch, so it is the last.
-        if (
-            batch.commands
-            and len(batch.bodies[-1]) > STEP_ITEMS
-            and type(batch.commands[-1]) in _PLAIN
-        ):
-            last = members_of(_MACHINE, batch.commands[-1])
-            if (count := sum([len(getattr(c, "items", ())) for _, c in last])) > STEP_ITEMS:
-                self._bulk, self._bulk_until_s = added + count, env.monotonic() + LAG_S
+        """Wrap the commands that need an exemption. This may cut `batch` short."""
+        unseen = self._unseen_elements(batch)
         if _RELEVANT.isdisjoint(map(type, batch.commands)):
             return
-        always = self._has_misjudged or self._gate.used >= QUOTAS
-        state, loads = self._gateway.state(), dict[int, float]()
-        for at, outer in enumerate(batch.commands):
-            for number, c in members_of(_MACHINE, outer) if type(outer) in _PLAIN else ():
-                added += len(getattr(c, "items", "1"))
-                if type(c) in _COUNTED and not (type(c) is m.ListPop and c.count <= m.ELEMENTS_MAX):
-                    load = 1 if always else _load(database(state, number), c, added)
-                    loads[at] = loads.get(at, 0) + load
-        if loads and (not always or self._gate.level < QUOTAS):
-            batch.done = partial(self._on_results, batch.commands[batch.ahead :], batch.done)
-        if (chosen := [at for at in loads if loads[at] > NEAR]) and self._gateway.takes_long():
-            bodies, commands = list(batch.bodies), list(batch.commands)
-            for at in chosen:
-                commands[at] = m.Unlimited(bodies[at])
-                bodies[at] = encode(commands[at])
+        gate = self._gate
+        if gate.level < QUOTAS:
+            batch.done = partial(_advise, advice(gate), batch.done)
+            return
+        slices = self._gateway.takes_long()
+        kinds = _COUNTED if slices else _REMOVALS
+        is_free = slices and max(gate.used, _MACHINE.level_of(batch.commands)) >= QUOTAS
+        only_reads = gate.machine.read_only(batch.commands)
+        state = self._gateway.state()
+        bodies, commands = list(batch.bodies), list(batch.commands)
+        unexempted = []
+        for at, outer in enumerate(commands):
+            members = members_of(_MACHINE, outer) if type(outer) in _PLAIN else []
+            unseen += _elements(members)
+            counted = [(number, c) for number, c in members if type(c) in kinds and _may_exceed(c)]
+            if not counted:
+                continue
+            if not (is_free or self._take_refusal(bodies[at])):
+                loads = [_load(database(state, n), c, unseen, only_reads) for n, c in counted]
+                is_near = sum(loads) > NEAR
+                cannot_repeat = type(outer) in _TRANSACTIONS and max(loads) > IMMINENT
+                if not (is_near if only_reads else cannot_repeat):
+                    unexempted.append(at)
+                    if is_near:  # this also ends the loop
+                        del bodies[at + 1 :], commands[at + 1 :]
+                    continue
+            commands[at] = m.Unlimited(bodies[at])
+            bodies[at] = encode(commands[at])
+        if bodies != batch.bodies:
             batch.bodies, batch.commands, batch.joined = bodies, tuple(commands), b""
+        if unexempted:
+            hashes = {at - batch.ahead: hash(bodies[at]) for at in unexempted}
+            batch.done = partial(self._on_results, commands[batch.ahead :], hashes, batch.done)
+
+    def _unseen_elements(self, batch: Submission) -> int:
+        """Return how many elements recent bulk writes have added, and note those of `batch`."""
+        if self._bulk and env.monotonic() > self._bulk_until_s:
+            self._bulk = 0
+        earlier = self._bulk
+        # A command with very many elements fills its batch, so it is the last.
+        if batch.bodies and len(batch.bodies[-1]) > STEP_ITEMS:
+            last = batch.commands[-1]
+            count = _elements(members_of(_MACHINE, last)) if type(last) in _PLAIN else 0
+            if count > STEP_ITEMS:
+                self._bulk += count
+                self._bulk_until_s = env.monotonic() + LAG_S
+        return earlier
+
+    def _take_refusal(self, body: bytes) -> bool:
+        """Return whether a limit has refused `body`, and forget that."""
+        if was_refused := hash(body) in self._refused:
+            self._refused.remove(hash(body))
+        return was_refused
 
     def _on_results(
-        self, commands: tuple[Any, ...], done: Callable[[Results], None], results: Results
-    ) -> None:
-        if not isinstance(results, list) or not any(map(_LIMIT_ERROR.search, results)):
-            done(results)
-        elif not self._gateway.takes_long():
-            done([with_advice(advice(self._gate), each) for each in results])
-        else:
-            self._has_misjudged = True
-            # The gateway submits the commands without a result again.
-            while results and (
-                _MACHINE.read_only(commands[len(results) - 1]) or _is_refusal(results[-1])
-            ):
-                results.pop()
-            done(results)
+        self, commands: list[Any], hashes: dict[int, int], done: Callable[[Results], None],
+        results: Results,
+    ) -> None:  # fmt: skip
+        """Drop the results from the first repeatable refusal on. The gateway resubmits those."""
+        if isinstance(results, list) and any(_REFUSED in each for each in results):
+            may_repeat = True
+            for at, result in reversed(list(enumerate(results))):
+                may_repeat &= _MACHINE.read_only(commands[at]) or bool(_refusal(result))
+                if at in hashes and _met_limit(commands[at], result):
+                    self._refused.append(hashes[at])
+                    if may_repeat:
+                        del results[at:]
+        done(results)
 
 
-def _load(space: Keyspace, c: Any, added: int) -> float:
+def _elements(members: list[tuple[int, Any]]) -> int:
+    """Return how many elements `members` may add."""
+    return sum([len(c.items) if hasattr(c, "items") else 1 for _, c in members])
+
+
+def _may_exceed(c: Any) -> bool:
+    return type(c) is not m.ListPop or c.count > m.ELEMENTS_MAX
+
+
+def _load(space: Keyspace, c: Any, added: int, only_reads: bool) -> float:
     """Return the fraction of its limit that `c` may reach, after `added` more elements."""
     kind = type(c)
     count: int = getattr(c, "count", None) or INT_MAX
-    if kind in _NEW:
-        return 1
-    if kind is m.Scan or kind is m.KeysLike:
-        return NEAR / m.WALKS_MAX + min(count, key_counts(space)[0] + added) / m.KEYS_MAX
+    if kind is m.KeysLike:
+        return 1 / m.WALKS_MAX + (key_counts(space)[0] + added) / m.KEYS_MAX
+    if getattr(c, "cursor", None) is not None:
+        # A scan is never refused for its COUNT, so that is no reason to use level 4.
+        return 1 if only_reads and _may_ignore_count(space, c) else 1 / m.WALKS_MAX
     length = added + sum([length_at(space, key) for key in keys_of(c)])
-    if kind is m.HashItems and c.cursor == 0:
-        # No error would reveal a misjudgment, so the replica must have the hash to rule it out.
-        return 1 if exceeds_count(space, c) or not length_at(space, c.key) else NEAR / m.WALKS_MAX
-    if kind is m.ScanMembers or (kind is m.HashItems and c.cursor):
-        return NEAR / m.WALKS_MAX + min(count, length) / SCANNED_MAX
     if kind in SEARCHES:
-        matches = 1 if kind is m.ListInsert else abs(count) + abs(int(getattr(c, "rank", 0)))
-        return (min(matches, length) + length / _SEARCHED_PER_MATCH) / m.WRITTEN_MAX
+        matches = min(length, 1 if kind is m.ListInsert else abs(count))
+        most = m.ELEMENTS_MAX if kind is m.ListFind else m.WRITTEN_MAX
+        if matches > NEAR * most:
+            with suppress(Refused):
+                items = load(space, c.key, "list").items
+                found = islice(items.positions_of(c.item, 0, len(items), False), most)
+                matches = min(matches, added + len(list(found)))
+        search = min(length / _SEARCHED_PER_MATCH / m.WRITTEN_MAX, NEAR)
+        return (matches + min(abs(int(getattr(c, "rank", 0))), length)) / most + search
     if kind is m.SetPick or kind is m.SetPop:
         return abs(min(count, length)) / m.WRITTEN_MAX
-    if kind is m.StreamRange or kind is m.StreamRead:  # an entry may have many fields
-        return min(count, length) / SCANNED_MAX
     if kind is m.ListRange:
         length = len(indexes(length, c.start, c.stop))
     elif kind in (m.SortedRange, m.SortedRemoveRange) and length > STEP_ITEMS + added:
         with suppress(Refused):
-            length = added + _MACHINE.apply(space, m.SortedCount(c.key, c.by, c.low, c.high))[1]
-    return (length if count < 0 or kind is m.HashItems else min(count, length)) / m.ELEMENTS_MAX
+            _, selected = _MACHINE.apply(space, m.SortedCount(c.key, c.by, c.low, c.high))
+            length = added + selected
+    if count > 0 and kind is not m.HashItems:
+        length = min(length, count)
+    if kind is m.SortedRemoveRange:  # its bytes are limited too
+        with suppress(Refused):
+            order = load(space, c.key, "zset").order
+            size = order.volume * min(length / (len(order) or 1), 1)
+            return max(length / m.ELEMENTS_MAX, size / m.REPLY_LENGTH_MAX)
+    if kind is m.StreamRange or kind is m.StreamRead:  # an entry may have many fields
+        return max(length / m.ELEMENTS_MAX, min(length / SCANNED_MAX, IMMINENT))
+    return length / m.ELEMENTS_MAX
 
 
-def _is_refusal(result: bytes) -> bool:
-    return (
-        bool(_LIMIT_ERROR.search(result)) and type(_MACHINE.decode_result(result)) is MachineError
-    )
+def _may_ignore_count(space: Keyspace, scan: Any) -> bool:
+    if scan.count > SCANNED_MAX:
+        return True
+    # No error would reveal a misjudgment, so the replica must have the hash to rule it out.
+    starts_hash = type(scan) is m.HashItems and scan.cursor == 0
+    return starts_hash and (exceeds_count(space, scan) or not length_at(space, scan.key))
+
+
+def _refusal(result: bytes) -> str:
+    """Return the message of `result` if it is a `Refused` error, or else ""."""
+    found = _MACHINE.decode_result(result) if _REFUSED in result else None
+    return found.message if type(found) is MachineError else ""
+
+
+def _met_limit(command: Any, result: bytes) -> bool:
+    """Return whether a limit has refused `command`, or one of its members."""
+    members = _MACHINE.decode_result(result) if type(command) in _TRANSACTIONS else None
+    messages = map(_refusal, members if type(members) is tuple else [result])
+    return any(each == TOO_LONG or _COUNT_LIMIT.search(each) for each in messages)
+
+
+def _advise(words: str, done: Callable[[Results], None], results: Results) -> None:
+    done([with_advice(words, each) for each in results] if isinstance(results, list) else results)
 
 
 def with_advice(words: str, result: bytes) -> bytes:
     """Append `words` to `result` if it is the error of a count limit."""
-    if words and _is_refusal(result):
-        return _MACHINE.encode_error(
-            Refused(_MACHINE.decode_result(result).message.removesuffix(words) + words)
-        )
+    if words and _COUNT_LIMIT.search(message := _refusal(result)):
+        return _MACHINE.encode_error(Refused(message + words))
     return result

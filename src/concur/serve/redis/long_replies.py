@@ -62,10 +62,10 @@ def render_last(
     gateway: "Gateway", segments: list[Any], results: list[bytes], done: Callable[[], None]
 ) -> None:
     """Replace a batch's last result and its reply function by the finished reply. Call `done`."""
-    places = [(s[3], at) for s in segments for at, reply in enumerate(s[3]) if callable(reply)]
+    places = [(of, at) for *_, of in segments for at, reply in enumerate(of) if callable(reply)]
     replies, at = places[len(results) - 1]
-    reply, result, results[-1] = replies[at], results[-1], b"\xc0"
-    steps = render(reply, result)
+    steps = render(replies[at], results[-1])
+    results[-1] = encode(None)
 
     def run_slice() -> None:
         until_s = env.monotonic() + SLICE_S

@@ -58,8 +58,9 @@ class Interpreter:
         self.running, self.killed, finished = True, False, False
         clock = asyncio.get_running_loop().time
         until_s = clock() + RENEWED_S_MAX
+        wall_s = self._limits.script_cpu_s + STUCK_S
         try:
-            async with asyncio.timeout(wall_s := self._limits.script_cpu_s + STUCK_S) as timeout:
+            async with asyncio.timeout(wall_s) as timeout:
                 reader, writer = await self._connect()
                 while True:
                     data = msgpack.encode(message)
@@ -72,7 +73,8 @@ class Interpreter:
                         finished = True
                         return kind == "done", value
                     reply, renews = await command(value)
-                    if renews := renews and clock() < until_s and not timeout.expired():
+                    renews = renews and clock() < until_s and not timeout.expired()
+                    if renews:
                         timeout.reschedule(clock() + wall_s)
                     message = reply, renews
         except TimeoutError:

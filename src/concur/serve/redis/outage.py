@@ -10,6 +10,7 @@ pipeline again after LOADING or a lost connection. Three rules follow:
 While the node is cut off, other requests wait here, unsent, so that their outcome stays definite.
 """
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from concur.serve.redis.resp import error
@@ -23,6 +24,11 @@ TICK_S = 0.1
 
 SILENT_S, FAILED_S = 1.0, 5.0
 """A failed connection is closed between two requests: after this silence, or this time in all."""
+
+BULK_BYTES, BULK_S_MAX = 1024, 30.0
+"""So many bytes of commands at once may be part of a pipeline that is still being sent. Its client
+would resend all of it after a close, so the close waits for `FAILED_S` more, up to this time.
+"""
 
 PATIENT_S = 120.0
 """The least that a request waits for a majority if LOADING is wanted, but would not be safe."""
@@ -46,6 +52,21 @@ def _retryable(reply: bytes) -> bytes:
     return reply.replace(b"-TRYAGAIN", b"-LOADING", 1)
 
 
+@dataclass
+class _Failure:
+    """When a connection failed, and when to close it."""
+
+    since_s: float
+    close_s: float
+    may_resend: bool
+
+    def postpone(self, now_s: float, is_bulk: bool) -> None:
+        """Leave time for the rest of a pipeline, of which a part has just been refused."""
+        if not self.may_resend:  # otherwise BullMQ retries without a pause until it is closed
+            silent_s, total_s = (FAILED_S, BULK_S_MAX) if is_bulk else (SILENT_S, FAILED_S)
+            self.close_s = max(self.close_s, min(now_s + silent_s, self.since_s + total_s))
+
+
 class Outage:
     """The failed connections of a gateway, and those that wait for a majority."""
 
@@ -58,7 +79,7 @@ class Outage:
         self._gateway = gateway
         self._now_s = 0.0  # counts ticks, since a pause of this process is no client's silence
         self._held: dict[RespConnection, float] = {}  # each with its deadline
-        self._failed: dict[RespConnection, tuple[float, float]] = {}  # when to close, last error
+        self._failed: dict[RespConnection, _Failure] = {}
 
     def update(self, is_cut_off: bool, is_in_doubt: bool = False) -> None:
         """Take the node's present standing, and hold, release or send requests accordingly.
@@ -66,7 +87,8 @@ class Outage:
         With `sends_loading`, clients are expected to retry, also after a timeout. Requests are then
         held from the first doubt on, so that few have an unknown outcome.
         """
-        gateway, holds = self._gateway, is_cut_off or (is_in_doubt and self.sends_loading)
+        gateway = self._gateway
+        holds = is_cut_off or (is_in_doubt and self.sends_loading)
         if (is_cut_off, holds) == (self.is_cut_off, gateway.is_holding):
             return
         self.is_cut_off, gateway.is_holding = is_cut_off, holds
@@ -87,8 +109,7 @@ class Outage:
         conn.fail(_retryable(FOLLOWS_FAILURE) if retries else FOLLOWS_FAILURE)
         self._held.pop(conn, None)
         if not conn.is_lost():
-            # After LOADING a resend is harmless, and BullMQ retries without a pause until closed.
-            self._failed[conn] = self._now_s + (SILENT_S if retries else FAILED_S), self._now_s
+            self._failed[conn] = _Failure(self._now_s, self._now_s + SILENT_S, retries)
         return _retryable(reply) if retries else reply
 
     def turn_away(self, conn: "RespConnection") -> bytes:
@@ -110,27 +131,32 @@ class Outage:
             return False
         if conn.busy or not (conn.bodies or conn.job or waiter):
             return False
-        if conn.failure:
-            self._failed[conn] = self._failed[conn][0], self._now_s
-            conn.refuse(conn.failure)
-        elif (
-            conn.closing  # its client may have timed out, and be resending elsewhere
-            or (self.is_cut_off and (is_blocked or (self.sends_loading and not conn.has_written)))
-            or self._now_s >= self._held.setdefault(conn, self._now_s + self.deadline_s)
-        ):
-            if not (is_blocked and conn.release()):
-                conn.refuse(self.fail(conn, NO_MAJORITY))
-        else:
-            return True
+        reply = conn.failure
+        if reply is None:
+            if self._may_wait(conn, is_blocked):
+                return True
+            if is_blocked and conn.release():
+                return False
+            reply = self.fail(conn, NO_MAJORITY)
+        is_bulk = conn.bytes >= BULK_BYTES and len(conn.bodies) > 1
+        self._failed[conn].postpone(self._now_s, is_bulk)
+        conn.refuse(reply)
         return False
+
+    def _may_wait(self, conn: "RespConnection", is_blocked: bool) -> bool:
+        if conn.closing:  # its client may have timed out, and be resending elsewhere
+            return False
+        if self.is_cut_off and (is_blocked or (self.sends_loading and not conn.has_written)):
+            return False
+        return self._now_s < self._held.setdefault(conn, self._now_s + self.deadline_s)
 
     def tick(self) -> None:
         """Fail the requests that have waited too long, and close the failed connections."""
         self._now_s = now_s = self._now_s + TICK_S
         for conn in [conn for conn, deadline_s in self._held.items() if now_s >= deadline_s]:
             conn.advance()
-        for conn, (end_s, last_s) in list(self._failed.items()):
-            if now_s >= min(end_s, last_s + SILENT_S) and conn.is_between_requests():
+        for conn, failure in list(self._failed.items()):
+            if now_s >= failure.close_s and conn.is_between_requests():
                 conn.finish()
 
     def forget(self, conn: "RespConnection") -> None:

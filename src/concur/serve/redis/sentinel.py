@@ -1,7 +1,8 @@
 """Answer SENTINEL, so that clients find a node that serves.
 
-Every node is a sentinel, and names itself as the master unless it is cut off. Clients ask their
-sentinels in turn until one names a master, so the nodes need not agree.
+Every node is a sentinel, and names itself as the master, unless it is cut off or is a spare, which
+refuses blocking commands and subscriptions. Clients ask their sentinels in turn until one names a
+master, so the nodes need not agree.
 """
 
 from collections.abc import Callable
@@ -27,9 +28,11 @@ class Sentinel:
 
     def answer(self, conn: "RespConnection", args: list[bytes]) -> bytes | None:
         """Return the reply, or None for an unknown subcommand. Raises `CommandError`."""
-        word, is_down, peers = args[1].upper(), conn.gateway.outage.is_cut_off, self._peers()
-        if not (word in _NAMED if len(args) == 3 else (word, len(args)) == (b"MASTERS", 2)):
+        word = args[1].upper()
+        if word not in (b"MASTERS", *_NAMED) or len(args) != (3 if word in _NAMED else 2):
             return None
+        peers = self._peers()
+        is_down = conn.gateway.outage.is_cut_off or conn.gateway.is_spare
         is_known = args[2:] in ([], [self._name.encode()])
         host, port = split_address(self.address) if self.address else conn.endpoint("sockname")
         if word == b"GET-MASTER-ADDR-BY-NAME":

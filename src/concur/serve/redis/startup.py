@@ -43,10 +43,8 @@ def make_redis(server: Backend, clients_max: int, follow: Callable[[], bool]) ->
         raise BadInput(
             f"listen.redis: the machine is {config.machine}, expected redis for Redis clients"
         )
-    loop, limits = (
-        asyncio.get_running_loop(),
-        Limits(request=REQUEST, batch_keys_max=BATCH_KEYS_MAX),
-    )
+    loop = asyncio.get_running_loop()
+    limits = Limits(request=REQUEST, batch_keys_max=BATCH_KEYS_MAX)
     if clients_max < limits.connections_max:
         log.warning(
             "accepting at most %d Redis clients: the limit on open files is %d (ulimit -n)",

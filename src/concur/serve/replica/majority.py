@@ -40,14 +40,13 @@ class Majority:
 
         Calls are counted instead of time, so a pause of this process raises no alarm.
         """
-        patience_s = self._patience_s()
-        lacks_links = patience_s == UNREACHABLE_S
+        lacks_links, lacks_leader = self._suspicions()
         self._minority_serves &= lacks_links
         self.is_in_doubt = lacks_links and not self._minority_serves
-        if patience_s is None:
+        if not (lacks_links or lacks_leader):
             self._suspected_s, self._is_lost = 0.0, False
             return False
-        patience_s = min(patience_s, self._patience_s_max)
+        patience_s = min(UNREACHABLE_S if lacks_links else self._leaderless_s, self._patience_s_max)
         self._suspected_s += interval_s
         self._is_lost |= self._suspected_s >= patience_s
         if self._suspected_s >= min(PROBE_AFTER_S, patience_s / 3) and not self._is_probing:
@@ -56,18 +55,18 @@ class Majority:
         return self._is_lost
 
     def _on_probe(self, has_succeeded: bool) -> None:
-        self._is_probing, self._minority_serves = False, has_succeeded
+        self._is_probing = False
+        self._minority_serves = has_succeeded
         if has_succeeded:
             self._suspected_s, self._is_lost = 0.0, False
 
-    def _patience_s(self) -> float | None:
-        """Return how long the present suspicion may last, or None if there is none."""
-        server, status = self._server, self._server.replica_status()
-        nodes, own = server.nodes, server.config.node
-        down = {name for name in nodes if name != own and not server.transport.reaches(name)}
-        members = status.members or nodes
-        if 2 * len(down.intersection(members)) >= len(members):
-            return UNREACHABLE_S
-        lacks_leader = status.leader == "" or status.leader in down
-        needs_leader = server.protocol.tags.leader and server.gets_log  # a spare hears of none
-        return self._leaderless_s if lacks_leader and needs_leader else None
+    def _suspicions(self) -> tuple[bool, bool]:
+        """Return whether the node lacks links to a majority, and whether it lacks a leader."""
+        server = self._server
+        status = server.replica_status()
+        peers = server.nodes.keys() - {server.config.node}
+        down = {name for name in peers if not server.transport.reaches(name)}
+        members = status.members or server.nodes
+        lacks_links = 2 * len(down.intersection(members)) >= len(members)
+        needs_leader = bool(server.protocol.tags.leader) and server.gets_log  # a spare knows none
+        return lacks_links, needs_leader and (status.leader == "" or status.leader in down)

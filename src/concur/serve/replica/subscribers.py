@@ -99,7 +99,8 @@ class Subscribers(Service):
         if view is None or view.number != report.number:
             self._transmit(source, AGAIN)
             return
-        view.number, view.silent = view.number + 1, 0
+        view.number += 1
+        view.silent = 0
         for topic, count in report.counts:
             self._count(view, topic, count)
 
@@ -146,7 +147,8 @@ class Subscribers(Service):
         transport.flush()
 
     def _count(self, view: _Incoming, topic: Topic, count: int) -> None:
-        totals, name = self.remote[topic[0]], topic[1]
+        is_pattern, name = topic
+        totals = self.remote[is_pattern]
         totals[name] += count - _replace(view.counts, topic, count)
         if not totals[name]:
             del totals[name]
