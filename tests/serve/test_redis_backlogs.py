@@ -9,6 +9,7 @@ from concur._internal.steps import finish
 from concur.features import QUOTAS
 from concur.machines import Refused
 from concur.machines import redis as m
+from concur.machines.redis.collections import length_at
 from concur.machines.redis.transactions import checksum
 from concur.messages import encode
 from concur.serve.lifecycle.releases import Known
@@ -17,7 +18,7 @@ from concur.serve.pipeline.reservations import Reservation, Reservations, update
 from concur.serve.redis import MACHINE, exemptions, long_replies, replies, ticks
 from tests.serve.sites import playing_on
 from tests.serve.test_redis_scripts import with_client
-from tests.serve.test_room import connect, gateways
+from tests.serve.test_room import connect, gateways, until
 
 play = playing_on("asyncio")
 NAMES = [b"%020d" % n for n in range(70_000)]
@@ -45,11 +46,14 @@ def test_commands_within_the_count_limits_do_not_use_level_4(tmp_path, monkeypat
     async def main():
         async with gateways(tmp_path) as (cluster, one, _):
             await one.hset("h", mapping=dict.fromkeys(NAMES[:500], 1))
+            state = cluster.servers["r1"].redis.gateway.state
             await one.rpush("l", *NAMES[:9500])
             await one.rpush("l", *"x" * 10_000)
+            await until(lambda: length_at(state(), b"l") == 19_500)
             assert await one.pipeline().lrem("l", 0, NAMES[0]).execute() == [1]
             assert await one.pipeline(False).lrem("l", 0, "x").incr("n").execute() == [10_000, 1]
             await one.pipeline().incr("n").hscan("h").hscan("absent").execute()
+            assert await one.eval("return #redis.call('hscan', 'h', 0)[2]", 0) == 1000
             lookalike = MACHINE.encode_error(Refused("more than 3 retries"))
             await one.pipeline().rpush("log", lookalike).lrange("log", 0, -1).execute()
             assert await one.lrem("log", 0, lookalike) == 1
@@ -61,7 +65,6 @@ def test_commands_within_the_count_limits_do_not_use_level_4(tmp_path, monkeypat
             assert await one.hscan("absent") == (0, {})
             assert cluster.servers["r1"].upgrades.used < QUOTAS
 
-    monkeypatch.setattr(exemptions, "LAG_S", 0)
     play(main)
 
 

@@ -12,12 +12,14 @@ A protocol that does not slice its writes exempts only removals, which then take
 """
 
 import re
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
 
 from concur._internal.steps import STEP_ITEMS
 from concur.features import QUOTAS
@@ -26,7 +28,8 @@ from concur.machines import redis as m
 from concur.machines.base import INT_MAX
 from concur.machines.redis.collections import SCANNED_MAX, TOO_LONG, indexes, length_at, load
 from concur.machines.redis.hashes import exceeds_count
-from concur.machines.redis.keyspace import Keyspace, database, key_counts
+from concur.machines.redis.key_table import size_of
+from concur.machines.redis.keyspace import Keyspace, database, key_counts, value_at
 from concur.machines.redis.transactions import SEARCHES, VARIABLE, keys_of, members_of
 from concur.messages import encode
 from concur.serve.pipeline.gate import Gate
@@ -43,6 +46,8 @@ transaction exempted. The margins are for a lagging replica.
 
 LAG_S = 1.0
 """For how long the replica is presumed to lack the elements of this gateway's bulk writes."""
+
+_Place = tuple[int, bytes]  # a database and a key
 
 _MACHINE = Redis()
 _NEW = {k for k in Redis.commands if k.feature_level >= QUOTAS and {"key", "keys"} & set(dir(k))}
@@ -67,8 +72,7 @@ class Exemptions:
     def __init__(self, gateway: "Gateway", gate: Gate) -> None:
         self._gateway, self._gate = gateway, gate
         self._refused: deque[int] = deque(maxlen=1024)  # hashes of the bodies to exempt next time
-        self._bulk = 0  # elements that the replica may not have yet
-        self._bulk_until_s = 0.0
+        self._bulk: dict[_Place, tuple[int, float]] = {}  # the expected length, and until when
 
     def rewrite(self, batch: Submission) -> None:
         """Wrap the commands that need an exemption. This may cut `batch` short."""
@@ -85,15 +89,20 @@ class Exemptions:
         only_reads = gate.machine.read_only(batch.commands)
         state = self._gateway.state()
         bodies, commands = list(batch.bodies), list(batch.commands)
+        added = Counter(unseen)
         unexempted = []
         for at, outer in enumerate(commands):
             members = members_of(_MACHINE, outer) if type(outer) in _PLAIN else []
-            unseen += _elements(members)
+            if not is_free:
+                added.update(_additions(members))
             counted = [(number, c) for number, c in members if type(c) in kinds and _may_exceed(c)]
             if not counted:
                 continue
             if not (is_free or self._take_refusal(bodies[at])):
-                loads = [_load(database(state, n), c, unseen, only_reads) for n, c in counted]
+                loads = [
+                    _load(database(state, n), c, sum(added[n, k] for k in keys_of(c)), only_reads)
+                    for n, c in counted
+                ]
                 is_near = sum(loads) > NEAR
                 cannot_repeat = type(outer) in _TRANSACTIONS and max(loads) > IMMINENT
                 if not (is_near if only_reads else cannot_repeat):
@@ -109,19 +118,26 @@ class Exemptions:
             hashes = {at - batch.ahead: hash(bodies[at]) for at in unexempted}
             batch.done = partial(self._on_results, commands[batch.ahead :], hashes, batch.done)
 
-    def _unseen_elements(self, batch: Submission) -> int:
-        """Return how many elements recent bulk writes have added, and note those of `batch`."""
-        if self._bulk and env.monotonic() > self._bulk_until_s:
-            self._bulk = 0
-        earlier = self._bulk
+    def _unseen_elements(self, batch: Submission) -> dict[_Place, int]:
+        """Return the elements of bulk writes that the replica lacks, and note those of `batch`."""
+        unseen = {}
+        for place, (expected, until_s) in list(self._bulk.items()):
+            if (missing := expected - self._length(place)) > 0 and env.monotonic() < until_s:
+                unseen[place] = missing
+            else:
+                del self._bulk[place]
         # A command with very many elements fills its batch, so it is the last.
-        if batch.bodies and len(batch.bodies[-1]) > STEP_ITEMS:
-            last = batch.commands[-1]
-            count = _elements(members_of(_MACHINE, last)) if type(last) in _PLAIN else 0
-            if count > STEP_ITEMS:
-                self._bulk += count
-                self._bulk_until_s = env.monotonic() + LAG_S
-        return earlier
+        is_bulk = batch.bodies and len(batch.bodies[-1]) > STEP_ITEMS
+        if is_bulk and type(last := batch.commands[-1]) in _PLAIN:
+            for place, count in _additions(members_of(_MACHINE, last)).items():
+                if count > STEP_ITEMS:
+                    expected = self._length(place) + unseen.get(place, 0) + count
+                    self._bulk[place] = expected, env.monotonic() + LAG_S
+        return unseen
+
+    def _length(self, place: _Place) -> int:
+        number, key = place
+        return length_at(database(self._gateway.state(), number), key)
 
     def _take_refusal(self, body: bytes) -> bool:
         """Return whether a limit has refused `body`, and forget that."""
@@ -145,9 +161,13 @@ class Exemptions:
         done(results)
 
 
-def _elements(members: list[tuple[int, Any]]) -> int:
-    """Return how many elements `members` may add."""
-    return sum([len(c.items) if hasattr(c, "items") else 1 for _, c in members])
+def _additions(members: list[tuple[int, Any]]) -> dict[_Place, int]:
+    """Return how many elements `members` may add to each key."""
+    counts: dict[_Place, int] = {}
+    for number, c in members:
+        if hasattr(c, "items") and hasattr(c, "key"):
+            counts[number, c.key] = counts.get((number, c.key), 0) + len(c.items)
+    return counts
 
 
 def _may_exceed(c: Any) -> bool:
@@ -159,7 +179,7 @@ def _load(space: Keyspace, c: Any, added: int, only_reads: bool) -> float:
     kind = type(c)
     count: int = getattr(c, "count", None) or INT_MAX
     if kind is m.KeysLike:
-        return 1 / m.WALKS_MAX + (key_counts(space)[0] + added) / m.KEYS_MAX
+        return 1 / m.WALKS_MAX + key_counts(space)[0] / m.KEYS_MAX
     if getattr(c, "cursor", None) is not None:
         # A scan is never refused for its COUNT, so that is no reason to use level 4.
         return 1 if only_reads and _may_ignore_count(space, c) else 1 / m.WALKS_MAX
@@ -188,7 +208,7 @@ def _load(space: Keyspace, c: Any, added: int, only_reads: bool) -> float:
         with suppress(Refused):
             order = load(space, c.key, "zset").order
             size = order.volume * min(length / (len(order) or 1), 1)
-            return max(length / m.ELEMENTS_MAX, size / m.REPLY_LENGTH_MAX)
+            return max(length / m.ELEMENTS_MAX, size / (2 * m.REPLY_LENGTH_MAX))
     if kind is m.StreamRange or kind is m.StreamRead:  # an entry may have many fields
         return max(length / m.ELEMENTS_MAX, min(length / SCANNED_MAX, IMMINENT))
     return length / m.ELEMENTS_MAX
@@ -200,6 +220,16 @@ def _may_ignore_count(space: Keyspace, scan: Any) -> bool:
     # No error would reveal a misjudgment, so the replica must have the hash to rule it out.
     starts_hash = type(scan) is m.HashItems and scan.cursor == 0
     return starts_hash and (exceeds_count(space, scan) or not length_at(space, scan.key))
+
+
+def unexempted_scan(space: Keyspace, c: Any) -> Any:
+    """Return a scan with the COUNT that the count limits give it, or any other `c` unchanged."""
+    if getattr(c, "cursor", None) is None:
+        return c
+    if type(c) is m.HashItems and c.cursor == 0 and length_at(space, c.key) <= m.ELEMENTS_MAX:
+        fits = size_of(value_at(space, c.key) or b"") <= m.REPLY_LENGTH_MAX
+        return replace(c, count=m.ELEMENTS_MAX) if fits else c
+    return replace(c, count=min(c.count, m.KEYS_MAX if type(c) is m.Scan else SCANNED_MAX))
 
 
 def _refusal(result: bytes) -> str:

@@ -76,7 +76,7 @@ from concur.serve.redis.commands import (
     in_database,
     parse_database,
 )
-from concur.serve.redis.exemptions import with_advice
+from concur.serve.redis.exemptions import unexempted_scan, with_advice
 from concur.serve.redis.local import TABLE, publish_command
 from concur.serve.redis.long_replies import render, render_parts
 from concur.serve.redis.lua import Interpreter, ScriptAborted
@@ -340,6 +340,8 @@ class Attempt:
                     if _MACHINE.may_grow(command):
                         raise CommandError(OOM + self._denial)
                     self._denial = ""
+                if conn.gateway.scripts.may_roll_back():
+                    command = unexempted_scan(database(self.state, self._db), command)
                 body = in_database(self._db, command)
                 result = yield from self._call(body, time_left=entry.name in ("ttl", "pttl"))
                 self._cost += _extra_cost(command, result)
@@ -453,6 +455,8 @@ class ScriptRunner:
         self._round_s = 0.0  # a maximum of recent durations, which decays
         self.advice: Callable[[], str] = lambda: ""
         """Returns what to append to the error of a limit that only this cluster has."""
+        self.may_roll_back: Callable[[], bool] = lambda: False
+        """Returns whether the cluster has not used feature level 4, as an exemption would."""
         self._reserved = Reservations(lambda: gateway.state(), gateway.later, gateway.follow)
         self._released: set[RespConnection] = set()  # those whose next commands have waited
         self._starving: Job | None = None  # the job that this gateway's reservation is for

@@ -92,6 +92,7 @@ def make_redis(server: Backend, clients_max: int, follow: Callable[[], bool]) ->
     )
     submitter.rewrite = Exemptions(gateway, gate).rewrite
     gateway.scripts.advice = partial(advice, gate)
+    gateway.scripts.may_roll_back = lambda: gate.used < QUOTAS
     return RedisServer(gateway)
 
 
