@@ -9,6 +9,7 @@ from concur import MultiPaxos, Raft, Simulation
 from concur.errors import BadInput
 from concur.machines.kv import Get, Put
 from concur.node import SECOND
+from concur.parts.follower_reads import WaitingRead
 from concur.protocols import as_protocol
 from concur.simulate.case import Case, failures
 from concur.simulate.networks import Network
@@ -134,7 +135,7 @@ def skips_the_leader(self, client, read):
 
 def reuses_a_request_in_flight(self, client, read):
     self.waiting_bytes += len(read.body)
-    self.held_reads = (*self.held_reads, (0, client, read))
+    self.held_reads = (*self.held_reads, WaitingRead(client, read, 0))
 
 
 def ignores_the_index(self):
@@ -178,3 +179,24 @@ def test_a_campaign_catches_a_wrong_read_replica(kind, method, wrong, model):
 def test_impossible_roles_are_refused(protocol, error):
     with pytest.raises(BadInput, match=error):
         Simulation(as_protocol(protocol)).run(seconds=0.1)
+
+
+@both
+@pytest.mark.parametrize("role", ["witnesses", "read_replicas"])
+def test_a_client_reaches_a_leader_to_which_its_own_file_gives_a_role(kind, role):
+    """As in a rolling restart that changes the roles."""
+    run = started(kind(**ROLES), "r1")
+    client = run.live.places["c1"].node
+    client.params = client.params.clone().set_params(**{role: ("r1",)})
+    client.leader = ""
+    run.propose(Put("x", 2))
+    assert run.propose(Get("x")) == 2
+
+
+@both
+def test_a_read_replica_may_be_further_away_than_the_election_timeout(kind):
+    protocol = kind(**ROLES, election_timeout_s=(0.07, 0.09), heartbeat_s=0.01)
+    run = started(protocol, "r4")
+    latency_ms(run, Get("x"))
+    assert not run.live.places["r4"].node.replica_status().catching_up
+    assert run.live.places["c1"].node.reader == "r4"

@@ -389,7 +389,7 @@ class Client(Node[C]):
         operation = self._find(m.session, m.seq)
         if operation is None or operation.to != source:
             return
-        if m.leader in self.replicas and m.leader != source and operation.hops < HOPS_MAX:
+        if self._is_known(m.leader) and m.leader != source and operation.hops < HOPS_MAX:
             self.leader = m.leader
             self._send(operation, to=m.leader, hops=operation.hops + 1)
         elif any(self.uptime < until for until in self.down_until.values()):
@@ -408,6 +408,10 @@ class Client(Node[C]):
             self._wait(operation, self.jitter(self.params.retry_s / 2, self.params.retry_s))
 
     # --- bookkeeping -----------------------------------------------------------------------------
+
+    def _is_known(self, replica: str) -> bool:
+        """Return whether to follow a redirect to `replica`."""
+        return replica in self.replicas
 
     def _find(self, session: str, seq: int) -> Operation | None:
         for operation in self.operations:

@@ -5,8 +5,9 @@ instead of a result. A replica that has executed that index has every command th
 it sent the request. It may then serve the reads that had arrived by that time. It also knows a
 bound on its staleness, by its own clock alone.
 
-A replica never executes more than some leader has executed, so no later read at the leader returns
-an older state. A reply stays true however late it arrives, and covers all earlier requests.
+A leader announces as committed only what it has executed (`concur.parts.execution`), and its index
+covers all that earlier leaders announced. So no later read, at any replica, returns an older state.
+A reply stays true however late it arrives, and covers all earlier requests of its incarnation.
 """
 
 from typing import ClassVar, TypeVar
@@ -55,6 +56,22 @@ class PendingIndex(msgspec.Struct, frozen=True, array_like=True):
     round: int
 
 
+class ReceivedIndex(msgspec.Struct, frozen=True, array_like=True):
+    """A reply that waits for its `index` to be executed."""
+
+    request: ReadIndex
+    index: int
+    received_ns: int
+
+
+class WaitingRead(msgspec.Struct, frozen=True, array_like=True):
+    """A read that waits for the index of request `number`, or of a later one."""
+
+    client: str
+    read: Read
+    number: int
+
+
 class FollowerReads(SlicedExecution[B], QuorumReads[B]):
     """Both halves of the exchange. List it before the protocol's replica.
 
@@ -67,8 +84,9 @@ class FollowerReads(SlicedExecution[B], QuorumReads[B]):
 
     # At the replica that serves the reads.
     asked: int = 0  # the number of the last request
-    held_reads: tuple[tuple[int, str, Read], ...] = ()  # the first request after it, and its client
-    indexes: tuple[ReadIndexReply, ...] = ()  # not executed yet
+    held_reads: tuple[WaitingRead, ...] = ()
+    indexes: tuple[ReceivedIndex, ...] = ()
+    heard_ns: int = 0  # the uptime at which the last index that is executed had arrived
     fresh_ns: int | None = None  # the state has all commands that completed before this uptime
 
     def turn_end_due(self) -> bool:
@@ -117,10 +135,10 @@ class FollowerReads(SlicedExecution[B], QuorumReads[B]):
     def hold_read(self, client: str, read: Read) -> None:
         """Serve `read` once the index for a request that is yet to be sent has been executed."""
         if self.reserve_space(client, read, len(self.held_reads)):
-            self.held_reads = (*self.held_reads, (self.asked + 1, client, read))
+            self.held_reads = (*self.held_reads, WaitingRead(client, read, self.asked + 1))
 
     def wants_index(self) -> bool:
-        return bool(self.held_reads) and self.held_reads[-1][0] > self.asked
+        return bool(self.held_reads) and self.held_reads[-1].number > self.asked
 
     def ask_for_index(self) -> None:
         self.asked += 1
@@ -131,7 +149,8 @@ class FollowerReads(SlicedExecution[B], QuorumReads[B]):
     @on(ReadIndexReply)
     def handle_read_index_reply(self, source: str, m: ReadIndexReply) -> None:
         if m.request.incarnation == self.incarnation and source in self.config.universe:
-            self.indexes = (*self.indexes[: INDEXES_MAX - 1], m)
+            received = ReceivedIndex(m.request, m.index, self.uptime)
+            self.indexes = (*self.indexes[: INDEXES_MAX - 1], received)
             self.serve_held_reads()
 
     def execute_to(self, last: int, later: bool = False) -> None:
@@ -140,11 +159,13 @@ class FollowerReads(SlicedExecution[B], QuorumReads[B]):
 
     def serve_held_reads(self) -> None:
         executed = self.executed_index()
-        if reached := [each.request for each in self.indexes if each.index <= executed]:
-            newest = max(reached, key=lambda request: request.number)
-            self.indexes = tuple([i for i in self.indexes if i.request.number > newest.number])
-            self.fresh_ns = max(self.fresh_ns or 0, newest.sent_ns)
-            for client, read in self.take_held_reads(newest.number):
+        if reached := [each for each in self.indexes if each.index <= executed]:
+            newest = max(reached, key=lambda each: each.request.number)
+            number = newest.request.number
+            self.indexes = tuple([each for each in self.indexes if each.request.number > number])
+            self.fresh_ns = max(self.fresh_ns or 0, newest.request.sent_ns)
+            self.heard_ns = max(self.heard_ns, newest.received_ns)
+            for client, read in self.take_held_reads(number):
                 self.answer_read(client, read)
 
     def answer_read(self, client: str, read: Read) -> None:
@@ -156,7 +177,7 @@ class FollowerReads(SlicedExecution[B], QuorumReads[B]):
 
     def take_held_reads(self, number: int) -> list[tuple[str, Read]]:
         """Remove and return the reads that arrived before request `number`."""
-        taken = [(client, read) for first, client, read in self.held_reads if first <= number]
+        taken = [(each.client, each.read) for each in self.held_reads if each.number <= number]
         self.held_reads = self.held_reads[len(taken) :]
         self.waiting_bytes -= sum([len(read.body) for _, read in taken])
         return taken

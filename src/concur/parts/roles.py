@@ -19,7 +19,7 @@ from typing import Any, ClassVar, TypeVar
 from msgspec.structs import replace
 
 from concur.base import Protocol, Role, Tags, parameter
-from concur.effects import PeerDown, Start, Timer
+from concur.effects import Ok, PeerDown, Start, Timer
 from concur.features import QUOTAS
 from concur.messages import Count, Message
 from concur.node import Node, on, seconds
@@ -219,9 +219,12 @@ class RoleReplica(FollowerReads[R]):
         self.set_timer("refresh", seconds(self.params.heartbeat_s))
 
     def is_following(self) -> bool:
-        """Return whether this replica has been up to date recently, or has only just started."""
+        """Return whether this replica has executed a recent index, or has only just started.
+
+        The round trip does not count: election timeouts suit the voters, which may be much closer.
+        """
         patience_ns = seconds(2 * self.params.election_timeout_s[1])
-        return self.feature_level >= QUOTAS and self.uptime - (self.fresh_ns or 0) < patience_ns
+        return self.feature_level >= QUOTAS and self.uptime - self.heard_ns < patience_ns
 
     def is_within(self, staleness_ns: int) -> bool:
         fresh_ns = self.fresh_ns
@@ -276,10 +279,12 @@ class RoleClient(Client[Any]):
     @property
     def replicas(self) -> tuple[str, ...]:
         """Those that can lead. If a stale list of nodes has none, witnesses can still redirect."""
-        every, params = super().replicas, self.params
-        return (
-            tuple([r for r in every if r not in params.witnesses + params.read_replicas]) or every
-        )
+        barred = self.params.witnesses + self.params.read_replicas
+        return tuple([r for r in super().replicas if r not in barred]) or super().replicas
+
+    def _is_known(self, replica: str) -> bool:
+        """Any replica may lead while a rolling restart changes the roles."""
+        return replica in super().replicas
 
     def reads_bypass_log(self) -> bool:
         return bool(self.params.reads != "log")
@@ -292,38 +297,38 @@ class RoleClient(Client[Any]):
             self.survey()
             to = self.reader
         elif operation.read and operation.to == self.reader:
-            self.reader = ""
+            self.reader = ""  # it was silent, or has redirected the read
         elif operation.read and timeouts and self.params.staleness_s:
             self.survey()  # a read replica may serve it although there is no leader
             to = self.reader or to
         super()._send(operation, to, timeouts, hops)
 
     def send_read(self, to: str, read: Read) -> None:
-        if self.params.staleness_s and self.feature_level >= QUOTAS:
+        if self.params.staleness_s and to == self.reader and self.feature_level >= QUOTAS:
             read = StaleRead(read.session, read.seq, read.body, seconds(self.params.staleness_s))
         self.send(to, read)
 
     def survey(self) -> None:
-        if self.uptime < self.survey_ns or self.feature_level < QUOTAS:
+        """Look for the nearest replica, if that is due: it is the first to answer."""
+        readers = self.params.read_replicas
+        if not readers or self.uptime < self.survey_ns or self.feature_level < QUOTAS:
             return
         self.survey_ns = self.uptime + seconds(self.params.retry_s)
         asked = tuple([r for r in self.config.universe if r not in self.params.witnesses])
         if self.params.staleness_s:  # a local read is worth any trip that is shorter
-            asked = tuple([r for r in asked if r in (self.address(""), *self.params.read_replicas)])
-        if self.params.read_replicas:
-            self.surveys += 1
-            self.broadcast(asked, FindNearest(self.surveys, seconds(self.params.staleness_s)))
+            asked = tuple([r for r in asked if r in (self.address(""), *readers)])
+        self.surveys += 1
+        self.broadcast(asked, FindNearest(self.surveys, seconds(self.params.staleness_s)))
 
     @on(Nearby)
     def handle_nearby(self, source: str, m: Nearby) -> None:
         if self.surveyed < m.number <= self.surveys:
-            self.surveyed, self.reader = (
-                m.number,
-                source if source in self.params.read_replicas else "",
-            )
+            self.surveyed = m.number
+            self.reader = source if source in self.params.read_replicas else ""
 
     def handle_reply(self, source: str, m: Reply) -> None:
-        operation, before = self._find(m.session, m.seq), (self.leader, self.down_until)
-        super().handle_reply(source, m)
-        if operation is not None and operation.read and source in self.params.read_replicas:
-            self.leader, self.down_until = before  # the reply says nothing about the leader
+        operation = self._find(m.session, m.seq) if source in self.params.read_replicas else None
+        if operation is not None and operation.read and m.result is not None:
+            self._finish(operation, Ok(m.result))  # the reply says nothing about the leader
+        else:
+            super().handle_reply(source, m)

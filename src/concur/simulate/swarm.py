@@ -306,7 +306,8 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
 
 def _draw_roles(protocol: Protocol, replicas: int, seed: int, staleness_s: float) -> None:
     """Give `protocol` as many of witnesses, read replicas and local reads as it accepts."""
-    stream, names = Stream(seed, "swarm", "roles"), [f"r{at + 1}" for at in range(replicas + 2)]
+    stream = Stream(seed, "swarm", "roles")
+    names = [f"r{at + 1}" for at in range(replicas + 2)]
     drawn = {
         "witnesses": tuple(
             stream.shuffled(names[:replicas])[: 1 + stream.below(replicas // 2 or 1)]

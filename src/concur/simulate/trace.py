@@ -39,7 +39,7 @@ from concur.faults.catalogue import AnyFault
 from concur.faults.schedule import Schedule
 from concur.machines import Machine
 from concur.machines import machine as machine_named
-from concur.parts.roles import ROLE_PARAMETERS, RoleProtocol
+from concur.parts.roles import ROLE_PARAMETERS
 from concur.protocols import as_protocol
 from concur.protocols import protocol as find_protocol
 from concur.simulate.costs import Costs
@@ -199,6 +199,10 @@ def header(
     )
 
 
+_OMITTED_UNLESS_SET = (*ROLE_PARAMETERS, "spares_follow")
+"""Parameters that would otherwise change the headers, and so the digests, of earlier traces."""
+
+
 def parameters_of(protocol: Protocol) -> dict[str, Any]:
     """Return a protocol's parameters as JSON values, including those of nested protocols."""
     return {
@@ -206,7 +210,7 @@ def parameters_of(protocol: Protocol) -> dict[str, Any]:
         if isinstance(value, Protocol)
         else value
         for name, value in protocol.get_params(deep=False).items()
-        if value or name not in ROLE_PARAMETERS or not isinstance(protocol, RoleProtocol)
+        if value or name not in _OMITTED_UNLESS_SET or name not in protocol.later_parameters
     }
 
 

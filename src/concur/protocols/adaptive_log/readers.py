@@ -85,7 +85,8 @@ class Readers(Standby):
             self.invite()
         if self.age > 2 * RENEWAL_TICKS_MAX:
             self.renewal_age = STALLED_TICKS
-        before, self.progress = self.progress, (self.current.number, self.executed)
+        before = self.progress
+        self.progress = (self.current.number, self.executed)
         is_behind = self.executed < self.due or self.current.number < self.latest.number
         is_idle = before == self.progress and not (self.active or self.incoming or self.saving)
         self.stalled = self.stalled + 1 if is_behind and is_idle else 0
@@ -94,8 +95,9 @@ class Readers(Standby):
 
     def open_record(self, unrecorded: int = 0) -> None:
         """Make the record that of the current segment, up to the last `unrecorded` commands."""
-        segment, position = self.current, self.executed - unrecorded
-        is_next = (self.recorded + 1, position) == (segment.number, segment.start)
+        segment = self.current
+        position = self.executed - unrecorded
+        is_next = segment.number == self.recorded + 1 and position == segment.start
         if self.record.last_index != position or not (is_next or self.recorded == segment.number):
             self.record, self.record_bytes = Log((), Base(position)), 0
         elif is_next:
@@ -110,7 +112,7 @@ class Readers(Standby):
 
     def on_executed(self, command: Command) -> None:
         if self.spares_follow and self.invited:
-            self.open_record(1)
+            self.open_record(unrecorded=1)
             while self.record_bytes > self.params.log_bytes_max or len(self.record) > RECORD_MAX:
                 self.cut_record(self.record.last_index - len(self.record) // 2)
         super().on_executed(command)

@@ -87,10 +87,12 @@ class RaftRoleReplica(RoleReplica["Raft"], Replica):
         super().on_follower_progress(p)
         if not (self.is_witness and self.leads()) or self.uptime < self.invited_until:
             return
-        able = (
-            p.name in self.configuration.voters and server_of(p.name) not in self.params.witnesses
-        )
-        if able and p.match == self.log.last_index:
+        is_witness = server_of(p.name) in self.params.witnesses
+        if (
+            p.name in self.configuration.voters
+            and not is_witness
+            and p.match == self.log.last_index
+        ):
             self.observe("witness_hands_over", p.name)
             self.invited_until = self.uptime + seconds(self.params.election_timeout_s[0])
             self.invite_if_caught_up(p)
