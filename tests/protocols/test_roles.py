@@ -200,3 +200,25 @@ def test_a_read_replica_may_be_further_away_than_the_election_timeout(kind):
     latency_ms(run, Get("x"))
     assert not run.live.places["r4"].node.replica_status().catching_up
     assert run.live.places["c1"].node.reader == "r4"
+
+
+@pytest.mark.parametrize("successor", ["r2", "r4"])
+def test_an_idle_witness_repeats_its_invitation_and_tries_another_voter(successor):
+    willing = {"r1"}
+
+    class Replica(Raft.role_replica):
+        opts_in_ = Raft.role_replica.opts_in_
+
+        def may_campaign(self):
+            return super().may_campaign() and (self.is_witness or self.id in willing)
+
+    protocol = type("Reluctant", (Raft,), {"role_replica": Replica})(witnesses=("r3",))
+    run = Simulation(protocol, replicas=4, clients=1, network="wan-5")
+    run.propose(Put("x", 1))
+    wait(run, 1)
+    run.live.crash("r1")
+    wait(run, 8)
+    assert run.live.leader == "r3"
+    willing.add(successor)
+    wait(run, 5)
+    assert run.live.leader == successor

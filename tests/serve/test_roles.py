@@ -12,6 +12,7 @@ from concur.messages import encode
 from concur.parts import roles
 from concur.protocols.adaptive_log import AdaptiveLog
 from concur.serve import config
+from concur.serve.backup.capture import open_backup
 from concur.serve.client import AsyncClient
 from concur.serve.local.ports import free_ports
 from concur.serve.members.roles import codec_of
@@ -142,7 +143,7 @@ def test_a_rolling_restart_adds_roles(tmp_path):
 
 
 @pytest.mark.parametrize("protocol", [AdaptiveLog(spares_follow=True), MultiPaxos(**ROLES)])
-def test_a_read_replica_has_subscriptions_and_large_scripts(tmp_path, protocol):
+def test_a_read_replica_has_subscriptions_large_scripts_and_backups(tmp_path, protocol):
     async def main():
         async with nodes(tmp_path, protocol, 3, "redis", 1) as cluster:
             reader = await current(cluster.servers["r4"])
@@ -155,6 +156,9 @@ def test_a_read_replica_has_subscriptions_and_large_scripts(tmp_path, protocol):
                     assert (await channel.get_message(timeout=10))["type"] == "subscribe"
                     await far.publish("news", "hello")
                     assert (await channel.get_message(timeout=10))["data"] == b"hello"
+                await far.set("last", "acknowledged")
+                with await open_backup(reader) as backup:
+                    assert b"acknowledged" in backup.read()
 
     play(main)
 

@@ -8,6 +8,7 @@ from concur.node import SECOND
 from concur.parts.switching import SwitchOrder
 from concur.protocols.adaptive_log import AdaptiveLog
 from concur.protocols.virtual_log.replica import LOGLETS
+from concur.simulate.trace import parameters_of
 
 
 def started(**params):
@@ -29,6 +30,11 @@ def assert_all_are_current(world):
     assert not world.violations
     assert all(node.machine_state == nodes[0].machine_state for node in nodes)
     assert not any(node.replica_status().catching_up for node in nodes)
+
+
+def test_a_trace_names_the_parameter_only_if_it_is_set():
+    assert "spares_follow" not in parameters_of(AdaptiveLog())
+    assert parameters_of(AdaptiveLog(spares_follow=True))["spares_follow"] is True
 
 
 def test_spares_follow_every_switch_and_move_without_a_snapshot():

@@ -15,7 +15,7 @@ from concur.parts.leader_liveness import AnnounceCommit
 from concur.parts.membership import ChangeMembers, TransferLeadership
 from concur.parts.roles import RoleReplica
 from concur.protocols.raft.configuration import Configuration, server_of
-from concur.protocols.raft.messages import RequestPreVote, RequestVote
+from concur.protocols.raft.messages import Appended, RequestPreVote, RequestVote
 from concur.protocols.raft.progress import Progress
 from concur.protocols.raft.replica import FOLLOWER, Replica
 
@@ -29,6 +29,7 @@ class RaftRoleReplica(RoleReplica["Raft"], Replica):
     opts_in_ = (Synced, PeerDown)
 
     invited_until: int = 0  # the uptime until which a witness waits for its successor
+    invitees: tuple[str, ...] = ()  # those that have had their turn
 
     def start(self, event: Start) -> None:
         super().start(event)
@@ -83,19 +84,25 @@ class RaftRoleReplica(RoleReplica["Raft"], Replica):
         if is_idle and not awaits_winner and not self.is_up_to_date(m.last_index, m.last_term):
             self.set_timer("election", 0)
 
-    def on_follower_progress(self, p: Progress) -> None:
-        super().on_follower_progress(p)
-        if not (self.is_witness and self.leads()) or self.uptime < self.invited_until:
-            return
+    def handle_appended(self, source: str, m: Appended) -> None:
+        """A witness tries to hand over at each response, since an invitation may be lost."""
+        super().handle_appended(source, m)
+        if self.is_witness and self.leads() and (p := self.progress_of(m.name)):
+            self.hand_over(p)
+
+    def hand_over(self, p: Progress) -> None:
+        """Invite a follower that can lead, unless an earlier invitation is still open."""
         is_witness = server_of(p.name) in self.params.witnesses
-        if (
-            p.name in self.configuration.voters
-            and not is_witness
-            and p.match == self.log.last_index
-        ):
-            self.observe("witness_hands_over", p.name)
-            self.invited_until = self.uptime + seconds(self.params.election_timeout_s[0])
-            self.invite_if_caught_up(p)
+        if is_witness or p.name not in self.configuration.voters or p.match < self.log.last_index:
+            return
+        # The nearest always responds first, but may be unable to campaign: the others get a turn.
+        wait_ns = seconds(self.params.election_timeout_s[0])
+        if self.uptime < self.invited_until + (wait_ns if p.name in self.invitees else 0):
+            return
+        self.invitees = (p.name,) if p.name in self.invitees else (*self.invitees, p.name)
+        self.invited_until = self.uptime + wait_ns
+        self.observe("witness_hands_over", p.name)
+        self.invite_if_caught_up(p)
 
     def handle_transfer_leadership(self, source: str, m: TransferLeadership) -> None:
         if m.to in self.params.witnesses:

@@ -64,7 +64,7 @@ async def open_backup(server: Source) -> BinaryIO:
 
         return await backup.open_backup(server, server.describe)
     config, readiness = server.config, Readiness(server)
-    if config.node not in (*server.members, *server.learners):
+    if not server.gets_log:
         raise DefiniteError(f"{config.node} is not a member, and has no current state; ask another")
     try:
         async with asyncio.timeout(CATCH_UP_S_MAX):
