@@ -12,6 +12,7 @@ from tests.cli.helpers import concur, concur_json
 from tests.cli.test_process import CONCUR
 from tests.serve.etcd.deployment import bare_environment, spawn
 from tests.serve.etcd.remote import GENEROUS_S, wait_for
+from tests.serve.test_tls import Authority
 
 
 @contextmanager
@@ -53,7 +54,7 @@ def etcd_server(folder, *flags, tls=None):
 
 
 @contextmanager
-def concur_node(folder, gateway, backup=None):
+def concur_node(folder, gateway, backup=None, **security):
     """Run a cluster of one, and yield the port of its `gateway`."""
     folder.mkdir()
     ports = dict(zip(("peers", "admin", gateway), free_ports(3), strict=True))
@@ -61,7 +62,7 @@ def concur_node(folder, gateway, backup=None):
     values = {
         "cluster": "apps", "node": "db1", "protocol": "raft", "directory": "storage",
         "machine": "coordination" if gateway == "etcd" else "redis",
-        "listen": listen, "nodes": {"db1": listen["peers"]},
+        "listen": listen, "nodes": {"db1": listen["peers"]}, "security": security,
     }  # fmt: skip
     (file := folder / "node.toml").write_text(toml_text(values))
     if backup:
@@ -70,6 +71,17 @@ def concur_node(folder, gateway, backup=None):
         wait_for(lambda: concur("status", "--dir", str(file)).exit_code == 0, "the node is ready")
         yield port
     assert "Traceback" not in (folder / "log").read_text()
+
+
+@contextmanager
+def secure_node(folder, gateway):
+    """Like `concur_node`, with TLS and the Redis password "secret". Yield the URL's end."""
+    files = Authority(folder.with_suffix(".tls")).certify("db1", "127.0.0.1")
+    (secret := folder.with_suffix(".secret")).write_text("secret")
+    names = "certificate", "key", "authority", "password_file"
+    security = dict(zip(names, map(str, (*files, secret)), strict=True))
+    with concur_node(folder, gateway, **security) as port:
+        yield f"127.0.0.1:{port}?{tls_query(files)}"
 
 
 def etcdctl(port, *words):

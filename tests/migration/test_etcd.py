@@ -17,6 +17,7 @@ from tests.migration.servers import (
     etcdctl,
     interrupt,
     meanwhile,
+    secure_node,
     tls_query,
 )
 from tests.serve.etcd.deployment import needs
@@ -151,6 +152,12 @@ def test_tls_and_passwords(old, tmp_path):
         words = "export", f"etcds://127.0.0.1:{port}?{tls_query(tls)}", "--reset-revisions"
         assert "authentication failed" in refused(*words, f"--from=etcd://root:x@127.0.0.1:{old}")
         assert concur_json(*words, f"--from=etcd://root:secret@127.0.0.1:{old}")["keys"] == 5
+
+
+def test_a_node_with_tls(old, new, tmp_path):
+    with secure_node(tmp_path / "ours", "etcd") as address:
+        for source, target in ((url(old), f"etcds://{address}"), (f"etcds://{address}", url(new))):
+            assert concur_json("export", target, "--from", source, "--reset-revisions")["keys"] == 5
 
 
 def test_a_node_sends_only_two_snapshots_at_a_time(ours, tmp_path):

@@ -8,7 +8,14 @@ import redis
 from concur.migration.redis_client import Server
 from concur.migration.report import CHANGED, DIFFERS, MARKER
 from tests.cli.helpers import concur, concur_json, refused
-from tests.migration.servers import concur_node, interrupt, meanwhile, redis_server, tls_query
+from tests.migration.servers import (
+    concur_node,
+    interrupt,
+    meanwhile,
+    redis_server,
+    secure_node,
+    tls_query,
+)
 from tests.serve.etcd.deployment import needs
 from tests.serve.etcd.remote import wait_for
 from tests.serve.test_tls import Authority
@@ -191,6 +198,16 @@ def test_redis_6_gives_deadlines_by_their_ttls(old, ours, monkeypatch):
     old("SET k v EX 500")
     imported(old, ours)
     assert ours("PEXPIRETIME k") == pytest.approx(old("PEXPIRETIME k"), abs=1000)
+
+
+def test_a_node_with_tls_and_a_password(old, new, tmp_path):
+    with secure_node(tmp_path / "ours", "redis") as address:
+        old("SET k v")
+        for user in ("", ":wrong@"):
+            refused("import", old.url, "--to", f"rediss://{user}{address}")
+        concur_json("import", old.url, "--to", f"rediss://:secret@{address}")
+        concur_json("export", new.url, "--from", f"rediss://default:secret@{address}")
+    assert new("GET k") == b"v"
 
 
 def test_tls_and_passwords(old, new, tmp_path):

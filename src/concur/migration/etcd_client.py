@@ -6,7 +6,7 @@ from typing import Any
 
 import grpc
 
-from concur.machines.coordination.commands import Item
+from concur.embedded.store import Item
 from concur.migration.report import MARKER, Failed, Progress
 from concur.migration.urls import TIMEOUT_S, Url
 from concur.serve.etcd.schema import pb
@@ -21,7 +21,8 @@ class Server:
     """A channel to one member. All methods raise Failed."""
 
     def __init__(self, url: Url) -> None:
-        self.url, address = url, f"dns:///{join_address(url.host, url.port)}"
+        self.url = url
+        address = f"dns:///{join_address(url.host, url.port)}"
         if url.tls:
             pem = {name: Path(path).read_bytes() for name, path in url.files.items()}
             credentials = grpc.ssl_channel_credentials(*map(pem.get, ("cacert", "key", "cert")))
@@ -69,12 +70,14 @@ class Server:
         while more:
             page = self("KV/Range", key=start, range_end=b"\0", limit=PAGE_KEYS, revision=at)
             progress(f"{doing}: {done:,} of {done + page.count:,} keys")
-            at, done, more = at or page.header.revision, done + len(page.kvs), page.more
+            at = at or page.header.revision
+            done += len(page.kvs)
+            more = page.more
             for kv in page.kvs:
-                start = (key := kv.key) + b"\0"
-                if key != MARKER:
+                start = kv.key + b"\0"
+                if kv.key != MARKER:
                     revisions = kv.create_revision, kv.mod_revision
-                    yield key, (key, kv.value, *revisions, kv.version, kv.lease)
+                    yield kv.key, Item(kv.key, kv.value, *revisions, kv.version, kv.lease)
 
     def lease_ids(self) -> set[int]:
         return {each.ID for each in self("Lease/LeaseLeases").leases}

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from concur._internal.steps import finish
 from concur.embedded.machine import Embedded
+from concur.embedded.store import Item
 from concur.errors import BadInput
 from concur.machines.batch import Batch
 from concur.machines.coordination import State, history, leases, tree
-from concur.machines.coordination.commands import Item
 from concur.migration import report as rules
 from concur.migration.etcd_client import Server
 from concur.migration.report import MARKER, Failed, Progress, Report, quoted
@@ -31,16 +31,17 @@ class _Contents:
 
     def __init__(self, source: Server, progress: Progress) -> None:
         self._source, self._progress = source, progress
-        self.revision = source.count()[0]
+        self.revision, _ = source.count()
         items = dict(source.items("reading", progress, self.revision))
         self.leases: dict[int, tuple[int, int]] = {}
-        ids = source.lease_ids() | {item[5] for item in items.values() if item[5]}
+        ids = source.lease_ids() | {item.lease for item in items.values() if item.lease}
         for id in sorted(ids):
             progress(f"reading: {len(self.leases):,} of {len(ids):,} leases")
             lease = source("Lease/LeaseTimeToLive", ID=id)
             if lease.grantedTTL:  # otherwise it has ended since, and taken its keys along
                 self.leases[id] = lease.grantedTTL, max(0, min(lease.TTL, lease.grantedTTL))
-        self.items = {k: item for k, item in items.items() if not item[5] or item[5] in self.leases}
+        alive = {0, *self.leases}  # 0 is no lease
+        self.items = {key: item for key, item in items.items() if item.lease in alive}
 
     def verify_source(self, report: Report) -> set[int]:
         """Report changes of the source other than the end of leases, and return those leases."""
@@ -49,14 +50,15 @@ class _Contents:
         alive = self._source.lease_ids()
         ended = self.leases.keys() - alive
         for key, old, new in found:
-            if new or not (old and old[5] in ended):
+            if new or not (old and old.lease in ended):
                 report.problems[quoted(key)] = rules.CHANGED
         report.problems |= {f"lease {id:x}": rules.CHANGED for id in alive - self.leases.keys()}
         return ended
 
     def state(self) -> State:
         """Return a state to encode. Only decoding it indexes the keys as commands need them."""
-        table, items, revision = leases.Leases(), self.items.values(), self.revision
+        items, revision = self.items.values(), self.revision
+        table = leases.Leases()
         leased = leases.keys_by_lease(items)
         for id, (granted_s, left_s) in self.leases.items():
             table, _ = leases.grant(table, id, 1000 * (left_s + 1))  # etcd rounds down
@@ -78,7 +80,8 @@ def to_file(url: Url, path: Path, report: Report, progress: Progress) -> None:
     if report.problems:
         return
     progress(f"writing {path}")
-    machine, state = Batch(Embedded()), contents.state()
+    machine = Batch(Embedded())
+    state = contents.state()
     whole = replace(machine.initial(), store=state)
     header = files.Header(
         cluster=str(url), cluster_id="", node="", protocol="raft", machine=Embedded.name,
@@ -118,7 +121,7 @@ def to_server(url: Url, to: Url, report: Report, progress: Progress, reset: bool
         for id in missing - ended:
             report.problems[f"lease {id:x}"] = "has ended in the target only; stop its holder first"
         for key, old, new in found:
-            if new or not (old and old[5] in ended):
+            if new or not (old and old.lease in ended):
                 report.problems.setdefault(quoted(key), refused.get(key, rules.DIFFERS))
         # A watcher that resumes must list again, and not take the copy for new events.
         target("KV/Compact", revision=target("KV/Put", key=MARKER).header.revision)
@@ -150,22 +153,23 @@ def _write(
 
     Each key gets a revision of its own, since locks and elections rank their waiters by creation.
     """
-    refused, present = {}, target.lease_ids()
+    refused = {}
+    present = target.lease_ids()
     for id, (granted_s, _) in contents.leases.items():
         if id not in present:  # deleting the keys of a failed copy leaves its leases
             target("Lease/LeaseGrant", ID=id, TTL=granted_s)
         elif target("Lease/LeaseTimeToLive", ID=id).grantedTTL != granted_s:
             report.problems[f"lease {id:x}"] = "the target has another lease with this ID"
-    for key, value, *_, lease in sorted(contents.items.values(), key=lambda item: item[2]):
+    for item in sorted(contents.items.values(), key=lambda item: item.create_revision):
         progress(f"copying: {report.keys:,} of {len(contents.items):,} keys")
         try:
-            report.keys += target.create(key, value, lease)
+            report.keys += target.create(item.key, item.value, item.lease)
         except Failed as error:
             if not _OF_ONE_KEY.search(str(error)):
                 raise
-            refused[key] = str(error)
+            refused[item.key] = str(error)
     return refused
 
 
 def _has_same_contents(old: Item, new: Item) -> bool:
-    return (old[1], old[5]) == (new[1], new[5])
+    return old.value == new.value and old.lease == new.lease

@@ -110,8 +110,8 @@ class _Copy:
                 why = f"{found[1]} hashes were copied without the TTLs of their fields"
                 self.report.problems.setdefault(name, why)
         try:
-            for library in self.source("FUNCTION", "LIST"):
-                self.report.problems[f"library {quoted(library[1])}"] = "functions are not copied"
+            for _, library, *_ in self.source("FUNCTION", "LIST"):
+                self.report.problems[f"library {quoted(library)}"] = "functions are not copied"
         except Rejected as error:
             if "unknown command" not in str(error):
                 self.report.notes.append(f"functions, if there are any, are not copied: {error}")

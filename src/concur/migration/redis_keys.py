@@ -10,6 +10,7 @@ from concur.migration.redis_client import Command, Rejected, Server, Task, to_ms
 
 PAGE_ELEMENTS = 512
 WRITE_BYTES = 1 << 20
+NO_EXPIRY, NO_KEY = -1, -2  # replies of PTTL and PEXPIRETIME
 
 
 class Summary(NamedTuple):
@@ -36,11 +37,14 @@ class Key:
 
     def visit(self) -> Task:
         """Set `summary`. A key that fails halfway is removed from the target."""
-        name, deadline_ms, error, is_ours = self.name, -1, "", False
+        name = self.name
+        deadline_ms = NO_EXPIRY
+        error = ""
+        is_ours = False
         expiry = [("PEXPIRETIME", name)] if self._modern else [("PTTL", name), ("TIME",)]
         try:
             kind, deadline_ms, *time = yield self._source, [("TYPE", name), *expiry]
-            if kind == b"none" or deadline_ms == -2:
+            if kind == b"none" or deadline_ms == NO_KEY:
                 return
             if time and deadline_ms >= 0:
                 deadline_ms += to_ms(time[0])
@@ -107,16 +111,6 @@ class Key:
             cursor, flat = yield from self._page(scan, self.name, cursor or 0, "COUNT")
             yield from self._add(verb, [flat[i : i + width] for i in range(0, len(flat), width)])
 
-    def _hash(self) -> Task:
-        try:
-            yield from self._scanned("HSCAN", "HSET", 2)
-        except Rejected:  # Concur may scan a hash in one step, whose reply is then too large
-            if self._count > 1:
-                raise
-            for field in (yield from self._read("HKEYS", self.name)):
-                if (value := (yield from self._read("HGET", self.name, field))) is not None:
-                    yield from self._add("HSET", [[field, value]])
-
     def _ranked(self, read: str, verb: str, *scores: str) -> Task:
         at = 0
         while flat := (yield from self._page(read, self.name, at, offset=at - 1, tail=scores)):
@@ -134,8 +128,8 @@ class Key:
         """
         name, start, length = self.name, b"-", 0
         info = _fields((yield from self._read("XINFO", "STREAM", name)))
-        groups, claims = yield from self._groups()
-        needed = sorted({b"0-1", *[claim[5] for claim in claims]}, key=_id, reverse=True)
+        groups, claims, pending = yield from self._groups()
+        needed = sorted({b"0-1", *pending}, key=_id, reverse=True)
         deleted: list[bytes] = []
 
         def placeholders(before: bytes | None) -> list[Command]:
@@ -168,8 +162,9 @@ class Key:
         yield from self._emit(last)
 
     def _groups(self) -> Task:
-        """Return the commands that create the groups, and those that claim pending entries."""
-        name, groups, claims = self.name, list[Command](), list[Command]()
+        """Return the commands that create groups, those that claim entries, and those IDs."""
+        name = self.name
+        groups, claims, pending = list[Command](), list[Command](), set[bytes]()
         for info in map(_fields, (yield from self._read("XINFO", "GROUPS", name))):
             group, read, start = info[b"name"], info.get(b"entries-read"), b"-"
             count = ("ENTRIESREAD", read) if self._modern and read is not None else ()
@@ -180,14 +175,15 @@ class Key:
                 for id, consumer, idle_ms, deliveries in page:
                     claim = "XCLAIM", name, group, consumer, 0, id, "RETRYCOUNT", deliveries
                     self._note(claim)
+                    pending.add(id)
                     claims.append((*claim, "IDLE", idle_ms, "FORCE", "JUSTID"))
                     start = b"(" + id
-        return groups, claims
+        return groups, claims, pending
 
 
 _READERS: dict[bytes, Callable[[Key], Task]] = {
     b"string": Key._string,
-    b"hash": Key._hash,
+    b"hash": lambda key: key._scanned("HSCAN", "HSET", 2),
     b"set": lambda key: key._scanned("SSCAN", "SADD", 1),
     b"list": lambda key: key._ranked("LRANGE", "RPUSH"),
     b"zset": lambda key: key._ranked("ZRANGE", "ZADD", "WITHSCORES"),
