@@ -97,6 +97,11 @@ def test_a_limit_that_is_set_to_its_initial_value_stays_and_warns(tmp_path):
             await rewrite(nodes)
             await until(lambda: "600,000 revisions or 32 MiB" in warning(nodes))
             assert (await configure(server, {}))["history_bytes"] == 32 * MIB
+            service, state = service_of(nodes), nodes.gateway().replica.state()
+            await until(lambda: service._compacted == state.history.compacted)
+            await configure(server, {"history_bytes": str(640 * MIB)})
+            assert nodes.gateway().replica.state().limits == history.BY_AGE
+            assert not warning(nodes)
 
     run(main())
 

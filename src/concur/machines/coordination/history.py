@@ -79,44 +79,44 @@ class Limits(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @property
     def stored(self) -> tuple[int, ...]:
         """The fields for snapshots and digests. Earlier releases know no age."""
-        return astuple(self)[: 4 if self.history_s else 3]
+        sizes = self.history_revisions, self.history_bytes, self.store_bytes
+        return (*sizes, self.history_s) if self.history_s else sizes
 
     @property
-    def floor(self) -> tuple[int, ...]:
+    def floor(self) -> tuple[int, int]:
         """The revisions and bytes that are kept at any age: a user's limit, or the initial one."""
-        return self._swapped(BY_AGE, INITIAL)[:2]
+        limits = self._with_defaults(old=BY_AGE, new=INITIAL)
+        return limits.history_revisions, limits.history_bytes
 
     def by_age(self) -> "Limits":
         """Return the limits after the first `Retain`."""
-        return self if self.history_s else Limits(*self._swapped(INITIAL, BY_AGE))
+        return self if self.history_s else self._with_defaults(old=INITIAL, new=BY_AGE)
 
-    def _swapped(self, old: "Limits", new: "Limits") -> tuple[int, ...]:
+    def _with_defaults(self, old: "Limits", new: "Limits") -> "Limits":
         rows = zip(astuple(self), astuple(old), astuple(new), strict=True)
-        return tuple([after if own == before else own for own, before, after in rows])
+        return Limits(*[after if own == before else own for own, before, after in rows])
 
 
-INITIAL, BY_AGE = Limits(), Limits(600_000, 640 << 20, history_s=600)
+INITIAL = Limits()
+BY_AGE = Limits(600_000, 640 << 20, history_s=600)
 """Ten minutes of 1,000 small updates a second, or of 100 updates of 5 kB."""
 
-
-_DEFAULTS = {
-    (name, getattr(limits, name))
-    for name in ("history_revisions", "history_bytes")
-    for limits in (INITIAL, BY_AGE)
-}
+_UNSET = {"history_revisions": INITIAL.history_revisions, "history_bytes": INITIAL.history_bytes}
 
 
 def marked(limits: Mapping[str, int]) -> dict[str, int]:
-    """Add 1 to each of a user's `limits` that equals a default, so that it counts as set.
+    """Return a user's `limits` as they are stored.
 
-    A flag in the state would need a new snapshot format, and so end downgrades.
+    In the state, a history limit's initial value means "not set", and `Retain` raises it. A user
+    who asks for exactly that value therefore gets the next higher one. A flag would need a command
+    and a snapshot that 0.3.0 cannot read, so setting a limit would end downgrades.
     """
-    return {name: value + ((name, value) in _DEFAULTS) for name, value in limits.items()}
+    return {name: n + 1 if n == _UNSET.get(name) else n for name, n in limits.items()}
 
 
 def unmarked(limits: Mapping[str, int]) -> dict[str, int]:
-    """Return `limits` as they were before `marked`."""
-    return {name: value - ((name, value - 1) in _DEFAULTS) for name, value in limits.items()}
+    """Return stored `limits` as users see them."""
+    return {name: n - 1 if n - 1 == _UNSET.get(name) else n for name, n in limits.items()}
 
 
 class Chunk(msgspec.Struct, frozen=True, array_like=True, gc=False):

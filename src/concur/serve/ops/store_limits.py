@@ -30,7 +30,8 @@ async def configure(server: Core, query: Mapping[str, str]) -> dict[str, int]:
             raise BadInput(f"unknown limit {name[:60]!r}, expected {', '.join(NAMES)}")
         if not (text.isdecimal() and len(text) < 20 and 0 < int(text) <= INT_MAX):
             raise BadInput(f"{name}={text[:60]!r}, expected a positive whole number of 63 bits")
-    given, node = marked({name: int(text) for name, text in query.items()}), OwnNode(server, batch)
+    given = marked({name: int(text) for name, text in query.items()})
+    node = OwnNode(server, batch)
     has_age = "history_s" in given or batch.inner.store_of(node.state).limits.history_s
     limits = Limits(*await node.propose((Retain if has_age else Configure)(**given)))
     return unmarked(asdict(limits.by_age() if may_retain(server) else limits))

@@ -13,6 +13,9 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from typing import NamedTuple
+
+from msgspec.structs import asdict
 
 from concur.errors import CommandRefused, IndefiniteError
 from concur.features import QUOTAS
@@ -32,7 +35,7 @@ EARLY = 8
 """The limits are raised when the history reaches this fraction of them, ahead of any burst."""
 REVISION_MEMORY_BYTES = 300
 WARN_S = 60.0
-"""How long a warning outlasts its cause."""
+"""How long a warning outlasts its cause, unless the limits change."""
 
 
 def may_retain(server: Core) -> bool:
@@ -40,6 +43,11 @@ def may_retain(server: Core) -> bool:
     upgrades = server.upgrades
     own = upgrades.known.releases[server.config.node]
     return upgrades.level >= QUOTAS and (upgrades.used >= QUOTAS or not own.since_ms)
+
+
+class Sample(NamedTuple):
+    time_s: float
+    revision: int
 
 
 class Retention(Service):
@@ -52,10 +60,10 @@ class Retention(Service):
         """`free` returns the bytes of the node's memory budget that keys and values leave."""
         super().__init__(server)
         self._machine, self._free = machine, free
-        self._samples: deque[tuple[float, int]] = deque()  # times and revisions
+        self._samples: deque[Sample] = deque()
         self._compacted = 0
         self._proposing = False
-        self._warning: tuple[float, Finding] | None = None
+        self._warning: tuple[Finding, float, history.Limits] | None = None
 
     def start(self) -> None:
         server = self.server
@@ -89,20 +97,23 @@ class Retention(Service):
 
     def _check(self, state: State, now_s: float) -> None:
         past, limits, samples = state.history, state.limits, self._samples
-        age_s, old = limits.history_s or BY_AGE.history_s, 0
-        if not samples or now_s >= samples[-1][0] + age_s / SAMPLES:
-            samples.append((now_s, state.revision))
-        while samples[0][0] <= now_s - age_s:
-            old = samples.popleft()[1]
-        if past.is_cut and past.compacted > max(self._compacted, samples[0][1]):
-            cause = f"{limits.history_revisions:,} revisions or {limits.history_bytes >> 20:,} MiB"
+        age_s = limits.history_s or BY_AGE.history_s
+        if not samples or now_s >= samples[-1].time_s + age_s / SAMPLES:
+            samples.append(Sample(now_s, state.revision))
+        old = 0
+        while samples[0].time_s <= now_s - age_s:
+            old = samples.popleft().revision
+        young = samples[0].revision
+        if past.is_cut and past.compacted > max(self._compacted, young):
+            revisions = history.unmarked(asdict(limits))["history_revisions"]
+            cause = f"{revisions:,} revisions or {limits.history_bytes >> 20:,} MiB"
             option = "--history-mib or --history-revisions" if limits.history_s else "--history-s"
             self._warn(age_s, f"its limit of {cause}", f"use `concur admin limits` with {option}")
         if not limits.history_s:
             return
         floor = history.first_within(past, *limits.floor)
         short = min(self._first_affordable(past), floor)
-        if short > max(past.compacted, samples[0][1]):
+        if short > max(past.compacted, young):
             self._warn(age_s, "the node's memory", "give it more, or lower --history-s")
         revision = max(short, min(old, floor) if self.server.coordinates() else 0)
         if revision > past.compacted:
@@ -133,8 +144,11 @@ class Retention(Service):
             f"the history of {self.server.config.node} covers less than {age_s:,} s because of "
             f"{limit}, so resumed watches and paged lists may fail"
         )
-        self._warning = env.monotonic() + WARN_S, Finding("history", "warning", cause, advice)
+        finding = Finding("history", "warning", cause, advice)
+        self._warning = finding, env.monotonic() + WARN_S, self._state.limits
 
     def findings(self) -> Iterator[Finding]:
-        if self._warning and env.monotonic() < self._warning[0]:
-            yield self._warning[1]
+        if self._warning:
+            finding, until_s, limits = self._warning
+            if env.monotonic() < until_s and limits == self._state.limits:
+                yield finding
