@@ -116,6 +116,43 @@ def test_a_late_withdrawal_does_not_remove_the_key_of_a_repeated_call(tmp_path):
     run(main())
 
 
+def test_a_waiter_that_gives_up_in_an_outage_leaves_the_queue_afterwards(tmp_path):
+    async def main():
+        async with served(tmp_path, 2, no_leader_s=0.2) as nodes:
+            client, gateway = await nodes.grpc(), nodes.gateway()
+            _, waiter = [await enqueue(nodes, client, lease) for lease in (1, 2)]
+            await until(lambda: gateway.watches.count == 2)
+            await nodes.cluster.crash("r2")
+            await until(lambda: not gateway.is_led)
+            waiter.reset()
+            await until(lambda: not gateway.watches.count)
+            await nodes.cluster.start("r2")
+            await until(lambda: not item(nodes, 2))
+
+    run(main())
+
+
+def test_a_late_withdrawal_does_not_free_a_lock_that_an_earlier_call_got(tmp_path, monkeypatch):
+    async def main():
+        async with served(tmp_path) as nodes:
+            client, gateway = await nodes.grpc(), nodes.gateway()
+            _, first = [await enqueue(nodes, client, lease) for lease in (1, 2)]
+            again = client.start("Lock", name=b"q", lease=2)
+            await until(lambda: gateway.watches.count == 4)
+            withdrawals = []
+            with monkeypatch.context() as patch:
+                patch.setattr(gateway.pipeline, "add", lambda *each: withdrawals.append(each))
+                again.reset()
+                await until(lambda: withdrawals)
+            await client.call("Unlock", key=b"q/1")
+            assert (await first.next()).key == b"q/2"
+            gateway.pipeline.add(*withdrawals[0])
+            await client.put(b"later")
+            assert item(nodes, 2)
+
+    run(main())
+
+
 def test_a_json_waiter_that_disconnects_leaves_the_queue(tmp_path):
     async def main():
         async with served(tmp_path) as nodes:

@@ -72,14 +72,14 @@ def test_calls_that_require_no_leader_go_on_when_one_comes_in_time(tmp_path):
     run(main())
 
 
-def test_a_node_that_was_cut_off_before_its_last_commit_serves_serializable_reads(tmp_path):
+def test_a_node_that_is_cut_off_serves_no_state_without_a_write_that_it_acknowledged(tmp_path):
     async def main():
         async with served(tmp_path, 2, no_leader_s=0.2) as nodes:
             await nodes.cluster.crash("r2")
             nodes.gateway().replica.revision += 1
             await until(lambda: not nodes.gateway().is_led)
-            reply = await (await nodes.grpc()).call("Range", key=b"k", serializable=True)
-            assert reply.header.revision == 1
+            read = (await nodes.grpc()).start("Range", key=b"k", serializable=True)
+            assert await read.end() == NO_LEADER
 
     run(main())
 

@@ -46,8 +46,7 @@ def get_range(gateway: "Gateway", call: Call, request: Any) -> None:
             _reply(gateway, call, pb.RangeResponse, command, result)
 
     keys = translation.keys_visited(replica.state(), command)
-    is_cut_off = replica.ready and not gateway.is_led  # it cannot learn of its last commits
-    if request.serializable and (is_cut_off or replica.current() is not None):
+    if request.serializable and replica.current() is not None:
         gateway.run(call, job(replica.state()))
     elif keys > gateway.limits.list_keys_max or (command.end and not replica.ready):
         _run_when_current(gateway, call, job)

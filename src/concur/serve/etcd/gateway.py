@@ -87,6 +87,7 @@ class Gateway:
         self._timer = self.loop.call_later(0, self._tick)
 
     def stop(self) -> None:
+        self.replica.follows = False  # sessions stop repeating their commands
         self._timer.cancel()
         self.slicer.stop()
         self.announcements.stop()

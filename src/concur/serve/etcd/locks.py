@@ -47,24 +47,51 @@ def _acquire(session: Session, request: Any, value: bytes) -> Steps[tuple[Any, i
     # attempt rewrites the key, and withdraws only its own version.
     join = c.Txn(then=(c.Put(key, value, lease, previous=True), _first(name)))
     written, _, ((_, before), first) = yield from session.execute(join)
-    revision, created = written, before[2] if before else written
-    is_first = first[1][0][0] == key
-    was_held = is_first and before
-    ahead = c.Range(*_queue(name), 1, sort="create", descending=True, max_create=created - 1)
-    look = c.Txn((c.Compare(key, "create", "==", created),), (ahead,))
+    created = fields_of(before)["create_revision"] if before else written
+    revision = written
+    is_first = _key_of(first) == key
+    was_held = is_first and before is not None
     try:
-        while not is_first:
-            revision, exists, found = yield from session.execute(look, repeats=True)
-            if not exists:
-                raise Rejected(EXPIRED)
-            if not (is_first := not (items := found[0][1])):
-                yield from session.wait(revision, (items[0][0], b""), (key, b""))
+        if not is_first:
+            revision = yield from _wait_for_turn(session, name, key, created, written)
         if not (session.call.open or was_held):
             raise Rejected(EXPIRED)
     except (Rejected, Refused):
-        yield from session.execute(c.Txn((c.Compare(key, "mod", "==", written),), (c.Delete(key),)))
+        withdraw = c.Txn((c.Compare(key, "mod", "==", written),), (c.Delete(key),))
+        yield from session.execute(withdraw, cleans_up=True)
         raise
     return pb.LeaderKey(name=name, key=key, rev=created, lease=lease), revision
+
+
+def _wait_for_turn(
+    session: Session, name: bytes, key: bytes, created: int, written: int
+) -> Steps[int]:
+    """Return a revision at which `key` is first in the queue. Raises Rejected if it is gone."""
+    exists = (c.Compare(key, "create", "==", created),)
+    ahead = c.Range(*_queue(name), 1, sort="create", descending=True, max_create=created - 1)
+    look = c.Txn(exists, (ahead, c.Range(key, min_mod=written + 1)))
+    revision: int
+    while True:
+        revision, is_queued, results = yield from session.execute(look)
+        if not is_queued:
+            raise Rejected(EXPIRED)
+        predecessor, rewritten = map(_key_of, results)
+        if not predecessor:
+            break
+        yield from session.wait(revision, (predecessor, b""), (key, b""))
+    if rewritten and session.call.open:  # supersede the version that another attempt may withdraw
+        revision, is_queued, _ = yield from session.execute(
+            c.Txn(exists, (c.Put(key, None, None),))
+        )
+        if not is_queued:
+            raise Rejected(EXPIRED)
+    return revision
+
+
+def _key_of(result: Any) -> bytes | None:
+    """Return the first key in the result of a `Range`, if any."""
+    _, items, *_ = result
+    return fields_of(items[0])["key"] if items else None
 
 
 def proclaim(session: Session, request: Any) -> Steps[None]:
@@ -87,7 +114,7 @@ def _as_leader(request: Any, operation: c.Operation) -> c.Txn:
 
 
 def leader(session: Session, request: Any) -> Steps[None]:
-    revision, items, *_ = yield from session.execute(_first(request.name), repeats=True)
+    revision, items, *_ = yield from session.execute(_first(request.name))
     if not items:
         raise Rejected(VACANT)
     session.send(pb.LeaderResponse(kv=fields_of(items[0])), revision)
@@ -96,7 +123,7 @@ def leader(session: Session, request: Any) -> Steps[None]:
 def observe(session: Session, request: Any) -> Steps[None]:
     """Send the leader's key, and each change of it. When it is deleted, find the next leader."""
     while True:
-        revision, items, *_ = yield from session.execute(_first(request.name), repeats=True)
+        revision, items, *_ = yield from session.execute(_first(request.name))
         events = [pb.Event(kv=fields_of(item)) for item in items]
         events = events or (yield from session.wait(revision, _queue(request.name)))[:1]
         while events and (kv := events.pop(0).kv).version:

@@ -34,25 +34,26 @@ def probe(gateway: "Gateway", call: "JsonCall", path: str, query: str) -> None:
 
     def answer(error: Error | None) -> None:
         unread = error.message if error else ""
-        stopped = errors.STOPPED.message * gateway.replica.has_failed()
+        stopped = errors.STOPPED.message if gateway.replica.has_failed() else ""
         if path == "/health":
             reason = "; ".join(gateway.problems(excluded)) or unread or stopped
             health = {"health": "false" if reason else "true", "reason": reason}
             call.answer(503 if reason else 200, health)
             return
         lags = path.startswith("/readyz") and not gateway.replica.ready
-        server = gateway.server
+        status = gateway.server.replica_status()
+        has_joined = status.is_read_replica or gateway.server.config.node in status.members
         why = {
-            "data_corruption": "alarm activated: CORRUPT" * gateway.has_diverged(),
-            "serializable_read": stopped or "the node has not caught up" * lags,
+            "data_corruption": "alarm activated: CORRUPT" if gateway.has_diverged() else "",
+            "serializable_read": stopped or ("the node has not caught up" if lags else ""),
             "linearizable_read": unread,
-            "non_learner": "the node does not vote" * (server.config.node not in server.members),
+            "non_learner": "" if has_joined else "the node does not vote",
         }
         text = "".join(f"[-]{n} failed: {why[n]}\n" if why[n] else f"[+]{n} ok\n" for n in names)
         if any(map(why.get, names)):
             call.answer(503, text)
         else:
-            call.answer(200, text * ("verbose" in options) + "ok\n")
+            call.answer(200, f"{text}ok\n" if "verbose" in options else "ok\n")
 
     is_local = options.get("serializable") == ["true"]
     if "linearizable_read" in names or (path == "/health" and not is_local):

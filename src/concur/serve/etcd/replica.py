@@ -3,8 +3,7 @@
 etcd replies to a write after the serving member has applied it, and clients rely on that: a watch
 or a serializable read on the same member then starts after the write. Here the result comes from
 the leader, and may arrive before the local replica has executed the command. The gateway therefore
-notes each revision that it returns, and does not read from a copy that is older, except for a
-serializable read on a node that is cut off.
+notes each revision that it returns, and does not read from a copy that is older.
 """
 
 import asyncio

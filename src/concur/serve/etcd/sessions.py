@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 from concur.machines.coordination import commands as c
 from concur.serve.etcd import errors
 from concur.serve.etcd.calls import Call, ProtobufCodec
-from concur.serve.etcd.errors import Code, Error, Rejected
+from concur.serve.etcd.errors import Error, Rejected
 from concur.serve.etcd.results import MACHINE, result_of
 from concur.serve.etcd.schema import pb
 from concur.serve.etcd.watches import WatchStream
@@ -50,26 +50,30 @@ class Session:
             self.gateway.stamp(response, revision)
         self.call.send((self.call.codec.encode(response),))
 
-    def execute(self, command: Any, repeats: bool = False) -> Steps[Any]:
+    def execute(self, command: Any, cleans_up: bool = False) -> Steps[Any]:
         """Return the result of `command`, even after the call has ended. Raises Rejected.
 
-        While the call lasts, a command that found no leader is sent again. If it `repeats`
-        harmlessly, so is one of unknown outcome.
+        While the call lasts, a command that found no leader is sent again, as is a read of unknown
+        outcome. A command that `cleans_up` must be idempotent: it is repeated until it succeeds.
         """
-        gateway, body = self.gateway, MACHINE.encode(command)
+        gateway = self.gateway
         keys = gateway.keys_visited(command)
+        retried = {errors.NO_LEADER}
+        if cleans_up or c.read_only(command):
+            retried |= {errors.TIMED_OUT, errors.TOO_MANY_REQUESTS}
         while True:
             result = errors.NO_LEADER
             if gateway.is_led:
-                request = Request(body, self.resume, lambda: False, keys)
+                request = Request(MACHINE.encode(command), self.resume, lambda: False, keys)
                 gateway.pipeline.add(request, c.read_only(command))
-                if type(result := result_of((yield))) is not Error:
-                    return result
-            again = result.code == Code.UNAVAILABLE and (repeats or result == errors.NO_LEADER)
-            if again:
-                gateway.loop.call_later(RETRY_S, self.resume)
-                yield from self._idle()
-            if not (again and self.call.open):
+                result = result_of((yield))
+            if type(result) is not Error:
+                return result
+            if result not in retried:
+                raise Rejected(result)
+            gateway.loop.call_later(RETRY_S, self.resume)
+            yield from self._idle()
+            if not (gateway.replica.follows if cleans_up else self.call.open):
                 raise Rejected(result)
 
     def wait(self, after: int, *ranges: tuple[bytes, bytes]) -> Steps[list[Any]]:
