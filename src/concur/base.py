@@ -307,6 +307,8 @@ class Protocol(_Described):
     """The round trips and the messages of one write, as formulas of the number of replicas N, such
     as ("2", "2N"). They include the client's, and assume no batching, conflict or fault."""
     tags: ClassVar[Tags] = Tags()
+    serves_preloaded: ClassVar[bool] = True
+    """Whether replies carry the records of the machine's initial state."""
     serves: ClassVar[Mapping[str, tuple[str, ...]] | None] = None
     """The class names of the commands that the protocol can execute, by the name of their machine.
     None means every command of every machine (docs/contract.md, rule 24)."""

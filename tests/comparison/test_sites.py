@@ -139,6 +139,7 @@ def test_a_saturated_protocol_has_no_cost():
     ("protocol", "options", "error"),
     [
         ("raft", {"prices": "example"}, "closed loop"),
+        ("dynamo", {"prices": "example", "workload": "ycsb-b:rate_total=9"}, "written_first"),
         ("epaxos", {"witness": "tokyo"}, "cannot have witnesses"),
         ("fast-paxos", {"read_replicas": "tokyo"}, "cannot have read replicas"),
         ("raft", {"witness": "tokyo", "leader": "tokyo"}, "only a witness"),
@@ -152,3 +153,33 @@ def test_a_saturated_protocol_has_no_cost():
 def test_bad_input_is_refused(protocol, options, error):
     with pytest.raises(BadInput, match=error):
         prepare(protocol, network="wan-3", **options)
+
+
+def across_a_shared_link(protocol, workload):
+    return compare(
+        protocol, network="wan-3:shared_bandwidth_mbit_s=0.1", replicas=3, seeds=[0],
+        replica_regions="ireland", client_regions="virginia", **QUICK | {"workload": workload},
+    ).rows[0]  # fmt: skip
+
+
+@pytest.mark.parametrize("protocol", ["raft", "zookeeper"])
+def test_large_replies_saturate_a_shared_link_and_violate_nothing(protocol):
+    row = across_a_shared_link(protocol, "ycsb-c:rate_total=60,value_bytes=1000")
+    assert row.valid is True
+    assert row.saturated_at < 20  # the link carries 12.5 kB/s
+
+
+def test_a_shared_link_must_also_carry_what_real_servers_add():
+    row = across_a_shared_link("raft", "ycsb-c:rate_total=200")
+    sent = next(flow.bytes_per_s for flow in row.traffic if flow.source == "virginia")
+    assert row.saturated_at == pytest.approx(row.throughput * 12_500 / sent)
+    assert str(row.bottleneck) == "the link from virginia to ireland, 100% busy"
+
+
+def test_the_traffic_of_a_weak_protocol_includes_its_records_without_prices():
+    (row,) = compare(
+        "zookeeper", network="wan-3", replica_regions="ireland", client_regions="tokyo", seeds=[0],
+        **QUICK | {"workload": "ycsb-c:rate_total=60,value_bytes=1000"},
+    ).rows  # fmt: skip
+    received = sum(flow.bytes_per_s for flow in row.traffic if flow.target == "tokyo")
+    assert received == pytest.approx(1000 * row.throughput, rel=0.15)

@@ -99,3 +99,23 @@ def test_the_command_and_the_node_files_have_the_roles(tmp_path):
 def test_bad_input_is_refused(goal, conditions, error):
     with pytest.raises(BadInput, match=error):
         searcher(consistency="linearizable", **goal).fit(network="wan-3:zones=2", **conditions)
+
+
+def test_the_search_avoids_a_link_that_is_too_thin(tmp_path):
+    (tmp_path / "net.toml").write_text(
+        'regions = ["a", "b", "c", "d"]\nshared_bandwidth_mbit_s.a.b = 0.05\n'
+        "rtt_ms = [[1, 5, 20, 30], [5, 1, 20, 30], [20, 20, 1, 30], [30, 30, 30, 1]]"
+    )
+    load = QUICK | {"workload": "ycsb-a:rate_total=30,value_bytes=1000"}
+    search = searcher(survive="region")
+    search.fit(network=tmp_path / "net.toml", client_regions="a", **load)
+    assert search.best_.deployment.regions == ("a", "c", "d")
+
+
+def test_zones_in_a_table_do_not_pass_for_regions_unnoticed(tmp_path):
+    table = tmp_path / "rtt.csv"
+    table.write_text(",eu-1a,eu-1b,eu-1c\neu-1a,0.2,1,1\neu-1b,1,0.2,1\neu-1c,1,1,0.2\n")
+    search = searcher(survive="region")
+    assert "count as separate regions" in search.fit(network=table, **QUICK).recommendation()
+    with pytest.raises(BadInput, match="survives the loss of a region"):
+        search.fit(network=f"{table}:zones=eu-1", **QUICK)

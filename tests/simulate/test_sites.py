@@ -139,3 +139,18 @@ def test_bad_prices_are_rejected(read, table, error):
 def test_a_misspelt_region_is_reported():
     with pytest.warns(InputWarning, match="ignored .*lam"):
         read_prices({"node_per_month": {"default": 1, "lam": 2}}, network("lan"))
+
+
+def test_the_rows_of_a_table_are_grouped_by_the_start_of_their_names(tmp_path):
+    table = tmp_path / "rtt.csv"
+    table.write_text(",w1-a,w1-b,w10-a\nw1-a,0.2,1,9\nw1-b,1,0.2,9\nw10-a,9,9,0.2\n")
+    net = network(f"{table}:zones=w1,shared_bandwidth_mbit_s=1")
+    assert net.zones == (("w1", ("w1-a", "w1-b")),)
+    assert net.label == "rtt (2 zones, 1 shared link)"
+    with pytest.raises(BadInput, match="the start of some of"):
+        network(f"{table}:zones=w2")
+
+
+def test_a_simulation_has_no_cost():
+    with pytest.raises(BadInput, match="use compare"):
+        Simulation("raft").score("cost_per_month")

@@ -96,6 +96,9 @@ def skip_reason(protocol: Protocol, given: Setting) -> str:
         return NO_LOG
     if needs := given.network.lacks(protocol.environment_needs()):
         return f"needs a single-site network with: {', '.join(needs).replace('_', ' ')}"
+    bytes_matter = given.prices or given.network.shared_links
+    if bytes_matter and not protocol.serves_preloaded and any(given.workload.preload()):
+        return "starts empty and would send too little; give the workload written_first=true"
     unserved = protocol.unserved(given.machine.name, given.workload.command_types())
     return unserved or lacks_roles(protocol, given)
 

@@ -253,9 +253,10 @@ def _saturation(found: Results, rows: list[Row]) -> list[str]:
     given, lines = found.setting, []
     for row in rows:
         if row.saturated_at is not None:
+            grows = "backlog" if given.network.shared_links else "latency"
             line = (
                 f"{row.protocol} is saturated at {figure(row.saturated_at)}/s of the "
-                f"{figure(given.offered())}/s offered, so its latency grows with the run."
+                f"{figure(given.offered())}/s offered, so its {grows} grows with the run."
             )
             if all(run.limited_by_clients for run in row.runs):
                 line += f" The limit is {WINDOW}, not the servers: add --clients."

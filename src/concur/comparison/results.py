@@ -8,7 +8,7 @@ four seeds, and with four it means that the ranges do not overlap.
 import math
 import statistics
 from bisect import bisect_left, bisect_right
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import Any, Literal
 
@@ -164,12 +164,12 @@ class Row(msgspec.Struct, frozen=True):
     @property
     def traffic(self) -> tuple[Traffic, ...]:
         """The bytes and messages per second from each site to each other: the mean of the seeds."""
-        rates: dict[tuple[str, str], list[float]] = {}
+        sizes: defaultdict[tuple[str, str], float] = defaultdict(float)
+        messages = sizes.copy()
         for flow in (flow for run in self.runs if self.figures for flow in run.traffic):
-            own = rates.setdefault((flow.source, flow.target), [0.0, 0.0])
-            own[0] += flow.bytes_per_s / len(self.runs)
-            own[1] += flow.messages_per_s / len(self.runs)
-        return tuple(Traffic(*pair, *rates[pair]) for pair in sorted(rates))
+            sizes[flow.source, flow.target] += flow.bytes_per_s / len(self.runs)
+            messages[flow.source, flow.target] += flow.messages_per_s / len(self.runs)
+        return tuple(Traffic(*pair, sizes[pair], messages[pair]) for pair in sorted(sizes))
 
     @property
     def bill(self) -> Bill | None:
@@ -177,9 +177,8 @@ class Row(msgspec.Struct, frozen=True):
         if self.figures.get(COST) is None:
             return None
         bills = sorted((run.bill for run in self.runs if run.bill), key=lambda bill: bill.total)
-        middle = (
-            msgspec.structs.astuple(bills[at]) for at in (len(bills) // 2, ~(len(bills) // 2))
-        )
+        median_low, median_high = bills[(len(bills) - 1) // 2], bills[len(bills) // 2]
+        middle = map(msgspec.structs.astuple, (median_low, median_high))
         return Bill(*map(statistics.fmean, zip(*middle, strict=True)))
 
     @property

@@ -39,7 +39,7 @@ from concur.simulate.named_metrics import COST
 from concur.simulate.prices import Bill
 from concur.simulate.request import Request
 from concur.simulate.simulation import SECONDS_MAX
-from concur.simulate.traffic import Traffic
+from concur.simulate.traffic import Traffic, link_utilization
 from concur.workloads import Recorded
 
 BINS = 150
@@ -202,8 +202,12 @@ def run(task: Task) -> Run:
     return result
 
 
-@gc_paused()
-def _run_once(task: Task) -> Run:
+def _simulate(task: Task) -> tuple[Measurement, Measurement]:
+    """Return the simulation whose history is checked, and the one that gives the figures.
+
+    They are usually the same. But a weak model is checked on an empty store, whose replies are too
+    short. So the traffic between sites, and with shared links every figure, needs a second run.
+    """
     given, placement = task.setting, task.placement
     seconds = given.seconds
     if given.whole_trace:  # a request that is due at the very end still counts
@@ -230,10 +234,20 @@ def _run_once(task: Task) -> Run:
         visibility=task.visibility or task.protocol.tags.consistency != "linearizable",
     )
     load: dict[str, Any] = {"faults": task.schedule, "seconds": seconds, "warmup_s": given.warmup_s}
-    done = measurement().run(given.workload, **load)
-    if given.prices and not (done.preloaded_ or task.lost) and any(given.workload.preload()):
-        # Checking a weak model needs an empty store, whose short replies would lower the bill.
-        done.traffic_ = measurement(record=False).run(given.workload, **load).traffic_
+    checked = measurement().run(given.workload, **load)
+    if not checked.preloaded_ and any(given.workload.preload()):
+        if given.network.shared_links:
+            return checked, measurement(record=False).run(given.workload, **load)
+        if len(given.network.regions) > 1 and not task.lost:
+            checked.traffic_ = measurement(record=False).run(given.workload, **load).traffic_
+    return checked, checked
+
+
+@gc_paused()
+def _run_once(task: Task) -> Run:
+    given = task.setting
+    checked, done = _simulate(task)
+    violations = checked.violations_ or done.violations_
     samples, origin_ns = done.samples_, done.origin_ns_
     span_ns = max(samples.to_ns - origin_ns, 1)
     writes = samples.writes_answered
@@ -243,7 +257,7 @@ def _run_once(task: Task) -> Run:
     requests = max(len(samples.latencies), 1)
     measured = [r for r in samples.requests() if samples.from_ns <= r.due_ns <= samples.to_ns]
     downtime, phases, resumed = _around_faults(task, done, measured)
-    metrics = done.metrics_ | downtime.metrics() | done.freshness()
+    metrics = done.metrics_ | downtime.metrics() | checked.freshness()
     groups = given.client_groups()
     by_region, failing = _by_region(measured, groups)
     faults, settled_ns = task.schedule.faults, done.settled_ns_
@@ -252,6 +266,11 @@ def _run_once(task: Task) -> Run:
     saturated_at = served = None
     if given.workload.open_loop:
         saturated_at = _saturation(samples, settled_ns if task.lost else healed_ns)
+        # The traffic includes what real servers add, which the simulated links do not carry.
+        links = link_utilization(given.network.shared_link, done.traffic_)
+        needed = max(links.values(), default=0.0)
+        if saturated_at is None and needed > 1:
+            saturated_at = metrics["throughput"] / needed
         served = 1.0
         if saturated_at is not None:
             served = min(saturated_at / (given.offered() or math.inf), KEEPING_UP)
@@ -259,16 +278,17 @@ def _run_once(task: Task) -> Run:
     for (region, kind), spans in sorted(downtime.outages.items()) if task.lost else ():
         gaps_s.setdefault(region, {})[kind] = [(b - a) / 1e9 for a, b in spans if b > fault_ns]
     queueing = done.queued_ > QUEUED_SHARE_MAX * len(late)
-    queueing &= done.verdict_.valid is True and not done.violations_
+    queueing &= checked.verdict_.valid is True and not violations
     calm = resumed if task.lost else not faults
-    if bill := _bill(given, done) if saturated_at is None else None:
+    bill = _bill(given, done) if saturated_at is None else None
+    if bill is not None:
         metrics[COST] = bill.total
     return Run(
         index=task.index,
         seed=task.seed,
         metrics=metrics | transaction_metrics(samples.observed),
-        verdict=done.verdict_,
-        violations=done.violations_,
+        verdict=checked.verdict_,
+        violations=violations,
         coverage=done.coverage_,
         timeline=_timeline((end - origin_ns for end in samples.ends), span_ns),
         latencies=_histogram(samples.latencies),
@@ -283,7 +303,7 @@ def _run_once(task: Task) -> Run:
         limited_by_clients=bool(samples.queued)
         and (sum(samples.latencies) - samples.queued_ns) / requests <= unloaded_ns,
         seconds=span_ns / 1e9,
-        preloaded=sum(1 for _ in given.workload.preload()) if done.preloaded_ else 0,
+        preloaded=sum(1 for _ in given.workload.preload()) if checked.preloaded_ else 0,
         unavailable_s_by_region=downtime.by_region(),
         phases=phases,
         lost=task.lost,
@@ -298,7 +318,7 @@ def _run_once(task: Task) -> Run:
         gaps_s=gaps_s,
         traffic=done.traffic_,
         bill=bill,
-        read_replica_regions=placement.read_replicas,
+        read_replica_regions=given.read_replicas,
         successor=task.successor,
         more_clients_may_help=queueing and bool(calm or saturated_at),
     )
@@ -321,6 +341,10 @@ def _shares(task: Task, done: Measurement, requests: list[Request]) -> dict[tupl
     shares = {
         key: max(ns / span_ns, done.peak_usage_[key] / 1e9) for key, ns in done.usage_.items()
     }
+    for name, share in link_utilization(task.setting.network.shared_link, done.traffic_).items():
+        simulated = done.usage_["link", name] / span_ns
+        peak_to_mean = shares["link", name] / simulated if simulated else 1.0
+        shares["link", name] = share * peak_to_mean
     if writes := [one for one in requests if not one.read]:
         network, clients = task.setting.network, task.placement.clients
         leader = (task.lost and done.leader_before_healing_) or done.leader_

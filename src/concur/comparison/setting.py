@@ -164,7 +164,8 @@ def setting(
             load = _first_seconds(load, seconds)
     leader = None if leader is None else where.region(leader)
     listed = _regions(where, replica_regions) or where.replica_regions
-    listed, witnesses = _witness_sites(where, listed, named_witnesses := _regions(where, witness))
+    named_witnesses = _regions(where, witness)
+    listed, witnesses = _witness_sites(where, listed, named_witnesses)
     readers = _regions(where, read_replicas)
     if replicas is None:
         replicas = max(REPLICAS, len(listed) + len(witnesses))
@@ -228,9 +229,8 @@ def _witness_sites(
 
 def _avoided(where: Network, witnesses: Sequence[str], readers: Sequence[str]) -> tuple[str, ...]:
     """Return the sites of witnesses, and those of read replicas if three regions can still vote."""
-    avoided, reading = (
-        {s for n in each for s in where.sites_of(n)} for each in (witnesses, readers)
-    )
+    avoided = {site for name in witnesses for site in where.sites_of(name)}
+    reading = {site for name in readers for site in where.sites_of(name)}
     if len({where.region_of(site) for site in where.regions if site not in reading}) >= 3:
         avoided |= reading
     return tuple(sorted(avoided)) if len(avoided) < len(where.regions) else ()

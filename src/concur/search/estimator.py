@@ -36,6 +36,7 @@ from concur.search.store import RunStore
 from concur.search.strategies import Screening, ordered, strategy_named
 from concur.search_hints import two_digits
 from concur.simulate.costs import Costs
+from concur.simulate.network_files.sites import ZONE_RTT_MS_MAX
 from concur.simulate.networks import Network
 from concur.workloads import Recorded, Workload
 
@@ -266,6 +267,12 @@ class ProtocolSearch:
             if self.protocols is not None or name.startswith("some settings")
         ]
         notes += _notes(goal, given, candidates, spec, limits.faults or self.survive != 0)
+        nearest_ms = min(given.network.round_trips_ms(), default=ZONE_RTT_MS_MAX)
+        if self.survive == "region" and nearest_ms < ZONE_RTT_MS_MAX:
+            notes.append(
+                f"Sites {nearest_ms:g} ms apart count as separate regions. If they are zones that "
+                "can fail together, group them, as in rtt.csv:zones=us-east-1+us-west-2."
+            )
 
         def report(stage: str, done: int, total: int) -> None:
             if progress is not None:

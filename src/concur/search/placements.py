@@ -13,7 +13,7 @@ import heapq
 import math
 import operator
 from collections.abc import Callable, Iterator, Sequence
-from functools import lru_cache, partial
+from functools import cached_property, lru_cache, partial
 from itertools import combinations_with_replacement, islice, zip_longest
 
 from concur.comparison.phases import LATENCIES, QUANTILES
@@ -27,8 +27,8 @@ from concur.comparison.placement import (
     spread_out,
 )
 from concur.comparison.setting import Setting
-from concur.search.cost_estimate import CostEstimate
 from concur.search.objective import Requirement
+from concur.search.traffic_estimate import TrafficEstimate
 from concur.search_hints import RequestPath, is_chain, latencies, reversals
 from concur.simulate.named_metrics import COST
 
@@ -70,11 +70,14 @@ class Arithmetic:
         # Protocols and metrics share most of their paths and placements.
         self._latencies = lru_cache(CACHED_MAX)(self._latencies_of)
         self._ordered = lru_cache(CACHED_MAX)(self._canonical)
-        self._cost = given.prices and CostEstimate(given, given.prices, self.round_trip_ms)
         self._region = {site: network.region_of(site) for site in network.regions}
         self._zones = by_region(network, self.regions)
         for zones in self._zones.values():
             zones.sort(key=lambda z: (z != given.leader, z in given.witnesses, -self.clients[z]))
+
+    @cached_property
+    def _traffic(self) -> TrafficEstimate:
+        return TrafficEstimate(self.given, self.round_trip_ms)
 
     def _latencies_of(self, path: RequestPath, regions: Regions) -> list[float]:
         trips, readers = self.round_trip_ms, self.given.read_replicas
@@ -132,8 +135,9 @@ class Arithmetic:
     ) -> tuple[float, float]:
         """Do as `estimate_ms`, also for the cost, and scale what is uncertain by `error`."""
         value, mean = self.estimate_ms(paths, regions, metric)
-        if metric == COST and self._cost:
-            return self._cost.servers(regions) + error * self._cost.traffic(paths, regions), mean
+        if metric == COST and self.given.prices:
+            bill = self._traffic.bill(self.given.prices, paths, regions)
+            return bill.nodes + error * (bill.total - bill.nodes), mean
         return error * value, mean
 
     def shortlist(
@@ -221,14 +225,11 @@ class Arithmetic:
                 regions = self._ordered(regions, has_leader or self.given.leader is not None)
                 regions = self._worst_led(paths, regions, metric)
             if regions not in scores and regions[0] in self.homes:
-                value, mean = self._estimate(paths, regions + witnesses, metric)
+                voters = regions + witnesses
+                value, mean = self._estimate(paths, voters, metric)
+                overload = self._traffic.overload(paths, voters) if network.shared_links else 0
                 extent = sum(map(self.round_trip_ms[regions[0]].__getitem__, regions))
-                scores[regions] = (
-                    excess(regions + witnesses),
-                    round(value, 6),
-                    round(mean, 6),
-                    extent,
-                )
+                scores[regions] = excess(voters), overload, round(value, 6), round(mean, 6), extent
 
         for home in self.homes:
             if count <= ENUMERATED_MAX:
@@ -254,8 +255,9 @@ class Arithmetic:
                         score(neighbour)
         distinct: dict[tuple[float, ...], Regions] = {}
         for key, regions in sorted((key, regions) for regions, key in scores.items()):
-            if not key[0]:
-                distinct.setdefault(key[1:3], regions)
+            is_forbidden, *estimates, _ = key
+            if not is_forbidden:
+                distinct.setdefault(tuple(estimates), regions)
         by_regions: dict[Regions, Regions] = {}
         for regions in distinct.values():
             first, *others = map(self._region.__getitem__, regions)

@@ -3,6 +3,7 @@
 import os
 import warnings
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -90,11 +91,13 @@ def _network(source: Any, given: Setting) -> Any:
         return source
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", InputWarning)  # the search has reported them
-        try:
-            network(source)
-        except BadInput:
-            names = [region.translate(WIDE) for region in given.network.whole_regions()]
-            return with_regions(os.fspath(source), names)
+        specs = [os.fspath(source)]
+        for rows in (given.network.regions, given.network.whole_regions()):  # rows may be either
+            specs.append(with_regions(specs[0], [row.translate(WIDE) for row in rows]))
+        for spec in specs:
+            with suppress(BadInput):
+                network(spec)
+                return spec
     return source
 
 

@@ -4,7 +4,7 @@ The property is `every_command_completes_after_healing`: once all faults are ove
 answered within the liveness bound. Six kinds of failure are not the protocol's fault.
 
 * **Overload.** A request that a full queue rejects is not a violation. Neither is one that times
-  out while queues are full and other requests are answered.
+  out while queues are full and other requests are answered, or while a shared link is congested.
 * **A narrow pipeline.** If `batch_max` times `pipeline_max` is below the number of clients, writes
   take turns. One may time out while the others are answered slowly enough to explain its wait.
 * **Conflicts.** A transaction that aborted too often has its answer. A lock that is never released
@@ -33,6 +33,8 @@ PROPERTY = "every_command_completes_after_healing"
 
 ROUND_TRIPS_TO_RETRY = 10
 """Round trips that a deadline must allow, beyond two retries, for timeouts to mean anything."""
+BACKLOG_NS = seconds(1)
+"""A shared link is congested from a backlog of this length until that has drained."""
 
 
 def is_overload(outcome: Outcome) -> bool:
@@ -72,6 +74,7 @@ class Liveness:
         # Servers cannot tell a distant client from a dead one, and abort it after `recovery_s`.
         self._aborts_all = seconds(getattr(protocol, "recovery_s", 1e6)) < round_trip_ns
         self._silent_from_ns: int | None = None
+        self._congested_until_ns = 0
         self._first_failure_ns: dict[str, int] = {}
 
     def needs_more_requests(self) -> bool:
@@ -81,7 +84,7 @@ class Liveness:
 
     def ended(self, client: str, command: Any, sent_ns: int, outcome: Outcome, time: int) -> None:
         """Check a request that failed, or that was answered later than the bound allows."""
-        if not self.bound_ns or sent_ns < self.healed_ns:
+        if not self.bound_ns or sent_ns < self.healed_ns or self._was_congested(sent_ns):
             return
         is_conflict = isinstance(outcome, Definite) and outcome.error.startswith(CONFLICT)
         if is_conflict and self._aborts_all:
@@ -113,7 +116,16 @@ class Liveness:
         if self.world.now - min(sent_ns, self.answered_ns) < self.bound_ns:
             return
         what = f"has no answer after {_s(self.world.now - sent_ns)}"
-        self._report(client, command, sent_ns, what)
+        if not self._was_congested(sent_ns):
+            self._report(client, command, sent_ns, what)
+
+    def _was_congested(self, sent_ns: int) -> bool:
+        for link in self.world.shared_links.values():
+            if link.free_at > self.world.now + BACKLOG_NS:
+                self._congested_until_ns = max(self._congested_until_ns, link.free_at)
+        if is_excused := sent_ns < self._congested_until_ns:
+            self.world.count["failures behind a congested shared link"] += 1
+        return is_excused
 
     def _fails_over(self, client: str, sent_ns: int, time: int) -> bool:
         if not isinstance(profile := self.world.protocol, Profile):

@@ -23,6 +23,7 @@ from typing import Any
 import msgspec
 
 from concur._internal.notebook import Frame, csv_of, is_frame, is_reordered, plain, plain_fields
+from concur._internal.plural import counted
 from concur._internal.specs import parse_parameters, split_spec
 from concur.errors import BadInput
 from concur.simulate import network_files
@@ -110,8 +111,12 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def label(self) -> str:
-        """The name, with the transport if there is one, as in `lan:transport=homa`."""
-        return f"{self.name}:transport={self.transport}" if self.transport else self.name
+        """The name for reports, as in `lan:transport=homa` or `wan-3 (9 zones)`."""
+        name = f"{self.name}:transport={self.transport}" if self.transport else self.name
+        zones = sum(len(sites) for _, sites in self.zones)
+        counts = {"zone": zones, "shared link": len(self.shared_links)}
+        details = ", ".join(counted(n, noun) for noun, n in counts.items() if n)
+        return f"{name} ({details})" if details else name
 
     def delays(self, source: str, target: str, *, halfway: bool = False) -> tuple[int, ...]:
         """Return the 1,024 one-way delays between two regions, in ns. Equal tables are shared.
@@ -169,7 +174,10 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
 
     def region_of(self, site: str) -> str:
         """Return the region that contains a zone. Any other name is its own region."""
-        return next((region for region, zones in self.zones if site in zones), site)
+        for region, zones in self.zones:
+            if site in zones:
+                return region
+        return site
 
     def sites_of(self, name: str) -> tuple[str, ...]:
         """Return the zones of a region. Any other name is its own site."""
@@ -177,10 +185,12 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
 
     def shared_link(self, source: str, target: str) -> tuple[str, str, int] | None:
         """Return the shared link from one site to another: its start, end and bytes per second."""
+        starts, ends = (source, self.region_of(source)), (target, self.region_of(target))
         for one, other, bandwidth in self.shared_links:
-            for start, end in ((one, other), (other, one)):
-                if source in self.sites_of(start) and target in self.sites_of(end):
-                    return start, end, bandwidth
+            if one in starts and other in ends:
+                return one, other, bandwidth
+            if other in starts and one in ends:
+                return other, one, bandwidth
         return None
 
     def region(self, name: str) -> str:
@@ -266,7 +276,8 @@ def network(
     name_or_path : str, path, data frame or Network
         A file is TOML, JSON or a table of round trips, whatever its extension; a folder holds the
         output of `ping`. The next three parameters may follow a colon, as in
-        `rtt.csv:regions=lima+quito,one_way=true`. So may `zones=3`, which splits every region, and
+        `rtt.csv:regions=lima+quito,one_way=true`. So may `zones=3`, which splits every region, or
+        `zones=us-east-1+us-west-2`, which groups the rows whose names start so, and
         `shared_bandwidth_mbit_s=10`, which all hosts of each pair of regions share.
     regions : str or list of str, optional
         Keep only these regions, in this order. The other rows of a table may be incomplete.
@@ -336,7 +347,10 @@ def _with_sites(found: Network, zones: str | None, mbit_s: str | None, notes: li
     if zones is not None:
         if found.zones:
             reject(where, "already has zones", "no parameter zones")
-        fields = sites.with_zones(fields, _number(zones), None, where, notes.append)
+        wanted = _number(zones)
+        if isinstance(wanted, str):
+            wanted = {name: sites.zones_of(name, found.regions, where) for name in zones.split("+")}
+        fields = sites.with_zones(fields, wanted, None, where, notes.append)
     if mbit_s is not None:
         here = f"{where}, shared_bandwidth_mbit_s"
         fields["shared_links"] = sites.read_shared_links(fields, _number(mbit_s), here)
@@ -344,7 +358,7 @@ def _with_sites(found: Network, zones: str | None, mbit_s: str | None, notes: li
 
 
 def _number(text: str) -> object:
-    """Return the number that `text` spells, or else the text, for the caller to reject."""
+    """Return the number that `text` spells, or else the text."""
     try:
         return int(text) if text.isdecimal() else float(text)
     except ValueError:

@@ -109,7 +109,7 @@ def read_prices(source: "str | os.PathLike[str] | Mapping[str, Any]", network: N
     for field in table:
         if field not in _FIELDS:
             reject(where, f"unknown field {shown(field)}", f"one of {', '.join(_FIELDS)}")
-    if table.get("format", FORMAT) != FORMAT:
+    if table.get("format", FORMAT) not in (FORMAT, str(FORMAT)):
         reject(where, f"format {shown(table['format'])}", f"{FORMAT}; upgrade Concur")
     regions = network.whole_regions()
     prices = {
@@ -162,6 +162,6 @@ def _by_region(where: str, given: object, regions: tuple[str, ...]) -> dict[str,
 
 
 def _text(where: str, value: object) -> str:
-    if not isinstance(value, str) or len(value) > NAME_LENGTH_MAX or not value.isprintable():
-        reject(where, shown(value), f"up to {NAME_LENGTH_MAX} printable characters")
-    return value
+    if not isinstance(value, str) or len(value) > NAME_LENGTH_MAX:
+        reject(where, shown(value), f"up to {NAME_LENGTH_MAX} characters")
+    return one_line(value, NAME_LENGTH_MAX)

@@ -1,6 +1,7 @@
 """Count what the hosts of a run send from site to site."""
 
-from collections import Counter
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -32,6 +33,18 @@ class Traffic(msgspec.Struct, frozen=True):
     target: str
     bytes_per_s: float
     messages_per_s: float
+
+
+def link_utilization(
+    shared_link: Callable[[str, str], tuple[str, str, int] | None], traffic: Iterable[Traffic]
+) -> dict[str, float]:
+    """Return the share that `traffic` needs of each `Network.shared_link`, named "A to B"."""
+    shares: defaultdict[str, float] = defaultdict(float)
+    for flow in traffic:
+        if link := shared_link(flow.source, flow.target):
+            start, end, bytes_per_s = link
+            shares[f"{start} to {end}"] += flow.bytes_per_s / bytes_per_s
+    return shares
 
 
 class TrafficMeter:

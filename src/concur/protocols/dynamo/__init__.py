@@ -121,6 +121,7 @@ class Dynamo(Protocol):
     write_cost = ("2.5", "12")
     situations = ("hints_delivered", "siblings_reconciled", "repaired_in_background")
     tags = Tags(consistency="eventual", ordering="none")
+    serves_preloaded = False  # replicas exchange only versions that were written
     # Each command reads one key, or overwrites one and returns nothing.
     serves = {
         "kv": ("Get", "Put", "Delete"),

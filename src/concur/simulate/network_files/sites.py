@@ -3,6 +3,7 @@
 A *site* is a row of the delay matrix: a zone, or a region that has no zones.
 """
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from itertools import combinations
 from string import ascii_lowercase
@@ -10,10 +11,12 @@ from typing import Any
 
 from concur.simulate.network_files.checks import number, region_names, reject, to_ns
 from concur.simulate.network_files.round_trips import find_region
-from concur.tables.cells import listed, one_line, shown
+from concur.tables.cells import fold, listed, one_line, shown
 
 INTER_ZONE_RTT_MS = 1.0
 """The default round trip between two zones of a region, an assumption."""
+ZONE_RTT_MS_MAX = 3.0
+"""Sites that are closer than this may be zones of one region."""
 BANDWIDTH_MBIT_S_MAX = 1e7
 
 Zones = tuple[tuple[str, tuple[str, ...]], ...]
@@ -59,7 +62,7 @@ def with_zones(
         slow = [i for i, row in enumerate(rows) if row in groups and delays_ns[i][i] >= between_ns]
         for i in slow:
             delays_ns[i][i] = between_ns // 2
-        assumed = f"{INTER_ZONE_RTT_MS:g} ms" + ", and half of that within a zone" * bool(slow)
+        assumed = f"{INTER_ZONE_RTT_MS:g} ms" + (", and half of that within a zone" if slow else "")
         if is_split:
             note(f"no round trip between the zones of a region; using {assumed}")
     elif not is_split:
@@ -74,6 +77,15 @@ def with_zones(
         ),
         "zones": tuple(groups.items()),
     }
+
+
+def zones_of(region: str, rows: Sequence[str], where: str) -> list[str]:
+    """Return the `rows` whose names extend a region's, as `us-east-1a` does. Raises BadInput."""
+    # europe-west10-a is not in europe-west1.
+    pattern = re.escape(fold(region)) + (r"\D" if region[-1:].isdecimal() else ".")
+    if zones := [row for row in rows if re.match(pattern, fold(row))]:
+        return zones
+    reject(f"{where}, zones", shown(region), f"a count, or the start of some of {listed(rows)}")
 
 
 def _zone_names(where: str, region: str, given: object, rows: Sequence[str]) -> tuple[str, ...]:
