@@ -96,11 +96,15 @@ def skip_reason(protocol: Protocol, given: Setting) -> str:
         return NO_LOG
     if needs := given.network.lacks(protocol.environment_needs()):
         return f"needs a single-site network with: {', '.join(needs).replace('_', ' ')}"
+    unserved = protocol.unserved(given.machine.name, given.workload.command_types())
+    return unserved or lacks_roles(protocol, given) or _lacks_records(protocol, given)
+
+
+def _lacks_records(protocol: Protocol, given: Setting) -> str:
     bytes_matter = given.prices or given.network.shared_links
     if bytes_matter and not protocol.serves_preloaded and any(given.workload.preload()):
         return "starts empty and would send too little; give the workload written_first=true"
-    unserved = protocol.unserved(given.machine.name, given.workload.command_types())
-    return unserved or lacks_roles(protocol, given)
+    return ""
 
 
 def too_weak(protocol: Protocol, consistency: str) -> str:
@@ -137,6 +141,8 @@ def chosen(
     wanted = [_validated(one, given) for one in wanted]
     for one in wanted:
         require_served(one.protocol, given.workload)
+        if why := _lacks_records(one.protocol, given):
+            raise BadInput(f"{one.label}: {why}")
     if not wanted:
         why = "; ".join(f"{name} {reason}" for name, reason in skipped.items()) or "none was named"
         raise BadInput(f"nothing to compare: {why}, expected a protocol that runs a log")
