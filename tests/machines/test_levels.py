@@ -65,7 +65,7 @@ RELEASED = {
         SortedRangeStore(keys,by,low,high,reverse,offset,count) Copy(keys,overwrite)
         Transfer(keys,overwrite,target,source,move) SetRange(key,offset,value)
         SetBits(key,fields) BitCombine(keys,operation) PopMany(keys,end,count)
-        RandomKey(seed)""",
+        RandomKey(seed) KeyUsage(key) Mark()""",
 }
 
 

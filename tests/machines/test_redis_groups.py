@@ -116,6 +116,24 @@ def test_a_backlog_that_exceeds_a_reply_is_delivered_in_parts(monkeypatch):
     assert ids == [b"%d-0" % n for n in range(1, 71)]
 
 
+def test_count_holds_for_large_entries():
+    state = after(*[f"xadd x * f {'v' * 100_000}"] * 100, state=stream(1))
+    [(_, entries)] = result(state, "xreadgroup group g c count 100 streams x >")
+    assert len(entries) == 100
+
+
+@pytest.mark.parametrize("key", ["x", "short", "timed"])
+def test_memory_usage_is_what_deleting_the_key_frees(key):
+    state = after("set short 1", "set timed 1 ex 9", state=delivered())
+    freed = used_bytes(state) - used_bytes(after(f"del {key}", state=state))
+    assert result(state, f"memory usage {key}") == freed
+
+
+def test_a_stored_backup_with_groups_opens():
+    state = backups.verify(BACKUP.with_name("redis-v4.backup")).load(REDIS)
+    assert digest_of(REDIS, state) == digest_of(REDIS, delivered())
+
+
 def test_a_short_transaction_cannot_add_gigabytes():
     state = after("setbit b 67000000 1")
     bodies = tuple(encode(command(f"copy b {n}")) for n in range(500))

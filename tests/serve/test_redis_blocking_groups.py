@@ -2,6 +2,7 @@
 
 import pytest
 
+from concur.effects import Indefinite
 from tests.machines.test_redis_groups import command, result
 from tests.serve.gateways import request
 from tests.serve.test_redis_blocking import Node, node  # noqa: F401
@@ -68,3 +69,13 @@ def test_all_elements_are_put_back_if_the_client_has_left(node, waits, writes, r
     node.run()
     assert node.gateway.counters["returned_elements"] == 2
     assert result(node.state, reads) == (b"x", b"y", b"z")
+
+
+def test_wait_confirms_nothing_after_a_failed_write(node):
+    client = node.client()
+    client.send(request("set", "k", 1) + request("wait", 1, 0))
+    node.turn()
+    node.fail(Indefinite("timeout"))
+    node.run()
+    codes = [line.split()[0] for line in client.received().splitlines()]
+    assert codes == [b"-INDEFINITE", b"-TRYAGAIN"]

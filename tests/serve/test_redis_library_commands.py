@@ -82,7 +82,10 @@ ALGEBRA = requests("""
     bzmpop WAIT TWO ZS ZS EXTREME FEW
 """)
 ALGEBRA_DUMP = [*requests("persist out; smembers out; zrange out 0 -1 withscores"), *queues.DUMP]
-COPIES = requests("copy ANY ANY WHERE; move ANY BIT; select BIT; wait 0 N")
+COPIES = requests("""
+    copy ANY ANY WHERE; move ANY BIT; select BIT; wait 0 N; object refcount ZS
+    memory usage none samples N
+""")
 PICKS = requests("""
     hrandfield hash; hrandfield hash I; hrandfield hash I withvalues; hrandfield L; hrandfield L I
     zrandmember z2; zrandmember z2 I SCORES; zrandmember L; zrandmember L I SCORES
@@ -157,6 +160,21 @@ def test_replies_and_data_equal_those_of_redis(real: RealRedis, protocol: int, f
             both.append(replies[-1][1:] if multi else replies[-len(asked) :])
         for at, (one, ours, theirs) in enumerate(zip(asked, *both, strict=True)):
             assert normalised(one, ours) == normalised(one, theirs), (one, "after", asked[:at])
+
+
+@pytest.mark.parametrize("family", ["groups", "algebra", "copies"])
+def test_the_same_commands_abort_a_watching_transaction(real: RealRedis, family: str) -> None:  # noqa: F811
+    setup, templates, _ = FAMILIES[family]
+    rng = random.Random(1)
+    for template in [each for each in templates if "WAIT" not in each] * 3:
+        asked = drawn(template, rng)
+        sent = [*queues.SETUP, *setup, ("watch", *asked), asked, ("multi",), ("exec",)]
+        real.ask_all([("reset",)])
+        stream = BytesIO(real.ask_all(sent))
+        theirs = [parse(stream) for _ in sent]
+        client = Rig(clock_ms=wall_ms).client()
+        ours = [parse(BytesIO(client.ask(*each))) for each in sent]
+        assert ours[-1] == theirs[-1], asked
 
 
 def test_every_command_has_a_template() -> None:

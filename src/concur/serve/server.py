@@ -72,6 +72,7 @@ from concur.serve.replica.direct import (
 )
 from concur.serve.replica.divergence import Divergence
 from concur.serve.replica.maintenance import OwnNode
+from concur.serve.replica.marks import Marks
 from concur.serve.replica.retention import Retention
 from concur.serve.replica.subscribers import Subscribers
 from concur.serve.service import Service
@@ -150,6 +151,8 @@ class Server:
         )  # fmt: skip
         self.bounded_clock = BoundedClock(self) if needs_bound(self.protocol) else None
         self.shards = Shards(self) if shards_of(self.protocol, self.topology) else None
+        self.marks = Marks(self, self.commits)
+        self.services += (self.marks,)
         self.subscribers = Subscribers(self)
         self.services += tuple(filter(None, (self.bounded_clock, self.shards, self.subscribers)))
         if isinstance(self._batch.inner, KeepsStore) and self.shards is None:
@@ -402,6 +405,7 @@ class Server:
 
             self.redis = make_redis(self, clients_max, self.commits.announcements.subscribe)
             self.redis.gateway.read_locally = partial(read_locally, self, self.reads)
+            self.redis.gateway.waiters.marks = self.marks
             opened.push_async_callback(self.redis.close)
             self.addresses["redis"] = await serve_redis(self.redis, config.listen.redis, tls)
             join_cluster(self, self.redis.gateway, self.subscribers)

@@ -147,7 +147,7 @@ from concur.machines.redis.keyspace import (
     with_database,
     with_shared,
 )
-from concur.machines.redis.library_commands import RandomKey
+from concur.machines.redis.library_commands import Mark, RandomKey
 from concur.machines.redis.queue_commands import (
     AnyExists,
     Length,
@@ -638,7 +638,8 @@ def _keys(state: Keyspace, c: KeysLike) -> Steps[tuple[Keyspace, Any]]:
 
 
 def _random_key(state: Keyspace, c: RandomKey) -> Steps[tuple[Keyspace, Any]]:
-    (draw, start), found = divmod(c.seed, SCAN_BUCKETS), dict[bytes, None]()
+    draw, start = divmod(c.seed, SCAN_BUCKETS)
+    found: dict[bytes, None] = {}
     for _, keys in chain(walk(state, start), walk(state, 0)):
         found |= dict.fromkeys(keys)
         if len(found) >= 32:  # a single bucket would favor the keys that follow empty ones
@@ -754,9 +755,13 @@ def _flush_db(state: Keyspace, c: FlushDb) -> tuple[Keyspace, Any]:
     return cleared(state), None
 
 
-def _watch(state: Keyspace, c: Watch, number: int = 0) -> tuple[Keyspace, Any]:
+def _mark(state: Keyspace, c: Mark | Watch) -> tuple[Keyspace, int]:
     watches = state.shared.watches + 1
-    state = with_shared(state, replace(state.shared, watches=watches))
+    return with_shared(state, replace(state.shared, watches=watches)), watches
+
+
+def _watch(state: Keyspace, c: Watch, number: int = 0) -> tuple[Keyspace, Any]:
+    state, watches = _mark(state, c)
     space = watch(database(state, number), c.keys, watches)
     return with_database(state, number, space), _stamps(space, Stamps(c.keys))[1]
 
@@ -815,7 +820,7 @@ _APPLY: dict[type, Callable[[Keyspace, Any], tuple[Keyspace, Any]]] = {
     IncrByFloat: _incr_float, GetExpire: _get_expire, Rename: _rename, Watch: _watch,
     Stamps: _stamps, Publish: _publish, Published: _published, **collections.APPLY, **hashes.APPLY,
     **lists.APPLY, **sets.APPLY, **sorted_sets.APPLY, **streams.APPLY, **members.APPLY,
-    **quota.APPLY, SetWith: _set_with, Delete: _delete, **groups.APPLY, **copies.APPLY,
+    **quota.APPLY, SetWith: _set_with, Delete: _delete, **groups.APPLY, **copies.APPLY, Mark: _mark,
 }  # fmt: skip
 _STEPS: SlicedHandlers = {
     Scan: _scan, KeysLike: _keys, MSet: _mset, **hashes.STEPS, **lists.STEPS, **sets.STEPS,

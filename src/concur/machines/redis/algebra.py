@@ -42,7 +42,7 @@ _AGGREGATES: dict[str, Callable[[float, float], float]] = {
 
 
 def _source_keys(c: lib.Combine) -> tuple[bytes, ...]:
-    return c.keys[type(c) is lib.CombineStore :]
+    return c.keys[1:] if type(c) is lib.CombineStore else c.keys
 
 
 def visits(state: Keyspace, c: lib.Combine) -> int:
@@ -76,7 +76,9 @@ def _filtered(sources: list[Source], c: lib.Combine) -> Iterator[Found]:
     for name, total in _scored(first):
         for tree, weight in others:
             yield None
-            if ((data := tree.get(name)) is None) == (c.operation == "inter"):
+            data = tree.get(name)
+            is_excluded = data is None if c.operation == "inter" else data is not None
+            if is_excluded:
                 break
             if data is not None:
                 total = _AGGREGATES[c.aggregate](total, _score(data, weight))

@@ -34,12 +34,12 @@ def _bits(data: bytes | bytearray, at: int, count: int) -> int:
     """Return `count` bits from the offset `at` as a number. Those beyond the end are 0."""
     low, high = at // 8, (at + count + 7) // 8
     number = int.from_bytes(data[low:high].ljust(high - low, b"\0"))
-    return number >> -(at + count) % 8 & (1 << count) - 1
+    return (number >> (8 * high - at - count)) & ((1 << count) - 1)
 
 
 def _flip(data: bytearray, at: int, count: int, mask: int) -> None:
     low, high = at // 8, (at + count + 7) // 8
-    number = int.from_bytes(data[low:high]) ^ mask << -(at + count) % 8
+    number = int.from_bytes(data[low:high]) ^ (mask << (8 * high - at - count))
     data[low:high] = number.to_bytes(high - low)
 
 
@@ -95,7 +95,7 @@ def _count(state: Keyspace, c: lib.BitCount) -> Steps[Applied]:
 
 def _position(state: Keyspace, c: lib.BitPosition) -> Steps[Applied]:
     if (value := load_string(state, c.key)) is None:
-        return state, -c.bit
+        return state, -1 if c.bit else 0
     end = -1
     for at, count in _chunks(value, c):
         end = at + count

@@ -29,7 +29,7 @@ from concur.machines.redis.values import Collection
 
 ID_BYTES = 16
 NO_ID = bytes(ID_BYTES)
-GROUPS = b"g"
+GROUPS, _COUNTERS = b"g", b"a"
 
 
 class NoGroup(Refused):
@@ -50,14 +50,14 @@ class Delivery(NamedTuple):
 
 def counters(stream: Collection) -> tuple[int, bytes]:
     """Return the number of entries that `stream` has had, and the highest id deleted by XDEL."""
-    data = stream.order.get(b"a")
+    data = stream.order.get(_COUNTERS)
     return tuple(msgpack.decode(data)) if data else (len(stream.items), NO_ID)
 
 
 def with_counters(stream: Collection, added: int, deleted: bytes) -> Collection:
     """Return `stream` with other `counters`."""
     record = msgpack.encode((min(added, INT_MAX), deleted))
-    return replace(stream, order=stream.order.update({b"a": record}))
+    return replace(stream, order=stream.order.update({_COUNTERS: record}))
 
 
 def counted(stream: Collection, added: int = 0, deleted: bytes = NO_ID) -> Collection:

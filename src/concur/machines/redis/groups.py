@@ -36,6 +36,9 @@ from concur.machines.redis.values import Collection, Value
 ROW_BYTES = 64
 """What an entry, consumer or group counts for in a reply, besides its fields or name."""
 
+AMPLE_ITEMS = 200_000
+"""The ids, fields and values at which a delivery ends, since its reply is rendered in one step."""
+
 EXAMINED_PER_CLAIM = 10
 """XAUTOCLAIM examines so many pending entries for each one that it may claim."""
 
@@ -51,14 +54,15 @@ class ReplySize:
     """Counts the bytes of a reply, and raises Refused once it is too long."""
 
     def __init__(self) -> None:
-        self._size = 0
+        self._size = self._items = 0
 
     @property
     def is_ample(self) -> bool:
         """Whether a command that may return fewer entries should stop, so that it never fails."""
-        return self._size >= REPLY_LENGTH_MAX // 16
+        return self._size >= REPLY_LENGTH_MAX // 2 or self._items >= AMPLE_ITEMS
 
     def add(self, data: bytes) -> bytes:
+        self._items += 1
         self._size += ROW_BYTES + len(data)
         if self._size > REPLY_LENGTH_MAX:
             raise Refused(TOO_LONG)
@@ -67,7 +71,9 @@ class ReplySize:
     def entry(self, id: bytes, data: bytes | None) -> tuple[bytes, Any]:
         """Count a stored entry, and return its id and its fields."""
         self.add(data or b"")
-        return id_text(id), data and tuple(msgpack.decode(data))
+        fields = tuple(msgpack.decode(data)) if data else None
+        self._items += len(fields or ())
+        return id_text(id), fields
 
 
 def id_text(id: bytes) -> bytes:
@@ -100,9 +106,15 @@ def _managed(state: Keyspace, key: bytes, name: bytes) -> Group:
     return load_group(state, key, name, NO_GROUP)
 
 
+def _store_unwatched(state: Keyspace, key: bytes, stream: Collection) -> Keyspace:
+    """Store `stream`, and keep its WATCH stamp: as in Redis, only a change of entries counts."""
+    return replace(store(state, key, stream), watched=state.watched)
+
+
 def _save(state: Keyspace, key: bytes, group: Group) -> Keyspace:
-    is_same = group.tree is group.stream.order
-    return state if is_same else store(state, key, replace(group.stream, order=group.tree))
+    if group.tree is group.stream.order:
+        return state
+    return _store_unwatched(state, key, replace(group.stream, order=group.tree))
 
 
 def _create(state: Keyspace, c: g.GroupCreate) -> Applied:
@@ -195,7 +207,8 @@ def _deliver(group: Group, c: g.GroupRead, size: ReplySize) -> Steps[list[Any]]:
 def _redeliver(group: Group, c: g.GroupRead, size: ReplySize, after: bytes) -> Steps[list[Any]]:
     entries = []
     for id, old in islice(group.deliveries(c.consumer, after + b"\0"), c.count or None):
-        entries.append(size.entry(id, data := group.stream.items.get(id)))
+        data = group.stream.items.get(id)
+        entries.append(size.entry(id, data))
         if data:
             group.assign(id, Delivery(c.consumer, c.now_ms, min(old.number + 1, INT_MAX)))
         if size.is_ample:  # only after one entry: an empty list says that none is pending
@@ -254,7 +267,8 @@ def _auto_claim(state: Keyspace, c: g.GroupAutoClaim) -> Steps[Applied]:
 
 
 def _set_stream_id(state: Keyspace, c: g.StreamSetId) -> Applied:
-    id, deleted, too_small = _id(c.id), _id(c.deleted), "specified in XSETID is smaller than the"
+    id, deleted = _id(c.id), _id(c.deleted)
+    too_small = "specified in XSETID is smaller than the"
     if id < deleted:
         raise Refused(f"The ID {too_small} provided max_deleted_entry_id")
     stream = load_stream(state, c.key)
@@ -264,7 +278,7 @@ def _set_stream_id(state: Keyspace, c: g.StreamSetId) -> Applied:
     if c.added is not None and (added := c.added) < len(stream.items):
         raise Refused(f"The entries_added {too_small} target stream length")
     stream = with_counters(stream, added, highest if deleted == NO_ID else deleted)
-    return store(state, c.key, replace(stream, last=id)), None
+    return _store_unwatched(state, c.key, replace(stream, last=id)), None
 
 
 APPLY: Handlers = {

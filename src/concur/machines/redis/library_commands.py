@@ -4,7 +4,7 @@ A command that stores its result names the destination first in `keys`, so that 
 the commands on any key that it touches.
 """
 
-from typing import Annotated, Literal
+from typing import Annotated, ClassVar, Literal
 
 import msgspec
 
@@ -75,6 +75,18 @@ class RandomKey(Level4, frozen=True):
     """RANDOMKEY: return the key that `seed` picks, or None if there is none."""
 
     seed: Count
+
+
+class KeyUsage(Level4, frozen=True):
+    """MEMORY USAGE: return the bytes that a key adds to `Usage`, or None if it is absent."""
+
+    key: Key
+
+
+class Mark(Level4, frozen=True):
+    """For WAIT: add one to `Shared.watches`, and return it. It conflicts with every command."""
+
+    keys: ClassVar[tuple[bytes, ...]] = ()
 
 
 class Copy(Level4, frozen=True):
@@ -148,6 +160,6 @@ def reach(command: object) -> int:
     return command.offset + len(command.value) if type(command) is SetRange else LENGTH_MAX
 
 
-READS = (Combine, CombineCount, Pick, RandomKey, GetBits, BitCount, BitPosition)
+READS = (Combine, CombineCount, Pick, RandomKey, KeyUsage, GetBits, BitCount, BitPosition)
 GROWING = (CombineStore, SortedRangeStore, Copy, Transfer, SetRange, SetBits, BitCombine)
-WRITES = (*GROWING, PopMany)
+WRITES = (*GROWING, PopMany, Mark)

@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from concur.machines.redis import commands as c
 from concur.machines.redis import group_commands, library_commands
 from concur.machines.redis import queue_commands as q
-from concur.machines.redis.collections import Handlers
-from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.collections import Applied, Handlers
+from concur.machines.redis.key_table import KEY_BYTES, size_of
+from concur.machines.redis.keyspace import Keyspace, value_at
 
 EMPTY_BYTES = 64
 """The size of an empty store. As in Redis, a quota of one byte admits nothing."""
@@ -29,7 +30,14 @@ def used_bytes(state: Keyspace) -> int:
     return EMPTY_BYTES + sum([space.values.size for space in (state, *state.databases.values())])
 
 
+def _key_usage(state: Keyspace, command: library_commands.KeyUsage) -> Applied:
+    if value_at(state, command.key) is None:
+        return state, None
+    return state, KEY_BYTES + len(command.key) + size_of(state.values.get(command.key))
+
+
 APPLY: Handlers = {
+    library_commands.KeyUsage: _key_usage,
     c.SetQuota: lambda state, command: (replace(state, quota=command.size), None),
     c.Usage: lambda state, _: (state, (used_bytes(state), state.quota)),
 }

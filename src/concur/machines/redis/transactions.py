@@ -49,7 +49,7 @@ from concur.machines.redis.keyspace import (
     with_database,
     with_shared,
 )
-from concur.machines.redis.library_commands import Transfer
+from concur.machines.redis.library_commands import Mark, Transfer
 from concur.machines.redis.unlimited import Exemption, use_exemption
 from concur.machines.redis.values import Claim, Encoded, from_encoded, to_encoded
 from concur.machines.redis.work import HIDDEN, hidden_work
@@ -78,6 +78,7 @@ CONTAINERS = frozenset((
 _ONE_DATABASE = frozenset(READS + WRITES) - {
     *CONTAINERS, InDatabase, commands.Tick, commands.FlushAll, commands.Publish,
     commands.Published, commands.Overdue, q.LiftLimits, commands.SetQuota, commands.Usage, Transfer,
+    Mark,
 }  # fmt: skip
 _READS = frozenset(READS)
 SEARCHES = frozenset((q.ListFind, q.ListInsert, q.ListRemove))

@@ -115,7 +115,7 @@ class Claim(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Shared(msgspec.Struct, frozen=True, array_like=True):
-    """The state that belongs to no database. `watches` counts the WATCH commands so far."""
+    """The state that belongs to no database. `watches` counts the `Watch` and `Mark` commands."""
 
     watches: int = 0
     channels: Channels = Channels()

@@ -41,10 +41,8 @@ def _getbit(args: list[bytes], clock: Clock) -> Translation:
 
 
 def _setbit(args: list[bytes], clock: Clock) -> Translation:
-    at, bit = (
-        _offset(args[2]),
-        parse_int(args[3], "ERR bit is not an integer or out of range", 0, 1),
-    )
+    at = _offset(args[2])
+    bit = parse_int(args[3], "ERR bit is not an integer or out of range", 0, 1)
     return lib.SetBits(args[1], (("set", False, 1, at, bit, "wrap"),)), r.FIRST_INTEGER
 
 

@@ -27,7 +27,7 @@ from concur.serve.redis.resp import NIL, NIL_ARRAY, array, bulk, integer, mappin
 AUTO_CLAIMED_MAX = INT_MAX // 16
 """The highest COUNT of XAUTOCLAIM that Redis accepts."""
 
-_SECOND = (2, 2, 1)
+SECOND = (2, 2, 1)
 _XGROUP = {b"create": -5, b"setid": -5, b"destroy": 4, b"createconsumer": 5, b"delconsumer": 5}
 _XINFO = {b"stream": -3, b"groups": 3, b"consumers": 4}
 
@@ -53,10 +53,11 @@ def _summary(protocol: int, found: Any) -> bytes:
     return _nested(protocol, found) if found else array(nothing)
 
 
-NESTED, _DELIVERED, _SUMMARY = (
+NESTED, ROWS, _DELIVERED, _SUMMARY = (
     (r.reply_with(partial(render, 0)), r.reply_with(partial(render, 1)))
-    for render in (_nested, _delivered, _summary)
+    for render in (_nested, _nested, _delivered, _summary)
 )
+"""`ROWS` is for results that are never a map, so that they can be rendered in pages."""
 
 
 def _name(word: bytes) -> bytes:
@@ -65,7 +66,8 @@ def _name(word: bytes) -> bytes:
     return word
 
 
-def _subcommand(args: list[bytes], arities: dict[bytes, int]) -> bytes:
+def parse_subcommand(args: list[bytes], arities: dict[bytes, int]) -> bytes:
+    """Return the subcommand in lower case. Raises `CommandError` unless it fits `arities`."""
     word = args[1].lower()
     if (arity := arities.get(word)) is None:
         given, known = args[1][:128].decode(errors="replace"), b", ".join(arities).decode().upper()
@@ -76,7 +78,7 @@ def _subcommand(args: list[bytes], arities: dict[bytes, int]) -> bytes:
 
 
 def _xgroup(args: list[bytes], clock: Clock) -> Translation:
-    word = _subcommand(args, _XGROUP)
+    word = parse_subcommand(args, _XGROUP)
     key, group = args[2], _name(args[3])
     if word == b"destroy":
         return g.GroupDestroy(key, group), r.FLAG
@@ -97,7 +99,8 @@ def _xreadgroup(args: list[bytes], clock: Clock) -> Translation:
     o = xread_options(args, grouped=True)
     if not o.names:
         raise CommandError("ERR Missing GROUP option for XREADGROUP")
-    (group, consumer), now_ms = map(_name, o.names), max(clock(), 0)
+    group, consumer = map(_name, o.names)
+    now_ms = max(clock(), 0)
     return g.GroupRead(o.keys, o.after, group, consumer, now_ms, o.count_max, o.no_ack), _DELIVERED
 
 
@@ -111,8 +114,11 @@ def _claimant(args: list[bytes], now_ms: int) -> tuple[bytes, bytes, bytes, int,
 
 
 def _xclaim(args: list[bytes], clock: Clock) -> Translation:
-    now_ms, ids, fields = max(clock(), 0), tuple(takewhile(is_id, args[5:])), dict[str, Any]()
-    head, rest = _claimant(args, now_ms), args[5 + len(ids) :]
+    now_ms = max(clock(), 0)
+    head = _claimant(args, now_ms)
+    ids = tuple(takewhile(is_id, args[5:]))
+    rest = args[5 + len(ids) :]
+    fields: dict[str, Any] = {}
     unknown = "ERR Unrecognized XCLAIM option '{}'"
     for option, value in each_option(rest, "idle time retrycount lastid", "force justid", unknown):
         problem = f"ERR Invalid {option.upper()} option argument for XCLAIM"
@@ -124,7 +130,7 @@ def _xclaim(args: list[bytes], clock: Clock) -> Translation:
             fields["last"] = checked(parse_id, value)
         else:
             fields[option] = True
-    return g.GroupClaim(*head, fields.pop("justid", False), ids, **fields), NESTED
+    return g.GroupClaim(*head, fields.pop("justid", False), ids, **fields), ROWS
 
 
 def _xautoclaim(args: list[bytes], clock: Clock) -> Translation:
@@ -144,11 +150,11 @@ def _xpending(args: list[bytes], clock: Clock) -> Translation:
         raise CommandError(SYNTAX)
     count, consumer = max(parse_int(rest[2]), 0), _name(rest[3]) if rest[3:] else None
     low, high = checked(parse_bound, rest[0], False), checked(parse_bound, rest[1], True)
-    return g.PendingRange(key, group, max(clock(), 0), idle_ms, low, high, count, consumer), NESTED
+    return g.PendingRange(key, group, max(clock(), 0), idle_ms, low, high, count, consumer), ROWS
 
 
 def _xinfo(args: list[bytes], clock: Clock) -> Translation:
-    word = _subcommand(args, _XINFO)
+    word = parse_subcommand(args, _XINFO)
     if word == b"consumers":
         return g.ConsumerInfo(args[2], _name(args[3]), max(clock(), 0)), NESTED
     if len(args) == 3:
@@ -168,7 +174,7 @@ def _xsetid(args: list[bytes], clock: Clock) -> Translation:
 
 
 COMMANDS = (
-    CommandSpec("xgroup", -2, _xgroup, True, _SECOND, "manage consumer groups and consumers"),
+    CommandSpec("xgroup", -2, _xgroup, True, SECOND, "manage consumer groups and consumers"),
     CommandSpec(
         "xreadgroup", -7, _xreadgroup, True, NONE, "deliver entries to a consumer, or wait for one",
         timeout_s=lambda args: xread_options(args, grouped=True).timeout_s,
@@ -177,6 +183,6 @@ COMMANDS = (
     CommandSpec("xclaim", -6, _xclaim, True, ONE, "take over pending entries", element_args=1),
     CommandSpec("xautoclaim", -6, _xautoclaim, True, ONE, "take over the next idle entries"),
     CommandSpec("xpending", -3, _xpending, False, ONE, "describe pending entries"),
-    CommandSpec("xinfo", -2, _xinfo, False, _SECOND, "describe a stream, its groups or consumers"),
+    CommandSpec("xinfo", -2, _xinfo, False, SECOND, "describe a stream, its groups or consumers"),
     CommandSpec("xsetid", -3, _xsetid, True, ONE, "set the last id of a stream"),
 )  # fmt: skip

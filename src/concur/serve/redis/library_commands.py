@@ -1,11 +1,14 @@
 """Translate the requests for algebra, pops from several keys, random picks and copies."""
 
 from functools import partial
+from itertools import islice
 from typing import Any
 
 from concur.machines.base import INT_MAX
+from concur.machines.redis import Exists
 from concur.machines.redis import library_commands as lib
 from concur.machines.redis.sorted_sets import parse_score
+from concur.messages import encode
 from concur.serve.redis import replies as r
 from concur.serve.redis.commands import (
     ALL,
@@ -23,8 +26,9 @@ from concur.serve.redis.commands import (
     parse_keys,
     parse_options,
 )
+from concur.serve.redis.group_commands import SECOND, parse_subcommand
 from concur.serve.redis.queue_commands import checked, parse_timeout_s, random_seed, zrange
-from concur.serve.redis.resp import NIL_ARRAY, array, bulk
+from concur.serve.redis.resp import NIL, NIL_ARRAY, array, bulk, integer
 
 _NUMKEYS = "ERR numkeys should be greater than 0"
 _WEIGHT = "weight value is not a float"
@@ -59,19 +63,21 @@ def _of_sets(operation: Any, stores: bool) -> CommandSpec:
 
 def _of_sorted_sets(operation: Any, stores: bool) -> CommandSpec:
     def translate(args: list[bytes], clock: Clock) -> Translation:
-        (keys, words), fields, at = _sources(args, 1 + stores), dict[str, Any](), 0
+        keys, rest = _sources(args, 2 if stores else 1)
+        words = iter(rest)
+        fields: dict[str, Any] = {}
         known = "weights aggregate " * (operation != "diff") + "withscores" * (not stores)
-        while at < len(words):
-            option, at = parse_choice(words[at], known), at + 1
+        for word in words:
+            option = parse_choice(word, known)
             if option == "withscores":
                 fields["scores"] = True
-            elif option == "aggregate" and at < len(words):
-                fields[option], at = parse_choice(words[at], "sum min max"), at + 1
-            elif at + len(keys) <= len(words):
-                weights, at = words[at : at + len(keys)], at + len(keys)
-                fields[option] = tuple([checked(parse_score, each, _WEIGHT) for each in weights])
+            elif option == "aggregate":
+                fields[option] = parse_choice(next(words, b""), "sum min max")
             else:
-                raise CommandError(SYNTAX)
+                weights = list(islice(words, len(keys)))
+                if len(weights) < len(keys):
+                    raise CommandError(SYNTAX)
+                fields[option] = tuple([checked(parse_score, each, _WEIGHT) for each in weights])
         if stores:
             return lib.CombineStore((args[1], *keys), "zset", operation, **fields), r.INTEGER
         shape = r.SCORED_PAIRS if "scores" in fields else r.BULKS
@@ -100,30 +106,40 @@ def _zrangestore(args: list[bytes], clock: Clock) -> Translation:
     return lib.SortedRangeStore(keys, c.by, c.low, c.high, c.reverse, c.offset, c.count), r.INTEGER
 
 
-def _pairs(flat: tuple[bytes, ...], doubles: bool = False) -> bytes:
-    seconds = [b",%b\r\n" % each if doubles else bulk(each) for each in flat[1::2]]
-    return array([*map(array, zip(map(bulk, flat[::2]), seconds, strict=True))])
+def _pairs(flat: tuple[bytes, ...]) -> bytes:
+    return array([array([bulk(a), bulk(b)]) for a, b in zip(flat[::2], flat[1::2], strict=True)])
 
 
-def _mpop(name: str, ends: str, blocks: bool) -> CommandSpec:
+def _popped(elements: r.Shape) -> r.Shape:
+    """Return the shape of a key and the `elements` that were popped from it."""
+
     def render(protocol: int, found: Any) -> bytes:
         if found is None:
             return NIL_ARRAY[protocol]
-        items = (
-            _pairs(found[1:], bool(protocol)) if "min" in ends else array([*map(bulk, found[1:])])
-        )
-        return array([bulk(found[0]), items])
+        key, *items = found
+        return array([bulk(key), elements[protocol](encode(items))])
 
+    return r.reply_with(partial(render, 0)), r.reply_with(partial(render, 1))
+
+
+PAIRS = r.reply_with(_pairs)
+_MEMBERS = PAIRS, r.SCORED_PAIRS[1]
+_FROM_LIST, _FROM_SORTED_SET = _popped(r.BULKS), _popped(_MEMBERS)
+POPPED_ELEMENTS = dict(zip(_FROM_LIST + _FROM_SORTED_SET, r.BULKS + _MEMBERS, strict=True))
+"""For each reply function of a pop, that of its elements."""
+
+
+def _mpop(name: str, ends: str, shape: r.Shape, blocks: bool) -> CommandSpec:
     def translate(args: list[bytes], clock: Clock) -> Translation:
-        keys, rest = _split(args[2 + blocks :], parse_int(args[1 + blocks], _NUMKEYS, 1))
+        key_count, *words = args[2:] if blocks else args[1:]
+        keys, rest = _split(words, parse_int(key_count, _NUMKEYS, 1))
         end = parse_choice(rest[0] if 0 < len(rest) <= 3 else b"", ends)
         digits = parse_options(rest[1:], "count").get("count", b"1")
         count = parse_int(digits, "ERR count should be greater than 0", 1)
         if timeout_s:
-            timeout_s(args)
+            timeout_s(args)  # a transaction does not wait, but rejects a bad timeout too
         return lib.PopMany(keys, end, count), shape
 
-    shape = r.reply_with(partial(render, 0)), r.reply_with(partial(render, 1))
     timeout_s = (lambda args: parse_timeout_s(args[:2])) if blocks else None
     summary = "pop elements from the first key that has any" + ", or wait for one" * blocks
     return CommandSpec(name, -4 - blocks, translate, True, NONE, summary, timeout_s=timeout_s)
@@ -156,19 +172,38 @@ def _move(args: list[bytes], clock: Clock) -> Translation:
     return lib.Transfer((args[1], args[1]), False, parse_database(args[2]), move=True), r.FLAG
 
 
+def _memory(args: list[bytes], clock: Clock) -> Translation:
+    parse_subcommand(args, {b"usage": -3})
+    if parse_int(parse_options(args[3:], "samples").get("samples", b"0")) < 0:
+        raise CommandError(SYNTAX)
+    return lib.KeyUsage(args[2]), r.INTEGER_OR_NIL
+
+
+def _references(protocol: int, exists: int) -> bytes:
+    return integer(1) if exists else NIL[protocol]  # no write to one key can change another
+
+
+def _object(args: list[bytes], clock: Clock) -> Translation:
+    parse_subcommand(args, {b"refcount": 3})
+    shape = r.reply_with(partial(_references, 0)), r.reply_with(partial(_references, 1))
+    return Exists((args[2],)), shape
+
+
 COMMANDS = (
     *[_of_sets(operation, stores) for operation in _RESULTS for stores in (False, True)],
     *[_of_sorted_sets(operation, stores) for operation in _RESULTS for stores in (False, True)],
     CommandSpec("sintercard", -3, partial(_intercard, "set"), False, NONE, "count common members"),
     CommandSpec("zintercard", -3, partial(_intercard, "zset"), False, NONE, "count common members"),
     CommandSpec("zrangestore", -5, _zrangestore, True, TWO, "store a range of members"),
-    _mpop("lmpop", "left right", blocks=False),
-    _mpop("blmpop", "left right", blocks=True),
-    _mpop("zmpop", "min max", blocks=False),
-    _mpop("bzmpop", "min max", blocks=True),
-    _pick("hrandfield", "hash", "withvalues", (r.BULKS[0], r.reply_with(_pairs))),
+    _mpop("lmpop", "left right", _FROM_LIST, blocks=False),
+    _mpop("blmpop", "left right", _FROM_LIST, blocks=True),
+    _mpop("zmpop", "min max", _FROM_SORTED_SET, blocks=False),
+    _mpop("bzmpop", "min max", _FROM_SORTED_SET, blocks=True),
+    _pick("hrandfield", "hash", "withvalues", (r.BULKS[0], PAIRS)),
     _pick("zrandmember", "zset", "withscores", r.SCORED_PAIRS),
     CommandSpec("randomkey", 1, _randomkey, False, NONE, "get a random key"),
+    CommandSpec("memory", -2, _memory, False, SECOND, "get what a key counts toward the quota"),
+    CommandSpec("object", -2, _object, False, SECOND, "count the references to a value"),
     CommandSpec("copy", -3, _copy, True, TWO, "copy a key"),
     CommandSpec("move", 3, _move, True, ONE, "move a key to another database"),
 )

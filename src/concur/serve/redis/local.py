@@ -7,6 +7,7 @@ reply itself, and raises `CommandError` for an invalid request.
 import fnmatch
 import hashlib
 import hmac
+import math
 import re
 from collections.abc import Callable
 from functools import cache, partial
@@ -50,6 +51,7 @@ from concur.serve.redis.resp import (
     text,
 )
 from concur.serve.redis.transactions import Script, Transaction
+from concur.serve.redis.wait import ReplicaWaiter, sure_copies
 from concur.serve.system.memory import memory_use
 
 if TYPE_CHECKING:
@@ -526,11 +528,16 @@ def _info(conn: "RespConnection", args: list[bytes]) -> bytes:
 
 
 def _wait(conn: "RespConnection", args: list[bytes]) -> bytes:
-    """Reply with a lower bound: a write that survives f crashes has f copies besides the first."""
-    parse_int(args[1])
-    if parse_int(args[2], "ERR timeout is not an integer or out of range") < 0:
+    wanted = parse_int(args[1])
+    timeout_ms = parse_int(args[2], "ERR timeout is not an integer or out of range")
+    if timeout_ms < 0:
         raise CommandError("ERR timeout is negative")
-    return integer(int(conn.gateway.info().get("synchronous_replicas", "0")))
+    if conn.transaction or conn.job:
+        return integer(sure_copies(conn.gateway))
+    conn.waiter = ReplicaWaiter(conn, wanted, timeout_ms / 1000 or math.inf)
+    conn.is_pipelined = conn.writes or conn.busy or conn.backlog
+    conn.stalled = True
+    return b""
 
 
 def _time(conn: "RespConnection", args: list[bytes]) -> bytes:
@@ -685,7 +692,7 @@ LOCAL_COMMANDS = (
     LocalCommand("unsubscribe", -1, partial(_unsubscribe, False), "stop listening to channels"),
     LocalCommand("punsubscribe", -1, partial(_unsubscribe, True), "stop listening to patterns"),
     LocalCommand("pubsub", -2, _pubsub, "describe the subscriptions", slow=True),
-    LocalCommand("wait", 3, _wait, "count the further replicas that have each earlier write"),
+    LocalCommand("wait", 3, _wait, "wait until further replicas have each earlier write"),
     LocalCommand("time", 1, _time, "get this node's time"),
     LocalCommand("role", 1, _role, "get the role: master, unless cut off"),
     LocalCommand("sentinel", -2, _sentinel, "find a node that serves"),

@@ -33,6 +33,7 @@ from concur.serve.system.environment import env
 if TYPE_CHECKING:
     from concur.serve.redis.connection import RespConnection
     from concur.serve.redis.gateway import Gateway
+    from concur.serve.replica.marks import Marks
 
 TURN_KEYS, PAUSE_S = 1000, 0.002
 """Keys to look up in one iteration of the event loop, and the pause before the next ones."""
@@ -73,6 +74,10 @@ class Waiter:
         self.pending = False  # a command of it is in flight
         self.attempting = False  # that command may take an element
         self.seen_empty = False  # the cluster has had nothing for it, so it may time out
+
+    def begin(self) -> None:
+        """Start waiting, now that the connection's earlier requests are answered."""
+        self.connection.gateway.waiters.add(self)
 
 
 def _kind_of(taker: Waiter) -> str:
@@ -122,6 +127,7 @@ class Waiters:
 
     def __init__(self, gateway: "Gateway") -> None:
         self.count = 0
+        self.marks: Marks | None = None  # for WAIT; a server sets it
         self._gateway = gateway
         self._keys = 0
         self._queues: dict[tuple[int, bytes], _Queue] = {}
@@ -136,7 +142,7 @@ class Waiters:
     def resume(self, waiter: Waiter) -> None:
         """Go on with `waiter`, whose connection has no other request pending."""
         if not waiter.queued:
-            self._add(waiter)
+            waiter.begin()
         elif env.monotonic() >= waiter.deadline_s:
             self._time_out(waiter)
 
@@ -166,12 +172,13 @@ class Waiters:
 
     # --- queues -----------------------------------------------------------------------------------
 
-    def _add(self, waiter: Waiter) -> None:
+    def add(self, waiter: Waiter) -> None:
+        """Queue `waiter` on its keys, and send its first command."""
         gateway = self._gateway
         if not gateway.has_replica:
-            return self._finish(waiter, error("ERR this gateway has no replica to wait on"))
+            return self.finish(waiter, error("ERR this gateway has no replica to wait on"))
         if self._keys + waiter.weight > (most := gateway.limits.waited_keys_max):
-            return self._finish(waiter, error(f"ERR this node's clients wait for {most} keys"))
+            return self.finish(waiter, error(f"ERR this node's clients wait for {most} keys"))
         waiter.queued, waiter.deadline_s = True, env.monotonic() + waiter.deadline_s
         self.count, self._keys = self.count + 1, self._keys + waiter.weight
         reads = type(waiter.command) in _READERS
@@ -423,14 +430,15 @@ class Waiters:
 
     # --- timeouts ---------------------------------------------------------------------------------
 
-    def _finish(self, waiter: Waiter, reply: bytes) -> None:
+    def finish(self, waiter: Waiter, reply: bytes) -> None:
+        """End the wait with `reply`."""
         self.forget(waiter.connection)
         waiter.connection.add_reply(reply)
         waiter.connection.advance()
 
     def _time_out(self, waiter: Waiter) -> None:
         if waiter.seen_empty:
-            self._finish(waiter, NIL_ARRAY[waiter.connection.protocol])
+            self.finish(waiter, NIL_ARRAY[waiter.connection.protocol])
         else:
             self._attempt(waiter)
 

@@ -1,0 +1,77 @@
+"""Find out which replicas have executed a Redis `Mark`, and so every write that preceded it.
+
+Protocols number their logs differently, or have none, but the count that a mark returns only grows
+and is the same on all replicas. A node sends `ASK`, and each peer answers with its present count.
+"""
+
+import math
+from typing import Literal
+
+from concur.machines.redis.keyspace import Keyspace
+from concur.messages import decode, encode
+from concur.serve.interfaces import Core
+from concur.serve.replica.announcements import Commits
+from concur.serve.service import Service
+from concur.serve.system.environment import env
+
+ASK = b"ask"
+Answer = tuple[Literal[1], int]
+"""The version of the format, and the count."""
+
+ASK_S_MIN = 0.002
+"""The shortest interval between two questions, however many clients wait."""
+
+
+class Marks(Service):
+    """The last mark that each node is known to have executed."""
+
+    route = "/marks"
+
+    def __init__(self, server: Core, commits: Commits) -> None:
+        super().__init__(server)
+        self._commits = commits
+        self._reached: dict[str, int] = {}
+        self._asked_s = -math.inf
+        self._is_running = False
+
+    def start(self) -> None:
+        self._is_running = self.server.config.node in self.server.topology.universe
+
+    def replicas(self) -> set[str]:
+        """Return the nodes that get the log."""
+        return {*self.server.members, *self.server.learners}
+
+    def holders(self, mark: int) -> int:
+        """Count the replicas that are known to have executed `mark`, and ask the others again."""
+        own = self.server.config.node
+        self._reached[own] = self._own_count()
+        behind = {name for name in self.replicas() if self._reached.get(name, 0) < mark}
+        if behind and env.monotonic() >= self._asked_s + ASK_S_MIN:
+            self._asked_s = env.monotonic()
+            for peer in sorted(self.replicas() - {own}):
+                self._send(peer, ASK)
+        return len(self.replicas() - behind)
+
+    def receive(self, source: str, data: bytes) -> None:
+        if source not in self.server.nodes:
+            return
+        if data == ASK:
+            self._send(source, encode((1, self._own_count())))
+        else:
+            _, self._reached[source] = decode(data, Answer)
+
+    def stop(self) -> None:
+        self._is_running = False
+
+    def _own_count(self) -> int:
+        state = self.server.committed.machine_state if self._is_running else None
+        if not isinstance(state, Keyspace):
+            return 0
+        self._commits.announcements.subscribe()  # or a follower would wait for a heartbeat
+        return state.shared.watches
+
+    def _send(self, peer: str, data: bytes) -> None:
+        config, transport = self.server.config, self.server.transport
+        if transport.reaches(peer):
+            transport.send(config.group + self.route, config.node, peer, "", data)
+            transport.flush()
