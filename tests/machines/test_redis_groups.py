@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from concur._internal.steps import finish
 from concur.features import QUOTAS
 from concur.machines import Batch, MachineError
 from concur.machines import redis as m
@@ -13,6 +14,7 @@ from concur.machines.redis.quota import used_bytes
 from concur.machines.redis.snapshot import MAGIC_3, MAGIC_4
 from concur.messages import encode
 from concur.serve.backup import file as backups
+from concur.serve.redis import long_replies
 from concur.serve.redis.commands import in_database
 from concur.serve.redis.local import TABLE
 
@@ -132,6 +134,21 @@ def test_memory_usage_is_what_deleting_the_key_frees(key):
 def test_a_stored_backup_with_groups_opens():
     state = backups.verify(BACKUP.with_name("redis-v4.backup")).load(REDIS)
     assert digest_of(REDIS, state) == digest_of(REDIS, delivered())
+
+
+@pytest.mark.parametrize(
+    "text", ["zmpop 1 z min count 600", "hrandfield h -600 withvalues", "xpending x g - + 600"]
+)
+def test_a_long_reply_is_rendered_in_steps(monkeypatch, text):
+    monkeypatch.setattr(long_replies, "LONG_BYTES", 100)
+    writes = ["zadd z " + " ".join(map(str, range(1200))), "hset h f v"]
+    state = after(*writes, "xreadgroup group g c streams x >", state=stream(600))
+    data = encode(result(state, text))
+    args = text.encode().split()
+    _, shape = TABLE[args[0]].translate(args, lambda: 1000)
+    for reply in shape:
+        assert len(list(long_replies.render(reply, data))) > 1
+        assert finish(long_replies.render(reply, data)) == reply(data)
 
 
 def test_a_short_transaction_cannot_add_gigabytes():

@@ -8,6 +8,8 @@ from concur.machines import Redis
 from concur.machines.batch import RESULT_BYTES_MAX
 from concur.messages import encode
 from concur.serve.redis import replies as r
+from concur.serve.redis.group_commands import ROWS
+from concur.serve.redis.library_commands import PAIRS, POPPED_ELEMENTS
 from concur.serve.redis.resp import array, bulk
 from concur.serve.redis.transactions import ExecReply, part_replies
 from concur.serve.system.environment import env
@@ -18,7 +20,10 @@ if TYPE_CHECKING:
 LONG_BYTES = RESULT_BYTES_MAX
 """A longer result is rendered in slices. It is always the last of its batch."""
 
-_PAGED = (*r.BULKS, *r.POPPED, *r.MAP, *r.SET, *r.SCORES, *r.SCORED_PAIRS, *r.ENTRIES, *r.INTEGERS)
+_PAGED = (
+    *r.BULKS, *r.POPPED, *r.MAP, *r.SET, *r.SCORES, *r.SCORED_PAIRS, *r.ENTRIES, *r.INTEGERS, *ROWS,
+    PAIRS,
+)  # fmt: skip
 _decode = Redis().decode_result
 
 
@@ -28,6 +33,9 @@ def render(reply: r.Reply, result: bytes) -> Steps[bytes]:
         found = _decode(result)
         cursor, names = (found[0], found[1:]) if type(found[0]) is int else (0, found)
         return array([bulk(b"%d" % cursor), (yield from _paged(r.BULKS[0], names))])
+    if len(result) > LONG_BYTES and type(reply) is not ExecReply and reply in POPPED_ELEMENTS:
+        key, *items = _decode(result)
+        return array([bulk(key), (yield from _paged(POPPED_ELEMENTS[reply], items))])
     is_paged = len(result) > LONG_BYTES and (reply in _PAGED or type(reply) is ExecReply)
     if not is_paged or type(found := _decode(result)) is not tuple:
         return reply(result)
