@@ -11,4 +11,6 @@ def pytest_collection_modifyitems(config, items):
     for item in items:
         for pattern, reason in expected.items():
             if re.fullmatch(re.escape(pattern).replace(r"\*", ".*"), item.name):
-                item.add_marker(pytest.mark.xfail(reason=reason, strict=False))
+                # Hypothesis would spend minutes on shrinking the expected failure.
+                shrinks = hasattr(getattr(item, "obj", None), "hypothesis")
+                item.add_marker(pytest.mark.xfail(reason=reason, strict=False, run=not shrinks))
