@@ -10,7 +10,7 @@ import pytest
 from concur.comparison.setting import setting
 from concur.errors import BadInput
 from concur.protocols import as_protocol
-from concur.rehearsal import predict, rehearse_deployment
+from concur.rehearsal import predict, rehearse_deployment, side_by_side
 from concur.rehearsal.deployment import real_product
 from concur.rehearsal.products.base import HOST, WHILE_STDIN
 from concur.rehearsal.run import Run
@@ -71,10 +71,13 @@ def test_what_cannot_run_is_refused(load, error, monkeypatch, tmp_path):
         rehearse_deployment(deployment("zookeeper"), setting(network="wan-3", workload=load))
 
 
-@pytest.mark.long
-def test_concurs_own_bytes_are_as_predicted():
-    found = rehearse_deployment(deployment("raft"), GIVEN, seconds=10)
-    expected = predict(deployment("raft"), GIVEN, window_s=found.window_s)
+@pytest.mark.parametrize("rate", [0.01, pytest.param(8, marks=pytest.mark.long)])
+def test_concurs_own_bytes_are_as_predicted(rate):
+    """Ties the sizes in `simulate/overhead.py` to the server: its gossip, and then its commands."""
+    given = setting(network="wan-3", workload=f"ycsb-a:rate={rate},keys=5", clients=3)
+    found = rehearse_deployment(deployment("raft"), given, seconds=10)
+    expected = predict(deployment("raft"), given, window_s=found.window_s)
+    print(side_by_side(found, expected))
     for region in REGIONS:
         assert found.bytes_per_s[region] == pytest.approx(expected.bytes_per_s[region], rel=0.15)
 

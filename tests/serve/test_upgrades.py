@@ -14,11 +14,12 @@ from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST
 from concur.machines.kv import KeyValue, Put
 from concur.machines.redis import Get, HashLength, HashSet, Set
 from concur.machines.redis.snapshot import MAGIC
-from concur.messages import encode
+from concur.messages import decode, encode
 from concur.protocols.raft.messages import AppendEntries
 from concur.serve.client import AsyncClient
 from concur.serve.lifecycle import releases
 from concur.serve.lifecycle.releases import Known, Release, own_release
+from concur.serve.lifecycle.upgrades import Upgrades
 from concur.serve.net.handshake import Identity
 from concur.serve.pipeline.gate import ClientGate
 from concur.serve.server import Server
@@ -316,3 +317,35 @@ def test_the_stored_format_stays_readable_and_damage_is_noticed(tmp_path):
     path.write_bytes(data.replace(b'"used":2', b'"used":1'))
     with pytest.raises(Damaged):
         releases.read(Disk(tmp_path))
+
+
+def test_commands_are_repeated_only_to_a_node_that_is_old_or_has_others(
+    tmp_path, levels, monkeypatch
+):
+    heard, hear = {}, Upgrades.hear
+
+    def note(self, source, data, is_linked):
+        if source == "r1":
+            commands = decode(data, releases.Announcement).commands
+            heard.setdefault(self.server.config.node, []).append(commands)
+        hear(self, source, data, is_linked)
+
+    async def scenario():
+        async with redis(tmp_path) as cluster:
+            await cluster.start()
+            await until(lambda: heard.get("r2", []).count(None) >= 3)
+            assert all(heard["r3"])
+            changed = cluster["r2"].upgrades
+            changed.commands |= {"Newer"}
+            changed.has_same_commands.clear()
+            cluster["r1"].transport.reject("r2", "as if it had restarted")
+            await until(lambda: changed.lacking.get("r1") == {"Newer"})
+            count = len(heard["r2"])
+            await until(lambda: len(heard["r2"]) >= count + 5)
+            assert all(heard["r2"][count:])
+
+    levels["r3"] = ANNOUNCED
+    monkeypatch.setitem(HELLOS, ANNOUNCED, {"level": ANNOUNCED})
+    monkeypatch.setattr(Upgrades, "hear", note)
+    monkeypatch.setattr("concur.serve.lifecycle.upgrades.POLL_S", 0.05)
+    play(scenario)

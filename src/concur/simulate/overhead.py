@@ -1,6 +1,7 @@
 """Estimate what Concur's real servers and clients send beyond the simulated messages.
 
-At a light load this is most of the traffic. The sizes are those that a rehearsal's relays count.
+At a light load this is most of the traffic. The sizes are those that a rehearsal's relays count;
+`tests/rehearsal/test_products.py` fails if the servers drift from them.
 """
 
 import math
@@ -11,7 +12,6 @@ from itertools import permutations, product
 from typing import TYPE_CHECKING
 
 from concur.effects import Multicast, Send
-from concur.machines import machine
 from concur.messages import encode
 
 if TYPE_CHECKING:
@@ -69,11 +69,9 @@ class Overhead:
     def _background(self, span_s: float) -> Iterator[tuple[tuple[str, str], float, float]]:
         world = self._world
         servers = [world.region_of(host) for host in world.replica_hosts if world.is_up(host)]
-        served = machine("redis") if world.machine.name == "kv" else world.machine
-        names = sum(len(str(kind.__struct_config__.tag)) + 1 for kind in served.commands)
         syncs_per_s = (world.count["syncs"] - self._syncs) / span_s / max(len(servers), 1)
         reports = 1 - (LINEAGE_PER_S_MAX - 1) * math.expm1(-syncs_per_s / LINEAGE_PER_S_MAX)
-        gossip = GOSSIP_BYTES + GOSSIP_BYTES_PER_NODE * len(servers) + names
+        gossip = GOSSIP_BYTES + GOSSIP_BYTES_PER_NODE * len(servers)
         for one, other in permutations(servers, 2):
             yield (one, other), gossip + LINEAGE_BYTES * reports, GOSSIP_MESSAGES + reports
         for pair in product(servers, () if world.serving else map(world.region_of, self._clients)):

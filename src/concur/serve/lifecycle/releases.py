@@ -95,10 +95,13 @@ class Known(msgspec.Struct, frozen=True):
 
 
 class Announcement(msgspec.Struct, frozen=True, array_like=True):
-    """What a server has stored, and the tags of the commands of its state machine."""
+    """What a server has stored, and the tags of the commands of its state machine.
+
+    To a server at level `QUOTAS` or above, `commands` may be None: the same as the receiver's.
+    """
 
     known: Known
-    commands: tuple[str, ...]
+    commands: tuple[str, ...] | None
 
 
 _FILE = RecordFile(FILE, "known", Known, FORMAT)

@@ -215,7 +215,9 @@ class Upgrades(Service, Gate):
         data = encode(Announcement(self.known, tuple(sorted(self.commands))))
         for id in filter(transport.reaches, to):
             if is_repeat:  # it may be overtaken or dropped
-                transport.send(route, self._node, id, "", data)
+                is_alike = self.has_same_commands.get(id) and self.known.level_of(id) >= QUOTAS
+                repeat = encode(Announcement(self.known, None)) if is_alike else data
+                transport.send(route, self._node, id, "", repeat)
             elif id in self.nodes or self.clients.get(id, 0) >= ANNOUNCED:
                 transport.announce(route, self._node, id, data)
         transport.flush()

@@ -22,6 +22,8 @@ class Gate:
         self.commands = frozenset(map(_tag, machine.commands))
         self.lacking: dict[str, frozenset[str]] = {}
         """The tags of the commands that a node's machine does not have, for each such node."""
+        self.has_same_commands: dict[str, bool] = {}
+        """For each node that has announced its commands since its last handshake."""
         self.update(Known(reached=LATEST), nodes)
 
     def update(self, known: Known, nodes: Iterable[str]) -> None:
@@ -43,6 +45,8 @@ class Gate:
 
     def greet(self, hello: Hello) -> str:
         """Note the release of the node that sent `hello`. Return why it is not admitted, or ""."""
+        for node in hello.hosted:
+            self.has_same_commands.pop(node, None)
         if hello.restored is None and len(hello.hosted) == 1:
             return ""  # it is still looking for its cluster, and runs no protocol
         for node in filter(self.nodes.__contains__, hello.hosted):
@@ -63,7 +67,9 @@ class Gate:
         """Handle an `Announcement`. Raises BadInput if it is malformed."""
         theirs: Announcement = decode(data, Announcement)
         self.lacking.pop(source, None)
-        if lacking := self.commands.difference(theirs.commands):
+        commands = self.commands if theirs.commands is None else frozenset(theirs.commands)
+        self.has_same_commands[source] = commands == self.commands
+        if lacking := self.commands - commands:
             self.lacking[source] = lacking
         known = self.known.merged(theirs.known, lambda n: n in self.nodes and not is_linked(n))
         self.update(known, self.nodes)
