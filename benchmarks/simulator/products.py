@@ -56,7 +56,8 @@ async def measure(
             found.append(await Run(product, given.workload, lambda _: None).run(None, seconds, 2))
         for _ in range(kills):
             await product.revive()
-            found.append(await Run(product, loads[-1].workload, lambda _: None).run(str, 0.5, 0.5))
+            killing = Run(product, loads[-1].workload, lambda _: None)
+            found.append(await killing.run(lambda leader: leader, 0.5, 0.5))
         return found
 
 

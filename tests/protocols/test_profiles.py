@@ -14,6 +14,8 @@ from concur.protocols import all_protocols, as_protocol, profiles
 from concur.protocols.etcd import Etcd, EtcdMember
 from concur.protocols.zookeeper import ZooKeeper, ZooKeeperServer
 from concur.serve.config import runs_on_tcp
+from concur.simulate.downtime import Downtime
+from concur.simulate.metrics import Samples
 from concur.simulate.networks import network
 from concur.simulate.simulation import Failed
 from concur.values import Map
@@ -45,7 +47,7 @@ def test_profiles_run_only_by_name_and_only_in_the_simulator():
     [
         ("etcd:reads=lease", "etcd has no 'reads'"),
         ("etcd:heartbeat_s=0.3", "5 heartbeats"),
-        ("etcd:heartbeat_s=0.15", "whole number of heartbeats"),
+        ("etcd:heartbeat_s=0.15", "whole number of ticks"),
         ("zookeeper:election_timeout_s=[4,8]", "not random"),
         ("zookeeper:election_timeout_s=[5,5]", "whole number of ticks"),
     ],
@@ -165,6 +167,32 @@ def test_losing_the_server_of_a_client_for_good_is_no_violation():
     assert not done.violations_
 
 
+@pytest.mark.parametrize("load", ["ycsb-a:rate=2,keys=2", "ycsb-a:think_s=0.3,keys=2"])
+@pytest.mark.parametrize("profile", [Etcd, ZooKeeper])
+def test_a_failover_that_never_ends_is_a_violation(profile, load):
+    class DropsWrites(profile.replica):
+        def handle_forward(self, source, m):
+            if self.uptime < 2e9:
+                super().handle_forward(source, m)
+
+    mutant = type("Mutant", (profile,), {"replica": DropsWrites})
+    done = Simulation(mutant(), clients=3).run(load, seconds=4)
+    assert "every_command_completes_after_healing" in str(done.violations_)
+
+
+def test_a_lost_write_is_no_downtime_once_later_writes_succeed():
+    samples = Samples(0, 10_000, 200)
+    for due in (1000, 2000):
+        samples.add_due(due)
+    samples.add(2000, 2100)
+    samples.add_unanswered(1000, 8000)
+    samples.finish(10_000)
+    for protocol, end in ((Etcd(), 2100), (as_protocol("raft"), 8000)):
+        downtime = Downtime(samples, ["a"], [200, 200], True, protocol)
+        assert downtime.outages == {("a", "write"): [(1000, end)]}
+        assert downtime.metrics()["unavailable_s"] == (end - 1000) / 1e9
+
+
 def search(name, **options):
     found = ProtocolSearch(name, replicas=3, survive=0, n_jobs=1, placements=1, **options)
     return found.fit(
@@ -182,8 +210,13 @@ def test_a_requirement_must_hold_with_every_leader(tmp_path):
 
 
 def test_a_search_writes_the_configuration_of_etcd(tmp_path):
-    found = search("etcd:heartbeat_s=0.05")
+    found = search("etcd:heartbeat_s=0.07")
     first, *_ = files = found.write_config(tmp_path / "etcd")
     assert [file.name for file in files] == ["r1.yaml", "r2.yaml", "r3.yaml"]
     timeout_ms = 1000 * found.best_protocol_.election_timeout_s[0]
-    assert f"heartbeat-interval: 50\nelection-timeout: {timeout_ms:.0f}\n" in first.read_text()
+    assert f"heartbeat-interval: 70\nelection-timeout: {timeout_ms:.0f}\n" in first.read_text()
+
+
+def test_a_search_refuses_timeouts_that_the_product_cannot_set():
+    with pytest.raises(BadInput, match="whole number of ticks"):
+        search("zookeeper:heartbeat_s=1,election_timeout_s=[5,5]")

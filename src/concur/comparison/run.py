@@ -378,8 +378,9 @@ def _around_faults(
     """Return the downtime of a run, its phases, and whether it recovered from its loss."""
     samples, origin_ns, regions = done.samples_, done.origin_ns_, task.setting.client_groups()
     downtime = done.downtime_
+    open_loop = task.setting.workload.open_loop
     if task.setting.network.zones:  # the simulation reports each site by itself
-        downtime = Downtime(samples, regions, downtime.outage_ns, task.setting.workload.open_loop)
+        downtime = Downtime(samples, regions, downtime.outage_ns, open_loop, task.protocol)
     if not task.schedule.faults:
         return downtime, {}, None
 
@@ -395,7 +396,7 @@ def _around_faults(
     middle_ns, healed_ns = done.settled_ns_, at_ns(task.schedule.heal_at_s)
     calm = (samples.from_ns, lost[0]), (middle_ns, healed_ns)
     outage_ns = lowered_after_loss(done.downtime_.outage_ns, samples, *calm)
-    downtime = Downtime(samples, regions, outage_ns, task.setting.workload.open_loop)
+    downtime = Downtime(samples, regions, outage_ns, open_loop, task.protocol)
     if not (resumed := recovered(measured, regions, lost, healed_ns, middle_ns)):
         return downtime, {}, resumed
     if (

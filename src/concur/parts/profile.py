@@ -1,9 +1,11 @@
 """`Profile`: a protocol that stands for another product in the simulator, such as etcd."""
 
 from collections.abc import Iterable, Mapping
+from math import ceil
 from typing import Any, ClassVar, NamedTuple
 
 from concur.base import parameter
+from concur.errors import BadInput
 from concur.messages import Message
 from concur.parts.parameters import HeartbeatProtocol
 from concur.search_hints import SearchContext
@@ -27,6 +29,7 @@ class Profile(HeartbeatProtocol):
     product: ClassVar[str] = ""
     """The name and the version whose sources the profile follows."""
     settable: ClassVar[tuple[str, ...]] = ()
+    heartbeats_per_tick: ClassVar[int] = 1
     ports: ClassVar[tuple[int, ...]] = ()
     """The usual ports of a `Member`."""
     suffix: ClassVar[str] = ""
@@ -55,6 +58,20 @@ class Profile(HeartbeatProtocol):
         """Return the size of the product's counterpart of a message; None if it is about equal."""
         return None
 
+    def require_whole_ticks(self) -> None:
+        """Raise BadInput unless the product's configuration can express these timeouts."""
+        tick_s, timeout_s = self.heartbeats_per_tick * self.heartbeat_s, self.election_timeout_s[0]
+        if not (_is_multiple(tick_s, 0.001) and _is_multiple(timeout_s, tick_s)):
+            raise BadInput(
+                f"{self.label}: heartbeat_s gives a tick of {tick_s:g} s, and election_timeout_s "
+                f"is {timeout_s:g}; expected whole milliseconds, and a whole number of ticks"
+            )
+
+    def searched_heartbeat_s(self, least_s: float) -> float:
+        """Return the heartbeat that the caller has set, or else a round one for the network."""
+        is_set = self.heartbeat_s != type(self)().heartbeat_s
+        return self.heartbeat_s if is_set else round_up_s(least_s)
+
     def configuration(self, node: str, members: Mapping[str, Member], storage: str) -> str:
         """Return the product's own configuration file for `node`. Raises BadInput."""
         raise NotImplementedError
@@ -74,7 +91,7 @@ class Profile(HeartbeatProtocol):
 def round_up_s(seconds: float) -> float:
     """Round up to one significant digit, so that multiples are round numbers too."""
     digits, exponent = f"{seconds:e}".split("e")
-    return float(f"{-(-float(digits) // 1)}e{exponent}")
+    return float(f"{ceil(float(digits))}e{exponent}")
 
 
 def request_deadline_s(context: SearchContext) -> float:
@@ -82,6 +99,6 @@ def request_deadline_s(context: SearchContext) -> float:
     return round_up_s(max(context.client_round_trip_s + 6 * context.round_trip_s, 1.0))
 
 
-def is_multiple(value: float, unit: float) -> bool:
+def _is_multiple(value: float, unit: float) -> bool:
     """Return whether `value` is a whole number of `unit`s."""
     return abs(value - round(value / unit) * unit) < 1e-9

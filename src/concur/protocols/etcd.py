@@ -25,15 +25,13 @@ from msgspec.structs import replace
 
 from concur.base import Role, Tags
 from concur.effects import PeerDown, Timer
-from concur.errors import BadInput
 from concur.messages import Command, Message
 from concur.node import on, seconds
 from concur.parts.client import Operation, Request
 from concur.parts.connected import Answer, Call, ConnectedClient, ConnectedServer, Forward
 from concur.parts.leader_liveness import AnnounceCommit
-from concur.parts.membership import OPERATOR
 from concur.parts.parameters import cluster_wide
-from concur.parts.profile import Member, Profile, is_multiple, request_deadline_s, round_up_s
+from concur.parts.profile import Member, Profile, request_deadline_s
 from concur.protocols.raft import Raft
 from concur.protocols.raft.messages import Appended, AppendEntries
 from concur.protocols.raft.replica import Replica
@@ -172,7 +170,8 @@ class EtcdMember(Replica, ConnectedServer["Etcd"]):
                 self.answer(client, command, self.query(command.body))
             self.batch_reads, self.batch_index = (), None
         if self.later_reads and not self.batch_reads:
-            self.batch, self.batch_reads, self.later_reads = self.batch + 1, self.later_reads, ()
+            self.batch += 1
+            self.batch_reads, self.later_reads = self.later_reads, ()
             self.request_batch_index()
 
     @on(Timer("batch-index"))
@@ -252,7 +251,8 @@ class Etcd(Profile, Raft):
     situations = ()  # type: ignore[assignment]
     tags = Tags(leader=True, recovers_wiped=False)
     settable = ("pre_vote",)
-    ports, suffix = (2379, 2380), ".yaml"
+    ports = (2379, 2380)
+    suffix = ".yaml"
     replica = EtcdMember
 
     heartbeat_s: float = cluster_wide("heartbeat_s", test_ratios=(1 / 8, 1 / 10))
@@ -276,7 +276,7 @@ class Etcd(Profile, Raft):
 
     def search_space(self, context: SearchContext) -> SearchSpace:
         """Try a heartbeat for each round trip, with the fewest ticks and with the usual ten."""
-        tick_s = round_up_s(context.ticks(1))
+        tick_s = self.searched_heartbeat_s(context.ticks(1))
         timeouts = [(round(n * tick_s, 3), round(2 * n * tick_s, 3)) for n in (5, 10)]
         return {
             "heartbeat_s": (tick_s,), "election_timeout_s": timeouts[: 1 + context.faults],
@@ -291,7 +291,6 @@ class Etcd(Profile, Raft):
         return (
             Role("replica", self.replica, "r", links="stream"),
             Role("client", EtcdClient, "c", "clients", "client", cost="client", links="stream"),
-            OPERATOR,
         )
 
     def wire_bytes(self, message: Message) -> int | None:
@@ -313,16 +312,13 @@ class Etcd(Profile, Raft):
 
     def configuration(self, node: str, members: Mapping[str, Member], storage: str) -> str:
         tick_s, timeout_s = self.heartbeat_s, self.election_timeout_s[0]
-        if not (is_multiple(tick_s, 0.001) and is_multiple(timeout_s, tick_s)):
-            raise BadInput(
-                f"etcd: heartbeat_s {tick_s:g} and election_timeout_s {timeout_s:g}, expected "
-                "whole milliseconds, and a whole number of heartbeats"
-            )
+        self.require_whole_ticks()
         urls = {name: [f"http://{m.host}:{p}" for p in m.ports] for name, m in members.items()}
         settings = {
             "name": node,
             "data-dir": storage,
             "listen-client-urls": f"http://127.0.0.1:{members[node].ports[0]}",
+            # In a rehearsal, a relay has the advertised port, and the member has a third one.
             "listen-peer-urls": f"http://127.0.0.1:{members[node].ports[-1]}",
             "advertise-client-urls": urls[node][0],
             "initial-advertise-peer-urls": urls[node][1],

@@ -28,13 +28,12 @@ from functools import cached_property
 
 from concur.base import Role, Tags, parameter
 from concur.effects import LinkUp, PeerDown, Timer
-from concur.errors import BadInput
 from concur.messages import Command, Count, Message
 from concur.node import on, seconds
 from concur.parts.client import Request
 from concur.parts.connected import Answer, Call, ConnectedClient, ConnectedServer, Forward
 from concur.parts.parameters import cluster_wide
-from concur.parts.profile import Member, Profile, is_multiple, request_deadline_s, round_up_s
+from concur.parts.profile import Member, Profile, request_deadline_s
 from concur.protocols.zab import Zab
 from concur.protocols.zab.messages import Ack, AckEpoch, Notification, Ping, Pong, Propose
 from concur.protocols.zab.replica import DISCOVERY, FOLLOWING, LOOKING, Replica
@@ -260,7 +259,9 @@ class ZooKeeper(Profile, Zab):
     situations = ()  # type: ignore[assignment]
     tags = Tags(leader=True, recovers_wiped=False, consistency="sequential")
     settable = ("reconnect_s_max", "read_replicas")
-    ports, suffix = (2181, 2888, 3888), ".cfg"
+    heartbeats_per_tick = 2
+    ports = (2181, 2888, 3888)
+    suffix = ".cfg"
     replica = ZooKeeperServer
 
     heartbeat_s: float = cluster_wide("heartbeat_s", default=1.0, doc="half of tickTime")
@@ -293,7 +294,7 @@ class ZooKeeper(Profile, Zab):
 
     def search_space(self, context: SearchContext) -> SearchSpace:
         """Scale the tick to the round trip, and keep the usual `syncLimit`."""
-        half_s = round_up_s(max(context.round_trip_s / 2, 0.1))
+        half_s = self.searched_heartbeat_s(max(context.round_trip_s / 2, 0.1))
         timeouts = [(round(n * half_s, 3),) * 2 for n in (10, 20)]
         return {
             "heartbeat_s": (half_s,), "election_timeout_s": timeouts[: 1 + context.faults],
@@ -333,11 +334,7 @@ class ZooKeeper(Profile, Zab):
 
     def configuration(self, node: str, members: Mapping[str, Member], storage: str) -> str:
         tick_s, timeout_s = 2 * self.heartbeat_s, self.election_timeout_s[0]
-        if not (is_multiple(tick_s, 0.001) and is_multiple(timeout_s, tick_s)):
-            raise BadInput(
-                f"zookeeper: a tick of {tick_s:g} s (two heartbeats) and election_timeout_s "
-                f"{timeout_s:g}, expected whole milliseconds, and a whole number of ticks"
-            )
+        self.require_whole_ticks()
         settings = {
             "tickTime": round(1000 * tick_s),
             "syncLimit": round(timeout_s / tick_s),
@@ -360,7 +357,8 @@ class ZooKeeper(Profile, Zab):
     def instructions(self, node: str) -> Iterable[str]:
         yield "Beyond loopback, put this host's address in clientPortAddress, and set up TLS."
         yield f"Create dataDir, and write {node.removeprefix('r')} to the file myid in it."
-        yield f"Run zkServer.sh start-foreground ./{node}{self.suffix}"
+        # Without the variable, the script opens a port for JMX on all interfaces.
+        yield f"Run JMXDISABLE=true zkServer.sh start-foreground ./{node}{self.suffix}"
 
     def client_advice(self) -> str:
         return (

@@ -13,6 +13,7 @@ from concur.comparison.losses import Loss, loss_task, losses_of, worst_loss
 from concur.comparison.placement import Placement
 from concur.comparison.run import run
 from concur.errors import BadInput, between
+from concur.machines import kv
 from concur.parts.profile import Profile
 from concur.rehearsal.deployment import predict, rehearse_deployment
 from concur.rehearsal.figures import Figures, Rehearsal, side_by_side
@@ -91,7 +92,7 @@ def rehearse_search(
     given, worst = failure_setting(one, found.setting), _worst_region(found, best)
     lose: Lose = worst.region if worst else None
     if profile and worst:  # the leader's, wherever that is elected
-        lose = str if found.survive == "zone" else given.network.region_of
+        lose = (lambda zone: zone) if found.survive == "zone" else given.network.region_of
     measured = _outside_event_loop(
         partial(rehearse_deployment, one, given, lose, seconds=seconds, progress=progress)
     )
@@ -102,6 +103,8 @@ def rehearse_search(
             f"{measured.product} ran, and the profile is of {profile.product}. Both columns start "
             f"with the leader in {leader}."
         )
+        if {kv.Append, kv.Cas} & {*given.workload.command_types()}:
+            notes.append("Appends and compare-and-sets were sent as plain writes of the new value.")
         if lost := measured.lost:
             placement = Placement(one.regions, given.region_of_clients(), given.read_replicas)
             tasks = (loss_task(profile, given, placement, lost, s) for s in best.effort.seeds)

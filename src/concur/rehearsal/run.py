@@ -12,7 +12,7 @@ from itertools import chain, islice
 from pathlib import Path
 
 from concur.comparison.setting import load_and_machine
-from concur.errors import BadInput, between
+from concur.errors import BadInput, IndefiniteError, between
 from concur.faults.episodes import failover_s
 from concur.rehearsal.clients import Region, Send
 from concur.rehearsal.figures import Latency, Rehearsal, between_sites
@@ -35,6 +35,7 @@ from concur.workloads import Workload
 
 RECORDS_MAX, RECORDS_AT_ONCE = 1000, 100
 """How many of a workload's records are written before it starts."""
+RECORD_ATTEMPTS = 3
 FOREVER_NS = 1 << 62
 Lose = str | Callable[[str], str] | None
 """The region or zone to kill, or a function that finds it from the site of the leader."""
@@ -167,9 +168,7 @@ class Run:
         cluster, delays = self.cluster, self.delays
         async with AsyncExitStack() as opened:
             senders = await asyncio.gather(*(cluster.sender(c, opened) for c in delays.clients))
-            records = islice(self.workload.records(), RECORDS_MAX)
-            while some := list(islice(records, RECORDS_AT_ONCE)):
-                await asyncio.gather(*map(senders[0], some))
+            await self._load_records(senders[0])
             await self._open_sessions(senders)
             async with asyncio.TaskGroup() as group:
                 tasks = [
@@ -206,6 +205,23 @@ class Run:
                 sync_ms=sync_ms(), bytes_per_s=traffic, first_leader=first_leader,
                 product=cluster.version, window_s=(settle_s, settle_s + seconds),
             )  # fmt: skip
+
+    async def _load_records(self, send: Send) -> None:
+        """Write the workload's first records. A product loses writes in an early election."""
+
+        async def write(record: object) -> None:
+            for _ in range(RECORD_ATTEMPTS):
+                with suppress(IndefiniteError):
+                    await send(record)
+                    return
+            raise BadInput(
+                f"workload {self.workload.name}: {self.cluster.protocol.label} did not store its "
+                "records; try smaller values, or a longer deadline_s"
+            )
+
+        records = islice(self.workload.records(), RECORDS_MAX)
+        while some := list(islice(records, RECORDS_AT_ONCE)):
+            await asyncio.gather(*map(write, some))
 
     async def _open_sessions(self, senders: Sequence[Send]) -> None:
         """Have each client send one write, because the simulator measures with open sessions."""
@@ -259,9 +275,10 @@ class Run:
         now_ns, span_ns = time.monotonic_ns(), round(seconds * 1e9)
         self.samples.from_ns = since_ns
         self.samples.finish(now_ns)
-        paths, replicas = self.cluster.protocol.request_paths, self.cluster.voters
-        outage_ns = shortest_outages_ns(paths(replicas), replicas, self.delays.round_trip_max_ns())
+        protocol, replicas = self.cluster.protocol, self.cluster.voters
+        paths = protocol.request_paths(replicas)
+        outage_ns = shortest_outages_ns(paths, replicas, self.delays.round_trip_max_ns())
         calm = (since_ns - span_ns, since_ns), (now_ns - span_ns, now_ns)
         outage_ns = lowered_after_loss(outage_ns, self.samples, *calm)
-        downtime = Downtime(self.samples, self.homes, outage_ns, self.workload.open_loop)
+        downtime = Downtime(self.samples, self.homes, outage_ns, self.workload.open_loop, protocol)
         return downtime.metrics()["write_unavailable_s"]

@@ -333,6 +333,8 @@ class _Space:
             )
             try:
                 protocol = with_roles(protocol, self.given, replicas).validate(replicas)
+                if isinstance(protocol, Profile):
+                    protocol.require_whole_ticks()
                 if model and (why := too_weak(protocol, model)):
                     raise BadInput(f"{why}; see --consistency")
             except BadInput as error:

@@ -8,6 +8,9 @@ A small group notices an outage only with its next request. So an outage of the 
 for every group, and one of all reads or all writes counts in full for a group that waits during it.
 In a closed loop, a client that waits for a read cannot send a write, nor the reverse. So its region
 is down for both kinds, except where the other kind is answered.
+
+The client of a product's profile waits for a lost request until its deadline. That request counts
+only until a later one of its group is answered.
 """
 
 from bisect import bisect_left, bisect_right
@@ -15,6 +18,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import chain
 
+from concur.base import Protocol
+from concur.parts.profile import Profile
 from concur.search_hints import RequestPath
 from concur.simulate.metrics import OUTAGE_NS, Samples
 from concur.simulate.request import Request
@@ -90,10 +95,16 @@ class Downtime:
     """
 
     def __init__(
-        self, samples: Samples, regions: Sequence[str], outage_ns: Sequence[int], open_loop: bool
+        self,
+        samples: Samples,
+        regions: Sequence[str],
+        outage_ns: Sequence[int],
+        open_loop: bool,
+        protocol: Protocol | None = None,
     ) -> None:
         self.outage_ns = outage_ns
-        self._samples = samples
+        loses_requests = isinstance(protocol, Profile)
+        self._overall = [] if loses_requests else samples.outages
         groups: defaultdict[int, dict[str, list[Request]]]
         groups = defaultdict(lambda: defaultdict(list))
         for request in samples.requests():
@@ -104,10 +115,13 @@ class Downtime:
                     continue
                 request = request._replace(due_ns=changes[later][0])
             groups[request.read][regions[request.client]].append(request)
+        if loses_requests:
+            for by_region in groups.values():
+                by_region.update({name: _until_overtaken(own) for name, own in by_region.items()})
         self.outages: dict[tuple[str, str], list[Span]] = {}
         of_kind = {read: list(chain(*by_region.values())) for read, by_region in groups.items()}
         longest_ns = max((outage_ns[read] for read in groups), default=0)
-        total = [*samples.outages, *_stalls(list(chain(*of_kind.values())), longest_ns)]
+        total = [*self._overall, *_stalls(list(chain(*of_kind.values())), longest_ns)]
         for read, by_region in groups.items():
             wider = _stalls(of_kind[read], outage_ns[read])
             for region, requests in by_region.items():
@@ -142,7 +156,19 @@ class Downtime:
             f"{kind}_unavailable_s": max((one.get(kind, 0.0) for one in regions), default=0.0)
             for kind in KINDS
         }
-        return worst | {"unavailable_s": max(self._samples.unavailable_ns() / 1e9, *worst.values())}
+        overall_s = sum(end - start for start, end in self._overall) / 1e9
+        return worst | {"unavailable_s": max(overall_s, *worst.values())}
+
+
+def _until_overtaken(requests: list[Request]) -> list[Request]:
+    """Return `requests`, with each unanswered one ending at the first answer to a later one."""
+    shortened, answered_ns = [], max(r.end_ns for r in requests)
+    for request in sorted(requests, key=lambda r: r.due_ns, reverse=True):
+        end_ns = min(request.end_ns, answered_ns)
+        if request.answered:
+            answered_ns = end_ns
+        shortened.append(request if request.answered else request._replace(end_ns=end_ns))
+    return shortened
 
 
 def _stalls(requests: list[Request], outage_ns: int, blocked: Sequence[Span] = ()) -> list[Span]:

@@ -15,6 +15,7 @@ answered within the liveness bound. Six kinds of failure are not the protocol's 
   checked if the deadline leaves no time to retry at another replica.
 * **A product's failover.** The client of a profile repeats no write, and learns of a dead server
   only from a request. Its first failure is excused, and so are those of the failover that follows.
+  A lone write and a lone read must then succeed.
 """
 
 from math import ceil
@@ -93,9 +94,10 @@ class Liveness:
         elif isinstance(outcome, Definite) and outcome.error.startswith((OVERLOADED, CONFLICT)):
             self.refusal = f"{command}, sent alone at {_s(sent_ns)}: {outcome.error}", client
             self.had_conflicts |= outcome.error.startswith(CONFLICT)
-        elif self._fails_over(client, sent_ns, time) or (
-            is_timeout(outcome) and self._short_deadline
-        ):
+        elif self._fails_over(client, sent_ns, outcome, time):
+            self.refusal = f"{command}, sent alone at {_s(sent_ns)}, failed again", client
+            self.had_backlog |= self._can_retry
+        elif is_timeout(outcome) and self._short_deadline:
             self._timed_out_early(client, sent_ns, time)
         elif is_timeout(outcome) and self._waited_for_its_turn(sent_ns, time):
             self.world.count["timeouts behind a narrow pipeline"] += 1
@@ -127,9 +129,11 @@ class Liveness:
             self.world.count["failures behind a congested shared link"] += 1
         return is_excused
 
-    def _fails_over(self, client: str, sent_ns: int, time: int) -> bool:
+    def _fails_over(self, client: str, sent_ns: int, outcome: Outcome, time: int) -> bool:
         if not isinstance(profile := self.world.protocol, Profile):
             return False
+        if is_timeout(outcome) and self._short_deadline:
+            return True
         first_ns = self._first_failure_ns.setdefault(client, time)
         return sent_ns <= first_ns + seconds(2 * profile.failover_s)
 

@@ -67,7 +67,9 @@ class LogOrder:
 
     def _ordered(self, history: History, machine: Machine[Any, Any]) -> list[Operation]:
         """Return the operations by place, with those unanswered ones that are in the log."""
-        places, unclaimed, seen = [], dict(self._log), reversed(self._seen)
+        places = []
+        unclaimed = dict(self._log)
+        seen = reversed(self._seen)  # so operations are taken from the last to return
         unanswered: defaultdict[bytes, list[Operation]] = defaultdict(list)
         for op in sorted(history.operations(), key=lambda op: -(op.return_index or 0)):
             command = machine.command(op.f, op.key, op.value)

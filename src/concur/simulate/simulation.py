@@ -356,7 +356,7 @@ class Simulation:
         paths = self.protocol.request_paths(replicas)
         outage_ns = shortest_outages_ns(paths, replicas, world.round_trip_max_ns())
         regions = [world.region_of(client) for client in world.config.role("client")]
-        return Downtime(self.samples_, regions, outage_ns, open_loop)
+        return Downtime(self.samples_, regions, outage_ns, open_loop, self.protocol)
 
     def _with_liveness_phase(self, drawn: Schedule, world: World) -> Schedule:
         topology = topology_of(world, self.protocol.tags)

@@ -82,7 +82,8 @@ class Product(ABC):
     in_flight_max = CALLS_MAX
 
     def __init__(self, protocol: Profile, delays: Delays, folder: Path) -> None:
-        self.protocol, self.delays, self.folder, self.version = protocol, delays, folder, ""
+        self.protocol, self.delays, self.folder = protocol, delays, folder
+        self.version = ""
         self.members = {
             node: Member(HOST, tuple(free_ports(3)), node not in protocol.read_replica_ids)
             for node in delays.regions
@@ -188,7 +189,9 @@ class _Client:
     """Stays connected to the nearest live server, as `concur.parts.connected` does."""
 
     def __init__(self, product: Product, name: str) -> None:
-        self.product, self.name, self.server, self.port = product, name, "", free_ports(1)[0]
+        self.product, self.name = product, name
+        self.server = ""
+        (self.port,) = free_ports(1)
         self.connection: Connection | None = None
         self.connected = asyncio.Event()
 
@@ -197,10 +200,8 @@ class _Client:
         await self.product.delays.join(near, Route(self.name + CLIENT, self.server), address)
 
     async def stay_connected(self) -> None:
-        product, trip_s = (
-            self.product,
-            partial(self.product.delays.round_trip_s, self.name + CLIENT),
-        )
+        product = self.product
+        trip_s = partial(product.delays.round_trip_s, self.name + CLIENT)
         homes = product.delays.clients
         turn = [name for name in homes if homes[name] == homes[self.name]].index(self.name)
         while product.processes:

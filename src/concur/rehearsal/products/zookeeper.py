@@ -31,7 +31,12 @@ JVM_OPTIONS = (
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", f"-Djdk.net.hosts.file={os.devnull}",
 )  # fmt: skip
 """They keep the servers light enough to share a machine, and from looking up names."""
+QUORUM, ELECTION = 1, 2
+"""Positions in `Member.ports`."""
 CREATE, DELETE, GET_DATA, SET_DATA = 1, 2, 4, 5
+ANY_VERSION, PERSISTENT, FALSE = -1, 0, b"\0"
+OPEN_ACL = (1, 31, b"world", b"anyone")
+"""A list of one entry, which has all five permissions."""
 RESULTS = (0, -101, -110)
 """The codes of a request that was executed: success, no such node, and the node exists."""
 CONNECT_TRIES, CONNECT_WAIT_S = 5, 0.1
@@ -76,14 +81,14 @@ class _Session(Connection):
     async def call(self, command: Any) -> None:
         xid, path = next(self._xids), f"/_{quote(command.key, safe='')}".encode()
         if isinstance(command, kv.Get):
-            request = _record(xid, GET_DATA, path) + b"\0"
+            request = _record(xid, GET_DATA, path) + FALSE  # no watch
         elif (value := written(command)) is None:
-            request = _record(xid, DELETE, path, -1)
+            request = _record(xid, DELETE, path, ANY_VERSION)
             self._paths.discard(path)
         elif path in self._paths:
-            request = _record(xid, SET_DATA, path, value, -1)
-        else:  # with one entry in its ACL, which allows everything
-            request = _record(xid, CREATE, path, value, 1, 31, b"world", b"anyone", 0)
+            request = _record(xid, SET_DATA, path, value, ANY_VERSION)
+        else:
+            request = _record(xid, CREATE, path, value, *OPEN_ACL, PERSISTENT)
             self._paths.add(path)
         if await self.request(xid, _record(request)) not in RESULTS:
             raise ConnectionError
@@ -122,8 +127,9 @@ class RealZooKeeper(Product):
     async def configure(self, node: str) -> str:
         view = {peer: self._relayed.get((node, peer), own) for peer, own in self.members.items()}
         for peer in view.keys() - {node}:
-            ports = self.members[node].ports[2], self._relayed[peer, node].ports[2]
-            for at, route in ((1, Route(node, peer)), (2, _ElectionRoute(node, peer, *ports))):
+            ports = self.members[node].ports[ELECTION], self._relayed[peer, node].ports[ELECTION]
+            routes = {QUORUM: Route(node, peer), ELECTION: _ElectionRoute(node, peer, *ports)}
+            for at, route in routes.items():
                 relay = partial(self._relay, route, at)
                 await self.delays.listen(f"{HOST}:{view[peer].ports[at]}", relay)
         (self.folder / node / "storage" / "myid").write_text(node.removeprefix("r"), "ascii")
@@ -151,7 +157,7 @@ class RealZooKeeper(Product):
         zxid = earlier.zxid if earlier else 0
         credentials = earlier.credentials if earlier else bytes(8) + _record(bytes(16))
         request = struct.pack(">iqi", 0, zxid, self.protocol.session_timeout_ms) + credentials
-        streams[1].write(_record(request + b"\0"))
+        streams[1].write(_record(request + FALSE))  # not read-only
         credentials = (await _read_frame(streams[0]))[8 : 8 + len(credentials)]
         return _Session(streams, credentials, zxid, self._paths)
 
