@@ -79,3 +79,9 @@ def test_wait_confirms_nothing_after_a_failed_write(node):
     node.run()
     codes = [line.split()[0] for line in client.received().splitlines()]
     assert codes == [b"-INDEFINITE", b"-TRYAGAIN"]
+
+
+def test_a_client_counts_as_blocked_once_it_has_found_nothing(node):
+    node.client().send(request("xread", "block", 0, "streams", "x", "$"))
+    assert b"blocked_clients:0" in node.client().ask("info")  # an XADD now could precede `$`
+    assert b"blocked_clients:1" in node.client().ask("info")

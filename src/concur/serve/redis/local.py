@@ -484,7 +484,7 @@ def _info(conn: "RespConnection", args: list[bytes]) -> bytes:
         },
         "clients": {
             "connected_clients": str(len(gateway.connections)),
-            "blocked_clients": str(gateway.waiters.count),
+            "blocked_clients": str(gateway.waiters.count_blocked()),
             "maxclients": str(gateway.limits.connections_max),
             "clients_held_bytes": str(gateway.held),
         },
@@ -532,7 +532,7 @@ def _wait(conn: "RespConnection", args: list[bytes]) -> bytes:
     timeout_ms = parse_int(args[2], "ERR timeout is not an integer or out of range")
     if timeout_ms < 0:
         raise CommandError("ERR timeout is negative")
-    if conn.transaction or conn.job:
+    if conn.transaction or conn.job:  # these never block
         return integer(sure_copies(conn.gateway))
     conn.waiter = ReplicaWaiter(conn, wanted, timeout_ms / 1000 or math.inf)
     conn.is_pipelined = conn.writes or conn.busy or conn.backlog

@@ -139,6 +139,11 @@ class Waiters:
         self._polls: Iterator[None] = iter(())
         self._scheduled = self._changed = self._polling = False
 
+    def count_blocked(self) -> int:
+        """Count the waiters, except those whose first command may yet find something."""
+        waiters = [each.waiter for each in self._gateway.connections.values()] if self.count else []
+        return sum(1 for w in waiters if w and w.queued and (w.seen_empty or not w.pending))
+
     def resume(self, waiter: Waiter) -> None:
         """Go on with `waiter`, whose connection has no other request pending."""
         if not waiter.queued:

@@ -17,7 +17,8 @@ from msgspec.structs import replace
 
 from concur.features import QUOTAS
 from concur.machines import Machine, Redis
-from concur.machines.redis.quota import EMPTY_BYTES
+from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.quota import EMPTY_BYTES, used_bytes
 from concur.machines.redis.snapshot import needs_version_4
 from concur.messages import encode
 from concur.node import Node
@@ -161,6 +162,14 @@ class Capacity(Service):
         grown = abs(self.server.store.bytes_on_disk - self._journal_bytes)
         if grown > step or self.lacks_memory:
             self.server.host.loop.call_soon(self.measure)  # once the commands have been executed
+        elif self.used and self.server.upgrades.used >= QUOTAS:
+            self.server.host.loop.call_soon(self._measure_if_expanded, step)
+
+    def _measure_if_expanded(self, step: int) -> None:
+        """Notice Redis commands such as COPY and SETBIT, whose growth the journal does not show."""
+        state = self.server.committed.machine_state
+        if isinstance(state, Keyspace) and used_bytes(state) > self.used + step:
+            self.measure()
 
     def measure(self, is_poll: bool = False) -> None:
         """Compare the size of the state with the memory that it may take."""
