@@ -172,8 +172,20 @@ def test_large_replies_saturate_a_shared_link_and_violate_nothing(protocol):
 def test_a_shared_link_must_also_carry_what_real_servers_add():
     row = across_a_shared_link("raft", "ycsb-c:rate_total=200")
     sent = next(flow.bytes_per_s for flow in row.traffic if flow.source == "virginia")
-    assert row.saturated_at == pytest.approx(row.throughput * 12_500 / sent)
+    assert row.saturated_at == pytest.approx(row.throughput * 12_500 / sent, rel=0.1)
+    assert row.throughput < 180  # the simulated messages alone would fit
     assert str(row.bottleneck) == "the link from virginia to ireland, 100% busy"
+
+
+@pytest.mark.parametrize("protocol", ["raft", "etcd"])
+def test_a_closed_loop_sends_no_more_real_bytes_than_a_shared_link_carries(protocol):
+    (row,) = compare(
+        protocol, network="wan-3:shared_bandwidth_mbit_s=0.05", replicas=3, seeds=[0], jobs=1,
+        replica_regions="ireland", client_regions="virginia", clients=16, seconds=4,
+        workload="ycsb-c:think_s=0,keys=5",
+    ).rows  # fmt: skip
+    crossing = [flow.bytes_per_s for flow in row.traffic if flow.source != flow.target]
+    assert max(crossing) == pytest.approx(6250, rel=0.1)
 
 
 def test_the_traffic_of_a_weak_protocol_includes_its_records_without_prices():

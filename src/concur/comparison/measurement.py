@@ -13,6 +13,7 @@ from concur.parts.client import Client
 from concur.parts.membership import ClaimLeadership, Order, leader_candidates
 from concur.parts.profile import Profile
 from concur.simulate.load import Load
+from concur.simulate.real_sizes import charge_shared_links
 from concur.simulate.simulation import Simulation
 from concur.simulate.traffic import Traffic, TrafficMeter
 from concur.simulate.world import World
@@ -217,6 +218,8 @@ class Measurement(Simulation):
         samples = self.samples_
         world.at(samples.from_ns, samples.begin, world)
         self.usage_, self.queued_ = Counter(), 0
+        if world.network.shared_links:
+            charge_shared_links(world, load.until_ns)
         self._meter = None
         self.settled_ns_ = max(samples.from_ns, world.now + round((self.settled_s or 0) * SECOND))
         world.at(self.settled_ns_, self._read_counters, world)

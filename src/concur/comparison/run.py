@@ -266,7 +266,7 @@ def _run_once(task: Task) -> Run:
     saturated_at = served = None
     if given.workload.open_loop:
         saturated_at = _saturation(samples, settled_ns if task.lost else healed_ns)
-        # The traffic includes what real servers add, which the simulated links do not carry.
+        # A link that is only just overloaded builds too little backlog in a short run.
         links = link_utilization(given.network.shared_link, done.traffic_)
         needed = max(links.values(), default=0.0)
         if saturated_at is None and needed > 1:

@@ -12,7 +12,7 @@ from itertools import permutations, product
 from typing import TYPE_CHECKING
 
 from concur.effects import Multicast, Send
-from concur.messages import encode
+from concur.messages import Message, encode
 
 if TYPE_CHECKING:
     from concur.simulate.hosts import NodeSlot
@@ -34,10 +34,11 @@ class Overhead:
     """Samples the messages of `world` from now on."""
 
     def __init__(self, world: "World") -> None:
-        self._world, self._next, self._syncs = world, world.on_transmit, world.count["syncs"]
+        self._world = world
+        self._next = world.on_transmit
+        self._syncs = world.count["syncs"]
         self._extra: defaultdict[tuple[str, str], list[int]] = defaultdict(list)
         self._left = SAMPLE_MAX
-        self._clients = {world.places[id].host.name for id in world.config.role("client")}
         if len(world.network.regions) > 1:
             world.on_transmit = self._sample
 
@@ -48,9 +49,7 @@ class Overhead:
         if not self._left and world.on_transmit == self._sample:
             world.on_transmit = self._next
         elif self._left and target and target.host.region != slot.host.region:
-            each = RESULT_BYTES if target.host.name in self._clients else COMMAND_BYTES
-            commands = len(SESSION.findall(encode(sent.message)))
-            extra = commands * (GATEWAY_BYTES if world.serving else each)
+            extra = command_bytes(world, sent.message, target)
             self._extra[slot.host.region, target.host.region].append(extra)
             self._left -= 1
         if self._next is not None:
@@ -62,17 +61,29 @@ class Overhead:
         """Add the overhead of `span_s` seconds to the totals of each pair of sites."""
         for pair, extra in self._extra.items():
             sizes[pair] += messages[pair] * sum(extra) // len(extra)
-        for pair, bytes_per_s, per_s in self._background(span_s):
+        syncs_per_s = (self._world.count["syncs"] - self._syncs) / span_s
+        for pair, bytes_per_s, per_s in background(self._world, syncs_per_s):
             sizes[pair] += round(bytes_per_s * span_s)
             messages[pair] += round(per_s * span_s)
 
-    def _background(self, span_s: float) -> Iterator[tuple[tuple[str, str], float, float]]:
-        world = self._world
-        servers = [world.region_of(host) for host in world.replica_hosts if world.is_up(host)]
-        syncs_per_s = (world.count["syncs"] - self._syncs) / span_s / max(len(servers), 1)
-        reports = 1 - (LINEAGE_PER_S_MAX - 1) * math.expm1(-syncs_per_s / LINEAGE_PER_S_MAX)
-        gossip = GOSSIP_BYTES + GOSSIP_BYTES_PER_NODE * len(servers)
-        for one, other in permutations(servers, 2):
-            yield (one, other), gossip + LINEAGE_BYTES * reports, GOSSIP_MESSAGES + reports
-        for pair in product(servers, () if world.serving else map(world.region_of, self._clients)):
-            yield from ((pair, PING_BYTES, 1), (pair[::-1], PING_BYTES, 1))
+
+def command_bytes(world: "World", message: Message, target: "NodeSlot") -> int:
+    """Return how much larger the commands or results in `message` are in a real cluster."""
+    each = RESULT_BYTES if target.role.name == "client" else COMMAND_BYTES
+    return len(SESSION.findall(encode(message))) * (GATEWAY_BYTES if world.serving else each)
+
+
+def background(
+    world: "World", syncs_per_s: float
+) -> Iterator[tuple[tuple[str, str], float, float]]:
+    """Yield the sites, bytes per second and messages per second of each flow of gossip or pings."""
+    servers = [world.region_of(host) for host in world.replica_hosts if world.is_up(host)]
+    clients = [world.places[id].host.region for id in world.config.role("client")]
+    # The share of the intervals between reports in which a server syncs, with Poisson arrivals.
+    syncing = 1 - math.exp(-syncs_per_s / max(len(servers), 1) / LINEAGE_PER_S_MAX)
+    reports = 1 + (LINEAGE_PER_S_MAX - 1) * syncing
+    gossip = GOSSIP_BYTES + GOSSIP_BYTES_PER_NODE * len(servers)
+    for one, other in permutations(servers, 2):
+        yield (one, other), gossip + LINEAGE_BYTES * reports, GOSSIP_MESSAGES + reports
+    for pair in product(servers, () if world.serving else clients):
+        yield from ((pair, PING_BYTES, 1), (pair[::-1], PING_BYTES, 1))
