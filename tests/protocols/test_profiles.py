@@ -18,6 +18,7 @@ from concur.simulate.downtime import Downtime
 from concur.simulate.metrics import Samples
 from concur.simulate.networks import network
 from concur.simulate.simulation import Failed
+from concur.testing import check_protocol
 from concur.values import Map
 from tests.scale import scaled
 
@@ -55,6 +56,11 @@ def test_profiles_run_only_by_name_and_only_in_the_simulator():
 def test_what_the_product_cannot_do_is_refused(name, error):
     with pytest.raises(BadInput, match=error):
         as_protocol(name).validate(3).configuration("r1", {"r1": Member("a", (1, 2, 3))}, "data")
+
+
+@pytest.mark.parametrize("profile", [Etcd, ZooKeeper])
+def test_a_profile_has_the_roles_that_its_tags_declare(profile):
+    assert check_protocol(profile, only=["roles_are_well_formed"]).passed
 
 
 def test_a_read_of_etcd_waits_for_the_previous_read_index():
@@ -202,6 +208,7 @@ def search(name, **options):
 
 def test_a_requirement_must_hold_with_every_leader(tmp_path):
     best = search("zookeeper").best_
+    assert best.deployment.protocol.heartbeat_s == 0.1
     first, *others = (row.write_latency_ms_p50 for row in best.leaders)
     assert {row.leader_region for row in best.leaders} == {*best.deployment.regions}
     found = search("zookeeper", require=f"write_latency_ms_p50<{(first + max(others)) / 2}")

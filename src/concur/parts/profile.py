@@ -1,7 +1,6 @@
 """`Profile`: a protocol that stands for another product in the simulator, such as etcd."""
 
 from collections.abc import Iterable, Mapping
-from math import ceil
 from typing import Any, ClassVar, NamedTuple
 
 from concur.base import parameter
@@ -69,7 +68,7 @@ class Profile(HeartbeatProtocol):
 
     def searched_heartbeat_s(self, least_s: float) -> float:
         """Return the heartbeat that the caller has set, or else a round one for the network."""
-        is_set = self.heartbeat_s != type(self)().heartbeat_s
+        is_set = self.heartbeat_s != self.parameters["heartbeat_s"].default
         return self.heartbeat_s if is_set else round_up_s(least_s)
 
     def configuration(self, node: str, members: Mapping[str, Member], storage: str) -> str:
@@ -91,7 +90,8 @@ class Profile(HeartbeatProtocol):
 def round_up_s(seconds: float) -> float:
     """Round up to one significant digit, so that multiples are round numbers too."""
     digits, exponent = f"{seconds:e}".split("e")
-    return float(f"{ceil(float(digits))}e{exponent}")
+    whole, fraction = divmod(float(digits), 1)
+    return float(f"{whole + (fraction > 0)}e{exponent}")
 
 
 def request_deadline_s(context: SearchContext) -> float:
