@@ -14,6 +14,9 @@ heartbeat is acknowledged and the index recorded one heartbeat earlier is not, t
 loss and resends from the acknowledged index. This needs no further timer, works for any round-trip
 time, and never waits for a response that was lost in a crash. On a congested link a heartbeat
 overtakes entries, so the leader records nothing for it.
+
+Such a resend always leaves one round trip after a heartbeat, so a link that flaps at that rate can
+lose every one. After `LOSSES_MAX` in a row, the entries also go out with the heartbeats.
 """
 
 import msgspec
@@ -21,6 +24,8 @@ import msgspec
 from concur.protocols.raft.configuration import Name
 
 PROBE, REPLICATE, SNAPSHOT = "probe", "replicate", "snapshot"
+
+LOSSES_MAX = 3
 
 ROUNDS_MAX = 10
 """Maximum number of catch-up rounds for a new voter (dissertation 4.2.1)."""

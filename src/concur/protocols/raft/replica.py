@@ -68,7 +68,15 @@ from concur.protocols.raft.messages import (
     TimeoutNow,
     Vote,
 )
-from concur.protocols.raft.progress import PROBE, REPLICATE, ROUNDS_MAX, SNAPSHOT, CatchUp, Progress
+from concur.protocols.raft.progress import (
+    LOSSES_MAX,
+    PROBE,
+    REPLICATE,
+    ROUNDS_MAX,
+    SNAPSHOT,
+    CatchUp,
+    Progress,
+)
 from concur.values import Map
 
 if TYPE_CHECKING:
@@ -164,6 +172,7 @@ class Replica(
 
     # Leader: replication.
     progress: tuple[Progress, ...] = ()
+    losses: Map[Name, int] = Map()  # resends to each follower since its `match` last rose
     term_start: int = 0  # index of this leader's first entry; earlier ones are inherited
     unordered_: ClassVar[tuple[str, ...]] = ("progress",)  # for symmetry reduction
 
@@ -301,6 +310,7 @@ class Replica(
         """Discard the leader's state, and reject the operator requests that are in progress."""
         self.end_lease()
         self.stop_heartbeats()
+        self.losses = Map()
         self.progress = ()
         self.change_pending = False
         self.cancel_timer("change")
@@ -846,8 +856,11 @@ class Replica(
             self.record_round_ack(m.name, m.round)
         old = p
         p = p.advance(m.index) if m.success else self.back_off(p, m)
+        if self.losses and p.match > old.match:
+            self.losses = self.losses.discard(p.name)
         if 0 < p.beat <= m.round and max(p.match, m.received) < p.due and p.state != SNAPSHOT:
             # Entries sent a whole heartbeat before this round are still missing: resend them.
+            self.losses = self.losses.put(p.name, min(self.losses.get(p.name, 0) + 1, LOSSES_MAX))
             p = Progress(p.name, PROBE, p.match, p.floor, p.floor + 1)
         if p.next <= self.log.last_index:
             p = self.send_appends(p)
@@ -956,6 +969,8 @@ class Replica(
             self.send_install_snapshot(p) if p.floor < base else p for p in self.progress
         )
         self.begin_round()
+        for lossy in [p for p in self.progress if self.losses.get(p.name) == LOSSES_MAX]:
+            self.repeat_first_entries(lossy)
         acked = self.acked
         self.progress = tuple(
             msgspec.structs.replace(p, sent=p.next - 1, due=p.sent, beat=self.round)
@@ -967,6 +982,12 @@ class Replica(
         p = self.progress_of(self.transfer.name) if self.transfer is not None else None
         if p is not None:
             self.invite_if_caught_up(p)  # repeat it, because TimeoutNow can be lost
+
+    def repeat_first_entries(self, p: Progress) -> None:
+        """Send the first unacknowledged entries again, unless the follower is silent or busy."""
+        is_heard = p.name in self.responsive_peers()
+        if is_heard and p.state != SNAPSHOT and not self.is_congested(server_of(p.name)):
+            self.send_appends(Progress(p.name, PROBE, p.match, p.floor, p.floor + 1))
 
     def send_round(self) -> None:
         if self.params.reads == "lease":
