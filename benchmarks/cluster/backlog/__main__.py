@@ -4,6 +4,9 @@ Each library gets a new store, a full queue and three workers, which nothing res
 three Concur nodes, which the workers find through SENTINEL. `redis` is one redis-server that syncs
 every write. It is killed twice for the same times, and then restarted once.
 
+Before that, on `raft`, the workers' node is killed, and their next one is frozen. The trial fails
+unless every worker goes on while that node stays down.
+
 Each job that did not run is listed with the keys that still hold it, or with the fault during which
 its neighbours in the queue ran. The exit status is 1 if neither applies, if a worker exited, or if
 the backlog ended before the faults did. BullMQ needs the modules of tests/serve/queues/package.json

@@ -3,9 +3,11 @@ const fs = require("node:fs");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Queue, Worker } = require("bullmq");
 
-const { JOBS_NODES, JOBS_SERVICE, JOBS_LEDGER, JOBS_MS } = process.env;
-const nodes = JSON.parse(JOBS_NODES);
-const connection = JOBS_SERVICE ? { sentinels: nodes, name: JOBS_SERVICE } : nodes[0];
+const { JOBS_NODES, JOBS_SERVICE: SERVICE, JOBS_LEDGER, JOBS_MS } = process.env;
+const NODES = JSON.parse(JOBS_NODES);
+const timeouts = { connectTimeout: 2000, sentinelCommandTimeout: 2000, socketTimeout: 15000 };
+let connection = { name: SERVICE, sentinels: NODES, ...timeouts };
+if (!SERVICE) connection = { ...NODES[0], ...timeouts };
 
 async function perform({ name }) {
   await sleep(Number(JOBS_MS));

@@ -2,10 +2,14 @@
 require "json"
 require "sidekiq"
 
-nodes = JSON.parse(ENV["JOBS_NODES"], symbolize_names: true)
-service = ENV["JOBS_SERVICE"]
+NODES = JSON.parse(ENV["JOBS_NODES"], symbolize_names: true)
+SERVICE = ENV["JOBS_SERVICE"]
 Redis.silence_deprecations = true
-Sidekiq.redis = service.empty? ? nodes[0] : {url: "redis://#{service}", sentinels: nodes}
+if SERVICE.empty?
+  Sidekiq.redis = NODES[0]
+else
+  Sidekiq.redis = {url: "redis://#{SERVICE}", sentinels: NODES}
+end
 
 class Perform
   include Sidekiq::Worker

@@ -1,9 +1,12 @@
-"""Fill one library's queue, work it off through three faults, and account for every job."""
+"""Fill one library's queue, work it off through faults, and account for every job."""
 
 import json
+import re
 import shutil
+import signal
 import sys
 import time
+from bisect import insort
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,6 +21,8 @@ HERE = Path(__file__).parent
 WORKERS = 3
 NEIGHBOURS, MARGIN_S = 4 * WORKERS, 1.0
 """A job left the queue while so many jobs on either side of it ran, give or take this time."""
+IN_HAND_MAX = 5
+"""A worker can run so many jobs without the store, since Celery prefetches."""
 COMMANDS = {
     "celery": [sys.executable, "-m", f"{__package__}.celery_app"],
     "rq": [sys.executable, "-m", f"{__package__}.rq_app"],
@@ -65,8 +70,6 @@ class Trial:
         self.library, self.store, self.job_ms = library, store, job_ms
         self.folder = folder.resolve()
         self.names = [f"job-{number:07}" for number in range(jobs)]
-        self.ledger = self.folder / "ledger"
-        self.ledger.touch()
         self.processes: list[Process] = []
         self.faults: dict[str, tuple[float, float]] = {}
 
@@ -77,17 +80,24 @@ class Trial:
             "the outage": lambda: self._kill(2, outage_s),
             "the rolling restart": self._restart_in_turn,
         }
+        if self.store.replicas > 1:
+            faults = {
+                "the dead node": lambda: self._lose_node(signal.SIGKILL, patience_s),
+                "the frozen node": lambda: self._lose_node(signal.SIGSTOP, patience_s),
+                **faults,
+            }
         command, jobs = COMMANDS[self.library], len(self.names)
         try:
             (listing := self.folder / "names").write_text("\n".join(self.names))
-            if (producer := self._spawn("producer", [*command, str(listing)], 0)).popen.wait():
+            if (producer := self._spawn("producer", [*command, str(listing)])).popen.wait():
                 raise ClusterError(f"the producer failed: {producer.last_log_line()}")
             if self.library == "sidekiq":
                 command = ["sidekiq", "--concurrency", "1", "--require", command[1]]
             began = time.time()
-            workers = [self._spawn(f"worker-{at}", command, at) for at in range(WORKERS)]
+            workers = [self._spawn(f"worker-{at}", command) for at in range(WORKERS)]
+            self._await_workers("after the start", patience_s)
             for number, (name, fault) in enumerate(faults.items(), 1):
-                self._await_jobs(number * jobs // 6, patience_s)
+                self._await_jobs(number * jobs // (2 * len(faults)), patience_s)
                 start = time.time()
                 fault()
                 self.faults[name] = start, time.time()
@@ -105,18 +115,45 @@ class Trial:
             for process in self.processes:
                 kill_group(process)
 
-    def _spawn(self, name: str, command: list[str], first: int) -> Process:
-        """Start a process that tries the nodes in turn, from number `first` on."""
+    def _spawn(self, name: str, command: list[str]) -> Process:
+        """Start a process, which records the jobs that it runs in a ledger of its own."""
+        ledger = self.folder / f"{name}.ledger"
+        ledger.touch()
         store = self.store
         nodes = [{"host": host, "port": port} for host, port in store.endpoints]
         variables = [
-            f"JOBS_NODES={json.dumps(nodes[first:] + nodes[:first])}",
+            f"JOBS_NODES={json.dumps(nodes)}",
             f"JOBS_SERVICE={store.configs[0].cluster if isinstance(store, RaftCluster) else ''}",
-            f"JOBS_LEDGER={self.ledger}", f"JOBS_MS={self.job_ms}", f"PYTHONPATH={HERE.parents[2]}",
+            f"JOBS_LEDGER={ledger}", f"JOBS_MS={self.job_ms}", f"PYTHONPATH={HERE.parents[2]}",
         ]  # fmt: skip
         process = Process(name, ["env", *variables, *command], self.folder / f"{name}.log")
         self.processes.append(process)
         return process
+
+    def _lose_node(self, how: signal.Signals, patience_s: float) -> None:
+        """Keep the workers' node down until each of them works through another."""
+        index = max(range(self.store.replicas), key=self._count_clients)
+        node = self.store.nodes[index]
+        node.popen.send_signal(how)
+        try:
+            self._await_workers(f"after {how.name} of {node.name}", patience_s)
+        finally:
+            node.kill()
+        self._restart(index)
+
+    def _count_clients(self, index: int) -> int:
+        info = send_raw(self.store.endpoints[index], b"INFO clients\r\nQUIT\r\n")
+        return int(re.findall(rb"connected_clients:(\d+)", info)[0])
+
+    def _await_workers(self, when: str, patience_s: float) -> None:
+        """Wait until every worker has fetched and run a new job. Raises ClusterError."""
+        needed = {name: len(lines) + IN_HAND_MAX for name, lines in self._ledgers().items()}
+        deadline = time.monotonic() + patience_s
+        while idle := [name for name, ran in self._ledgers().items() if len(ran) <= needed[name]]:
+            if time.monotonic() > deadline:
+                left = len(self.names) - len(self._runs())
+                raise ClusterError(f"{', '.join(idle)} made no progress {when}; jobs left: {left}")
+            time.sleep(0.5)
 
     def _kill(self, count: int, down_s: float) -> None:
         """Kill up to `count` nodes, of which one leads, and restart them after `down_s`."""
@@ -142,10 +179,17 @@ class Trial:
 
         wait_for("the restart", all_serve, START_S_MAX, store.nodes)
 
+    def _ledgers(self) -> dict[str, list[str]]:
+        """Return the complete lines of each worker's ledger."""
+        paths = sorted(self.folder.glob("worker-*.ledger"))
+        return {path.stem: path.read_text().split("\n")[:-1] for path in paths}
+
     def _runs(self) -> dict[str, list[float]]:
+        """Return the times at which each job has run, in order."""
         runs: dict[str, list[float]] = {}
-        for name, at in map(str.split, self.ledger.read_text().split("\n")[:-1]):
-            runs.setdefault(name, []).append(float(at))
+        for lines in self._ledgers().values():
+            for name, at in map(str.split, lines):
+                insort(runs.setdefault(name, []), float(at))
         return runs
 
     def _await_jobs(self, count: int, patience_s: float) -> None:

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Coroutine
 from typing import Any
 
-import grpc  # type: ignore[import-untyped]
+import grpc
 
 from benchmarks.cluster.harness.processes import ClusterError
 from concur.serve.etcd.schema import pb
