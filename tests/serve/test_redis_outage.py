@@ -162,6 +162,7 @@ def test_a_cut_off_node_releases_its_waiting_clients():
         ("SENTINEL GET-MASTER-ADDR-BY-NAME concur", b"*2", b"*-1"),
         ("SENTINEL GET-MASTER-ADDR-BY-NAME other", b"*-1", b"*-1"),
         ("SENTINEL MASTER other", b"-ERR No such", b"-ERR No such"),
+        ("SENTINEL CKQUORUM concur", b"+OK 1 usable", b"-NOQUORUM"),
         ("SENTINEL FAILOVER concur", b"-ERR unknown", b"-ERR unknown"),
     ],
 )

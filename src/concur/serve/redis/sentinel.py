@@ -15,7 +15,7 @@ from concur.serve.redis.resp import NIL_ARRAY, array, mapping, text
 if TYPE_CHECKING:
     from concur.serve.redis.connection import RespConnection
 
-_NAMED = (b"GET-MASTER-ADDR-BY-NAME", b"MASTER", b"SENTINELS", b"REPLICAS", b"SLAVES")
+_NAMED = (b"GET-MASTER-ADDR-BY-NAME", b"MASTER", b"SENTINELS", b"REPLICAS", b"SLAVES", b"CKQUORUM")
 
 
 class Sentinel:
@@ -40,6 +40,10 @@ class Sentinel:
             return found if is_known and not is_down else NIL_ARRAY[conn.protocol]
         if not is_known:
             raise CommandError(f"ERR No such master with that name, expected {self._name}")
+        if word == b"CKQUORUM":
+            if conn.gateway.outage.is_cut_off:
+                raise CommandError("NOQUORUM this node cannot reach a majority")
+            return b"+OK %d usable Sentinels. A majority can be reached\r\n" % (len(peers) + 1)
 
         def describe(name: str, host: str, port: int, flags: str, *more: object) -> bytes:
             fields = ("name", name, "ip", host, "port", port, "flags", flags, *more)
