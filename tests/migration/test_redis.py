@@ -7,12 +7,14 @@ import redis
 
 from concur.migration.redis_client import Server
 from concur.migration.report import CHANGED, DIFFERS, MARKER
+from concur.serve.local import free_ports
 from tests.cli.helpers import concur, concur_json, refused
 from tests.migration.servers import (
     concur_node,
     interrupt,
     meanwhile,
     redis_server,
+    running,
     secure_node,
     tls_query,
 )
@@ -230,3 +232,40 @@ def test_no_part_of_a_url_is_ignored_or_echoed(old, new, tail):
     line = refused("import", old.url.replace("//", "//:hunter2@") + tail, "--to", new.url)
     assert "SOURCE: expected" in line
     assert "hunter2" not in line
+
+
+def test_a_cache_is_copied_with_the_documented_permissions_and_a_warning(tmp_path):
+    user = "--user mover on >secret ~* +@read +info +time +select +function|list"
+    cache = f"--maxmemory 1gb --maxmemory-policy allkeys-lru {user}"
+    with (
+        redis_server(tmp_path / "old", *cache.split()) as old,
+        redis_server(tmp_path / "new", *user.split(), "+@write") as new,
+    ):
+        for line in ("XADD s * a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >"):
+            Store(old)(line)
+        url = "redis://mover:secret@127.0.0.1"
+        result = concur("import", f"{url}:{old}", "--to", f"{url}:{new}")
+    assert "verified 1 key from" in result.stdout
+    assert "evicts keys (allkeys-lru)" in result.stderr
+
+
+def test_a_wrong_source_gets_a_next_step(new, tmp_path):
+    with redis_server(tmp_path, "--requirepass", "secret") as port:
+        assert "password-file=" in refused("import", Store(port).url, "--to", new.url)
+        file = str(tmp_path / "backup")
+        assert "redis://" in refused("import", f"etcd://127.0.0.1:{port}", "--to", file)
+    (port,) = free_ports(1)
+    config = tmp_path / "sentinel.conf"
+    config.write_text(f"bind 127.0.0.1\nport {port}\n")
+    with running(tmp_path, port, "redis-server", config, "--sentinel"):
+        assert "SENTINEL MASTERS" in refused("import", Store(port).url, "--to", new.url)
+
+
+def test_a_cut_off_node_is_called_that(ours, new, monkeypatch):
+    monkeypatch.setattr(Server, "info", lambda _: {"role": "slave", "master_link_status": "down"})
+    assert "cannot reach a majority" in refused("export", new.url, "--from", ours.url)
+
+
+@pytest.mark.parametrize("to", ["127.0.0.1:2400", "[::1]:2400", "localhost", "127.0.0.1"])
+def test_an_address_is_not_taken_for_a_file(old, to):
+    assert "got an address" in refused("import", old.url.replace("redis", "etcd"), "--to", to)

@@ -6,15 +6,25 @@ from typing import Any
 
 import grpc
 
+from concur._internal.plural import counted
 from concur.embedded.store import Item
 from concur.migration.report import MARKER, Failed, Progress
-from concur.migration.urls import TIMEOUT_S, Url
+from concur.migration.urls import LOGIN_ADVICE, TIMEOUT_S, Url
 from concur.serve.etcd.schema import pb
 from concur.serve.net.addresses import join_address
 
 PAGE_KEYS = 500
 """With values of the largest size, a page stays below gRPC's limit of 2 GB."""
 _OPTIONS = ("grpc.max_receive_message_length", -1), ("grpc.enable_http_proxy", 0)
+
+
+def _advice(details: str) -> str:
+    """Return the next step to append to a gRPC error, if there is one."""
+    if "user name is empty" in details or "authentication failed" in details:
+        return f"; {LOGIN_ADVICE}"
+    if "failed to connect" in details:
+        return "; check that etcd serves this port, or use etcds:// for TLS or redis:// for Redis"
+    return ""
 
 
 class Server:
@@ -44,7 +54,7 @@ class Server:
             return self._send(method, **fields)
         except grpc.RpcError as error:
             if not had_token or error.code() != grpc.StatusCode.UNAUTHENTICATED:
-                raise Failed(f"{url}: {error.details()}") from None
+                raise Failed(f"{url}: {error.details()}{_advice(error.details())}") from None
         self._token = []
         return self(method, **fields)
 
@@ -69,7 +79,7 @@ class Server:
         start, done, more = b"\0", 0, True
         while more:
             page = self("KV/Range", key=start, range_end=b"\0", limit=PAGE_KEYS, revision=at)
-            progress(f"{doing}: {done:,} of {done + page.count:,} keys")
+            progress(f"{doing}: {done:,} of {counted(done + page.count, 'key')}")
             at = at or page.header.revision
             done += len(page.kvs)
             more = page.more

@@ -11,7 +11,7 @@ from redis.exceptions import NoPermissionError, ResponseError
 
 from concur.machines.redis import DATABASES
 from concur.migration.report import Failed
-from concur.migration.urls import TIMEOUT_S, Url
+from concur.migration.urls import LOGIN_ADVICE, TIMEOUT_S, Url
 
 SCAN_KEYS = 128
 _OF_SERVER = "INDEFINITE", "TRYAGAIN", "MISCONF", "BUSY ", "NOREPLICAS", "MASTERDOWN"
@@ -54,6 +54,8 @@ class Server:
         try:
             self._connection.send_packed_command(self._connection.pack_commands(commands))
             return [self._reply(command[0]) for command in commands]
+        except redis.AuthenticationError as error:
+            raise Failed(f"{self.url}: {str(error).rstrip('.')}; {LOGIN_ADVICE}") from None
         except (redis.RedisError, OSError) as error:
             raise Failed(f"{self.url}: {error}") from None
 

@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator
 from contextlib import closing
 
+from concur._internal.plural import counted
 from concur.errors import BadInput
 from concur.migration import report as rules
 from concur.migration.redis_client import Rejected, Server, run
@@ -24,16 +25,32 @@ def copy(source: Url, target: Url, report: Report, progress: Progress) -> None:
         _Copy(reader, writer, report, progress).run()
 
 
+def _unfit(info: dict[str, str]) -> str:
+    """Return why a server with this INFO cannot take part in a copy, or ""."""
+    if "sentinel_masters" in info:
+        return "is a Sentinel; use the address of its master, which SENTINEL MASTERS shows"
+    if info.get("cluster_enabled") == "1":
+        return "is in cluster mode; expected a server that has all keys"
+    if info.get("master_link_status") != "down":
+        return ""
+    if "master_host" in info:  # a Concur node has none
+        return "is a disconnected replica; use the address of its master"
+    return "cannot reach a majority of its cluster; check concur status, or use another node"
+
+
 class _Copy:
     def __init__(self, source: Server, target: Server, report: Report, progress: Progress) -> None:
         self.source, self.target, self.report, self.progress = source, target, report, progress
         self.modern = True
         for server in (source, target):
             info = server.info()
-            if info.get("cluster_enabled") == "1" or info.get("master_link_status") == "down":
-                raise BadInput(
-                    f"{server.url} is in cluster mode, or is a disconnected replica; expected a "
-                    "server that has all keys"
+            if why := _unfit(info):
+                raise BadInput(f"{server.url} {why}")
+            policy = info.get("maxmemory_policy", "noeviction")
+            if server is source and policy != "noeviction" and info.get("maxmemory") != "0":
+                report.notes.append(
+                    f"{source.url} evicts keys ({policy}), but Concur refuses writes when it is "
+                    "full; give cached keys a TTL, and set maxmemory"
                 )
             rules.check_unmarked(server.url, server("EXISTS", MARKER))
             self.modern &= not re.match(r"[0-6]\.", info.get("redis_version", ""))
@@ -74,7 +91,7 @@ class _Copy:
         sizes, count = server.sizes(), 0
         for number in filter(sizes.get, sizes):
             if number not in self.databases:
-                why = f"the target has no such database for its {sizes[number]:,} keys"
+                why = f"the target has no such database for its {counted(sizes[number], 'key')}"
                 self.report.problems[f"db{number}"] = why
                 continue
             for each in filter(None, (server, target)):
@@ -83,7 +100,7 @@ class _Copy:
                 own = sorted(names if number else names - {MARKER})
                 keys = [Key(name, server, target, self.modern) for name in own]
                 for _ in run([key.visit() for key in keys]):
-                    self.progress(f"{doing}: {count:,} of {sum(sizes.values()):,} keys")
+                    self.progress(f"{doing}: {count:,} of {counted(sum(sizes.values()), 'key')}")
                 count += len(keys)
                 for key in keys:
                     if key.is_hyperloglog and HYPERLOGLOG not in self.report.notes:

@@ -6,6 +6,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from concur._internal.plural import counted
 from concur.errors import BadInput
 from concur.migration.urls import Url
 
@@ -53,7 +54,7 @@ def check_empty(target: Url, keys: int) -> None:
     """Raise BadInput if there are `keys`. They may be the source's, so do not suggest deleting."""
     if keys:
         raise BadInput(
-            f"{target} has {keys:,} keys, expected an empty server that is not the source"
+            f"{target} has {counted(keys, 'key')}, expected an empty server that is not the source"
         )
 
 

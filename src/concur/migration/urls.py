@@ -10,6 +10,7 @@ from concur.serve.system.paths import expand
 
 PORTS = {"redis": 6379, "rediss": 6379, "etcd": 2379, "etcds": 2379}
 TLS_FILES = "cacert", "cert", "key"
+LOGIN_ADVICE = "give the credentials in the URL, as in [USER@]HOST:PORT?password-file=FILE"
 TIMEOUT_S = 90.0
 """The time to wait for one reply. A cluster without a majority reports that earlier."""
 

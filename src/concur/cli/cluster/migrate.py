@@ -1,12 +1,14 @@
 """`concur import` and `concur export`."""
 
 import os
+import re
 from itertools import islice
 from typing import Annotated
 
 import typer
 
 from concur._internal.extras import install_extra
+from concur._internal.plural import counted
 from concur._internal.text import shell_command
 from concur.cli.cluster.backup import say, warn
 from concur.cli.options import Json
@@ -37,6 +39,7 @@ concur export 'redis://127.0.0.1:6379?password-file=secret' --from redis://127.0
 concur export etcd://127.0.0.1:2379 --from etcd://127.0.0.1:2400 --reset-revisions{_COMMON}"""
 
 PROBLEMS_SHOWN, NAME_CHARACTERS = 50, 200
+_ADDRESS = re.compile(r".*://.*|[^/]*:\d+/?|localhost|\d+(\.\d+){3}")
 
 
 def import_data(
@@ -57,8 +60,11 @@ def import_data(
     versions and leases. The source is only read.
     """
     url = parse(source, "SOURCE")
-    if url.kind == "etcd" and "://" in to:
-        raise BadInput("--to: expected a file for concur restore, since only that keeps revisions")
+    if url.kind == "etcd" and _ADDRESS.fullmatch(to):
+        raise BadInput(
+            "--to: expected a file for concur restore, since only that keeps revisions, but got an "
+            "address; try --to etcd.backup, or put ./ before a file's name"
+        )
     return _run(url, to if url.kind == "etcd" else parse(to, "--to"), False, json)
 
 
@@ -125,7 +131,7 @@ def _run(source: Url, target: Url | str, reset: bool, json: bool) -> int:
     if json:
         print_json(report)
     elif report.done:
-        say(f"copied and verified {report.keys:,} keys from {source} to {target}")
+        say(f"copied and verified {counted(report.keys, 'key')} from {source} to {target}")
         if isinstance(target, str):
             say(f"Next, for each node: {shell_command('concur', 'restore', target)} --config FILE")
     elif report.marked:
