@@ -10,7 +10,10 @@ from concur.errors import BadInput
 from concur.machines.kv import Get, Put
 from concur.node import SECOND
 from concur.parts.follower_reads import WaitingRead
+from concur.parts.parameters import scaled_timeouts
 from concur.protocols import as_protocol
+from concur.search_hints import SearchContext
+from concur.simulate import networks
 from concur.simulate.case import Case, failures
 from concur.simulate.networks import Network
 from concur.simulate.swarm import ROLES_AT, ROLES_EVERY, draw_case
@@ -172,6 +175,7 @@ def test_a_campaign_catches_a_wrong_read_replica(kind, method, wrong, model):
         ('raft:reads=log,read_replicas=["r4"]', "all go to the leader"),
         ("raft:staleness_s=1", "expected read_replicas"),
         ("raft:staleness_s=soon", "expected a number"),
+        ("raft:read-replicas=1", "has no .read-replicas."),
         ('fast-paxos:witnesses=["r3"]', "need plain raft or multi-paxos"),
         ('two-phase-commit:raft__witnesses=["r3"]', "inside another protocol"),
     ],
@@ -222,3 +226,59 @@ def test_an_idle_witness_repeats_its_invitation_and_tries_another_voter(successo
     willing.add(successor)
     wait(run, 5)
     assert run.live.leader == successor
+
+
+@both
+@pytest.mark.parametrize("staleness_s", [0, 9])
+def test_a_read_replica_tells_its_clients_of_a_new_leader(kind, staleness_s):
+    run = started(kind(**ROLES, staleness_s=staleness_s), "r4")
+    latency_ms(run, Get("x"))
+    run.live.crash("r1")
+    wait(run, 4)
+    began = run.live.now
+    run.propose(Put("x", 2))
+    assert (run.live.now - began) / 1e6 == pytest.approx(4 + 110 + 60, rel=0.01)
+
+
+@pytest.mark.filterwarnings("ignore:no round trip between the zones")
+@pytest.mark.parametrize(("zone", "reader"), [("b", "r4"), ("c", "")])
+def test_a_read_replica_wins_a_tie_with_a_voter(zone, reader):
+    sites = tuple(f"virginia-{each}" for each in "abcb")
+    zones = replace(
+        networks.network("wan-3:zones=3"),
+        replica_regions=sites,
+        client_regions=(f"virginia-{zone}",),
+    )
+    run = Simulation(Raft(read_replicas=("r4",)), clients=1, network=zones)
+    run.propose(Put("x", 1))
+    for _ in range(8):
+        latency_ms(run, Get("x"))
+        assert run.live.places["c1"].node.reader == reader
+
+
+@both
+def test_a_far_read_replica_catches_up_with_timeouts_that_suit_the_voters(kind):
+    near = SearchContext(replicas=3, round_trip_s=0.002, client_round_trip_s=0.7)
+    timeouts = {name: values[0] for name, values in scaled_timeouts(kind(), near).items()}
+    one_way = ((10**6, 350 * 10**6), (350 * 10**6, 10**6))
+    network = Network(
+        name="far", regions=("a", "b"), one_way_ns=one_way, replica_regions=tuple("aaab")
+    )
+    protocol = kind(**ROLES, **timeouts, snapshot_every=2, lag_max=0)
+    run = Simulation(protocol, clients=1, network=network)
+    run.propose(Put("x", 1))
+    run.live.crash("r4")
+    for key in "abcdefgh":
+        run.propose(Put(key, key * 300_000))
+    wait(run, 3)
+    run.live.restart("r4")
+    wait(run, 15)
+    assert not run.live.places["r4"].node.replica_status().catching_up
+
+
+def test_the_first_local_read_does_not_wait_for_the_leader():
+    run = started(Raft(**ROLES, staleness_s=1), "r4")
+    wait(run, 2)
+    began = run.live.now
+    assert run.propose(Get("x")) == 1
+    assert (run.live.now - began) / 1e6 == pytest.approx(4 + 4, rel=0.05)

@@ -69,6 +69,7 @@ def test_the_command_and_the_node_files_have_the_roles(tmp_path):
     assert best.confirmed
     assert [loss.region for loss in best.row.losses] == ["ireland", "oregon", "tokyo", "virginia"]
     assert {at for loss in best.row.losses for at in loss.leaders} == {"ireland-a", "oregon-a"}
+    assert best.deployment.protocol.heartbeat_s < 0.15  # the voters decide it, not Tokyo
 
     command = shlex.split(search.result_.command.replace("--lose each-region", "--json --jobs 1"))
     (row,) = json.loads(subprocess.check_output([sys.executable, "-m", *command]))["rows"]

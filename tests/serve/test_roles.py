@@ -184,7 +184,7 @@ def test_a_node_without_roles_decodes_their_stored_messages(kind):
         (roles.ReadIndexReply(request, 4), b"\x93\xaeReadIndexReply" + encode(request) + b"\x04"),
         (roles.StaleRead("s", 1, b"", 2), b"\x95\xa9StaleRead\xa1s\x01\xc4\x00\x02"),
         (roles.FindNearest(1, 2), b"\x93\xabFindNearest\x01\x02"),
-        (roles.Nearby(1), b"\x92\xa6Nearby\x01"),
+        (roles.Nearby(1, "r2"), b"\x93\xa6Nearby\x01\xa2r2"),
     ]:
         assert codec_of(kind()).decode(data) == message
         assert message.feature_level == 4

@@ -34,6 +34,8 @@ ROLE_PARAMETERS = ("witnesses", "read_replicas", "staleness_s")
 STALENESS_S_MAX = 86_400
 CLOCK_RATE_MIN = 0.9
 """The bound on staleness holds while a replica's clock runs at least at this rate."""
+TIE_NS, TIE_SHARE = 300_000, 0.1
+"""Two round trips count as equal if they differ by less than this time plus this share."""
 
 _DRAWN = "a campaign draws the roles together, to suit the number of replicas"
 
@@ -56,11 +58,12 @@ class FindNearest(Message, frozen=True):
 
 
 class Nearby(Message, frozen=True):
-    """The answer to `FindNearest`."""
+    """The answer to `FindNearest`, with the sender's leader, or "" if it knows none."""
 
     feature_level: ClassVar[int] = QUOTAS
 
     number: Count
+    leader: str
 
 
 ROLE_MESSAGES = (ReadIndex, ReadIndexReply, StaleRead, FindNearest, Nearby)
@@ -261,12 +264,13 @@ class RoleReplica(FollowerReads[R]):
     def handle_find_nearest(self, source: str, m: FindNearest) -> None:
         is_current = self.is_following() if self.id in self.read_replicas else bool(self.leader)
         if self.feature_level >= QUOTAS and (is_current or self.is_within(m.staleness_ns)):
-            self.send(source, Nearby(m.number))
+            self.send(source, Nearby(m.number, self.leader))
 
 
 class RoleClient(Client[Any]):
     """A client that avoids witnesses, and first tries each read at its nearest replica, if that
-    is a read replica. While it reads, it looks for the nearest once in `retry_s`.
+    is a read replica. While it reads, it looks for the nearest once in `retry_s`. The answer
+    names the leader, whose loss the client would otherwise notice only when a write times out.
     """
 
     opts_in_ = (PeerDown,)
@@ -275,6 +279,8 @@ class RoleClient(Client[Any]):
     surveys: int = 0
     surveyed: int = 0  # the last survey that got an answer
     survey_ns: int = 0  # when the next is due
+    tied_until: int = 0  # the uptime until which an answer is as good as the first
+    hint: str = ""  # the leader that the reader last named
 
     @property
     def replicas(self) -> tuple[str, ...]:
@@ -301,6 +307,8 @@ class RoleClient(Client[Any]):
         elif operation.read and timeouts and self.params.staleness_s:
             self.survey()  # a read replica may serve it although there is no leader
             to = self.reader or to
+        elif self.reader:
+            self.survey()
         super()._send(operation, to, timeouts, hops)
 
     def send_read(self, to: str, read: Read) -> None:
@@ -324,7 +332,31 @@ class RoleClient(Client[Any]):
     def handle_nearby(self, source: str, m: Nearby) -> None:
         if self.surveyed < m.number <= self.surveys:
             self.surveyed = m.number
-            self.reader = source if source in self.params.read_replicas else ""
+            self.reader = ""
+            sent_ns = self.survey_ns - seconds(self.params.retry_s)
+            self.tied_until = self.uptime + TIE_NS + int(TIE_SHARE * (self.uptime - sent_ns))
+        is_nearest = m.number == self.surveyed and self.uptime < self.tied_until
+        if is_nearest and not self.reader and source in self.params.read_replicas:
+            self.reader = source
+            # A reader that is cut off keeps naming the old leader, so only a change is news.
+            if m.leader != self.hint and self._is_known(m.leader):
+                self.hint = m.leader
+                self.follow_leader(m.leader)
+            for operation in self.operations if self.params.staleness_s else ():
+                if operation.read and operation.attempts == 1 and operation.to != source:
+                    self._send(operation, to=source, hops=1)  # it was sent before this answer
+
+    def follow_leader(self, leader: str) -> None:
+        """Turn to `leader`, and redirect the requests that wait for its predecessor."""
+        previous = self.address("")
+        if leader == previous:
+            return
+        self.leader = leader
+        self.survey_ns = self.uptime
+        self.survey()  # it may be nearer than the reader
+        for operation in self.operations:
+            if operation.to == previous:
+                self._send(operation, to=leader, hops=1)
 
     def handle_reply(self, source: str, m: Reply) -> None:
         operation = self._find(m.session, m.seq) if source in self.params.read_replicas else None

@@ -151,11 +151,11 @@ def split_settings(text: str) -> tuple[str, dict[str, str]]:
 
     Raise BadInput if a key is repeated.
     """
-    match = re.fullmatch(r"(.*?):(\w+=.*)", text, re.DOTALL)
+    match = re.fullmatch(r"(.*?):([\w-]+=.*)", text, re.DOTALL)
     if match is None:
         return text, {}
     settings: dict[str, str] = {}
-    for part in re.split(r"[,:] ?(?=\w+=)", match[2]):  # not the comma in x=[0.1,0.2]
+    for part in re.split(r"[,:] ?(?=[\w-]+=)", match[2]):  # not the comma in x=[0.1,0.2]
         key, _, value = part.partition("=")
         if key in settings:
             raise BadInput(f"protocol {text!r}: {key} is given twice, expected once")

@@ -311,17 +311,22 @@ class _Space:
     ) -> Iterator[tuple[Protocol, dict[str, int]]]:
         """Yield each valid setting of a protocol, with the index of each parameter's value."""
         trip, one, base = arithmetic.round_trip_ms, want.candidate, want.candidate.protocol
-        regions += self.given.witnesses + self.given.read_replicas
+        readers = self.given.read_replicas
+        regions += self.given.witnesses
+        if not isinstance(base, RoleProtocol):  # ZooKeeper's timeouts also apply to its observers
+            regions += readers
+        # A read replica takes no part in elections. It is a client of the leader.
+        callers = *arithmetic.clients, *readers
         context = SearchContext(
             replicas=replicas,
             round_trip_s=max(trip[a][b] for a in regions for b in regions) / 1e3
             + self.given.costs.disk.sync_ns / 1e9,
-            client_round_trip_s=max(trip[c][r] for c in arithmetic.clients for r in regions) / 1e3,
+            client_round_trip_s=max(trip[c][r] for c in callers for r in regions) / 1e3,
             faults=self.limits.faults,
         )
         grid = base.search_space(context) if want.tunable else {}
         model = self.limits.consistency
-        may_lag = want.tunable and self.given.read_replicas and isinstance(base, RoleProtocol)
+        may_lag = want.tunable and readers and isinstance(base, RoleProtocol)
         if may_lag and model and (allowed := parse(model)).consistency.name == "bounded-staleness":
             grid["staleness_s"] = 0.0, allowed.parameter / 1e9
         grid |= _own(self.limits.param_grid, base)
