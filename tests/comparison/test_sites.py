@@ -7,6 +7,7 @@ from concur.comparison.compare import prepare
 from concur.comparison.placement import round_trip_ns
 from concur.errors import BadInput
 from concur.simulate.prices import GB, MONTH_S
+from tests.cli.helpers import concur
 
 pytestmark = pytest.mark.filterwarnings("ignore:no round trip between the zones")
 
@@ -195,3 +196,9 @@ def test_the_traffic_of_a_weak_protocol_includes_its_records_without_prices():
     ).rows  # fmt: skip
     received = sum(flow.bytes_per_s for flow in row.traffic if flow.target == "tokyo")
     assert received == pytest.approx(1000 * row.throughput, rel=0.15)
+
+
+@pytest.mark.parametrize("option", ["--witness", "--read-replicas"])
+def test_up_says_where_the_region_of_a_role_goes(option):
+    result = concur("up", "raft", "--network", "wan-3", option, "tokyo")
+    assert "--replica-regions" in result.output

@@ -21,7 +21,9 @@ POLL_S = 0.05
 class Nodes:
     """The cluster of `configs`. Its clients use the Python client, or the Redis `gateway`."""
 
-    in_flight_max, version = IN_FLIGHT_MAX, ""
+    in_flight_max = IN_FLIGHT_MAX
+    threads_per_message = 1
+    version = ""
 
     def __init__(
         self,

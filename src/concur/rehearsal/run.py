@@ -201,7 +201,7 @@ class Run:
                 before=before, settled=settled, write_outage_s=outage_s, lost=lose,
                 leader=delays.regions.get(await cluster.leader()), recovered=recovered,
                 failed=sum(region.failed for region in self.regions.values()),
-                late_ms=relays_ms + waited_ns / 1e6 / max(turns, 1),
+                late_ms=relays_ms + cluster.threads_per_message * waited_ns / 1e6 / max(turns, 1),
                 sync_ms=sync_ms(), bytes_per_s=traffic, first_leader=first_leader,
                 product=cluster.version, window_s=(settle_s, settle_s + seconds),
             )  # fmt: skip

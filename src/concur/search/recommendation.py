@@ -349,6 +349,8 @@ def _difference(found: SearchResult, other: Trial, best: Trial) -> str:
     exact = metric == "machines" or (metric in DOWNTIMES and best.row.losses)
     if not exact and not separated(best.row, other.row, metric):
         text += ", which is too close to rank" if best.row.spread else ", on one seed"
+        if other.row.machines < best.row.machines and not other.disturbed:
+            return f"{text}, and it needs fewer machines."
     if other.disturbed and not best.disturbed:
         return f"{text}, and a pause replaces its leader."
     return text + (

@@ -143,12 +143,13 @@ def up(
         ),
     ] = None,
     read_replicas: Annotated[
-        int,
+        str,
         CLUSTER.option(
             "For raft, multi-paxos and adaptive-log: extra nodes that follow the log without "
-            "voting, and serve reads."
+            "voting, and serve reads. They follow the voters in --replica-regions.",
+            "N",
         ),
-    ] = 0,
+    ] = "0",
 ) -> None:
     """Run a real cluster of processes on this machine, until Ctrl-C.
 
@@ -169,8 +170,8 @@ def up(
         if instance.name != "adaptive-log":
             raise BadInput(f"--from-search: applies to adaptive-log, not to {instance.label}")
         instance = warm_start(from_search, **{name: instance.get_params()[name] for name in named})
-    whole("--read-replicas", read_replicas, 0, REPLICAS_MAX)
-    _set_roles(instance, replicas, witness, read_replicas)
+    readers = _count_of_readers(read_replicas)
+    _set_roles(instance, replicas, witness, readers)
     instance.validate(replicas).check_spares(replicas, len(instance.read_replica_ids))
     whole("--port", port, 0, PORT_MAX)
     if machine is None:
@@ -180,7 +181,7 @@ def up(
     if port and machine not in ("redis", "coordination"):
         raise BadInput(f"--port {port}: the {machine} machine has no Redis port; omit --port")
     whole("--spares", spares, 0, REPLICAS_MAX - replicas)
-    spares += read_replicas or len(instance.read_replica_ids)
+    spares += readers or len(instance.read_replica_ids)
     where = _placed(network, one_way, replica_regions, client_regions, replicas + spares)
     regions = where.place_replicas(replicas + spares) if where else ("",) * (replicas + spares)
     regions = tuple(map(where.region_of, regions)) if where else regions
@@ -208,11 +209,30 @@ def up(
             shutil.rmtree(folder, ignore_errors=True)
 
 
+def _count_of_readers(text: str) -> int:
+    """Parse --read-replicas, for which `compare` takes regions. Raises BadInput."""
+    try:
+        count = int(text)
+    except ValueError:
+        raise BadInput(
+            f"--read-replicas: {text!r}, expected a count such as 1; list their regions after "
+            "the voters' in --replica-regions"
+        ) from None
+    whole("--read-replicas", count, 0, REPLICAS_MAX)
+    return count
+
+
 def _set_roles(protocol: Protocol, replicas: int, witness: str | None, readers: int) -> None:
     """Turn --witness and --read-replicas into parameters. Raises BadInput."""
     given: list[tuple[str, str, object]] = []
     if witness is not None:
-        given.append(("--witness", "witnesses", tuple(map(str.strip, witness.split(",")))))
+        names = tuple(map(str.strip, witness.split(",")))
+        if not all(name.removeprefix("r").isdecimal() for name in names):
+            raise BadInput(
+                f"--witness: {witness!r}, expected a node such as r3, which is in the third "
+                "region of --replica-regions"
+            )
+        given.append(("--witness", "witnesses", names))
     if readers and "spares_follow" in protocol.parameters:
         protocol.set_params(spares_follow=True)
     elif readers:

@@ -79,6 +79,8 @@ class Product(ABC):
     commands: ClassVar[tuple[type, ...]] = (kv.Get, kv.Put, kv.Delete, kv.Append, kv.Cas)
     has_sessions: ClassVar[bool] = False
     """Whether a timeout ends the connection, and the end of a connection fails its reads."""
+    threads_per_message: ClassVar[int] = 1
+    """About how many of a server's threads handle a message in turn. Each waits for a core."""
     in_flight_max = CALLS_MAX
 
     def __init__(self, protocol: Profile, delays: Delays, folder: Path) -> None:

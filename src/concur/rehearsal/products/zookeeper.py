@@ -99,6 +99,7 @@ class RealZooKeeper(Product):
 
     protocol: ZooKeeper
     has_sessions = True
+    threads_per_message = 4  # a selector, an I/O worker, and the request and commit processors
 
     @classmethod
     def command(cls) -> list[str]:
