@@ -48,8 +48,6 @@ LATENCY_STEPS = 50
 """Steps of the latency histogram for each factor of ten; each is 4.7 % wide."""
 KEEPING_UP = 0.95
 """A protocol that answers less than this share of the offered load is saturated."""
-TRAFFIC_REQUESTS = 2000
-"""The requests from which a second run estimates traffic that has no price."""
 QUEUED_SHARE_MAX = 0.002
 """If more requests than this wait for their client, the number of clients shows in the p99."""
 FLOOR_ERRORS = 2.5
@@ -241,10 +239,6 @@ def _simulate(task: Task) -> tuple[Measurement, Measurement]:
         if given.network.shared_links:
             return checked, measurement(record=False).run(given.workload, **load)
         if len(given.network.regions) > 1 and not task.lost:
-            if not (given.prices or task.schedule.faults or isinstance(given.workload, Recorded)):
-                # No verdict depends on this traffic, and the load is steady: a sample suffices.
-                sample_s = max(TRAFFIC_REQUESTS / max(checked.metrics_["throughput"], 1), 2)
-                load["seconds"] = min(seconds, given.warmup_s + sample_s)
             loaded = measurement(record=False, check_every=0, visibility=False)
             checked.traffic_ = loaded.run(given.workload, **load).traffic_
     return checked, checked
