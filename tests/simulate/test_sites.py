@@ -2,8 +2,10 @@
 
 import pytest
 
+from concur import Raft
 from concur.comparison.measurement import Measurement
 from concur.errors import BadInput, InputWarning
+from concur.protocols.raft.replica import Replica
 from concur.serve.net.frames import HEADER_BYTES
 from concur.simulate import Simulation, Traffic, network, read_prices, replay
 from concur.simulate.links import SharedLink
@@ -154,3 +156,32 @@ def test_the_rows_of_a_table_are_grouped_by_the_start_of_their_names(tmp_path):
 def test_a_simulation_has_no_cost():
     with pytest.raises(BadInput, match="use compare"):
         Simulation("raft").score("cost_per_month")
+
+
+def congested(read, protocol, transport=None):
+    net = read("shared_bandwidth_mbit_s = 0.1", transport=transport)
+    sim = Simulation(protocol, replicas=3, clients=4, network=net)
+    sim.run("uniform:value_bytes=5000,keys=5,rate=20", seconds=2)
+    assert sim.world_.count["failures behind a congested shared link"]
+    return [violation.property for violation in sim.violations_]
+
+
+@pytest.mark.parametrize(
+    ("protocol", "transport"), [("raft", None), ("zab", None), ("zab", "fair"), ("etcd", None)]
+)
+def test_congestion_is_no_violation(read, protocol, transport):
+    assert congested(read, protocol, transport) == []
+
+
+class StuckReplica(Replica):
+    def admit(self, source, m):
+        if self.uptime < 2e9:
+            super().admit(source, m)
+
+
+class Stuck(Raft):
+    replica = StuckReplica
+
+
+def test_congestion_does_not_hide_a_protocol_that_is_stuck(read):
+    assert congested(read, Stuck()) == ["every_command_completes_after_healing"]

@@ -5,6 +5,7 @@ answered within the liveness bound. Six kinds of failure are not the protocol's 
 
 * **Overload.** A request that a full queue rejects is not a violation. Neither is one that times
   out while queues are full and other requests are answered, or while a shared link is congested.
+  After the load, such a link loses its limit, and a lone write and a lone read must succeed.
 * **A narrow pipeline.** If `batch_max` times `pipeline_max` is below the number of clients, writes
   take turns. One may time out while the others are answered slowly enough to explain its wait.
 * **Conflicts.** A transaction that aborted too often has its answer. A lock that is never released
@@ -120,6 +121,27 @@ class Liveness:
         what = f"has no answer after {_s(self.world.now - sent_ns)}"
         if not self._was_congested(sent_ns):
             self._report(client, command, sent_ns, what)
+
+    def end_congestion(self) -> bool:
+        """If a shared link has been congested, let messages bypass all of them, and return True."""
+        if not self._congested_until_ns:
+            return False
+        world = self.world
+        drained_ns = max(link.free_at for link in world.shared_links.values())
+        for shared in world.shared_links.values():
+            shared.free_at = 0
+        for link in [link for link in world.links() if link.shared is not None]:
+            link.shared = None
+            if link.stream:  # or it would stay behind its backlog
+                link.last = 0
+                world.block([(link.source, link.target)])
+                world.unblock([(link.source, link.target)])
+        if world.transport is not None:  # it keeps a stream's order across a break
+            world.run(max(drained_ns, world.now))
+        self._congested_until_ns = world.now
+        self._first_failure_ns.clear()
+        self.had_backlog = True
+        return True
 
     def _was_congested(self, sent_ns: int) -> bool:
         for link in self.world.shared_links.values():

@@ -383,6 +383,8 @@ class Simulation:
         self._await_answers(world, load, end_ns)
         if not load.bound_ns or world.violations:
             return
+        if load.liveness.end_congestion():
+            world.run(world.now + load.bound_ns)
         if self.schedule_.lasting:
             self._let_faults_settle(world, load)
         may_be_locked = self.schedule_.faults and load.liveness.had_conflicts
