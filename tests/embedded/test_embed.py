@@ -283,7 +283,7 @@ def test_a_signal_handler_can_close_the_node_in_the_middle_of_a_call(monkeypatch
 def test_a_watch_asks_the_leader_that_the_last_reply_named_first():
     local = Mock(leader="c", poll=AsyncMock(return_value=None))
     connection = TcpConnection(None, 1, str)
-    connection.client = Mock(leader="b", replicas=("a", "b", "c"), local=local)
+    connection.client = Mock(leader="b", serving=("a", "b", "c"), local=local)
     connection.open()
     asyncio.run(connection.poll(None, timeout_s=1))
     assert local.poll.call_args.args[1] == ["c", "a", "b"]

@@ -32,7 +32,7 @@ FOUND = {
     "rollback-in-a-run-unnoticed": ("no stop", "raft r 3 bootstrap 1 roll-back:1"),
     "settings-unshared": (
         "lost write",
-        "multi-paxos db 3 init 247 edit-parameters:961 partition:551 fail-resolver:968 "
+        "multi-paxos db 3 init 252 edit-parameters:961 partition:551 fail-resolver:968 "
         "partition:86",
     ),
     "moved-journal-unnoticed": ("lost write", "epaxos db 1 bootstrap 40 move-live-storage:553"),

@@ -122,6 +122,7 @@ def test_a_failed_sync_stops_the_node_whoever_waits_for_it(cluster, monkeypatch)
     def fail(file):
         raise OSError(errno.EIO, "lost")
 
+    site.wait(1)  # so that no earlier sync is under way
     leader.process.sync_s = 60.0
     monkeypatch.setattr(server.store.disk, "sync", fail)
     monkeypatch.setattr(server.syncer, "run", lambda steps: None)
@@ -187,6 +188,7 @@ def test_a_large_reserve_is_freed_in_steps(cluster, monkeypatch):
     site, leader, *_ = cluster
     reserve, changes = leader.process.server.store.disk.reserve, []
     monkeypatch.setattr(reserve, "adjust", changes.append)
+    monkeypatch.setattr(type(reserve), "adjust", lambda self, by: None)  # or the others write 3 GB
     monkeypatch.setattr(type(reserve), "size", 3 << 30)
     site.wait(1)
     assert set(changes) == {-fullness.RESERVE_STEP_BYTES}

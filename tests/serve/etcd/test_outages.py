@@ -76,7 +76,7 @@ def test_a_node_that_is_cut_off_serves_no_state_without_a_write_that_it_acknowle
     async def main():
         async with served(tmp_path, 2, no_leader_s=0.2) as nodes:
             await nodes.cluster.crash("r2")
-            nodes.gateway().replica.revision += 1
+            nodes.gateway().replica.revision = 100
             await until(lambda: not nodes.gateway().is_led)
             read = (await nodes.grpc()).start("Range", key=b"k", serializable=True)
             assert await read.end() == NO_LEADER
