@@ -82,6 +82,13 @@ def test_concurs_own_bytes_are_as_predicted(rate):
         assert found.bytes_per_s[region] == pytest.approx(expected.bytes_per_s[region], rel=0.15)
 
 
+def test_zookeepers_predicted_replies_carry_the_records():
+    load = "ycsb-c:rate=20,keys=5,value_bytes=1000"
+    given = setting(network="wan-5", workload=load, clients=1, client_regions="oregon")
+    sent = predict(deployment("zookeeper"), given).bytes_per_s
+    assert sum(to.get("oregon", 0) for to in sent.values()) == pytest.approx(22_000, rel=0.15)
+
+
 def test_a_relay_counts_each_direction_and_holds_the_data_of_a_cut_link():
     async def double(streams):
         streams[1].write(2 * await streams[0].readexactly(3))

@@ -90,6 +90,7 @@ def predict(
             deployment.protocol, replicas=len(placement.replicas), clients=given.clients,
             network=placement.on(given.network), machine=given.machine, seed=seed,
             costs=given.costs, check_s_max=given.check_s_max,
+            record=not deployment.protocol.serves_preloaded,  # a weak model then gets the records
         ).run(given.workload, seconds=to_s, warmup_s=from_s)  # fmt: skip
         samples = done.samples_
         rates += [(t.source, t.target, t.bytes_per_s / len(seeds)) for t in done.traffic_]
