@@ -127,7 +127,7 @@ campaign: env-dev
 	$(BIN)/concur simulate raft --workload redis-queues:think_s=0.05 --faults all \
 	  --seeds $(CAMPAIGN_SEEDS) --jobs -1
 
-# See docs/explanation/lifecycle-campaign.md. The minutes are CPU time, of all jobs together.
+# See tests/lifecycle/README.md. The minutes are CPU time, of all jobs together.
 LIFECYCLE_MINUTES ?= 20
 LIFECYCLE_SEEDS ?= 0:
 LIFECYCLE_PROTOCOLS ?= raft multi-paxos epaxos virtual-log

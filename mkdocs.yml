@@ -40,6 +40,7 @@ nav:
       - Run a cluster: cluster.md
       - Check a history: check.md
       - Add a protocol: add-a-protocol.md
+      - Add one without a log: add-a-register.md
   - Gallery:  # docs/generated.py adds a page for each example
       - Overview: gallery.md
   - Lessons:
@@ -148,7 +149,5 @@ nav:
       - Storage: explanation/storage.md
       - Honu's storage: explanation/honu-log.md
       - Divergence: explanation/divergence.md
-      - Histories explained: explanation/explained.md
       - Campaigns: explanation/campaigns.md
-      - Lifecycle campaign: explanation/lifecycle-campaign.md
       - Rejected designs: explanation/rejected.md
