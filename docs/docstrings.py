@@ -9,6 +9,7 @@ from typing import Any
 import griffe
 
 from concur import Protocol, aio, embedded
+from concur.base import listed_parameters
 from concur.embedded import blocking
 from concur.embedded.proxies import FORMS
 
@@ -116,7 +117,7 @@ def _describe_protocol(obj: Any, kind: type[Protocol]) -> None:
     shared = _shared(obj)
     written = {row.name: row.description for row in _rows(obj) if row.name not in shared}
     rows, signature = [], [griffe.Parameter("self")]
-    for name, declared in kind.parameters.items():
+    for name, declared in listed_parameters(kind).items():
         meaning = written.get(name) or f"{declared.doc[:1].upper()}{declared.doc[1:]}."
         meaning += f" {declared.describe_scope().capitalize()}."
         default = repr(declared.default)

@@ -46,6 +46,9 @@ _WEAK_READS = ("sequential", "causal", "eventual")
 
 NO_INNER_ROLES = "witnesses, read_replicas and staleness_s do not work inside another protocol"
 
+COMMON_PARAMETERS = ("reads", "election_timeout_s", "heartbeat_s", "deadline_s", "batch_max")
+"""The parameters that users set most often, and that documentation therefore lists first."""
+
 Scope = Literal["node", "cluster"]
 
 
@@ -279,6 +282,20 @@ class _Described:
     """Tells type checkers about the keyword-only `__init__` that the parameters define."""
 
 
+class _Signature:
+    """Tells `inspect.signature`, and so `help` and notebooks, about the same `__init__`."""
+
+    def __get__(self, protocol: object, kind: "type[Protocol]") -> inspect.Signature | None:
+        if protocol is not None or kind.__init__ is not Protocol.__init__:
+            return None  # `inspect` then reads the method that the subclass has written
+        keyword = inspect.Parameter.KEYWORD_ONLY
+        parameters = [
+            inspect.Parameter(name, keyword, default=declared.default, annotation=declared.kind)
+            for name, declared in listed_parameters(kind).items()
+        ]
+        return inspect.Signature(parameters)
+
+
 class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     """The model checker's configuration, as passed to `interchangeable` and `tells_time`.
 
@@ -323,6 +340,7 @@ class Protocol(_Described):
     """The defaults that differ in a real cluster, by parameter. They select the variant that runs
     without special hardware, and timeouts that suit processes."""
     parameters: ClassVar[dict[str, Parameter]] = {}
+    __signature__ = _Signature()
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
@@ -769,6 +787,13 @@ class Protocol(_Described):
 
 REPLICAS_MAX = 1000
 """A larger number of replicas is taken for a typing error."""
+
+
+def listed_parameters(protocol: type[Protocol]) -> dict[str, Parameter]:
+    """Return the parameters in the order for readers: common ones, its own, then inherited ones."""
+    names = (*COMMON_PARAMETERS, *(name for kind in protocol.__mro__ for name in vars(kind)))
+    declared = protocol.parameters
+    return {name: declared[name] for name in names if name in declared} | declared
 
 
 def parse_parameter(protocol: type[Protocol], text: str) -> tuple[str, Any]:

@@ -1,11 +1,14 @@
 """Protocols are descriptions: parameters, clone, nesting, constraints, tags, repr."""
 
+import inspect
 import pickle
+import pydoc
 from typing import Any
 
 import pytest
 
-from concur.base import Protocol, Role, Tags, parameter, parse_parameter
+from concur import Raft
+from concur.base import COMMON_PARAMETERS, Protocol, Role, Tags, parameter, parse_parameter
 from concur.errors import BadInput
 from concur.messages import Message
 from concur.node import Node, on
@@ -212,3 +215,23 @@ def test_a_typed_parameter_is_read_as_json_or_else_as_a_string() -> None:
     for wrong in ("mode", "speed=1"):
         with pytest.raises(BadInput, match="expected NAME=VALUE"):
             parse_parameter(Inner, wrong)
+
+
+def test_the_signature_lists_common_then_own_then_inherited_parameters():
+    class Mine(Raft):
+        fanout: int = parameter(default=2)
+        heartbeat_s = 0.2
+
+    found = inspect.signature(Mine).parameters
+    assert list(found)[: len(COMMON_PARAMETERS) + 1] == [*COMMON_PARAMETERS, "fanout"]
+    assert {name: each.default for name, each in found.items()} == Mine().get_params()
+    assert "Mine(*, reads: str = 'quorum', " in f"Mine{inspect.signature(Mine)}"
+    assert "fanout: int = 2" in pydoc.render_doc(Mine)
+
+
+def test_a_written_constructor_keeps_its_signature():
+    class Leased(Raft):
+        def __init__(self, reads="lease", **params):
+            super().__init__(reads=reads, **params)
+
+    assert str(inspect.signature(Leased)) == "(reads='lease', **params)"

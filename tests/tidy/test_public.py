@@ -1,5 +1,6 @@
 """The API reference documents exactly the public names, and the manual imports only those."""
 
+import inspect
 import re
 
 import griffe
@@ -115,5 +116,6 @@ def test_a_cited_page_becomes_a_link_except_in_an_example():
 
 def test_a_protocol_shows_its_declared_parameters():
     raft = completed("concur.protocols.raft", 'class Raft:\n    """Raft."""')["Raft"]
-    assert list(rows(raft)) == [each.name for each in raft.parameters][1:] == list(Raft.parameters)
+    names = list(inspect.signature(Raft).parameters)
+    assert list(rows(raft)) == [each.name for each in raft.parameters][1:] == names
     assert rows(raft)["reads"] == ("one of 'quorum', 'lease', 'log'", "'quorum'")

@@ -9,6 +9,7 @@ import msgspec
 import typer
 
 from concur._internal.text import shell_command
+from concur.base import listed_parameters
 from concur.cli.options import Json, plain_parameters
 from concur.cli.terminal import out, print_json, say
 from concur.errors import BadInput
@@ -137,7 +138,7 @@ def _print(protocol: "Protocol") -> None:
 
     from concur._internal.card import traits
 
-    console, parameters = out(), type(protocol).parameters
+    console, parameters = out(), listed_parameters(type(protocol))
 
     def indented(text: str, by: int, style: str = "") -> None:
         console.print(Padding(text, (0, 0, 0, by), expand=False), style=style)
