@@ -234,104 +234,132 @@ class Simulation:
             workload.run_on(self, faults, seconds)
             return self
         net, specification = self._resolve()
-        if workload is None:
-            plain = needs_registers(self.protocol.tags.consistency)
-            has_preset = any(known.name == specification.name for known in all_machines())
-            subject = specification.name if has_preset else specification
-            workload = default_workload(subject, plain=plain, protocol=self.protocol)
-        requests = _workload(workload, specification)
-        require_served(self.protocol, requests)
+        requests = self._requests(workload, specification)
         between("seconds", seconds, 0.0, SECONDS_MAX)
         between("warmup_s", warmup_s, 0.0, seconds)
         whole("clients", self.clients, 1, CLIENTS_MAX)
         _require_commands_of(specification, requests, self.clients, self.seed)
-        self.history_ = History(specification.name)
-        history = self.history_ if self.record else None
-        spares = self.count_spares(faults)
         if regions := requests.client_regions(self.clients):  # a trace places its clients
             net = structs.replace(net, client_regions=tuple(map(net.region, regions)))
-        preload = preload and self._may_preload()
-        replicated = preloaded(specification, requests, history) if preload else specification
-        self.preloaded_, records = replicated is not specification, len(self.history_)
-        self._revisions = Revisions(replicated) if requests.translated and self.record else None
-        replicated = self._revisions.machine if self._revisions else replicated
+        spares = self.count_spares(faults)
+        replicated = self._begin_history(specification, requests, preload)
+        records = len(self.history_)
         world = self.world_ = self._world(net, replicated, recorder, spares)
-        tags = self.protocol.tags
-        if world.serving is not None:  # random lies include twins, which cannot have a gateway
-            tags = structs.replace(tags, tolerates=tuple(t for t in tags.tolerates if t != LIES))
-        self.schedule_ = schedule(
-            faults,
-            seed=self.seed,
-            world=world,
-            seconds=seconds,
-            tags=tags,
-            region=net.region,
-        )
-        # Behind a gateway, a client cannot leave a sick replica, so it has no liveness to check.
-        is_random = isinstance(faults, str) and faults.strip() in RANDOM
-        has_phase = self.schedule_.core or self.schedule_.lies
-        if is_random and not has_phase and world.serving is None:
-            self.schedule_ = self._with_liveness_phase(self.schedule_, world)
-        world.add_twins(self.schedule_)
-        self.schedule_ = apply_settings(faults, self.schedule_, world, self.replicas)
-        self._anarchy = None
-        if self.schedule_.lies and isinstance(self.protocol, CrossFaultTolerant):
-            self._anarchy = Anarchy(world, self.protocol)
+        self._plan_faults(world, faults, seconds)
         if recorder is not None:
             recorder.begin(self, requests, self.schedule_, seconds, warmup_s)
-        world.crashes = bool(self.schedule_.faults or self.schedule_.core)
-        world.tiers = tiers_of(self.protocol, world.config, wiped=True)
-        monitor = Monitor(world) if self.schedule_.heal_at_s and self.check_every else None
-        self._monitor = monitor
+        self._monitor = Monitor(world) if self.schedule_.heal_at_s and self.check_every else None
         self._start(world)
-        origin_ns, round_trip_ns = world.now, world.round_trip_max_ns()
-        end_ns = origin_ns + round(seconds * SECOND)
-        faults = self.schedule_.delayed(origin_ns / SECOND)
-        world.apply(faults)
-        outage_ns = shortest_outage_ns(round_trip_ns)
-        self.samples_ = Samples(origin_ns + round(warmup_s * SECOND), end_ns, outage_ns)
-        healed_ns, bound_ns = round(faults.heal_at_s * SECOND), round(self.liveness_s * SECOND)
-        load = Load(
-            world,
-            requests,
-            specification,
-            until_ns=end_ns,
-            history=history,
-            samples=self.samples_,
-            liveness=Liveness(world, self.samples_, healed_ns, bound_ns, round_trip_ns),
-        )
+        load = self._load(requests, specification, seconds, warmup_s)
         if isinstance(self.protocol, Profile):
-            if self.protocol.resets:
-                reset_connections(world)
-            count_wire_bytes(world, self.protocol)
-            if self.protocol.tags.consistency == "sequential":
-                self._log_order = LogOrder(world)
+            self._model_product(world, self.protocol)
         self._measure(world, load)
         load.finish()
-        converged = None
-        if self.protocol.tags.consistency == "eventual" and self.record and not world.violations:
-            wait_ns = bound_ns or round(LIVENESS_S * SECOND)
-            converged = check_convergence(world, specification, self.history_, wait_ns)
-        self.violations_: tuple[Violation, ...] = tuple(world.violations)
-        self.violations_ += tuple(monitor.violations.values()) if monitor else ()
-        self.verdict_ = self._check(specification, check)
-        if records:  # the load phase did not go through the protocol
-            self.verdict_ = self.verdict_.resting_on(max(self.verdict_.completed - records, 0))
-        # Writes that all timed out prove nothing, but the replicas must still agree on them.
-        is_vacuous = self.verdict_.reason == NOTHING_COMPLETED
-        if converged is not None and (
-            self.verdict_.valid is True or (is_vacuous and converged.valid is False)
-        ):
-            self.verdict_ = structs.replace(
-                converged, operations=self.verdict_.operations, completed=self.verdict_.completed
-            )
-        self._label_anarchy(specification)
+        self._judge(specification, check, records)
         self.coverage_ = load.coverage() | dict(world.count)
         self.downtime_ = self._downtime(world, requests.open_loop)
         self.metrics_ = self.samples_.metrics() | self.downtime_.metrics()
         if recorder is not None:
             recorder.end(self)
         return self
+
+    def _requests(
+        self, chosen: "FilePath | Workload | Frame | None", specification: "Machine[Any, Any]"
+    ) -> Workload:
+        """Return the chosen or the default workload. Raises BadInput if it cannot be served."""
+        if chosen is None:
+            plain = needs_registers(self.protocol.tags.consistency)
+            has_preset = any(known.name == specification.name for known in all_machines())
+            subject = specification.name if has_preset else specification
+            chosen = default_workload(subject, plain=plain, protocol=self.protocol)
+        if isinstance(chosen, Workload):
+            requests = chosen.on(specification)
+        else:
+            requests = workload(chosen, on=specification)
+        require_served(self.protocol, requests)
+        return requests
+
+    def _begin_history(
+        self, specification: "Machine[Any, Any]", requests: Workload, preload: bool
+    ) -> "Machine[Any, Any]":
+        """Start `history_` with the load phase, and return the machine that the replicas run."""
+        self.history_, replicated = History(specification.name), specification
+        if preload and self._may_preload():
+            replicated = preloaded(specification, requests, self.history_ if self.record else None)
+        self.preloaded_ = replicated is not specification
+        self._revisions = Revisions(replicated) if requests.translated and self.record else None
+        return self._revisions.machine if self._revisions else replicated
+
+    def _plan_faults(self, world: World, faults: "str | Schedule", seconds: float) -> None:
+        """Draw `schedule_`, and prepare the world for it."""
+        tags, region = self.protocol.tags, world.network.region
+        if world.serving is not None:  # random lies include twins, which cannot have a gateway
+            tags = structs.replace(tags, tolerates=tuple(t for t in tags.tolerates if t != LIES))
+        drawn = schedule(
+            faults, seed=self.seed, world=world, seconds=seconds, tags=tags, region=region
+        )
+        # Behind a gateway, a client cannot leave a sick replica, so it has no liveness to check.
+        is_random = isinstance(faults, str) and faults.strip() in RANDOM
+        if is_random and not (drawn.core or drawn.lies) and world.serving is None:
+            drawn = self._with_liveness_phase(drawn, world)
+        world.add_twins(drawn)
+        self.schedule_: Schedule = apply_settings(faults, drawn, world, self.replicas)
+        self._anarchy = None
+        if self.schedule_.lies and isinstance(self.protocol, CrossFaultTolerant):
+            self._anarchy = Anarchy(world, self.protocol)
+        world.crashes = bool(self.schedule_.faults or self.schedule_.core)
+        world.tiers = tiers_of(self.protocol, world.config, wiped=True)
+
+    def _load(
+        self, requests: Workload, machine: "Machine[Any, Any]", seconds: float, warmup_s: float
+    ) -> Load:
+        """Schedule the faults and `samples_` from now on, and return the clients' load."""
+        world = self.world_
+        origin_ns, round_trip_ns = world.now, world.round_trip_max_ns()
+        end_ns = origin_ns + round(seconds * SECOND)
+        faults = self.schedule_.delayed(origin_ns / SECOND)
+        world.apply(faults)
+        outage_ns = shortest_outage_ns(round_trip_ns)
+        self.samples_: Samples = Samples(origin_ns + round(warmup_s * SECOND), end_ns, outage_ns)
+        healed_ns, bound_ns = round(faults.heal_at_s * SECOND), round(self.liveness_s * SECOND)
+        return Load(
+            world,
+            requests,
+            machine,
+            until_ns=end_ns,
+            history=self.history_ if self.record else None,
+            samples=self.samples_,
+            liveness=Liveness(world, self.samples_, healed_ns, bound_ns, round_trip_ns),
+        )
+
+    def _model_product(self, world: World, profile: Profile) -> None:
+        if profile.resets:
+            reset_connections(world)
+        count_wire_bytes(world, profile)
+        if profile.tags.consistency == "sequential":
+            self._log_order = LogOrder(world)
+
+    def _judge(self, specification: "Machine[Any, Any]", check: bool, records: int) -> None:
+        """Set `violations_` and `verdict_`. The history begins with `records` preloaded writes."""
+        world, converged = self.world_, None
+        if self.protocol.tags.consistency == "eventual" and self.record and not world.violations:
+            wait_ns = round((self.liveness_s or LIVENESS_S) * SECOND)
+            converged = check_convergence(world, specification, self.history_, wait_ns)
+        monitored = self._monitor.violations.values() if self._monitor else ()
+        self.violations_: tuple[Violation, ...] = (*world.violations, *monitored)
+        verdict = self._check(specification, check)
+        if records:  # the load phase did not go through the protocol
+            verdict = verdict.resting_on(max(verdict.completed - records, 0))
+        # Writes that all timed out prove nothing, but the replicas must still agree on them.
+        is_vacuous = verdict.reason == NOTHING_COMPLETED
+        if converged is not None and (
+            verdict.valid is True or (is_vacuous and converged.valid is False)
+        ):
+            verdict = structs.replace(
+                converged, operations=verdict.operations, completed=verdict.completed
+            )
+        self.verdict_ = verdict
+        self._label_anarchy(specification)
 
     def _may_preload(self) -> bool:
         # A weaker model may order the load phase's writes last, which would excuse stale reads.
@@ -582,14 +610,6 @@ class Simulation:
             check_every=self.check_every,
             recorder=recorder,
         )
-
-
-def _workload(
-    chosen: "FilePath | Workload | Frame", specification: "Machine[Any, Any]"
-) -> Workload:
-    if not isinstance(chosen, Workload):
-        return workload(chosen, on=specification)
-    return chosen.on(specification)
 
 
 def _require_commands_of(

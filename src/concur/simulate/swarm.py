@@ -18,7 +18,7 @@ from concur._internal.rng import Stream
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.faults.episodes import failover_s
-from concur.faults.schedule import MIXED
+from concur.faults.schedule import MIXED, Schedule
 from concur.histories.declared import needs_registers
 from concur.machines import all_machines
 from concur.machines.kv import Scan
@@ -39,6 +39,8 @@ from concur.simulate.parameters import (
 )
 from concur.workloads import PLAIN, default_workload, transactional_workload, workload
 from concur.workloads.commands import every_command
+
+Filter = Callable[[Any], bool] | None
 
 REPLICAS = (2, 3, 3, 3, 3, 3, 3, 4, 5, 5)
 CLIENTS = (1, 2, 3, 4, 4, 6, 6, 8)
@@ -199,142 +201,173 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
     from its default is kept too, as is any `faults` other than "all". Each setting has its own
     random stream, so fixing one changes only the settings derived from it.
     """
-    protocol = case.protocol.clone()
-    given, declared = protocol.get_params(), parameters_to_draw(protocol)
-    free = {
-        name: each
-        for name, each in declared.items()
-        if given[name] == each.default and {name, name.partition("__")[0]}.isdisjoint(fixed)
-    }
-
-    faults = _faults(case) if case.faults == "all" else case.faults
-    # Given values must stay, and a protocol that leaves a scope undeclared has claimed nothing.
-    may_differ = all(
-        each.scope == "cluster" or (each.scope and name in free) for name, each in declared.items()
+    draw = _Draw(case, fixed)
+    where, base_s = draw.timing()
+    draw.parameters(where)
+    unit_s = max(failover_s(draw.protocol), base_s)
+    spares = draw.spares(unit_s)
+    seconds, pace_s = draw.length(unit_s)
+    load = draw.workload(pace_s)
+    is_costly = draw.faults in CALM and str(load).startswith("every-command")
+    return msgspec.structs.replace(
+        draw.case,
+        replicas=draw.replicas,
+        spares=spares,
+        network=where,
+        clients=draw.field("clients", (2, 3) if is_costly else CLIENTS),
+        workload=load,
+        seconds=seconds,
+        faults=draw.faults,
     )
-    if case.faults == "all" and may_differ and case.seed % (2 * len(FAULTS)) in MIXED_AT:
-        faults = faults if faults in ("lies", "byzantine") else MIXED
-    focus = FOCUS.get(faults, {}) if isinstance(faults, str) else {}
+
+
+class _Draw:
+    """The draws of one seed. Faults and replicas come first, since all the others depend on them.
+
+    `protocol` is a copy that receives the drawn values, and `free` has the parameters to draw.
+    """
+
+    def __init__(self, case: Case, fixed: Collection[str]) -> None:
+        protocol = self.protocol = case.protocol.clone()
+        self.case, self.fixed = msgspec.structs.replace(case, protocol=protocol), fixed
+        given, self.declared = protocol.get_params(), parameters_to_draw(protocol)
+        self.free = {
+            name: each
+            for name, each in self.declared.items()
+            if given[name] == each.default and {name, name.partition("__")[0]}.isdisjoint(fixed)
+        }
+        faults = _faults(case, self._may_differ()) if case.faults == "all" else case.faults
+        self.faults, self.focus = _focused(case, faults)
+        self.replicas = self.field("replicas", REPLICAS, partial(_accepts, protocol, values={}))
+        is_alone = len(Config.of(protocol.roles(), self.replicas, 1, 0).members) < 2
+        if is_alone and self.faults not in (case.faults, "races", MIXED):
+            self.faults = "all"  # episodes need a follower
+        for name, each in self.declared.items():  # a focus only narrows what a parameter declares
+            own = (each.default, *each.test_values) if each.test_values else each.test_ratios
+            self.focus[name] = tuple(value for value in self.focus.get(name, ()) if value in own)
+
+    def _may_differ(self) -> bool:
+        # Given values must stay, and a protocol that leaves a scope undeclared has claimed nothing.
+        return all(
+            each.scope == "cluster" or (each.scope and name in self.free)
+            for name, each in self.declared.items()
+        )
+
+    def pick(self, name: str, options: Sequence[Any], valid: Filter = None) -> Any:
+        """Return one of the valid options, from the focus if it has any; None if none is valid."""
+        stream = "spread" if name == "election_timeout_s" else name.removesuffix("_s")
+        for candidates in (self.focus.get(name, ()), options):
+            if accepted := [value for value in candidates if valid is None or valid(value)]:
+                return Stream(self.case.seed, "swarm", stream).choice(accepted)
+        return None
+
+    def field(self, name: str, options: Sequence[Any], valid: Filter = None) -> Any:
+        """Pick a field of the case, unless it is fixed."""
+        drawn = None if name in self.fixed else self.pick(name, options, valid)
+        return getattr(self.case, name) if drawn is None else drawn
+
+    def timing(self) -> tuple[Any, float]:
+        """Draw the durations. Return the network, and their unit in seconds or 0 if they stay."""
+        case, protocol, free = self.case, self.protocol, self.free
+        # Durations depend on each other and on the network: if one is fixed, they all stay.
+        if set(filter(is_duration, self.declared)) - {"retry_s", "staleness_s", *free}:
+            return case.network, 0.0
+        where = self.field("network", NETWORKS) if suits_any_network(protocol) else case.network
+        base_s = max(self.pick("election", BASE_TIMEOUTS_S), ROUND_TRIPS_MIN * _round_trip(where))
+        ratios = {n: self.pick(n, each.test_ratios) for n, each in free.items() if each.test_ratios}
+        if self.faults in CALM or case.machine not in ("kv", Transactions.name):
+            ratios.pop("deadline_s", None)  # see `CALM`
+        timing = {n: _scaled(ratio, base_s) for n, ratio in ratios.items() if ratio is not None}
+        timing = {name: value for name, value in timing.items() if free[name].accepts(value)}
+        if self._try(without_wild_guesses(protocol, timing)):
+            return where, base_s
+        return case.network, 0.0
+
+    def parameters(self, where: Any) -> None:
+        """Draw the parameters that declare test values, for the network `where`."""
+        for name, each in self.free.items():
+            if values := each.test_values:
+                values += (each.default,) * (each.default not in values)
+                is_valid = partial(_accepts_value, self.protocol, self.replicas, name)
+                self.protocol.set_params(**{name: self.pick(name, values, is_valid)})
+        for name, each in self.free.items() if _round_trip(where) > WAN_ROUND_TRIP_S else ():
+            if name.rpartition("__")[2] == "window_max" and type(each.default) is int:
+                self._try({name: max(self.protocol.get_params()[name], WAN_WINDOW_MIN)})
+
+    def spares(self, unit_s: float) -> int | None:
+        """Draw the roles, and return the number of spares, which includes the read replicas."""
+        case = self.case
+        if case.spares is not None or "spares" in self.fixed:
+            return case.spares
+        if self.free.keys() >= {*ROLE_PARAMETERS} and case.seed % ROLES_EVERY == ROLES_AT:
+            may_be_stale = case.machine == "kv" and "workload" not in self.fixed
+            self._roles(_ms(unit_s) if may_be_stale else 0.0)
+        spares = self.pick("spares", ())
+        return None if spares is None else spares + len(self.protocol.read_replica_ids)
+
+    def _roles(self, staleness_s: float) -> None:
+        """Give the protocol as many of witnesses, read replicas and local reads as it accepts."""
+        stream, replicas = Stream(self.case.seed, "swarm", "roles"), self.replicas
+        names = [f"r{at + 1}" for at in range(replicas + 2)]
+        voters = stream.shuffled(names[:replicas])
+        self._try({"witnesses": tuple(voters[: 1 + stream.below(replicas // 2 or 1)])})
+        self._try({"read_replicas": tuple(names[replicas : replicas + 1 + stream.below(2)])})
+        self._try({"staleness_s": stream.choice((0.0, 0.0, staleness_s))})
+
+    def length(self, unit_s: float) -> tuple[float, float]:
+        """Return the seconds of the run, and the unit of its clients' pauses."""
+        lengths: tuple[int, ...] = (LYING_FAILOVERS,) if self.faults == "lies" else FAILOVERS
+        if self.faults in ("reactive", "races"):  # a failover costs more in a larger cluster
+            count = REACTIVE_FAILOVERS * 3 // max(self.replicas, 3)
+            lengths = (count if self.protocol.tags.crash_tolerant else 2 * count,)  # no heartbeats
+        seconds = self.field("seconds", [_ms(unit_s * count) for count in lengths])
+        return seconds, max(unit_s, seconds / max(lengths))  # a long run gets a lighter load
+
+    def workload(self, pace_s: float) -> Any:
+        """Return the workload, with pauses in units of `pace_s`."""
+        think = f"think_s={_ms(pace_s * self.pick('think', PAUSES))}"
+        loads = [start + think for start in _workloads(self.case, self.faults in CALM)]
+        has_plain = any(load.startswith(PLAIN_WORKLOADS) for load in loads)
+        if self.faults in ("reactive", "races") and has_plain:
+            # One command at a time cannot keep up with more while a server is sick for good.
+            limits = {getattr(self.protocol, name, 0) for name in ("batch_max", "pipeline_max")}
+            rate = f"rate_total={(1 if limits == {1} else self.pick('rate', RATES)) / pace_s:.3g}"
+            loads += [WRITES + think, WRITES + think, WRITES + rate, PLAIN_WORKLOADS[0] + rate]
+            # Without an order, keys have states of their own, and compete for room.
+            if self.protocol.tags.ordering == "none":
+                loads += [f"uniform:keys={n},reads=0.7,updates=0.3,{think}" for n in (2, 3, 5) * 4]
+        return self.field("workload", loads)
+
+    def _try(self, values: dict[str, Any]) -> bool:
+        """Set parameters if the protocol accepts them, and return whether it did."""
+        if is_accepted := _accepts(self.protocol, self.replicas, values):
+            self.protocol.set_params(**values)
+        return is_accepted
+
+
+def _focused(case: Case, faults: "str | Schedule") -> "tuple[str | Schedule, dict[str, Any]]":
+    """Return the faults, and a copy of their entry in `FOCUS`, both adapted to the protocol."""
+    tags = case.protocol.tags
+    focus = dict(FOCUS.get(faults, {})) if isinstance(faults, str) else {}
     if focus and str(faults).startswith("steered:"):
         focus = UNTHROTTLED | focus
-    is_egalitarian = protocol.tags.ordering == "partial" and not protocol.tags.leader
+    is_egalitarian = tags.ordering == "partial" and not tags.leader
     if case.faults == "all" and faults in FOR_LEADERS and is_egalitarian:
         # Concurrent coordinators, and the recovery of their commands, need a minority of two.
         faults, focus = "reactive", FOCUS["reactive"] | {"replicas": (5,), "think": (0.05, 0.1)}
-    if faults == "reactive" and not protocol.tags.crash_tolerant:
-        focus = focus | {"replicas": (2, 2, 3)}  # every server is needed, so more only cost time
-
-    def pick(name: str, options: Sequence[Any], valid: Callable[[Any], bool] | None = None) -> Any:
-        """Return one of the valid options, from the focus if it has any; None if none is valid."""
-        stream = "spread" if name == "election_timeout_s" else name.removesuffix("_s")
-        for candidates in (focus.get(name, ()), options):
-            if accepted := [value for value in candidates if valid is None or valid(value)]:
-                return Stream(case.seed, "swarm", stream).choice(accepted)
-        return None
-
-    def field(name: str, options: Sequence[Any], valid: Callable[[Any], bool] | None = None) -> Any:
-        drawn = None if name in fixed else pick(name, options, valid)
-        return getattr(case, name) if drawn is None else drawn
-
-    replicas = field("replicas", REPLICAS, lambda count: _accepts(protocol, count, {}))
-    is_alone = len(Config.of(protocol.roles(), replicas, 1, 0).members) < 2
-    if is_alone and faults not in (case.faults, "races", MIXED):
-        faults = "all"  # episodes need a follower
-    for name, each in declared.items():  # a focus only narrows what a parameter declares
-        own = (each.default, *each.test_values) if each.test_values else each.test_ratios
-        focus = focus | {name: tuple(value for value in focus.get(name, ()) if value in own)}
-
-    # Durations depend on each other and on the network: if one is fixed, they all stay.
-    where, base_s = case.network, 0.0
-    if {name for name in declared if is_duration(name)} - {"retry_s", "staleness_s"} <= free.keys():
-        wanted = field("network", NETWORKS) if suits_any_network(protocol) else where
-        timeout_s = max(pick("election", BASE_TIMEOUTS_S), ROUND_TRIPS_MIN * _round_trip(wanted))
-        ratios = {n: pick(n, each.test_ratios) for n, each in free.items() if each.test_ratios}
-        if faults in CALM or case.machine not in ("kv", Transactions.name):
-            ratios.pop("deadline_s", None)  # see `CALM`
-        timing = {n: _scaled(ratio, timeout_s) for n, ratio in ratios.items() if ratio is not None}
-        timing = {name: value for name, value in timing.items() if free[name].accepts(value)}
-        timing = without_wild_guesses(protocol, timing)
-        if _accepts(protocol, replicas, timing):
-            protocol.set_params(**timing)
-            where, base_s = wanted, timeout_s
-
-    for name, each in free.items():
-        if values := each.test_values:
-            values += (each.default,) * (each.default not in values)
-            is_valid = partial(_accepts_value, protocol, replicas, name)
-            protocol.set_params(**{name: pick(name, values, is_valid)})
-
-    for name in free if _round_trip(where) > WAN_ROUND_TRIP_S else ():
-        if name.rpartition("__")[2] == "window_max" and type(given[name]) is int:
-            window = max(protocol.get_params()[name], WAN_WINDOW_MIN)
-            if _accepts_value(protocol, replicas, name, window):
-                protocol.set_params(**{name: window})
-
-    unit_s = max(failover_s(protocol), base_s)
-    spares = field("spares", ()) if case.spares is None else case.spares
-    is_free = case.spares is None and "spares" not in fixed
-    if is_free and free.keys() >= {*ROLE_PARAMETERS} and case.seed % ROLES_EVERY == ROLES_AT:
-        may_be_stale = case.machine == "kv" and "workload" not in fixed
-        _draw_roles(protocol, replicas, case.seed, _ms(unit_s) if may_be_stale else 0.0)
-    if is_free and spares is not None:
-        spares += len(protocol.read_replica_ids)
-    case = msgspec.structs.replace(case, protocol=protocol)
-    lengths: tuple[int, ...] = FAILOVERS
-    if faults in ("reactive", "races"):  # a failover costs more in a larger cluster
-        lengths = (REACTIVE_FAILOVERS * 3 // max(replicas, 3),)
-        lengths = lengths if protocol.tags.crash_tolerant else (2 * lengths[0],)  # no heartbeats
-    elif faults == "lies":
-        lengths = (LYING_FAILOVERS,)
-    seconds = field("seconds", [_ms(unit_s * count) for count in lengths])
-    pace_s = max(unit_s, seconds / max(lengths))  # a run that must be long gets a lighter load
-    think = f"think_s={_ms(pace_s * pick('think', PAUSES))}"
-    loads = [start + think for start in _workloads(case, faults in CALM)]
-    if faults in ("reactive", "races") and any(load.startswith(PLAIN_WORKLOADS) for load in loads):
-        # One command at a time cannot keep up with more while a server is sick for good.
-        is_serial = getattr(protocol, "batch_max", 0) == getattr(protocol, "pipeline_max", 0) == 1
-        rate = f"rate_total={(1 if is_serial else pick('rate', RATES)) / pace_s:.3g}"
-        loads += [WRITES + think, WRITES + think, WRITES + rate, PLAIN_WORKLOADS[0] + rate]
-        if protocol.tags.ordering == "none":  # keys have states of their own, and compete for room
-            loads += [
-                f"uniform:keys={keys},reads=0.7,updates=0.3,{think}" for keys in (2, 3, 5) * 4
-            ]
-    load = field("workload", loads)
-    is_costly = faults in CALM and str(load).startswith("every-command")
-    return msgspec.structs.replace(
-        case,
-        replicas=replicas,
-        spares=spares,
-        network=where,
-        clients=field("clients", (2, 3) if is_costly else CLIENTS),
-        workload=load,
-        seconds=seconds,
-        faults=faults,
-    )
+    if faults == "reactive" and not tags.crash_tolerant:
+        focus["replicas"] = (2, 2, 3)  # every server is needed, so more only cost time
+    return faults, focus
 
 
-def _draw_roles(protocol: Protocol, replicas: int, seed: int, staleness_s: float) -> None:
-    """Give `protocol` as many of witnesses, read replicas and local reads as it accepts."""
-    stream = Stream(seed, "swarm", "roles")
-    names = [f"r{at + 1}" for at in range(replicas + 2)]
-    drawn = {
-        "witnesses": tuple(
-            stream.shuffled(names[:replicas])[: 1 + stream.below(replicas // 2 or 1)]
-        ),
-        "read_replicas": tuple(names[replicas : replicas + 1 + stream.below(2)]),
-        "staleness_s": stream.choice((0.0, 0.0, staleness_s)),
-    }
-    for name, value in drawn.items():
-        if _accepts_value(protocol, replicas, name, value):
-            protocol.set_params(**{name: value})
-
-
-def _faults(case: Case) -> str:
+def _faults(case: Case, may_differ: bool) -> str:
     """Return the seed's entry of `FAULTS`, or what suits the protocol better."""
     tags, faults = case.protocol.tags, FAULTS[case.seed % len(FAULTS)]
     has_gateway = isinstance(case.costs, str) or case.costs.gateway or case.costs.thrifty_ns
     if LIES in tags.tolerates and case.seed % 2 and not has_gateway:  # twins cannot have one
         return "byzantine" if case.seed % 10 == 9 else "lies"
+    if may_differ and case.seed % (2 * len(FAULTS)) in MIXED_AT:
+        return MIXED
     if (tags.ordering == "none" or tags.loglets) and case.seed % len(FAULTS) in MORE_RACES:
         return "races"
     if case.seed % (2 * len(FAULTS)) in DAMAGED_AT and has_repair(case.protocol):
