@@ -24,3 +24,6 @@ def under_hash_seeds(script: str) -> list[str]:
         ).stdout
         for seed in ("1", "20")
     ]  # fmt: skip
+
+
+CONCUR = [sys.executable, "-m", "concur.cli"]

@@ -4,9 +4,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
+from benchmarks.checkers.paxos_register import paxos_register
+from benchmarks.checkers.two_phase_commit import TwoPhaseCommit
 from concur.verify import Model
-from tests.verify.paxos_register import paxos_register
-from tests.verify.two_phase_commit import TwoPhaseCommit
 
 
 class Case(NamedTuple):

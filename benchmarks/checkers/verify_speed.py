@@ -1,6 +1,6 @@
 """Measure how fast `concur.verify` explores: time to a verdict, states per second and memory.
 
-The models come from `tests/verify`, and each row asserts its known state count. Each row runs in
+The models come from `models.py`, and each row asserts its known state count. Each row runs in
 its own process, with no reductions unless it says "symmetry". Handler purity is checked by
 sampling.
 

@@ -2,7 +2,7 @@
 
 Three nodes run in three regions that are all `--one-way-ms` apart, behind the relays of `concur up
 --network`. Each region's clients send puts in an open loop to its Redis gateway, whose clock stamps
-them. The clock of r2 is ahead by the offset, and that of r3 behind by it (`tests/clocks.py`).
+them. The clock of r2 is ahead by the offset, and that of r3 behind by it (`harness/clocks.py`).
 
 Each figure is the median of the rounds, in which the protocols take turns. The simulator gets the
 same delays, offsets, parameters and load, and this disk's sync time. Its CPU costs are the
@@ -21,6 +21,7 @@ from statistics import median, quantiles
 
 from msgspec.structs import replace
 
+from benchmarks.cluster.harness import clocks
 from benchmarks.common import Parser, Table, host_calibration, sync_ms
 from concur import JITPaxos, MultiPaxos, Nezha, Protocol
 from concur.cli.cluster.endpoints import find_endpoints
@@ -36,7 +37,6 @@ from concur.simulate.costs import Costs, Gateway
 from concur.simulate.metrics import Samples
 from concur.simulate.networks import Network
 from concur.workloads import Workload
-from tests import clocks
 
 REGIONS = {"r1": "a", "r2": "b", "r3": "c"}
 SIGNS = {"r2": 1, "r3": -1}

@@ -14,8 +14,8 @@ import math
 from statistics import mean, stdev
 
 from benchmarks.common import Parser, Table
+from benchmarks.papers.testbeds.swim import Peer, Run, group_of
 from concur.parts.swim import Member
-from tests.small.swim import Peer, Run, group_of
 
 PUBLISHED_PERIODS = math.e / (math.e - 1)
 DELAYS_S = (1, 2, 4, 8, 16)

@@ -14,7 +14,7 @@ from statistics import median
 from playwright.sync_api import Page, sync_playwright
 
 from benchmarks.common import Parser
-from tests.explorer.browser import CHROMIUM, FLAGS
+from benchmarks.simulator.chromium import CHROMIUM, FLAGS
 
 MOVE = """async ([index, isJump]) => {
     if (isJump) page.store.windows.clear();

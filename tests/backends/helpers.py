@@ -5,14 +5,9 @@ import signal
 import time
 from pathlib import Path
 
+from tests.polling import until
+
 WAIT_S = 120
-
-
-def wait_for(condition):
-    deadline = time.monotonic() + WAIT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 def is_first(marker):
@@ -38,7 +33,7 @@ def block(marker):
 def meet(pair):
     """Return once another worker runs the reversed pair."""
     Path(pair[0]).touch()
-    wait_for(Path(pair[1]).exists)
+    until(Path(pair[1]).exists)
 
 
 def die(_=None):

@@ -21,8 +21,9 @@ from concur.backends.own_cluster import own_cluster
 from concur.backends.pool import Workers
 from concur.errors import BadInput
 from concur.simulate.campaign import campaign
-from tests.backends.helpers import WAIT_S, block, meet, square, wait_for
+from tests.backends.helpers import WAIT_S, block, meet, square
 from tests.backends.mortal import Mortal
+from tests.polling import until
 from tests.processes import ROOT, hear_ctrl_c
 from tests.scale import LONG
 
@@ -249,7 +250,7 @@ def test_a_signal_ends_the_cluster_that_a_command_started(backend, number, statu
         start_new_session=True, preexec_fn=hear_ctrl_c,
     ) as command:  # fmt: skip
         try:
-            wait_for(lambda: (tmp_path / "started").exists() or command.poll() is not None)
+            until(lambda: (tmp_path / "started").exists() or command.poll() is not None)
             started = psutil.Process(command.pid).children(recursive=True)
             os.killpg(command.pid, number)
             output, _ = command.communicate(timeout=WAIT_S)
@@ -258,7 +259,7 @@ def test_a_signal_ends_the_cluster_that_a_command_started(backend, number, statu
     assert command.returncode == status, output
     assert output == ("concur: stopped after 0 of 1 runs\n" if status == 130 else "")
     assert len(started) >= 2
-    wait_for(lambda: not any(map(is_alive, started)))
+    until(lambda: not any(map(is_alive, started)))
 
 
 def is_alive(process):

@@ -1,18 +1,10 @@
 """Make the phases of a run wait for its clients, so that a busy machine only makes it longer."""
 
-import asyncio
 import math
 from types import SimpleNamespace
 
 from concur.blackbox.nemesis import inject, plan
-
-DEADLINE_S = 120
-
-
-async def until(condition):
-    async with asyncio.timeout(DEADLINE_S):
-        while not condition():
-            await asyncio.sleep(0.005)
+from tests.polling import async_until
 
 
 def pace(monkeypatch, steps, cuts_block=False):
@@ -37,10 +29,10 @@ def pace(monkeypatch, steps, cuts_block=False):
 
         async def load():
             owed[:] = [math.ceil(steps / options.clients)] * len(owed)
-            await until(lambda: max(owed, default=0) <= 0)
+            await async_until(lambda: max(owed, default=0) <= 0)
 
         async def heal_later():
-            await (until(lambda: cluster.links.hits > hits) if cuts_block else load())
+            await (async_until(lambda: cluster.links.hits > hits) if cuts_block else load())
             await before_heal()
 
         async def phases():  # the runner keeps up the load until the nemesis ends

@@ -11,7 +11,7 @@ from concur.blackbox.nemesis import plan
 from concur.blackbox.servers.file import fill
 from concur.cli.app import app
 from concur.errors import BadInput
-from tests.cli.test_guides import blocks
+from tests.cli.guides import blocks
 
 SYSTEM = str(Path(__file__).parent / "toy" / "system.toml")
 

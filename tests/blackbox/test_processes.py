@@ -4,7 +4,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,19 +11,12 @@ import psutil
 import pytest
 
 from concur.blackbox import family
+from tests.polling import until
 from tests.processes import hear_ctrl_c
 
 pytestmark = pytest.mark.xdist_group("processes")  # parallel runs could choose the same free port
 
 SYSTEM = Path(__file__).parent / "toy" / "system.toml"
-
-
-def until(condition):
-    deadline = time.monotonic() + 60
-    while not (found := condition()):
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
-    return found
 
 
 def status(process):

@@ -8,8 +8,7 @@ import pytest
 from concur.comparison.results import ROW_METRICS
 from tests.cli.helpers import concur, concur_json, refused
 from tests.scale import scaled
-from tests.serve.fake_redis import FakeRedis, serving
-from tests.serve.test_load import Corrupts, Forgetful
+from tests.serve.load.fake_redis import Corrupts, FakeRedis, Forgetful, serving
 
 QUICK = ("--seconds", scaled("0.1", "0.2"), "--warmup", "0", "--keys", "20", "--connections", "4")
 

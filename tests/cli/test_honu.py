@@ -17,7 +17,8 @@ from concur.honu.peers import answered_seeds, save_answered_seeds
 from concur.protocols.honu.removals import Removal
 from tests.cli.helpers import concur, concur_json, refused
 from tests.honu.helpers import DEADLINE_S, replicate
-from tests.honu.sites import ANY_PORT, until
+from tests.honu.sites import ANY_PORT
+from tests.polling import until
 
 CONCUR = [sys.executable, "-m", "concur.cli", "honu"]
 

@@ -8,8 +8,8 @@ from concur.errors import CommandRefused
 from concur.machines.coordination import Put
 from concur.serve.client import AsyncClient
 from tests.cli.helpers import concur, concur_json, refused
-from tests.serve.endpoints import ask, bearer
 from tests.serve.memory import GENEROUS_S
+from tests.serve.ops.endpoints import ask, bearer
 from tests.serve.servers import nodes
 
 pytestmark = pytest.mark.long

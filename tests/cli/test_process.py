@@ -7,16 +7,13 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from tests.cli.helpers import TINY, concur, concur_json, refused
-from tests.processes import hear_ctrl_c
-
-CONCUR = [sys.executable, "-m", "concur.cli"]
+from tests.polling import until
+from tests.processes import CONCUR, hear_ctrl_c
 
 
 def run(*arguments: str, **options: object) -> subprocess.CompletedProcess[str]:
@@ -96,7 +93,7 @@ def test_ctrl_c_ends_a_comparison_at_once_and_leaves_nothing(
         preexec_fn=hear_ctrl_c,
     )  # fmt: skip
     try:
-        wait_for(lambda: len(list(folder.glob("*.pid"))) == jobs)
+        until(lambda: len(list(folder.glob("*.pid"))) == jobs)
         assert process.poll() is None
         os.killpg(process.pid, signal.SIGINT)
         _, error = process.communicate(timeout=60)
@@ -142,12 +139,12 @@ def test_workers_exit_with_their_parent(
     )  # fmt: skip
     try:
         if program == CAMPAIGN:
-            wait_for(lambda: len(workers(process.pid)) == 2)
+            until(lambda: len(workers(process.pid)) == 2)
         else:
-            wait_for(lambda: len(list(tmp_path.iterdir())) == 2)
+            until(lambda: len(list(tmp_path.iterdir())) == 2)
         process.send_signal(getattr(signal, number))
         _, error = process.communicate(timeout=60)  # workers have their stderr from it
-        wait_for(lambda: workers(process.pid) == [])
+        until(lambda: workers(process.pid) == [])
     finally:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
@@ -167,13 +164,6 @@ def workers(group: int) -> list[str]:
         for line in lines
         if line[0] == str(group) and not line[1].startswith("Z") and "popen_loky" in line[2]
     ]
-
-
-def wait_for(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 @pytest.mark.parametrize("verb", [("compare", "unreplicated", "--html"), ("simulate", "--trace")])

@@ -10,8 +10,8 @@ import pytest
 
 from concur.protocols.raft import Raft
 from concur.simulate import trace as traces
+from tests.cli.diagrams import drawn, names, steps, titles
 from tests.cli.helpers import concur, concur_json, refused
-from tests.cli.test_replay_diagram import drawn, names, steps, titles
 
 STORED = Path(__file__).parent / "data" / "raft-format-1.trace"
 """Written by Concur 0.1.0, with a leader crash. Never rewrite it."""

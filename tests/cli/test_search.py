@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 import pytest
 
 from tests.cli.helpers import concur, concur_json, refused
-from tests.cli.test_process import CONCUR
+from tests.processes import CONCUR
 from tests.search.helpers import WORDS
 
 SMALL = (

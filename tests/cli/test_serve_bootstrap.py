@@ -1,12 +1,9 @@
 """The systemd unit's command, and moving or shrinking the cluster of `concur up`."""
 
 import asyncio
-import re
-import shlex
 import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -15,16 +12,14 @@ from concur.machines.kv import Get, Put
 from concur.protocols.raft import Raft
 from concur.serve.client import AsyncClient
 from concur.serve.local import make
+from tests.cli.clusters import GENEROUS_S, up
 from tests.cli.helpers import concur, concur_json, refused
-from tests.cli.test_process import CONCUR
-from tests.cli.test_up import GENEROUS_S, up
+from tests.deploy.units import ARGUMENTS, PROGRAM, UNITS
+from tests.processes import CONCUR
 from tests.serve.named import addresses
 from tests.serve.servers import nodes
 
 pytestmark = pytest.mark.xdist_group("processes")
-UNITS = Path(__file__).parents[2] / "deploy" / "systemd"
-UNIT = (UNITS / "concur.service").read_text()
-PROGRAM, *ARGUMENTS = shlex.split(re.findall(r"ExecStart=(.*)", UNIT)[0])
 
 
 def configure(folder, names):

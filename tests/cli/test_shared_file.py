@@ -11,7 +11,7 @@ from concur.serve.config import Listen, read, read_own
 from concur.serve.local import make
 from concur.serve.members.description import describe
 from tests.cli.helpers import concur_json, refused
-from tests.serve.backup.test_file import STORED
+from tests.serve.backup.stored import STORED
 
 SHARED = """
 cluster = "c"

@@ -18,8 +18,8 @@ from concur.protocols.raft import Raft
 from concur.serve.lifecycle.releases import own_release
 from concur.serve.lifecycle.remedies import Remedy
 from tests.cli.helpers import concur, concur_json, refused
-from tests.serve.endpoints import InMemoryServers
 from tests.serve.memory import GENEROUS_S
+from tests.serve.ops.endpoints import InMemoryServers
 
 QUICK: dict[str, Any] = {"election_timeout_s": (0.05, 0.1), "heartbeat_s": 0.02, "retry_s": 0.1}
 

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 import redis
 
+from tests.cli.clusters import up
 from tests.cli.helpers import concur, concur_json, refused
-from tests.cli.test_up import up
 
 pytestmark = pytest.mark.xdist_group("processes")
 STORED = Path(__file__).parents[1] / "compat" / "data" / "cluster-virtual-log.tar.gz"

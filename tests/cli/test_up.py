@@ -9,8 +9,6 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -18,73 +16,13 @@ import pytest
 
 from concur.protocols.raft import Raft
 from concur.serve import local
+from tests.cli.clusters import GENEROUS_S, Up, command, pids, up
 from tests.cli.helpers import refused
-from tests.cli.test_process import CONCUR
-from tests.processes import hear_ctrl_c
+from tests.processes import CONCUR
 from tests.scale import scaled
-from tests.serve.test_tls import Authority
+from tests.serve.net.certificates import Authority
 
 pytestmark = pytest.mark.xdist_group("processes")
-GENEROUS_S = 60
-
-
-class Up:
-    """A running `concur up`, and one Redis connection to it."""
-
-    def __init__(self, process: "subprocess.Popen[str]") -> None:
-        self.process = process
-        assert process.stdout is not None
-        line = process.stdout.readline()
-        assert re.match("ready rediss?://127.0.0.1:", line), (line, process.communicate()[1])
-        self.tls = "rediss" in line
-        self.port = int(line.rpartition(":")[2])
-
-    def ask(self, *words: str, port: int = 0) -> bytes:
-        """The reply to a command, as it came; retried while the cluster finds a leader."""
-        request = f"*{len(words)}\r\n" + "".join(f"${len(w)}\r\n{w}\r\n" for w in words)
-        with socket.create_connection(("127.0.0.1", port or self.port), GENEROUS_S) as connection:
-            connection.sendall(request.encode())
-            return connection.recv(4096)
-
-    def wait_for_line(self, words: str) -> str:
-        """The next line on stderr with these words."""
-        assert self.process.stderr is not None
-        return next(line for line in self.process.stderr if words in line)
-
-    def stop(self, number: int = signal.SIGINT) -> tuple[int, str]:
-        """Send a signal, and return the exit status and stderr."""
-        self.process.send_signal(number)
-        _, errors = self.process.communicate(timeout=GENEROUS_S)
-        return self.process.returncode, errors
-
-
-@contextmanager
-def up(*words: str) -> Iterator[Up]:
-    process = subprocess.Popen(
-        [*CONCUR, "up", *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-        preexec_fn=hear_ctrl_c,
-    )  # fmt: skip
-    try:
-        yield Up(process)
-    finally:
-        if process.poll() is None:
-            process.terminate()
-            process.communicate(timeout=GENEROUS_S)
-
-
-def pids(directory: Path) -> list[int]:
-    """The processes of the nodes in `directory`."""
-    found = []
-    for entry in Path("/proc").glob("[0-9]*/cmdline"):
-        with contextlib.suppress(OSError):
-            words = entry.read_bytes().split(b"\0")
-            if b"serve" in words and any(w.startswith(bytes(directory)) for w in words):
-                found.append(int(entry.parent.name))
-    return found
-
-
-def command(pid: int) -> bytes:
-    return Path(f"/proc/{pid}/cmdline").read_bytes()
 
 
 def test_it_serves_survives_kill_9_and_keeps_what_was_acknowledged(tmp_path: Path) -> None:

@@ -1,27 +1,24 @@
 """`concur up` serves redis-cli, and stays linearizable while its servers get `kill -9`."""
 
-import contextlib
 import json
 import os
 import re
 import signal
 import subprocess
-import time
-from collections.abc import Callable
 from itertools import cycle
 from pathlib import Path
 
 import pytest
 
+from benchmarks.cluster.harness.clocks import LAUNCHER, Clocks
 from concur.cli.cluster.endpoints import find_endpoints
 from concur.cli.cluster.status import fetch_status
 from concur.serve.config import read
-from tests.cli.test_process import CONCUR
-from tests.cli.test_up import GENEROUS_S, Up, command, pids, up
-from tests.clocks import LAUNCHER, Clocks
-from tests.processes import hear_ctrl_c
+from tests.cli.clusters import GENEROUS_S, Up, command, pids, up
+from tests.polling import until
+from tests.processes import CONCUR, hear_ctrl_c
 from tests.scale import scaled
-from tests.serve.test_redis_clients import tool
+from tests.serve.redis.servers import tool
 
 pytestmark = pytest.mark.xdist_group("processes")
 
@@ -36,16 +33,6 @@ STEPS_S = (0.0, -0.003, 0.2, -0.5, 0.03, -30.0, 0.001)
 """The offsets that the clocks take in turn: of a running server, and of the one to restart."""
 
 
-def wait_until(condition: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + GENEROUS_S
-    while time.monotonic() < deadline:
-        with contextlib.suppress(OSError):  # the node is not listening yet
-            if condition():
-                return
-        time.sleep(0.05)
-    pytest.fail(f"{what}: not within {GENEROUS_S} s")
-
-
 def redis_port(directory: Path, replica: str) -> int:
     config = (directory / replica / "node.toml").read_text()
     return int(re.findall(r'redis = "127.0.0.1:(\d+)"', config)[0])
@@ -58,14 +45,18 @@ def kill_and_await_restart(cluster: Up, directory: Path, server: str, key: str) 
     """
     [pid] = [pid for pid in pids(directory) if f"/{server}/node.toml".encode() in command(pid)]
     os.kill(pid, signal.SIGKILL)
-    wait_until(lambda: pid not in pids(directory), f"{server} exits")
+    until(lambda: pid not in pids(directory), f"{server} exits", ignoring=OSError)
     port = redis_port(directory, server if server in REPLICAS else REPLICAS[0])
-    wait_until(lambda: cluster.ask("SET", key, "kept", port=port) == b"+OK\r\n", f"{server} serves")
+    until(
+        lambda: cluster.ask("SET", key, "kept", port=port) == b"+OK\r\n",
+        f"{server} serves",
+        ignoring=OSError,
+    )
     assert cluster.ask("GET", key, port=port) == b"$4\r\nkept\r\n"
     [admin] = find_endpoints(
         [read(directory / server / "node.toml").listen.admin], None, None, None
     )
-    wait_until(lambda: fetch_status(admin)["state"] == "ready", f"{server} is ready")
+    until(lambda: fetch_status(admin)["state"] == "ready", f"{server} is ready", ignoring=OSError)
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
@@ -73,7 +64,7 @@ def test_it_serves_redis_cli_and_stays_linearizable_under_kill_9(protocol, tmp_p
     directory, clocks = tmp_path / "data", Clocks(tmp_path / "clocks")
     reads_clocks = protocol in (*CLOCKED, "hydra")
     if reads_clocks:
-        monkeypatch.setattr("tests.cli.test_up.CONCUR", LAUNCHER)
+        monkeypatch.setattr("tests.cli.clusters.CONCUR", LAUNCHER)
         for name, value in clocks.environment.items():
             monkeypatch.setenv(name, value)
     redis_cli = tool("redis-cli")
@@ -88,7 +79,11 @@ def test_it_serves_redis_cli_and_stays_linearizable_under_kill_9(protocol, tmp_p
         )  # fmt: skip
         try:
             if protocol != "pegasus":  # which serves only single keys
-                wait_until(lambda: cluster.ask("DBSIZE") == b":21\r\n", "the load writes every key")
+                until(
+                    lambda: cluster.ask("DBSIZE") == b":21\r\n",
+                    "the load writes every key",
+                    ignoring=OSError,
+                )
             rounds = scaled(2, 10 if protocol in CLOCKED + SEQUENCED else 20)
             keys = [f"round-{number}" for number in range(rounds)]
             servers = list(read(directory / "r1" / "node.toml").nodes)
@@ -111,5 +106,9 @@ def test_it_serves_redis_cli_and_stays_linearizable_under_kill_9(protocol, tmp_p
         if reads_clocks:  # the steps do reach the servers
             clocks.shift("r1", -1000.0)
             log = directory / "r1" / "log"
-            wait_until(lambda: bool(re.search(r"jumped by -\d{3}", log.read_text())), "r1 notices")
+            until(
+                lambda: bool(re.search(r"jumped by -\d{3}", log.read_text())),
+                "r1 notices",
+                ignoring=OSError,
+            )
         print(protocol, {name: row[name] for name in ("operations_checked", "lost_connections")})

@@ -13,10 +13,9 @@ from concur.machines.kv import Get, Put
 from concur.serve import config, local
 from concur.serve.client import Client
 from concur.serve.server import Server
+from tests.cli.clusters import GENEROUS_S, pids
 from tests.cli.helpers import refused
-from tests.cli.test_process import CONCUR
-from tests.cli.test_up import GENEROUS_S, pids
-from tests.processes import ROOT, hear_ctrl_c
+from tests.processes import CONCUR, ROOT, hear_ctrl_c
 from tests.small.witnessed import Witnessed
 
 pytestmark = pytest.mark.xdist_group("processes")

@@ -24,8 +24,7 @@ from concur.verify.engine.interning import TooMany
 from concur.verify.reductions.reduced import REDUCTIONS
 from concur.verify.verify import SearchStrategy
 from tests.cli.helpers import concur, concur_json, refused
-from tests.cli.test_process import CONCUR
-from tests.processes import hear_ctrl_c
+from tests.processes import CONCUR, hear_ctrl_c
 from tests.scale import scaled
 from tests.verify.cases import cases
 

@@ -11,8 +11,8 @@ import redis
 
 from concur import embed, honu
 from concur.crdts import Counter
+from tests.cli.clusters import up
 from tests.cli.helpers import concur
-from tests.cli.test_up import up
 from tests.compat.bank import Bank
 from tests.honu.helpers import ENGINES
 

@@ -13,15 +13,7 @@ from concur.testing import Walk, check_protocol
 from concur.testing.checks.subject import Subject
 from concur.verify import Scenario
 from concur.workloads import PLAIN, default_workload, presets, workload
-
-
-class Plain(Unreplicated):
-    name = "plain"
-    serves = {
-        "kv": ("Get", "Put"),
-        "redis": ("Get", "Set"),
-        "register": ("Read", "Write"),
-    }
+from tests.core.plain import Plain
 
 
 class OnlyKeyValue(Unreplicated):

@@ -13,8 +13,9 @@ import pytest
 import yaml
 
 from tests.deploy.hosts import DEPLOY, ROOT, as_user, child_of, network
-from tests.serve.etcd.deployment import DEADLINE_S, bare_environment, deployed, needs, until
-from tests.serve.etcd.test_kubernetes import api_server
+from tests.polling import until
+from tests.serve.etcd.deployment import DEADLINE_S, bare_environment, deployed, needs
+from tests.serve.etcd.kubernetes import api_server
 
 pytestmark = pytest.mark.xdist_group("processes")
 

@@ -13,7 +13,8 @@ from collections import defaultdict
 import pytest
 
 from tests.deploy.hosts import DEPLOY, ROOT, as_user, child_of, network
-from tests.serve.etcd.deployment import DEADLINE_S, needs, until
+from tests.polling import until
+from tests.serve.etcd.deployment import DEADLINE_S, needs
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("processes"), needs("redis-cli")]
 

@@ -12,9 +12,10 @@ import pytest
 import yaml
 
 from tests.cli.helpers import concur_json
-from tests.cli.test_process import CONCUR
 from tests.deploy.hosts import DEPLOY
-from tests.serve.etcd.deployment import needs, spawn, until
+from tests.polling import until
+from tests.processes import CONCUR
+from tests.serve.etcd.deployment import needs, spawn
 from tests.serve.named import addresses
 
 FOLDER = DEPLOY / "monitoring"

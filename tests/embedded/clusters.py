@@ -1,6 +1,5 @@
 """Real embedded clusters for tests."""
 
-import time
 from contextlib import ExitStack, contextmanager
 
 import concur
@@ -28,12 +27,3 @@ def cluster(folder, nodes, **options):
         for node in members.values():
             node.wait_ready(DEADLINE_S)
         yield members
-
-
-def until(condition):
-    """Return the first true result of `condition`."""
-    deadline = time.monotonic() + DEADLINE_S
-    while not (result := condition()):
-        assert time.monotonic() < deadline, "the condition never held"
-        time.sleep(0.02)
-    return result

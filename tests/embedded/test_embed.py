@@ -20,7 +20,8 @@ from concur.embedded.tcp import TcpConnection
 from concur.serve.config import NodeConfig
 from concur.serve.server import Server
 from tests.embedded.banks import Bank, OtherBank
-from tests.embedded.clusters import DEADLINE_S, addresses, cluster, until
+from tests.embedded.clusters import DEADLINE_S, addresses, cluster
+from tests.polling import until
 from tests.serve.named import Named
 
 pytestmark = pytest.mark.xdist_group("embedded")

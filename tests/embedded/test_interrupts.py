@@ -15,7 +15,8 @@ import pytest
 
 import concur
 from concur.machines.coordination import Status
-from tests.embedded.clusters import DEADLINE_S, addresses, until
+from tests.embedded.clusters import DEADLINE_S, addresses
+from tests.polling import until
 from tests.scale import scaled
 
 pytestmark = pytest.mark.xdist_group("embedded")

@@ -14,7 +14,8 @@ import pytest
 
 import concur
 from examples import worker_pool
-from tests.embedded.clusters import DEADLINE_S, addresses, until
+from tests.embedded.clusters import DEADLINE_S, addresses
+from tests.polling import until
 from tests.processes import ROOT
 from tests.scale import scaled
 

@@ -11,7 +11,8 @@ import pytest
 
 import concur
 from concur.serve.local import free_ports
-from tests.embedded.clusters import DEADLINE_S, until
+from tests.embedded.clusters import DEADLINE_S
+from tests.polling import until
 from tests.processes import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("embedded")]

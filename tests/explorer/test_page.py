@@ -2,10 +2,11 @@
 
 import pytest
 
+from benchmarks.simulator.chromium import CHROMIUM, FLAGS
 from concur.explorer import Exploration, lesson
 from concur.protocols import all_protocols
 from tests.cli.helpers import concur
-from tests.explorer.browser import CHROMIUM, FLAGS, serving
+from tests.explorer.browser import serving
 from tests.scale import LONG
 
 playwright = pytest.importorskip("playwright.sync_api")

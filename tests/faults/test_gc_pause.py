@@ -9,7 +9,7 @@ from concur.faults import GcPause, Schedule, read_schedule
 from concur.faults.catalogue import without_hosts
 from concur.node import SECOND
 from concur.simulate.simulation import Simulation
-from tests.simulate.test_faults import inject, world
+from tests.simulate.worlds import inject, world
 
 MS = SECOND // 1000
 

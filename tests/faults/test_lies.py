@@ -20,7 +20,7 @@ from concur.simulate.costs import Costs, Gateway
 from concur.simulate.shrink import shrink
 from concur.simulate.trace import FileRecorder, replay
 from concur.values import Map
-from tests.faults.test_schedule import draw
+from tests.faults.helpers import draw
 
 LOAD = "uniform:keys=1,reads=0.5,updates=0.5,think_s=0.1"
 SPLIT = Twins(at_s=0.5, for_s=1, host="r1", peers=("r3", "c2"))

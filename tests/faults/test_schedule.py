@@ -1,12 +1,11 @@
 """Fault schedules: parsing, generation, and the bounds that keep them survivable."""
 
 from pathlib import Path
-from types import SimpleNamespace
 
 import msgspec
 import pytest
 
-from concur.base import Protocol, Tags
+from concur.base import Tags
 from concur.errors import BadInput
 from concur.faults.catalogue import (
     Amnesia,
@@ -19,42 +18,14 @@ from concur.faults.catalogue import (
     hosts_of,
 )
 from concur.faults.kinds import KINDS
-from concur.faults.schedule import COUNT_MAX, SPARES, Schedule, schedule, spares_for
-from concur.node import Config
+from concur.faults.schedule import COUNT_MAX, SPARES, Schedule, spares_for
 from concur.protocols.nopaxos import NOPaxos
 from concur.protocols.raft import Raft
 from concur.simulate.simulation import Simulation
+from tests.faults.helpers import SECONDS, draw
 from tests.faults.solo import Claims, Solo, Switched
 
-SECONDS = 40.0
 CHANGING = Tags(leader=True, membership=True, learners=True)
-
-
-def world(
-    protocol: Protocol, replicas: int = 3, clients: int = 2, spares: int = 0
-) -> SimpleNamespace:
-    universe = tuple(f"r{i + 1}" for i in range(replicas + spares))
-    inside = tuple((r.name, (f"{r.prefix}1",)) for r in protocol.roles() if r.place == "network")
-    servers = (*universe, *(id for _, ids in inside for id in ids))
-    everyone = (*servers, *(f"c{i + 1}" for i in range(clients)))
-    return SimpleNamespace(
-        protocol=protocol,
-        replica_hosts=servers,
-        config=Config(universe[:replicas], (("replica", universe), *inside)),
-        all_hosts=lambda: everyone,
-    )
-
-
-def draw(
-    spec: str | Schedule,
-    seed: int = 1,
-    protocol: Protocol | None = None,
-    tags: Tags | None = None,
-    **sizes: int,
-) -> Schedule:
-    protocol = protocol or Claims()
-    tags = tags or protocol.tags
-    return schedule(spec, seed=seed, world=world(protocol, **sizes), seconds=SECONDS, tags=tags)
 
 
 def test_none_is_an_empty_schedule() -> None:

@@ -9,7 +9,7 @@ from concur.faults.schedule import Schedule, read_schedule
 from concur.protocols.raft import Raft
 from concur.simulate.simulation import Simulation
 from tests.cli.helpers import concur_json, refused
-from tests.faults.test_schedule import draw
+from tests.faults.helpers import draw
 
 QUICK = Raft(heartbeat_s=0.02, election_timeout_s=(0.1, 0.2), retry_s=0.05)
 

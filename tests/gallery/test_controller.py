@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.gallery.test_gallery import run
+from tests.gallery.helpers import run
 
 
 @pytest.mark.long

@@ -5,17 +5,15 @@ NAME.py are in mutants/NAME.toml, where each replaces the text `old` by `new`.
 """
 
 import ast
-import os
-import subprocess
 import sys
 import tomllib
 
 import pytest
 
+from tests.gallery.helpers import SOURCES, run
 from tests.tidy.public import private_imports
 from tests.tidy.repository import ROOT, imports, nodes, text
 
-SOURCES = {path.stem: text(path) for path in sorted((ROOT / "examples/gallery").glob("*.py"))}
 MUTANTS = {
     path.stem: tomllib.loads(text(path))["mutant"]
     for path in sorted((ROOT / "tests/gallery/mutants").glob("*.toml"))
@@ -25,27 +23,8 @@ LIBRARIES = {"concur", "msgspec", "numpy", "pyeclib", "scipy"}
 LINES_MAX = 275
 """The aim is 250."""
 SEEDS = 20
-TIMEOUT_S = 300
 
 every_example = pytest.mark.parametrize("name", SOURCES)
-
-
-def run(folder, name, *arguments, source=None, hash_seed=0):
-    if sys.platform != "linux" and "pyeclib" in SOURCES[name]:
-        pytest.importorskip("pyeclib")
-    script = folder / f"{name}.py"
-    script.write_text(source or SOURCES[name], "utf-8")
-    done = subprocess.run(
-        [sys.executable, script.name, *arguments],
-        cwd=folder,
-        env=os.environ | {"PYTHONHASHSEED": str(hash_seed), "PYTHONDONTWRITEBYTECODE": "1"},
-        capture_output=True,
-        text=True,
-        timeout=TIMEOUT_S,
-    )
-    assert "Traceback" not in done.stderr, done.stderr
-    assert list(folder.iterdir()) == [script], "it wrote to its working directory"
-    return done
 
 
 def output(folder, name, *arguments, hash_seed=0):

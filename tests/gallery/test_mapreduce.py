@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.gallery.test_gallery import run
+from tests.gallery.helpers import run
 from tests.tidy.repository import ROOT
 
 example = SimpleNamespace(**runpy.run_path(str(ROOT / "examples/gallery/mapreduce.py")))

@@ -11,7 +11,7 @@ import pytest
 
 import concur
 from concur.faults import ClientCrash, Schedule
-from tests.gallery.test_gallery import SOURCES, run
+from tests.gallery.helpers import SOURCES, run
 from tests.tidy.repository import ROOT
 
 example = SimpleNamespace(**runpy.run_path(str(ROOT / "examples/gallery/streams.py")))

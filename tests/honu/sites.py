@@ -3,22 +3,12 @@
 import contextlib
 import socket
 import threading
-import time
 
 from concur.serve.net.addresses import split_address
 from concur.serve.net.frames import HEADER_BYTES, decode_control
 from tests.honu.helpers import DEADLINE_S
 
 ANY_PORT = "127.0.0.1:0"
-
-
-def until(condition):
-    """Poll `condition` until its result is true, and return that."""
-    deadline = time.monotonic() + DEADLINE_S
-    while not (result := condition()):
-        assert time.monotonic() < deadline, "the condition did not come true in time"
-        time.sleep(0.02)
-    return result
 
 
 def converge(*databases):

@@ -10,8 +10,8 @@ from concur.honu import backup as backups
 from concur.honu import pages
 from concur.honu.rebuild import rows_of
 from tests.honu.helpers import ENGINES, Flat, contents
-from tests.honu.sites import until
-from tests.honu.test_engines import Memory
+from tests.honu.memory import Memory
+from tests.polling import until
 
 DATA = {f"k/{number:02}": b"%d" % number * 100 for number in range(40)}
 

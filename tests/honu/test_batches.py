@@ -10,7 +10,8 @@ from concur.messages import encode
 from concur.parts.engine import walk
 from concur.protocols.honu.records import qualify
 from tests.honu.helpers import DEADLINE_S
-from tests.honu.sites import ANY_PORT, converge, until
+from tests.honu.sites import ANY_PORT, converge
+from tests.polling import until
 
 
 def test_the_largest_batch_arrives_whole(tmp_path):

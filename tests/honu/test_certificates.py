@@ -2,7 +2,8 @@
 
 import trustme
 
-from tests.honu.sites import ANY_PORT, until
+from tests.honu.sites import ANY_PORT
+from tests.polling import until
 
 
 def test_the_problem_says_whose_certificate_failed_until_it_is_renewed(open_db, tmp_path):

@@ -8,36 +8,8 @@ import pytest
 from concur import BadInput, honu
 from concur._internal.extras import install_extra
 from concur.honu.engines.sqlite import SQLite
-from concur.parts.engine import MemoryTable
-from concur.values import Map
 from tests.honu.helpers import ENGINES
-
-
-class Memory(honu.Engine):
-    """A user's engine, whose "files" are in this process."""
-
-    name = "memory"
-    files = {}
-
-    def get(self, key):
-        return self.files.get(self.directory, {}).get(key)
-
-    def scan(self, start, stop, limit):
-        rows = self.files.get(self.directory, {}).items()
-        return sorted(r for r in rows if start <= r[0] and (stop is None or r[0] < stop))[:limit]
-
-    def begin(self):
-        self.table = MemoryTable(Map(self.files.get(self.directory, {})))
-        return self.table
-
-    def commit(self):
-        self.files[self.directory] = dict(self.table.commit().items())
-
-    def rollback(self):
-        self.table = None
-
-    def close(self):
-        pass
+from tests.honu.memory import Memory
 
 
 class InclusiveStop(Memory):

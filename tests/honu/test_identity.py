@@ -15,7 +15,9 @@ from concur.protocols.honu.messages import Summary
 from concur.protocols.honu.pull_messages import Pull
 from concur.protocols.honu.records import Settings, State
 from concur.protocols.honu.removals import Removal
-from tests.honu.sites import converge, peer, until
+from tests.honu.copies import restore
+from tests.honu.sites import converge, peer
+from tests.polling import until
 
 SOON = {"timeout_s": 20}
 COUNTS = {"conflicts": {"n": "siblings"}}
@@ -23,11 +25,6 @@ COUNTS = {"conflicts": {"n": "siblings"}}
 
 def count(db):
     db.update_crdt("n", Counter(), Counter.add)
-
-
-def restore(backup, path):
-    shutil.rmtree(path / "engine")
-    shutil.copytree(backup, path, dirs_exist_ok=True)
 
 
 def test_ordinary_reopenings_keep_the_writer(open_db):

@@ -7,7 +7,8 @@ import pytest
 from concur import BadInput, honu
 from concur.honu import identity
 from tests.honu.helpers import DEADLINE_S, ENGINES, run
-from tests.honu.sites import ANY_PORT, converge, peer, until
+from tests.honu.sites import ANY_PORT, converge, peer
+from tests.polling import until
 
 
 def keys(watch):

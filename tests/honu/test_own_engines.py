@@ -9,9 +9,9 @@ import pytest
 from concur import BadInput, honu
 from concur.honu.engines.sqlite import SQLite
 from concur.parts.engine import MemoryTable
-from tests.compat.test_honu_format import check_stored, extract
+from tests.compat.honu_stores import check_stored, extract
 from tests.honu.helpers import Flat
-from tests.honu.test_engines import Memory
+from tests.honu.memory import Memory
 
 
 class Remote(Memory):

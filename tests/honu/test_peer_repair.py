@@ -10,9 +10,10 @@ import pytest
 from concur import honu
 from concur.parts.engine import LOST
 from concur.protocols.honu import plans
+from tests.compat.earlier import earlier
 from tests.honu.helpers import DEADLINE_S
-from tests.honu.sites import ANY_PORT, converge, until
-from tests.serve.test_rolling_upgrade import earlier
+from tests.honu.sites import ANY_PORT, converge
+from tests.polling import until
 
 DATA = {f"key/{number:03}": b"value-%03d" % number for number in range(200)}
 OLD_SITE = """

@@ -10,7 +10,7 @@ import pytest
 
 from concur import honu
 from tests.honu.helpers import run
-from tests.honu.sites import until
+from tests.polling import until
 from tests.processes import ROOT
 from tests.scale import scaled
 

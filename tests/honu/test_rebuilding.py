@@ -13,9 +13,9 @@ from concur import BadInput, honu
 from concur.crdts import Counter, ORSet
 from concur.honu.engines.built_in import BuiltIn
 from concur.honu.engines.sqlite import SQLite
-from tests.compat.test_honu_format import KINDS, check_stored, extract
+from tests.compat.honu_stores import KINDS, check_stored, extract
 from tests.honu.helpers import DEADLINE_S, ENGINES, contents, flip, overlay
-from tests.honu.sites import until
+from tests.polling import until
 
 CHANGES = [(os, name) for name in ("rename", "mkdir", "unlink", "rmdir", "fsync", "pwrite")]
 long = pytest.mark.long

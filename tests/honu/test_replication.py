@@ -16,7 +16,8 @@ from concur.honu.replication.network import Network
 from concur.honu.replication.options import Options, canonical
 from concur.parts.swim import PingNack
 from tests.honu.helpers import DEADLINE_S, ENGINES, run
-from tests.honu.sites import ANY_PORT, converge, peer, until
+from tests.honu.sites import ANY_PORT, converge, peer
+from tests.polling import until
 
 SOON = {"timeout_s": DEADLINE_S}
 

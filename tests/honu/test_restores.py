@@ -8,8 +8,9 @@ from concur.honu.replication.abridge import Abridger
 from concur.protocols.honu.messages import Summary
 from concur.protocols.honu.pull_messages import Pull
 from concur.protocols.honu.records import Settings, State
-from tests.honu.sites import converge, peer, until
-from tests.honu.test_identity import restore
+from tests.honu.copies import restore
+from tests.honu.sites import converge, peer
+from tests.polling import until
 
 
 def test_a_backup_from_before_the_last_exchange_does_not_repeat_its_writes(site, open_db, tmp_path):

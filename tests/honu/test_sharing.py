@@ -6,9 +6,8 @@ import random
 import shutil
 import signal
 import socket
-import subprocess
 import tempfile
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -20,26 +19,16 @@ from concur.honu.engines.sqlite import SQLite
 from concur.honu.sharing import channel, handle
 from concur.honu.sharing.guest import Guest
 from tests.cli.helpers import concur
-from tests.honu.helpers import DEADLINE_S, ENGINES, command, run
-from tests.honu.sites import ANY_PORT, until
+from tests.honu.helpers import DEADLINE_S, ENGINES, run
+from tests.honu.processes import started
+from tests.honu.sites import ANY_PORT
+from tests.polling import until
 from tests.scale import scaled
 
 
 @pytest.fixture
 def share(open_db):
     return lambda **options: open_db(**{"shared": True, "durable": True, **options})
-
-
-@contextmanager
-def started(script, *arguments):
-    """Yield a process once it has printed a line."""
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with subprocess.Popen(command(script, *arguments), **pipes) as process:
-        try:
-            assert process.stdout.readline()
-            yield process
-        finally:
-            process.kill()
 
 
 @pytest.mark.parametrize("engine", ENGINES)

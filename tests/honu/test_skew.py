@@ -5,7 +5,7 @@ import logging
 import pytest
 
 from concur.node import SECOND
-from tests.honu.test_rollbacks import Fork
+from tests.honu.copies import Fork
 from tests.lifecycle.honu.simulation import Simulation
 
 YEAR_NS = 365 * 86_400 * SECOND

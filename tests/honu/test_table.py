@@ -24,7 +24,7 @@ from concur.protocols.honu.records import (
     history,
     mark,
 )
-from tests.honu.sites import until
+from tests.polling import until
 from tests.scale import scaled
 
 KEYS = [b"\0key/%02d" % number for number in range(40)]

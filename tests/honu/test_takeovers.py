@@ -19,10 +19,11 @@ from concur.honu.sharing import channel, owner
 from concur.honu.sharing.guest import Guest
 from concur.protocols.honu.removals import Removal
 from tests.cli.helpers import concur
-from tests.compat.test_honu_format import OLD, extract
+from tests.compat.honu_stores import OLD, extract
 from tests.honu.helpers import DEADLINE_S, ENGINES, command, run
-from tests.honu.sites import ANY_PORT, until
-from tests.honu.test_sharing import started
+from tests.honu.processes import started
+from tests.honu.sites import ANY_PORT
+from tests.polling import until
 
 FORKING = """
         import warnings

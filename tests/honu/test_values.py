@@ -13,7 +13,8 @@ from concur.messages import size
 from concur.protocols.honu import answers, edits, hybrid, plans, pulls
 from concur.protocols.honu.source import Source
 from tests.honu.helpers import DEADLINE_S
-from tests.honu.sites import converge, peer, until
+from tests.honu.sites import converge, peer
+from tests.polling import until
 
 WRITES = {
     "put": lambda db, **more: db.put("k", b"second", **more),

@@ -9,9 +9,8 @@ from concur.features import ANNOUNCED
 from concur.logs import Log
 from concur.serve.storage import capacity, log_upkeep
 from concur.serve.storage.log_upkeep import LogUpkeep
-from tests.lifecycle import test_slow_disk
-
-cluster = test_slow_disk.cluster
+from tests.lifecycle.clusters import OK
+from tests.lifecycle.clusters import cluster as cluster
 
 
 def test_the_default_limit_on_entries_grows_with_memory(cluster, monkeypatch):
@@ -77,4 +76,4 @@ def test_nodes_with_less_memory_have_room_for_the_tail_of_a_new_loglet(cluster):
         host.process.server.protocol.set_params(log_entries_max=20)
     assert site.admin(leader, "switch", "raft:lag_max=30,snapshot_every=5")[0] == 0
     for number in range(60):
-        assert site.redis(leader, f"SET a {number}") == test_slow_disk.OK
+        assert site.redis(leader, f"SET a {number}") == OK

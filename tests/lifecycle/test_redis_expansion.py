@@ -2,13 +2,13 @@
 
 from concur.serve.net.addresses import split_address
 from concur.serve.storage import capacity
-from tests.lifecycle.test_redis_health import cluster
+from tests.lifecycle.clusters import founded
 
 
 def test_a_pipeline_of_copies_stops_near_the_memory_budget(monkeypatch):
     monkeypatch.setattr(capacity, "STATE_COPIES", 1 << 18)  # 4 MiB of the simulation's 1 TiB
     monkeypatch.setattr(capacity, "POLL_S", 1000)
-    with cluster() as (site, host, _, _):
+    with founded() as (site, host, _, _):
         assert site.redis(host, "SETBIT b 8000000 1") == b":0\r\n"
         link = site.backend.connect(split_address(host.redis), 30.0)
         link.sendall(b"".join(b"COPY b %d\r\n" % n for n in range(40)))

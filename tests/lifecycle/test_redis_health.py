@@ -1,28 +1,11 @@
 """Redis health checks and counts of subscribers, on whole nodes in virtual time."""
 
-from contextlib import contextmanager
-from pathlib import Path
-from random import Random
-
 import pytest
 
 from concur.messages import decode, encode
 from concur.serve.net.addresses import split_address
 from concur.serve.replica.subscribers import Report, Subscribers
-from tests.lifecycle.files import scratch
-from tests.lifecycle.schedule import Schedule, found
-from tests.lifecycle.simulation import Simulation
-from tests.lifecycle.site import Site
-
-
-@contextmanager
-def cluster(protocol="raft"):
-    with scratch() as root, Simulation(1) as system:
-        schedule = Schedule.parse(f"{protocol} r 3 bootstrap 1")
-        site = Site(schedule, system, Path(root), lambda line: None)
-        found(site, Random(1))
-        site.wait(2)
-        yield site, *site.hosts
+from tests.lifecycle.clusters import founded
 
 
 def subscribe(site, host, command):
@@ -34,7 +17,7 @@ def subscribe(site, host, command):
 
 @pytest.mark.parametrize("protocol", ["raft", "multi-paxos", "epaxos"])
 def test_only_the_node_that_is_cut_off_fails_its_health_check(protocol):
-    with cluster(protocol) as (site, *hosts):
+    with founded(protocol) as (site, *hosts):
         for alone in hosts:  # one of them leads
             site.backend.partition([alone])
             for _ in range(22):
@@ -47,7 +30,7 @@ def test_only_the_node_that_is_cut_off_fails_its_health_check(protocol):
 
 
 def test_subscribers_count_while_their_node_is_reachable():
-    with cluster() as (site, a, b, c):
+    with founded() as (site, a, b, c):
         links = [subscribe(site, host, "SUBSCRIBE news") for host in (a, b, c)]
         links += [subscribe(site, host, "PSUBSCRIBE n*") for host in (b, c)]
         links.append(subscribe(site, b, "SUBSCRIBE " + " ".join(map(str, range(1000)))))
@@ -69,7 +52,7 @@ def test_subscribers_count_while_their_node_is_reachable():
 
 
 def test_a_lost_report_is_made_up_for(monkeypatch):
-    with cluster() as (site, a, b, _):
+    with founded() as (site, a, b, _):
         with monkeypatch.context() as patch:
             patch.setattr(Subscribers, "_transmit", lambda *arguments: None)
             link = subscribe(site, b, "SUBSCRIBE news")

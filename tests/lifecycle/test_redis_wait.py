@@ -5,12 +5,12 @@ import pytest
 from concur.messages import decode
 from concur.serve.net.addresses import split_address
 from concur.serve.replica.marks import Answer
-from tests.lifecycle.test_redis_health import cluster
+from tests.lifecycle.clusters import founded
 
 
 @pytest.mark.parametrize("protocol", ["raft", "multi-paxos", "epaxos"])
 def test_wait_counts_the_replicas_that_have_the_write(protocol):
-    with cluster(protocol) as (site, a, b, c):
+    with founded(protocol) as (site, a, b, c):
         for host in (a, b, c):
             assert site.redis(host, "SET k 1") == b"+OK\r\n"
             assert site.redis(host, "WAIT 2 1000") == b":2\r\n"

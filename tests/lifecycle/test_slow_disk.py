@@ -1,40 +1,15 @@
 """Whole servers whose syncs take long or hang, and whose leader is killed, on virtual time."""
 
 import errno
-from pathlib import Path
-from random import Random
 
 import pytest
 
 from concur.serve.ops.findings import why_unready
 from concur.serve.storage import fullness, journal, large_groups, syncer
 from concur.serve.storage.disk import SyncFailed
-from tests.lifecycle.files import scratch
-from tests.lifecycle.schedule import Schedule, found
-from tests.lifecycle.simulation import Simulation
-from tests.lifecycle.site import Site, keys_in
-
-OK = b"+OK\r\n"
-
-
-@pytest.fixture(params=["raft", "multi-paxos", "virtual-log"])
-def cluster(request):
-    """A site with frequent snapshots, its leader, and its two followers."""
-    with scratch() as root, Simulation(3) as system:
-        schedule = Schedule.parse(f"{request.param} r 3 bootstrap 3")
-        site = Site(schedule, system, Path(root), lambda line: None)
-        found(site, Random(3))
-        site.wait(2)
-        assert [site.redis(host, "SET a 1") for host in site.hosts] == [OK] * 3
-        yield site, *sorted(site.hosts, key=lambda host: not leads(host))
-
-
-def leads(host):
-    return host.process.observe().leads
-
-
-def count(hosts, name):
-    return sum(host.process.server.host.counters[name] for host in hosts)
+from tests.lifecycle.clusters import OK, count, leads
+from tests.lifecycle.clusters import cluster as cluster
+from tests.lifecycle.site import keys_in
 
 
 def timed(site, host, command, expected=OK):

@@ -12,10 +12,8 @@ from concur.serve.ops.stalls import Stalls
 from concur.serve.pipeline.throttle import HORIZON_S
 from concur.serve.storage import capacity
 from concur.serve.storage.store import Store
-from tests.lifecycle import test_slow_disk
-from tests.lifecycle.test_slow_disk import OK, count, leads
-
-cluster = test_slow_disk.cluster
+from tests.lifecycle.clusters import OK, count, leads
+from tests.lifecycle.clusters import cluster as cluster
 
 
 @pytest.fixture

@@ -22,9 +22,9 @@ from concur.values import Map
 from tests.embedded.objects.bank import Bank
 from tests.embedded.objects.harness import Replica
 from tests.machines import bad_machines as bad
+from tests.machines.coordination_helpers import every_command
 from tests.machines.quick_check import quick_check
-from tests.machines.test_coordination import every_command
-from tests.machines.test_redis_transactions import EVERY_KIND, within
+from tests.machines.redis_helpers import EVERY_KIND, within
 from tests.scale import scaled
 
 REDIS = Redis()

@@ -28,7 +28,7 @@ from concur.machines.coordination import (
     tree,
 )
 from concur.machines.coordination.commands import Compare
-from tests.machines.test_coordination import ALL, MACHINE, Store
+from tests.machines.coordination_helpers import ALL, MACHINE, Store
 from tests.scale import scaled
 
 KEYS = [b"%02d" % number for number in range(40)]

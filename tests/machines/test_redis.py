@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from concur.errors import BadInput
 from concur.histories import History, check
-from concur.machines import MachineError, Redis, machine
+from concur.machines import MachineError, machine
 from concur.machines.redis import (
     KEY_LENGTH_MAX,
     LENGTH_MAX,
@@ -42,18 +42,8 @@ from concur.machines.redis import (
     keyspace,
 )
 from concur.machines.redis.globs import Glob, glob
+from tests.machines.redis_helpers import REDIS, results
 from tests.scale import scaled
-
-REDIS = Redis()
-
-
-def results(*commands: Any, state: Any = None) -> list[Any]:
-    state = REDIS.initial() if state is None else state
-    found = []
-    for command in commands:
-        state, result = REDIS.run(state, REDIS.encode(command))
-        found.append(REDIS.decode_result(result))
-    return found
 
 
 def test_strings_are_set_read_and_deleted() -> None:

@@ -20,9 +20,8 @@ from concur.messages import decode, encode
 from concur.serve.redis.growth import NEAR, needs_lift
 from concur.simulate.trace import FileRecorder, replay
 from tests.machines.level_2_transcript import transcript
-from tests.machines.test_redis import REDIS, results
-from tests.machines.test_redis_transactions import after, call, within
-from tests.serve.pipelines import Driver
+from tests.machines.redis_helpers import REDIS, after, call, results, within
+from tests.serve.pipeline.pipelines import Driver
 
 DATA = Path(__file__).parent / "data"
 KINDS = ("hash", "set", "zset")

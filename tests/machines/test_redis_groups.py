@@ -17,15 +17,10 @@ from concur.serve.backup import file as backups
 from concur.serve.redis import long_replies
 from concur.serve.redis.commands import in_database
 from concur.serve.redis.local import TABLE
+from tests.machines.redis_helpers import REDIS, command, result
 
-REDIS = m.Redis()
 STORED = Path(__file__).parent / "data" / "redis-4-groups.snapshot"
 BACKUP = Path(__file__).parents[1] / "serve" / "backup" / "data" / "redis-v1.backup"
-
-
-def command(text):
-    args = text.encode().split()
-    return TABLE[args[0]].translate(args, lambda: 1000)[0]
 
 
 def after(*texts, state=None):
@@ -33,10 +28,6 @@ def after(*texts, state=None):
     for text in texts:
         state, _ = REDIS.apply(state, command(text))
     return state
-
-
-def result(state, text):
-    return REDIS.apply(state, command(text))[1]
 
 
 def stream(length):

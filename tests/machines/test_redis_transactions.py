@@ -10,26 +10,11 @@ from concur.machines import MachineError
 from concur.machines import redis as m
 from concur.machines.redis import keyspace
 from concur.machines.redis.commands import MESSAGES_BYTES_MAX
-from concur.machines.redis.transactions import MOVABLE, digest, refresh
+from concur.machines.redis.transactions import MOVABLE, refresh
 from concur.messages import encode
-from tests.machines.test_redis import REDIS, results
+from tests.machines.redis_helpers import EVERY_KIND, REDIS, after, call, increment, results, within
 
 DATA = Path(__file__).parent.parent / "compat" / "data"
-
-
-def after(*commands: Any, state: Any = None) -> Any:
-    state = REDIS.initial() if state is None else state
-    for command in commands:
-        state, _ = REDIS.apply(state, command)
-    return state
-
-
-def within(number: int, command: Any) -> Any:
-    return m.InDatabase(number, REDIS.encode(command)) if number else command
-
-
-def call(command: Any, *result: Any) -> tuple[bytes, bytes]:
-    return REDIS.encode(command), digest(encode(result[0])) if result else b""
 
 
 def test_databases_are_separate_and_flushall_spares_the_scripts() -> None:
@@ -104,11 +89,6 @@ def test_the_oldest_watches_are_dropped(monkeypatch: pytest.MonkeyPatch) -> None
     assert None not in stamps[-5:]
 
 
-def increment(owner: bytes, seen: bytes | None, key: bytes = b"n") -> m.Commit:
-    calls = call(m.Get(key), seen), call(m.Set(key, b"%d" % (int(seen or 0) + 1)), None)
-    return m.Commit((((), calls),), 0, owner, 500)
-
-
 def outcomes(*commands: Any) -> list[Any]:
     return [result[0][0] == () for result in results(*commands) if result is not None]
 
@@ -160,14 +140,6 @@ def test_collections_and_messages_are_bounded() -> None:
     assert many.message == "more than 131072 elements read in a transaction"
     channels = after(*[m.Publish(b"", bytes(1 << 20))] * 20).shared.channels
     assert (channels.size, channels.messages.keys()) == (MESSAGES_BYTES_MAX, list(range(4, 20)))
-
-
-EVERY_KIND = (
-    m.Tick(1000), m.Set(b"a", b"1"), m.SetWith(b"b", b"2", ttl_ms=500),
-    m.HashSet(b"h", ((b"f", b"v"),)), m.Expire(b"h", 2000), m.Watch((b"a", b"z")),
-    within(2, m.ListPush(b"l", (b"x", b"y"), left=True)), within(2, m.Watch((b"l",))),
-    within(m.SCRIPTS, m.Set(b"sha", b"return 1")), m.Publish(b"c", b"m"), increment(b"g", b"9"),
-)  # fmt: skip
 
 
 def test_commands_that_declare_no_conflict_commute() -> None:

@@ -9,10 +9,11 @@ from urllib.parse import urlencode
 from concur._internal.text import toml_text
 from concur.serve.local import free_ports
 from tests.cli.helpers import concur, concur_json
-from tests.cli.test_process import CONCUR
+from tests.polling import until
+from tests.processes import CONCUR
 from tests.serve.etcd.deployment import bare_environment, spawn
-from tests.serve.etcd.remote import GENEROUS_S, wait_for
-from tests.serve.test_tls import Authority
+from tests.serve.etcd.remote import GENEROUS_S
+from tests.serve.net.certificates import Authority
 
 
 @contextmanager
@@ -25,7 +26,7 @@ def running(folder, port, *words, **options):
     folder.mkdir(exist_ok=True)
     with spawn(list(map(str, words)), folder / "log", **options) as process:
         try:
-            wait_for(listens, f"{words[0]} starts")
+            until(listens, f"{words[0]} starts")
             yield port
         finally:
             process.kill()
@@ -68,7 +69,7 @@ def concur_node(folder, gateway, backup=None, **security):
     if backup:
         concur_json("restore", str(backup), "--config", str(file))
     with running(folder, ports[gateway], *CONCUR, "serve", "--config", file, "--bootstrap") as port:
-        wait_for(lambda: concur("status", "--dir", str(file)).exit_code == 0, "the node is ready")
+        until(lambda: concur("status", "--dir", str(file)).exit_code == 0, "the node is ready")
         yield port
     assert "Traceback" not in (folder / "log").read_text()
 

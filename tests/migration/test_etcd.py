@@ -21,7 +21,7 @@ from tests.migration.servers import (
     tls_query,
 )
 from tests.serve.etcd.deployment import needs
-from tests.serve.test_tls import Authority
+from tests.serve.net.certificates import Authority
 
 pytestmark = [needs("etcd", "etcdctl"), pytest.mark.xdist_group("processes")]
 LEASE = (1 << 63) - 1

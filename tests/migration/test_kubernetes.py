@@ -8,8 +8,9 @@ import pytest
 
 from tests.cli.helpers import concur_json, refused
 from tests.migration.servers import bumped_etcd, etcd_server
-from tests.serve.etcd.deployment import NAMES, Deployment, needs, until
-from tests.serve.etcd.test_kubernetes import CREATE, DELETE, Watch, api_server, patch
+from tests.polling import until
+from tests.serve.etcd.deployment import NAMES, Deployment, needs
+from tests.serve.etcd.kubernetes import CREATE, DELETE, Watch, api_server, patch
 
 pytestmark = [
     pytest.mark.long,

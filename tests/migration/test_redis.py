@@ -18,9 +18,9 @@ from tests.migration.servers import (
     secure_node,
     tls_query,
 )
+from tests.polling import until
 from tests.serve.etcd.deployment import needs
-from tests.serve.etcd.remote import wait_for
-from tests.serve.test_tls import Authority
+from tests.serve.net.certificates import Authority
 
 pytestmark = [needs("redis-server"), pytest.mark.xdist_group("processes")]
 
@@ -146,7 +146,7 @@ def test_a_change_on_either_side_fails_the_copy(old, new, monkeypatch, line, why
 
 def test_expiry_is_no_change(old, ours, monkeypatch):
     old("SET k v PX 300")
-    meanwhile(monkeypatch, "verifying", lambda: wait_for(lambda: not old("GET k"), "k expires"))
+    meanwhile(monkeypatch, "verifying", lambda: until(lambda: not old("GET k"), "k expires"))
     assert imported(old, ours)["done"]
 
 

@@ -4,14 +4,15 @@
     python -m tests.mutants.hunt mutant-p1 ...         for the named ones
     python -m tests.mutants.hunt --shrink ...          also print the smallest failing schedule
     python -m tests.mutants.hunt --known ...           run only the stored seeds
-    python -m tests.mutants.hunt --known --markdown    generate tests/mutants/README.md
 
 In the table, `suite` is the first conformance check that fails, and `seed` the first seed that
 does, after `runs` runs. A mutant sets its replicas and parameters. The faults are those of `concur
 simulate PROTOCOL --faults all`, unless the mutant names others. Such a campaign is directed, and
 the correct protocol must pass it.
 
-A module of this folder registers mutants in a tuple whose name ends in `_MUTANTS`.
+A mutant is a protocol with one safety rule deliberately broken, and its docstring says which. A
+module of this folder registers mutants in a tuple whose name ends in `_MUTANTS`. Those of
+`raft_repair.py` are caught by scenarios: see `CAUGHT_BY` in `tests/protocols/raft/test_repair.py`.
 """
 
 import argparse
@@ -20,11 +21,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from importlib import import_module
 from pathlib import Path
 
-from concur.simulate.shrink import Shrunk
 from concur.testing import killed_by
-from tests.mutants.base import RUNS_MAX, Catch, Mutant, SwarmMutant, caught_with, hunt, smallest
+from tests.mutants.base import RUNS_MAX, Catch, Mutant, caught_with, hunt, smallest
 
-ROOT = Path(__file__).parents[2]
 HEADING = ("mutant", "replicas", "faults", "suite", "seed", "runs", "breaks")
 
 
@@ -60,52 +59,6 @@ def row(mutant: Mutant, catch: Catch | None, brief: bool = False) -> tuple[str, 
     return (mutant.name, str(case.replicas), case.faults, (*killers, "-")[0], *found)
 
 
-PAGE = """# Mutants
-
-A mutant is one of Concur's protocols with one safety rule deliberately broken. This page lists what
-each mutant breaks and what catches it. It is generated from the stored seeds by
-`python -m tests.mutants.hunt --known --markdown > tests/mutants/README.md`.
-
-Each entry names the first conformance check that fails, if any, and the
-[campaign](../../docs/explanation/campaigns.md) that catches the mutant:
-
-| campaign | settings and faults |
-| --- | --- |
-| ordinary | fixed settings, and the faults of `concur simulate PROTOCOL --faults all --seed N` |
-| swarm | random settings as well, as with `--faults all --seeds A:B` |
-| directed | a fixed schedule from `tests/mutants`, which the correct protocol passes |
-
-The output below each entry is the failing run, shrunk to the faults that it needs. An entry
-made with `--brief` has no conformance check, and shows the violation as it was found.
-
-The mutants in `raft_repair.py` are not listed here. `CAUGHT_BY` in
-`tests/protocols/raft/test_repair.py` names the scenario that catches each.
-"""
-
-
-def section(mutant: Mutant, cells: tuple[str, ...], shrunk: Shrunk | str | None) -> str:
-    """Return a mutant's section of the page."""
-    _, replicas, faults, suite, seed, _, breaks = cells
-    campaign = "ordinary"
-    if isinstance(mutant, SwarmMutant):
-        campaign = f"swarm, `--faults {faults}`"
-    elif mutant.directed:
-        campaign = f"directed, `{Path(faults).resolve().relative_to(ROOT)}`"
-    check = {"-": "none fails", "not run": "not run"}.get(suite, f"`{suite}`")
-    return f"""
-## {mutant.name}
-
-{" ".join((type(mutant.protocol).__doc__ or "").split())}
-
-* Based on `{mutant.unbroken!r}`, with {replicas} replicas.
-* Conformance check: {check}.
-* Campaign: {campaign}. Seed {seed} violates `{breaks}`.
-
-```text
-{shrunk or "not caught"}
-```"""
-
-
 def table(rows: Sequence[tuple[str, ...]]) -> str:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return "\n".join(
@@ -120,35 +73,25 @@ def main(words: Iterable[str]) -> int:
     parser.add_argument("names", nargs="*", metavar="MUTANT")
     parser.add_argument("--known", action="store_true", help="run only the stored seeds")
     parser.add_argument("--shrink", action="store_true", help="show the smallest schedules too")
-    parser.add_argument("--markdown", action="store_true", help="write the README to stdout")
-    parser.add_argument("--brief", action="store_true", help="no conformance checks or shrinking")
+    parser.add_argument("--brief", action="store_true", help="skip the conformance checks")
     given = parser.parse_args(list(words))
-    known, markdown, shrinks = given.known, given.markdown, given.markdown or given.shrink
     names = {mutant.name for mutant in MUTANTS}
     if unknown := [name for name in given.names if name not in names]:
         parser.error(f"unknown mutant {unknown[0]}, expected one of {', '.join(sorted(names))}")
     chosen = [mutant for mutant in MUTANTS if not given.names or mutant.name in given.names]
     rows: list[tuple[str, ...]] = [HEADING]
     missed = 0
-    if markdown:
-        print(PAGE.rstrip(), flush=True)
     for mutant in chosen:
-        catch = caught(mutant, known=known)
+        catch = caught(mutant, known=given.known)
         missed += catch is None
         rows.append(row(mutant, catch, given.brief))
         result = f"NOT caught in {RUNS_MAX} runs"
         if catch is not None:
             result = f"seed {catch.seed}, {catch.seconds:.0f} s: {catch.reason[:200]}"
         print(f"{mutant.name}: {result}", file=sys.stderr, flush=True)
-        shrunk: Shrunk | str | None = None
-        if shrinks and catch is not None:
-            shrunk = catch.reason[:200] if given.brief else smallest(mutant, catch)
-        if markdown:
-            print(section(mutant, rows[-1], shrunk), flush=True)
-        elif shrunk:
-            print(shrunk, flush=True)
-    if not markdown:
-        print(table(rows))
+        if given.shrink and catch is not None:
+            print(smallest(mutant, catch), flush=True)
+    print(table(rows))
     return 1 if missed else 0
 
 

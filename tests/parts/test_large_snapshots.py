@@ -17,7 +17,7 @@ from concur.parts.snapshot_decoder import decode_steps
 from concur.parts.transfer import FetchSnapshot, SnapshotChunk, encode_snapshot
 from concur.protocols.raft import Raft
 from concur.sessions import Sessions
-from tests.parts.test_transfer import installed, lagging, step_through
+from tests.parts.transfers import installed, lagging, step_through
 from tests.protocols.harness import Table
 
 

@@ -14,49 +14,12 @@ from concur.parts import transfer
 from concur.parts.transfer import FetchSnapshot, SnapshotChunk, TakeSnapshot
 from concur.protocols import all_protocols
 from concur.protocols.multi_paxos import MultiPaxos
-from concur.protocols.multi_paxos.messages import LearnRequest
 from concur.protocols.raft import Raft
 from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.stepping.cluster import Cluster
+from tests.parts.transfers import _put, installed, lagging, step_through
 from tests.protocols.harness import Table, apart
 from tests.scale import scaled
-
-
-def lagging(**params: Any) -> Table:
-    """r1 leads, r3 lags behind a snapshot, and the first chunk is on its way to it."""
-    table = Table(
-        MultiPaxos(snapshot_every=10, lag_max=0, batch_max=1, chunk_bytes_max=50, **params), 3
-    )
-    table.run(0)
-    for number in range(26):
-        table.ask(_put(number))
-        table.settle(cut=apart("r3"))
-    table.fire("r1", "heartbeat")
-    table.deliver()
-    table.take()
-    table.fire("r3", "catch-up")
-    table.deliver(LearnRequest)
-    return table
-
-
-def _put(number: int) -> Any:
-    from concur.machines.kv import Put
-
-    return Put(f"k{number}", number)
-
-
-def step_through(table: Table) -> int:
-    """Let chunks and requests alternate until the transfer is over; how many chunks it took."""
-    chunks = 0
-    while table.find(SnapshotChunk):
-        chunks += table.deliver(SnapshotChunk)
-        table.deliver(FetchSnapshot)
-    return chunks
-
-
-def installed(table: Table) -> bool:
-    one, three = table.nodes["r1"], table.nodes["r3"]
-    return bool(table.saw("snapshot_installed", "r3")) and three.executed >= one.executed - 10
 
 
 def test_a_snapshot_comes_in_bounded_chunks() -> None:

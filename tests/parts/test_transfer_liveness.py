@@ -9,7 +9,7 @@ from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
 from concur.protocols.viewstamped_replication import ViewstampedReplicationOnDisk
 from concur.simulate.simulation import Simulation
-from tests.parts.test_transfer import lagging, step_through
+from tests.parts.transfers import lagging, step_through
 
 
 @pytest.mark.parametrize("kind", [Raft, MultiPaxos, ViewstampedReplicationOnDisk])

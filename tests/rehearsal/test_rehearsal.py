@@ -31,7 +31,7 @@ from concur.serve.local.ports import check_ports_free
 from concur.serve.net.addresses import split_address
 from concur.simulate.costs import Costs, Gateway
 from concur.simulate.networks import network
-from tests.cli.test_up import up
+from tests.cli.clusters import up
 from tests.processes import hear_ctrl_c
 
 REGIONS = ("virginia", "ireland", "tokyo")

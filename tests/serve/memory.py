@@ -7,7 +7,7 @@ from typing import Any
 from concur.base import Protocol
 from concur.effects import Outcome, Persist, SaveSnapshot, Snapshot, Start, patch
 from concur.machines.base import Machine
-from concur.messages import Codec
+from concur.messages import Codec, Message
 from concur.serve.config import universe
 from concur.serve.host import Host
 
@@ -134,3 +134,7 @@ class Cluster:
     def stop(self) -> None:
         for host in self.hosts:
             host.stop()
+
+
+class Note(Message, frozen=True):
+    what: str

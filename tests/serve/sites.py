@@ -12,6 +12,7 @@ from concur.errors import BadInput
 from concur.serve.net.frames import Hello, Reader, control, decode_control, header
 from concur.serve.net.handshake import Identity
 from concur.serve.net.transport import Limits, Transport
+from tests.polling import async_until
 
 DEADLINE_S = 60.0
 """The deadline for conditions that hold within milliseconds on an idle machine."""
@@ -41,12 +42,6 @@ def playing_on(name: str) -> Play:
 on_each_loop = pytest.mark.parametrize(
     "play", [playing_on("asyncio"), playing_on("uvloop")], ids=["asyncio", "uvloop"]
 )
-
-
-async def until(condition: Callable[[], Any]) -> None:
-    """Return once `condition` holds. The scenario's runner enforces the deadline."""
-    while not condition():
-        await asyncio.sleep(0.001)
 
 
 class Site:
@@ -107,7 +102,7 @@ async def pair(**options: Any) -> tuple[Site, Site]:
     here, there = await Site("r1", **options).listen(), await Site("r2", **options).listen()
     here.dial(there)
     there.dial(here)
-    await until(lambda: here.reaches("r2") and there.reaches("r1"))
+    await async_until(lambda: here.reaches("r2") and there.reaches("r1"))
     return here, there
 
 

@@ -47,8 +47,8 @@ from concur.serve.local import make
 from concur.serve.net.tls import endpoint_context
 from tests.scale import scaled
 from tests.serve.memory import GENEROUS_S
+from tests.serve.net.certificates import Authority
 from tests.serve.servers import nodes
-from tests.serve.test_tls import Authority
 
 
 def runs(main: Callable[[], Coroutine[Any, Any, None]]) -> None:

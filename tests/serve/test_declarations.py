@@ -14,9 +14,10 @@ from concur.serve import local
 from concur.serve.client import AsyncClient, Client
 from concur.serve.pipeline.submission import submit_singly
 from tests.cli.helpers import concur
-from tests.serve.endpoints import ask
+from tests.polling import async_until
+from tests.serve.ops.endpoints import ask
 from tests.serve.servers import nodes
-from tests.serve.sites import playing_on, until
+from tests.serve.sites import playing_on
 from tests.small.gossip import Gossip, Replica
 
 play = playing_on("asyncio")
@@ -45,7 +46,9 @@ def test_an_eventually_consistent_cluster_serves_converges_and_needs_no_majority
             await cluster.crash("r2")
             await cluster.crash("r3")
             r1 = cluster.servers["r1"]
-            await until(lambda: not r1.transport.reaches("r2") and not r1.transport.reaches("r3"))
+            await async_until(
+                lambda: not r1.transport.reaches("r2") and not r1.transport.reaches("r3")
+            )
             assert await get_json(r1, "/ready") == (200, {"ready": True})
             await client.propose(Put("k0", "alone"))
             assert await client.read(Get("k0")) == "alone"

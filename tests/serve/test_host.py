@@ -15,14 +15,13 @@ from concur.effects import Invoke, Ok, Start, Timer, TurnEnd
 from concur.errors import BadInput
 from concur.machines import machine
 from concur.machines.kv import Get, Put
-from concur.messages import Message
 from concur.node import Config, Node, durable, on
 from concur.protocols import all_protocols
 from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Unreplicated
 from concur.serve.config import runs_on_tcp
 from concur.serve.host import TURN_S_MAX, Host, Stopped
-from tests.serve.memory import GENEROUS_S, Cluster, MemoryDisk, MemoryNetwork
+from tests.serve.memory import GENEROUS_S, Cluster, MemoryDisk, MemoryNetwork, Note
 
 QUICK: dict[str, Any] = {"election_timeout_s": (0.05, 0.1), "heartbeat_s": 0.02, "retry_s": 0.1}
 
@@ -91,10 +90,6 @@ def test_the_cluster_survives_a_leader_crash_and_restart(kind: type[Protocol]) -
 
 
 # --- one node, step by step -----------------------------------------------------------------------
-
-
-class Note(Message, frozen=True):
-    what: str
 
 
 class Writer(Node[Any]):

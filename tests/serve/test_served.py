@@ -13,13 +13,13 @@ from concur.protocols.unreplicated import Unreplicated
 from concur.serve.client import AsyncClient, DefiniteError
 from concur.serve.local import make
 from tests.cli.helpers import concur
-from tests.core.test_serves import Plain
-from tests.serve.pipelines import Driver
+from tests.core.plain import Plain
+from tests.serve.pipeline.pipelines import Driver
 from tests.serve.servers import nodes
 from tests.serve.sites import playing_on
 
 play = playing_on("asyncio")
-PLAIN = "tests.core.test_serves:Plain"
+PLAIN = "tests.core.plain:Plain"
 REFUSED = MachineError("Refused", "plain cannot serve Cas on the kv machine, only Get and Put")
 CAS = Cas("x", 1, 2)
 

@@ -30,39 +30,18 @@ from concur.faults.catalogue import (
     without_hosts,
 )
 from concur.faults.schedule import Schedule
-from concur.machines import machine
 from concur.node import SECOND
 from concur.simulate.case import Case
-from concur.simulate.costs import Costs
 from concur.simulate.simulation import Simulation
 from concur.simulate.world import World
 from tests.faults.solo import NEAR, Claims, Solo
+from tests.simulate.worlds import inject, world
 
 
 class Diskless(Claims):
     """Keeps nothing on disk, and says so."""
 
     tags = Tags(durable=False, leader=True)
-
-
-def world(protocol: Solo | None = None, replicas: int = 3) -> World:
-    made = World(
-        protocol or Claims(),
-        replicas=replicas,
-        clients=2,
-        network=NEAR,
-        machine=machine("kv"),
-        seed=1,
-        costs=Costs(),
-    )
-    made.completions = lambda *_: None
-    made.start()
-    made.run(0)
-    return made
-
-
-def inject(cluster: World, fault: Fault, heal_at_s: float = 100.0) -> None:
-    cluster.apply(Schedule((fault,), heal_at_s))
 
 
 def until(cluster: World, time_s: float) -> None:

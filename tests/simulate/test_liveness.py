@@ -6,21 +6,9 @@ from concur import CRAQ, MultiPaxos, Simulation
 from concur.faults import Lasting, Schedule
 from concur.parts.client import Request
 from concur.protocols.craq import CRAQReplica
-from concur.protocols.multi_paxos import Replica
 from concur.simulate.liveness import PROPERTY
 from tests.scale import scaled
-
-
-class NeverElectsAgain(Replica):
-    def reset_election_timer(self) -> None:
-        pass
-
-
-class Dead(MultiPaxos):
-    """No replica but the first ever campaigns, and it only once."""
-
-    name = "dead"
-    replica = NeverElectsAgain
+from tests.simulate.dead import Dead
 
 
 @pytest.mark.parametrize("seed", range(scaled(1, 5)))

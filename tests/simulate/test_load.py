@@ -6,7 +6,7 @@ from concur import BadInput, MultiPaxos, Raft, Simulation
 from concur.machines.kv import KeyValue
 from concur.simulate.metrics import Samples
 from concur.simulate.trace import FileRecorder, replay
-from tests.simulate.test_liveness import Dead
+from tests.simulate.dead import Dead
 
 SECOND = 1_000_000_000
 

@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
+from benchmarks.papers.testbeds.swim import Group, Peer, Run, group_of
 from concur import BadInput, Map
 from concur.faults.schedule import schedule
 from concur.messages import COUNT_MAX, Codec, encode
 from concur.parts import swim
 from concur.parts.swim import Member, MemberList, Ping, PingAck, Rumour
 from concur.verify import verify
-from tests.small.swim import Group, Peer, Run, group_of
 
 GHOST = Member("ghost", "nowhere")
 

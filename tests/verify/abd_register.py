@@ -15,8 +15,8 @@ from typing import Any
 
 import msgspec
 
+from benchmarks.checkers.registers import Get, GetOk, Put, PutOk, register_system
 from concur.verify import Behaviour, Step, System
-from tests.verify.registers import Get, GetOk, Put, PutOk, register_system
 
 Stamp = tuple[int, int]
 """(number, server)"""

@@ -1,5 +1,5 @@
 """Which mutants the model checker finds, each within bounds of its own: one registry for
-`benchmarks/checkers/verify_mutants.py` and the tests.
+`tests/verify/hunt.py` and the tests.
 
 A scenario states how much may happen, and never in which order: how many commands, elections and
 crashes a bug needs is known from its description; the trace is for the search to find. A prologue,

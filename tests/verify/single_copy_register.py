@@ -8,8 +8,8 @@ model with a counterexample.
 from collections.abc import Iterable
 from typing import Any
 
+from benchmarks.checkers.registers import Get, GetOk, Put, PutOk, register_system
 from concur.verify import Behaviour, Step, System
-from tests.verify.registers import Get, GetOk, Put, PutOk, register_system
 
 
 class Server(Behaviour):

@@ -10,13 +10,13 @@ from typing import Any
 
 import pytest
 
+from benchmarks.checkers.paxos_register import paxos_register
+from benchmarks.checkers.two_phase_commit import TwoPhaseCommit
 from concur.verify import Model, explore
 from tests.verify.abd_register import abd_register
 from tests.verify.increment_lock import IncrementLock
-from tests.verify.paxos_register import paxos_register
 from tests.verify.paxos_specification import PaxosSpecification
 from tests.verify.single_copy_register import single_copy_register
-from tests.verify.two_phase_commit import TwoPhaseCommit
 from tests.verify.voting import Voting
 
 COUNTS: list[Any] = [

@@ -6,6 +6,8 @@ from typing import Any
 
 import pytest
 
+from benchmarks.checkers.paxos_register import ForgetfulServer, paxos_register
+from benchmarks.checkers.two_phase_commit import TwoPhaseCommit
 from concur.errors import BadInput
 from concur.verify import Budget, Exploration, Model, Progress, explore
 from concur.verify.budget import memory_bytes
@@ -13,9 +15,7 @@ from concur.verify.exploration import Inconsistent
 from tests.scale import scaled
 from tests.verify.grid import Walk, assert_replays
 from tests.verify.increment_lock import FINISHED, IncrementLock
-from tests.verify.paxos_register import ForgetfulServer, paxos_register
 from tests.verify.single_copy_register import single_copy_register
-from tests.verify.two_phase_commit import TwoPhaseCommit
 from tests.verify.voting import Voting
 
 STRATEGIES: list[Any] = ["breadth-first", "depth-first", "deepening"]

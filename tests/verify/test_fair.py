@@ -5,6 +5,7 @@ from itertools import pairwise
 
 import pytest
 
+from benchmarks.checkers.two_phase_commit import TwoPhaseCommit
 from concur._internal.rng import Stream
 from concur.errors import InputWarning
 from concur.verify import Budget
@@ -21,7 +22,6 @@ from concur.verify.liveness.fair import (
 )
 from tests.verify.increment_lock import FINISHED, IncrementLock
 from tests.verify.liveness_models import CYCLE, JOIN, Dining, Drawn, Peterson, Reconciler
-from tests.verify.two_phase_commit import TwoPhaseCommit
 
 BUSY = weakly_fair("*")
 """Runs go on while they can."""

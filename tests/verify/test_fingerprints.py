@@ -13,6 +13,8 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 
+from benchmarks.checkers.paxos_register import ForgetfulServer, paxos_register
+from benchmarks.checkers.two_phase_commit import TwoPhaseCommit
 from concur.errors import BadInput
 from concur.logs import Log
 from concur.machines.kv import Put
@@ -29,8 +31,6 @@ from tests.scale import scaled
 from tests.verify.abd_register import abd_register
 from tests.verify.grid import assert_replays
 from tests.verify.increment_lock import IncrementLock
-from tests.verify.paxos_register import ForgetfulServer, paxos_register
-from tests.verify.two_phase_commit import TwoPhaseCommit
 
 PUTS = ((Put("x", "a"),), (Put("x", "b"),))
 RAFT = Raft(pre_vote=False, check_quorum=False, batch_max=1)

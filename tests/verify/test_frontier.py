@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from benchmarks.checkers.paxos_register import paxos_register
 from concur.verify import Budget, explore
 from concur.verify.large.frontier import BLOCK, DiskFull, Layers
-from tests.verify.paxos_register import paxos_register
 
 NUMBERS = [number**7 - 5_000_000 for number in range(2 * BLOCK + 100)]
 

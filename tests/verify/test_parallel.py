@@ -13,6 +13,8 @@ from typing import Any
 
 import pytest
 
+from benchmarks.checkers.paxos_register import ForgetfulServer, paxos_register
+from benchmarks.checkers.two_phase_commit import TwoPhaseCommit
 from concur.errors import BadInput
 from concur.machines.kv import Put
 from concur.protocols.paxos import Paxos
@@ -23,12 +25,10 @@ from concur.verify.walks.campaign import walk_many
 from tests.processes import hear_ctrl_c
 from tests.scale import scaled
 from tests.verify.abd_register import abd_register
+from tests.verify.bounds import CALM, MUTANTS
 from tests.verify.cases import cases
 from tests.verify.grid import Dying, Meeting, Raising, Stuck, Walk, assert_replays
 from tests.verify.increment_lock import IncrementLock
-from tests.verify.paxos_register import ForgetfulServer, paxos_register
-from tests.verify.test_verify import CALM, MUTANTS
-from tests.verify.two_phase_commit import TwoPhaseCommit
 
 ROOT = Path(__file__).parents[2]
 PUTS = ((Put("x", "a"),), (Put("x", "b"),))

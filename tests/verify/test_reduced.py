@@ -21,9 +21,9 @@ from concur.verify.scenario import Scenario
 from concur.verify.verify import Verification, verify
 from tests.mutants.raft import R3
 from tests.scale import scaled
+from tests.verify.bounds import CALM
 from tests.verify.cases import cases
 from tests.verify.random_systems import random_system
-from tests.verify.test_verify import CALM
 
 PUT = ((Put("x", "a"),),)
 PUTS = (*PUT, (Put("x", "b"),))

@@ -22,9 +22,9 @@ from concur.verify.reductions.widened import Widened
 from concur.verify.scenario import Scenario
 from tests.mutants.raft import R3
 from tests.scale import scaled
+from tests.verify.bounds import CALM
 from tests.verify.mutants_found import MUTANTS, Found
 from tests.verify.random_systems import TOLL, random_system
-from tests.verify.test_verify import CALM
 
 STATES_MAX = 2_000
 """Random systems with more states in the plain search are skipped."""

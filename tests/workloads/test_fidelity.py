@@ -10,8 +10,8 @@ from concur import Simulation, compare
 from concur.errors import BadInput
 from concur.machines import kv, machine
 from concur.simulate.trace import FileRecorder, replay
-from tests.workloads.test_files import read as read
-from tests.workloads.test_recorded import ask, commands
+from tests.workloads.helpers import ask, commands
+from tests.workloads.helpers import read as read
 
 PODS = "/registry/core/pods/shop/"
 

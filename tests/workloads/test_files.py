@@ -10,7 +10,8 @@ import pytest
 from concur.errors import BadInput, InputWarning
 from concur.machines import counter, kv, machine
 from concur.workloads import Mix, recorded, workload
-from tests.workloads.test_recorded import ask, commands
+from tests.workloads.helpers import ask, commands
+from tests.workloads.helpers import read as read
 
 PLAIN = "time_s,f,key,value_bytes\n0,put,é,1414\n1.25,get,b,\n"
 REQUESTS = [(0, kv.Put("é", "0.".ljust(1414, "-"))), (1_250_000_000, kv.Get("b"))]
@@ -18,21 +19,6 @@ OBJECTS = [
     {"Time (ms)": 0.0, "F": "PUT", "key": "é", "value": None, "value_bytes": 1414.0},
     {"Time (ms)": 1250.0, "F": "GET", "key": "b", "value": None, "value_bytes": None},
 ]
-
-
-@pytest.fixture
-def read(tmp_path):
-    """Write a file, and return its workload and the notes."""
-
-    def write_and_read(content, parameters="", name="export.dat", **options):
-        path = tmp_path / name
-        path.write_bytes(content if isinstance(content, bytes) else content.encode())
-        with warnings.catch_warnings(record=True) as caught:
-            warnings.simplefilter("always", InputWarning)
-            load = workload(f"{path}{parameters}", **options)
-        return load, [str(note.message).partition(": ")[2] for note in caught]
-
-    return write_and_read
 
 
 def timed(column, first, second):

@@ -12,25 +12,10 @@ from concur.machines import counter, kv, machine, queue, register
 from concur.protocols.unreplicated import Unreplicated
 from concur.simulate.simulation import Simulation
 from concur.simulate.trace import FileRecorder, replay
-from concur.workloads import Recorded, Workload, recorded, workload
+from concur.workloads import Recorded, recorded, workload
 from tests.cli.helpers import concur, concur_json, refused
 from tests.machines import bad_machines as bad
-
-Asked = list[tuple[int, Any]]
-
-
-def ask(load: Workload, index: int = 0, clients: int = 1) -> Asked:
-    """What one client asks, and when, if every command takes no time."""
-    script = load.client(index, clients, 1)
-    asked, now = [], 0
-    while (due := script.next_command(now, None)) is not None:
-        now += due[0]
-        asked.append((now, due[1]))
-    return asked
-
-
-def commands(load: Workload, index: int = 0, clients: int = 1) -> list[Any]:
-    return [command for _, command in ask(load, index, clients)]
+from tests.workloads.helpers import ask, commands
 
 
 @pytest.fixture

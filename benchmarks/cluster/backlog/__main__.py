@@ -9,8 +9,8 @@ unless every worker goes on while that node stays down.
 
 Each job that did not run is listed with the keys that still hold it, or with the fault during which
 its neighbours in the queue ran. The exit status is 1 if neither applies, if a worker exited, or if
-the backlog ended before the faults did. BullMQ needs the modules of tests/serve/queues/package.json
-in NODE_PATH, and Sidekiq needs Debian's ruby-sidekiq.
+the backlog ended before the faults did. BullMQ needs the modules of
+tests/serve/redis/queues/package.json in NODE_PATH, and Sidekiq needs Debian's ruby-sidekiq.
 """
 
 import shutil

@@ -7,7 +7,7 @@ once and takes over the primary's port.
 
 A job is lost if its enqueue was acknowledged and it did not run. The rate includes the outages, and
 ends when 95% of the jobs have run, because the last ones wait for the library's own timeouts.
-BullMQ needs the modules of tests/serve/queues/package.json in NODE_PATH.
+BullMQ needs the modules of tests/serve/redis/queues/package.json in NODE_PATH.
 """
 
 import sys

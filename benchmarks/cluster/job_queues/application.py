@@ -37,7 +37,8 @@ def require(library: str) -> None:
     folders = filter(None, os.environ.get("NODE_PATH", "").split(os.pathsep))
     if shutil.which("node") is None or not any(Path(f, "bullmq").is_dir() for f in folders):
         raise NotInstalled(
-            "BullMQ needs node, and the modules of tests/serve/queues/package.json in NODE_PATH"
+            "BullMQ needs node, and the modules of "
+            "tests/serve/redis/queues/package.json in NODE_PATH"
         )
 
 

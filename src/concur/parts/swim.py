@@ -232,7 +232,7 @@ class Swim(Node[S]):
     """A member of a SWIM group. The protocol calls `start_swim` on every `Start`.
 
     Every change of a record is reported to `on_member_change`, and as the observation `member` with
-    the id, the state and the incarnation. tests/small/swim.py is a complete example.
+    the id, the state and the incarnation. benchmarks/papers/testbeds/swim.py is a complete example.
     """
 
     own: Member | None = durable(None)

@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from concur.blackbox.maelstrom.cluster import MaelstromCluster
-from tests.blackbox.pacing import pace, until
+from tests.blackbox.pacing import pace
 from tests.cli.helpers import concur
+from tests.polling import async_until
 from tests.tidy.repository import ROOT
 
 GUIDE = (ROOT / "docs/guides/maelstrom.md").read_text("utf-8")
@@ -32,7 +33,7 @@ def _paced(monkeypatch):
     async def finish_after_anti_entropy(cluster):
         if Path("my_node.py").read_text() == FIXED:
             links = [(link, link.count) for link in cluster.router.routes.values() if link.faults]
-            await until(lambda: all(link.count > before for link, before in links))
+            await async_until(lambda: all(link.count > before for link, before in links))
         await finish(cluster)
 
     monkeypatch.setattr(MaelstromCluster, "finish", finish_after_anti_entropy)

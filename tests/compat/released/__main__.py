@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat.released import examples
-from tests.compat.released.selection import Tree, write_tests
+from tests.compat.released.selection import Tree, identity, write_tests
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
@@ -95,7 +95,7 @@ def main() -> int:
             )
             continue
         if not known and not options.all:
-            known |= {program for _, program in Tree(ROOT).public_tests()}
+            known |= {identity(program) for _, program in Tree(ROOT).public_tests()}
             known |= {code for _, code in examples.scripts(ROOT)}
         with tempfile.TemporaryDirectory(prefix=f"concur-{release}-") as folder:
             extract(release, tree := Path(folder))

@@ -106,16 +106,23 @@ class Tree:
                             yield path, program
 
 
+def identity(program: frozenset[Statement]) -> frozenset[Statement]:
+    """Return what two trees must share for a test to be the same, wherever its helpers are."""
+    return frozenset(
+        each for each in program if not each.module.startswith(("tests", "benchmarks"))
+    )
+
+
 def write_tests(root: Path, known: set[frozenset[Statement]]) -> tuple[int, int]:
     """Copy the public tests that are not `known` from each test_x.py to released_x.py, with only
     the statements that they need. Add them to `known`, and return how many are new and public."""
     needed: dict[Path, set[Statement]] = {}
     tree = Tree(root)
     public = list(tree.public_tests())
-    new = [(path, program) for path, program in public if program not in known]
+    new = [(path, program) for path, program in public if identity(program) not in known]
     for path, program in new:
         needed.setdefault(path, set()).update(program)
-        known.add(program)
+        known.add(identity(program))
     for path, kept in needed.items():
         body = statements(path.read_text("utf-8"))
         text = "\n".join(each.text for each in body if each in kept or each.module == "__future__")

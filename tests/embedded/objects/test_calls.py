@@ -2,7 +2,6 @@
 
 import copy
 import dataclasses
-import gc
 import os
 import subprocess
 import sys
@@ -21,8 +20,9 @@ from concur.embedded.objects.execution import ObjectCall
 from concur.errors import BadInput, CommandRefused, DefiniteError, IndefiniteError
 from concur.machines import Batch, MachineError
 from concur.machines.coordination import Put, Range
-from tests.embedded.objects.bank import ACTIONS, Account, Bank, Branch, Overdrawn, everything
+from tests.embedded.objects.bank import Account, Bank, Branch, Overdrawn, everything
 from tests.embedded.objects.harness import Blocking, Replica, replay, wait
+from tests.embedded.objects.probes import action, lines_run
 
 OBJECTS = {"bank": Bank}
 SNAPSHOT = Path(__file__).parent / "data" / "snapshot-1.bin"
@@ -37,12 +37,6 @@ def replica(request):
 def bank(replica):
     replica["bank"].assign(**everything())
     return replica["bank"]
-
-
-def action(function):
-    name = str(len(ACTIONS))
-    ACTIONS[name] = function
-    return name
 
 
 def test_methods_change_nested_values_in_place_and_call_each_other(bank):
@@ -260,25 +254,6 @@ def test_the_class_is_an_ordinary_class_in_unit_tests():
     one, other = Bank(), Bank()
     assert one.deposit("ann", 2) == 2
     assert other.accounts == {}
-
-
-def lines_run(function):
-    count = 0
-
-    def trace(frame, event, argument):
-        nonlocal count
-        count += 1
-        return trace
-
-    before = sys.gettrace()
-    gc.disable()  # or the finalizers of other tests' objects would count
-    sys.settrace(trace)
-    try:
-        function()
-    finally:
-        sys.settrace(before)
-        gc.enable()
-    return count
 
 
 def test_the_work_of_a_call_does_not_grow_with_the_object():

@@ -8,7 +8,8 @@ from concur.serve.client import AsyncClient
 from concur.serve.config import NodeConfig
 from concur.serve.server import Server
 from tests.embedded.objects.bank import Bank
-from tests.serve.backup.clusters import play, until
+from tests.polling import async_until
+from tests.serve.backup.clusters import play
 from tests.serve.named import addresses
 
 
@@ -34,7 +35,7 @@ def test_after_the_upgrade_a_replay_needs_no_class(tmp_path, monkeypatch):
         assert (await client.propose(deposit))[0] == "ok"
 
     async def convert(server, client):
-        await until(lambda: server.replica.log.base.index > 5)
+        await async_until(lambda: server.replica.log.base.index > 5)
 
     async def refuse(server, client):
         assert (await client.propose(deposit))[0] == "pending"

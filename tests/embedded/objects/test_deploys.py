@@ -11,7 +11,7 @@ import concur
 from concur.embedded.objects.client import Objects
 from tests.embedded.objects.bank import ACTIONS
 from tests.embedded.objects.harness import Blocking, Replica, wait
-from tests.embedded.objects.test_calls import action, lines_run
+from tests.embedded.objects.probes import action, lines_run
 
 FIELDS = [("id", Any), ("owner", Any), ("count", int)]
 NOTE = "note", str, ""

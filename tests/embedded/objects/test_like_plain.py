@@ -15,7 +15,7 @@ import concur
 from concur import CommandRefused
 from concur.embedded.objects.schema import Schema
 from tests.embedded.objects.harness import Replica, plain_instance, replay, stop_replicas
-from tests.embedded.objects.test_drafts import DICT, LIST, SET, outcome
+from tests.embedded.objects.operations import DICT, LIST, SET, outcome
 from tests.scale import scaled
 
 

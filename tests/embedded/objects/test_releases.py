@@ -8,7 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 from concur.serve.local import free_ports
-from tests.serve.test_rolling_upgrade import earlier
+from tests.compat.earlier import earlier
 
 pytestmark = pytest.mark.long
 

@@ -15,7 +15,7 @@ from decimal import Decimal
 from enum import Flag, StrEnum
 from functools import cached_property
 from types import SimpleNamespace
-from typing import Annotated, Any, ClassVar, Literal, NotRequired, TypedDict
+from typing import Annotated, ClassVar, Literal, NotRequired, TypedDict
 from unittest import mock
 from zoneinfo import ZoneInfo
 
@@ -32,10 +32,10 @@ from concur.embedded.objects.state import adds_data
 from concur.embedded.objects.stored import to_arrays
 from concur.features import ANNOUNCED
 from concur.machines import MachineError
-from tests.embedded.objects.bank import ACTIONS, Account, Bank, Overdrawn
+from tests.embedded.objects.bank import Account, Bank, Overdrawn
 from tests.embedded.objects.harness import Blocking, Replica, wait
-from tests.embedded.objects.test_calls import action, lines_run
-from tests.serve.test_full_disk import volume  # noqa: F401
+from tests.embedded.objects.probes import action, box, lines_run
+from tests.serve.storage.volumes import volume as volume
 
 
 @dataclass
@@ -75,27 +75,6 @@ class Row(TypedDict):
 
 
 Access = Flag("Access", "READ WRITE")
-
-
-def box(hint, initial=None, **options):
-    @concur.replicated(fingerprint="box", **options)
-    class Box:
-        value: hint | None = initial
-
-        @concur.command
-        def save(self, value: hint) -> Any:
-            self.value = value
-            return value
-
-        @concur.command
-        def do(self, name: str) -> Any:
-            return ACTIONS[name](self)
-
-        @concur.query
-        def get(self) -> Any:
-            return self.value
-
-    return Box
 
 
 @pytest.fixture(params=["cluster", "local"])
@@ -288,7 +267,7 @@ def test_a_full_cluster_refuses_only_the_calls_that_add_data(monkeypatch):
 
 
 @pytest.mark.long
-def test_a_node_with_a_full_disk_refuses_growth_and_resumes_after_removals(volume):  # noqa: F811
+def test_a_node_with_a_full_disk_refuses_growth_and_resumes_after_removals(volume):
     @concur.replicated
     class Files:
         files: dict[int, bytes] = concur.field(dict)

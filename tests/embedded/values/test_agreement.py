@@ -18,9 +18,8 @@ from concur.embedded.objects.schema import Schema
 from concur.features import ANNOUNCED
 from concur.serve.shards.values import type_of
 from tests.embedded.objects.harness import Replica
-from tests.embedded.objects.test_calls import action
-from tests.embedded.objects.test_values import box
-from tests.embedded.values.test_rules import Box, Cat, Dog, Patch
+from tests.embedded.objects.probes import action, box
+from tests.embedded.values.classes import Box, Cat, Dog, Patch
 
 
 def replicated(kind):

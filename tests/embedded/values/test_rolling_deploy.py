@@ -15,8 +15,9 @@ import pytest
 
 import concur
 from concur.serve.local import free_ports
-from tests.embedded.clusters import DEADLINE_S, addresses, until
-from tests.serve.test_rolling_upgrade import earlier
+from tests.compat.earlier import earlier
+from tests.embedded.clusters import DEADLINE_S, addresses
+from tests.polling import until
 
 EXAMPLE = Path(__file__).parents[3] / "examples/rolling_deploy.py"
 

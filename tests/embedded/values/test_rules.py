@@ -8,11 +8,10 @@ from collections.abc import Sequence
 from dataclasses import InitVar, dataclass, field, make_dataclass, replace
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from functools import cached_property
 from http import HTTPStatus
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
+from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, TypedDict
 
 import attrs
 import msgspec
@@ -22,8 +21,7 @@ import pytest
 from concur import Added, BadInput, Formerly, Undecodable
 from concur._codec import enums
 from concur._codec.codec import Read, Written, decode, encode
-
-T = TypeVar("T")
+from tests.embedded.values.classes import Box, Cat, Dog, Patch, T
 
 
 def meddle(self, context=None):
@@ -71,28 +69,8 @@ def test_derived_attributes_agree_with_the_stored_fields(cls):
     assert (read, read._summary) == (value, (value.count, 1))
 
 
-@dataclass(frozen=True, slots=True)
-class Cat:
-    name: str
-
-
-@dataclass
-class Dog:
-    name: str
-
-    @cached_property
-    def loud(self):
-        return self.name.upper()
-
-
 class Puppy(Dog):
     pass
-
-
-@dataclass
-class Box(Generic[T]):
-    item: T
-    next: "Box[T] | None" = None
 
 
 class CatBox(Box[Cat]):
@@ -321,11 +299,6 @@ def test_a_record_that_moves_within_a_value_keeps_its_own_unknown_fields():
 def test_a_change_to_one_of_two_equal_records_survives_a_stale_write():
     read = Read(kennel(1, 1, 1, 1), Kennel, place="k").value
     assert Written(read, Kennel).over(changed := kennel(2, 1, 3, 1), "k") == changed
-
-
-class Patch(pydantic.BaseModel):
-    name: str | None = None
-    age: Annotated[int, Formerly("years")] | None = None
 
 
 def test_a_model_remembers_which_fields_were_set():

@@ -15,7 +15,7 @@ from concur.serve.backup import seed
 from concur.serve.backup.capture import write_backup
 from concur.serve.shards.values import MARK
 from tests.embedded.clusters import addresses, cluster
-from tests.serve.test_shards import contents, named, play, store
+from tests.serve.shards.stores import contents, named, play, store
 
 
 @dataclass

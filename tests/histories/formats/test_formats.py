@@ -20,10 +20,9 @@ from concur.histories import (
 )
 from concur.histories.formats import FORMATS, base, open_history, reading
 from concur.machines import machine
+from tests.histories.samples import SAMPLES, needs_samples
 from tests.scale import scaled
 
-SAMPLES = Path(__file__).parents[4] / "shared" / "data" / "histories"
-needs_samples = pytest.mark.skipif(not SAMPLES.is_dir(), reason="samples are not in the package")
 pytestmark = pytest.mark.filterwarnings("ignore::concur.errors.InputWarning")
 
 

@@ -1,8 +1,5 @@
-"""The samples of other projects' histories get their verdict, and so do the options that they need.
+"""Other checkers' sample histories get their verdicts, and the options that they need work."""
 
-They are no part of the package: where they are absent, nothing is tried."""
-
-import os
 from pathlib import Path
 from typing import Any
 
@@ -11,8 +8,8 @@ import pytest
 from concur.errors import BadInput
 from concur.histories import History, assert_consistent, check, model, write_history
 from tests.cli.helpers import concur_json, refused
+from tests.histories.samples import SAMPLES, needs_samples
 
-SAMPLES = Path(os.environ.get("CONCUR_SAMPLES", "../shared/data/histories"))
 EVIDENCE = ("--failed-cas", "evidence")
 
 
@@ -30,12 +27,11 @@ EVIDENCE = ("--failed-cas", "evidence")
         ("elle/set.edn", "set", (), True),
     ],
 )
+@needs_samples
 def test_a_sample_gets_its_verdict(
     file: str, name: str, options: tuple[str, ...], valid: bool
 ) -> None:
     path = SAMPLES / file
-    if not path.exists():
-        pytest.skip(f"no {path}")
     found = concur_json("check", str(path), "--model", name, *options, status=0 if valid else 1)
     assert (found["valid"], found["model"]) == (valid, name)
 

@@ -13,11 +13,11 @@ from concur.histories import explain, read_history, write_history
 from concur.histories.formats import transactions
 from tests.cli import helpers
 from tests.cli.helpers import concur_json, refused
-from tests.histories.models.test_samples import SAMPLES
+from tests.histories.samples import SAMPLES, needs_samples
+from tests.histories.transactions.binary import cobra, dbcop
 from tests.histories.transactions.generate import written
 from tests.scale import scaled
 
-SAMPLES_DIR = SAMPLES.resolve()  # before the tests change the directory
 DATA = Path(__file__).parent / "data"
 REGISTERS = "--model", "rw-register"
 
@@ -31,24 +31,6 @@ def concur(*arguments, status=0):
     done = helpers.concur(*arguments)
     assert done.exit_code == status, done.output
     return done.stdout
-
-
-def dbcop(sessions):
-    data = struct.pack("<5Q", 0, 2, 2, 1, 2) + 3 * (struct.pack("<Q", 2) + b"hi")
-    data += struct.pack("<Q", len(sessions))
-    for steps in sessions:
-        data += struct.pack("<2Q", 1, len(steps))
-        data += b"".join(struct.pack("<BQQB", f == "w", key, value, 1) for f, key, value in steps)
-        data += b"\1"
-    return data
-
-
-def cobra(steps):
-    data = b"S" + struct.pack(">Q", 3)
-    for f, key, write in steps:
-        data += b"W" if f == "w" else b"R" + struct.pack(">Q", 0)
-        data += struct.pack(">3Q", write or 0xBEBEEBEE, key, 99)
-    return data + b"C" + struct.pack(">Q", 3)
 
 
 @pytest.fixture(autouse=True)
@@ -246,7 +228,7 @@ def test_the_long_fork_checker_finds_reads_that_disagree(last, forks):
     assert "more than once" in concur("check", "h", "--checker", "long-fork", status=3)
 
 
-@pytest.mark.skipif(not SAMPLES.is_dir(), reason="samples are not in the package")
+@needs_samples
 @pytest.mark.parametrize(
     ("name", "level", "valid"),
     [
@@ -267,4 +249,4 @@ def test_the_long_fork_checker_finds_reads_that_disagree(last, forks):
 def test_published_samples_get_their_verdicts(name, level, valid):
     model = "list-append" if "paper" in name else "rw-register"
     arguments = "--model", model, "--consistency", *level.split()
-    concur("check", str(SAMPLES_DIR / name), *arguments, status=int(not valid))
+    concur("check", str(SAMPLES / name), *arguments, status=int(not valid))

@@ -22,8 +22,8 @@ from concur.histories.jepsen import CHECKERS
 from concur.histories.stream import check_stream
 from concur.histories.transactions.certificate import verify_order
 from tests.cli.helpers import concur, concur_json, refused
+from tests.histories.transactions.binary import cobra, dbcop
 from tests.histories.transactions.generate import history_of, random_transactions, written
-from tests.histories.transactions.test_command import cobra, dbcop
 from tests.scale import scaled
 
 LISTS, REGISTERS = ("--model", "list-append"), ("--model", "rw-register")

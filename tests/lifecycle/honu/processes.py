@@ -17,8 +17,9 @@ from random import Random
 from concur import crdts, honu
 from concur.honu import folding, log
 from tests.honu.helpers import DEADLINE_S
-from tests.honu.sites import ANY_PORT, until
+from tests.honu.sites import ANY_PORT
 from tests.lifecycle.files import scratch
+from tests.polling import until
 
 WORKERS = 3
 KEYS = 8

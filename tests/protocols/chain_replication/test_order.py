@@ -3,7 +3,7 @@
 import pytest
 
 from concur.machines.kv import Put
-from tests.protocols.chain_replication.test_paper import chain, started
+from tests.protocols.chain_replication.helpers import chain, started
 from tests.protocols.harness import apart
 
 

@@ -7,26 +7,8 @@ from concur.machines.kv import Get, Put
 from concur.parts.client import Read, Reply
 from concur.protocols.chain_replication import ChainReplication
 from concur.protocols.chain_replication.messages import Ack, Heartbeat, Update
-from concur.values import Set
+from tests.protocols.chain_replication.helpers import chain, started, suspect
 from tests.protocols.harness import Table, apart
-
-
-def started(replicas: int = 3, **params) -> Table:
-    """Return a cluster in which x is 0, and every member has a lease."""
-    table = Table(ChainReplication(**params), replicas, clients=2)
-    table.write(0)
-    table.run(0)
-    return table
-
-
-def chain(table: Table, node: str) -> str:
-    return " ".join(table.nodes[node].chain.members)
-
-
-def suspect(table: Table, master: str, victim: str = "") -> None:
-    """Make `master` time out, having heard from every replica but `victim`."""
-    table.nodes[master].heard = Set(table.config.members).discard(victim)
-    table.fire(master, "election")
 
 
 def route(table: Table) -> list[tuple[str, str, type]]:

@@ -8,7 +8,7 @@ from concur.protocols.chain_replication import ChainReplication
 from concur.protocols.chain_replication.messages import Configure, Seal, Sealed
 from concur.protocols.craq import CRAQ
 from concur.simulate.campaign import campaign
-from tests.protocols.chain_replication.test_paper import chain, started, suspect
+from tests.protocols.chain_replication.helpers import chain, started, suspect
 from tests.protocols.harness import apart
 from tests.scale import scaled
 

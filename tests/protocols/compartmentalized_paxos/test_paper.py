@@ -1,7 +1,6 @@
 """One test per claim of the paper and of the package's documentation."""
 
 from collections import Counter
-from typing import Any
 
 import pytest
 
@@ -10,19 +9,8 @@ from concur.machines.kv import Get, Put
 from concur.parts.client import Reply
 from concur.protocols.compartmentalized_paxos import CompartmentalizedPaxos
 from concur.protocols.compartmentalized_paxos.messages import Chosen, PreRead, ReadAt
+from tests.protocols.compartmentalized_paxos.helpers import cluster
 from tests.protocols.harness import Table, apart
-
-
-def cluster(replicas: int = 3, clients: int = 1, **params: Any) -> Table:
-    """Return a cluster with a leader, in which every client has a session and knows a row."""
-    params.setdefault("pre_vote", False)  # so that firing a timer starts a ballot
-    table = Table(CompartmentalizedPaxos(**params), replicas, clients)
-    table.run(0)
-    for client in table.config.role("client"):
-        table.ask(Put("x", 0), client)
-        table.ask(Get("x"), client)
-    table.run(0.02)
-    return table
 
 
 def handled(table: Table) -> Counter[str]:

@@ -13,7 +13,7 @@ from concur.protocols.compartmentalized_paxos.messages import (
     Propose,
 )
 from concur.simulate.campaign import campaign
-from tests.protocols.compartmentalized_paxos.test_paper import cluster
+from tests.protocols.compartmentalized_paxos.helpers import cluster
 from tests.protocols.harness import Table, apart
 from tests.scale import scaled
 

@@ -11,7 +11,7 @@ from concur.messages import encode
 from concur.protocols.dynamo import Dynamo
 from concur.protocols.dynamo.messages import Coordinate, Queried, Query
 from concur.protocols.dynamo.replica import OBJECT_BYTES_MAX
-from tests.cli.test_guides import blocks, run_guide
+from tests.cli.guides import blocks, run_guide
 from tests.protocols import harness
 from tests.protocols.harness import Table
 

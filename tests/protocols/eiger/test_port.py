@@ -9,7 +9,7 @@ from concur.parts.transactions.messages import Resolve, Status
 from concur.protocols.eiger import Eiger
 from concur.protocols.eiger.client import OWN_WRITES_MAX
 from concur.protocols.eiger.messages import CommitWrites, GetSnapshot
-from tests.protocols.eiger.test_paper import locally, two_datacenters
+from tests.protocols.eiger.helpers import locally, two_datacenters
 from tests.protocols.transactions import Shards
 
 

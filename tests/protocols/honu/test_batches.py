@@ -14,7 +14,7 @@ from concur.protocols.honu.cursors import Cursor, Mark
 from concur.protocols.honu.messages import Hello, HelloReply
 from concur.protocols.honu.pull_messages import Piece, Pull
 from concur.protocols.honu.records import Conflicts, Records, current, get, qualify
-from tests.protocols.honu.test_transfer import Line, Quiet, Sites
+from tests.protocols.honu.links import Line, Quiet, Sites
 
 KEYS = [f"{prefix}/{number}" for prefix in "pq" for number in range(8)]
 

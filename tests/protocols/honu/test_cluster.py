@@ -4,9 +4,10 @@ from concur.machines.kv import Delete, Get, Put
 from concur.protocols.honu import Honu
 from concur.protocols.honu.records import qualify
 from concur.serve.client import AsyncClient
+from tests.polling import async_until
 from tests.protocols.honu.stores import data
 from tests.serve.servers import nodes
-from tests.serve.sites import playing_on, until
+from tests.serve.sites import playing_on
 
 play = playing_on("asyncio")
 
@@ -21,7 +22,9 @@ def test_writes_reach_every_replica_and_local_reads_see_them(tmp_path):
                 await client.propose(command)
             stores = [server.replica.records for server in cluster.servers.values()]
             last = qualify("c")
-            await until(lambda: all(last in data(s) and data(s) == data(stores[0]) for s in stores))
+            await async_until(
+                lambda: all(last in data(s) and data(s) == data(stores[0]) for s in stores)
+            )
             reads = [await client.read(Get(key), consistency="local") for key in "abc"]
             assert reads == [None, 2, 3]
 

@@ -10,7 +10,7 @@ from concur.protocols.honu.messages import Hello, HelloReply
 from concur.protocols.honu.plans import ready_audits
 from concur.protocols.honu.pull_messages import Fetch, Piece, Pull, PullReply
 from concur.protocols.honu.records import get, qualify
-from tests.protocols.honu.test_transfer import Line, Quiet, names
+from tests.protocols.honu.links import Line, Quiet, names
 
 
 @pytest.fixture

@@ -10,17 +10,15 @@ from concur.node import SECOND, on
 from concur.parts.bandits import Bandit
 from concur.parts.engine import transaction
 from concur.protocols.honu import Honu
-from concur.protocols.honu import history as past
 from concur.protocols.honu.client import Client
-from concur.protocols.honu.records import Records, Retention, Ticket, current, get
+from concur.protocols.honu.records import Records, Ticket, current, get
 from concur.protocols.honu.replica import Replica
 from concur.protocols.honu.versions import pack
 from concur.simulate.networks import Network
 from tests.mutants.honu import DeletesTheRow, PrefersItsOwn, RewritesRepairs, with_records
-from tests.protocols.honu import test_records
 from tests.protocols.honu.audit import Audited, AuditedHonu, audit
-from tests.protocols.honu.stores import X, data, pull, store
-from tests.protocols.honu.test_replication import cluster, reads_its_writes, stored
+from tests.protocols.honu.clusters import cluster, reads_its_writes, stored
+from tests.protocols.honu.stores import X, pull, store
 
 
 def variant(base=Honu, **roles):
@@ -93,57 +91,6 @@ def test_a_value_from_a_pull_that_broke_off_stays_deleted(kind):
     a.maintain(0)
     pull(a, b)
     assert (get(a.table, X) is None) == (kind is Records)
-
-
-def counts_from_creation(patch):
-    keeps = Retention.keeps
-    patch.setattr(
-        Retention,
-        "keeps",
-        lambda self, old, now_ns: keeps(
-            self, replace(old, superseded_ns=old.version.time_ns), now_ns
-        ),
-    )
-
-
-def prunes_the_current_version(patch):
-    maintain = Records.maintain
-
-    def prune_all(self, now_ns, **limits):
-        for key in data(self):
-            (only,) = current(self.table, key)
-            aged = replace(only, superseded_ns=only.version.time_ns)
-            if not self.settings.retention_of(key).keeps(aged, now_ns):
-                self.table.delete(b"d" + key)
-        return maintain(self, now_ns, **limits)
-
-    patch.setattr(Records, "maintain", prune_all)
-
-
-def returns_a_neighbour(patch):
-    def nearest(table, key, version):
-        return next(each.value for each in past.history(table, key) if each.version.id <= version)
-
-    patch.setattr(test_records, "get_at", nearest)
-
-
-WINDOW = test_records.test_the_window_counts_from_supersession_and_spares_the_current_version
-LANDMARKS = test_records.test_landmarks_are_marked_versions_and_the_ends_of_bursts
-
-
-@pytest.mark.parametrize(
-    ("mutate", "check"),
-    [
-        (counts_from_creation, WINDOW),
-        (prunes_the_current_version, WINDOW),
-        (returns_a_neighbour, LANDMARKS),
-    ],
-    ids=lambda function: function.__name__[:30],
-)
-def test_the_retention_tests_catch(mutate, check, monkeypatch):
-    mutate(monkeypatch)
-    with pytest.raises((AssertionError, pytest.fail.Exception)):
-        check()
 
 
 # --- bandits --------------------------------------------------------------------------------------

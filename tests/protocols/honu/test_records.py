@@ -1,6 +1,7 @@
 """The record layer: versions, conflicts, retention, the feed, collection and tickets."""
 
 import random
+from dataclasses import replace
 
 import pytest
 
@@ -232,6 +233,57 @@ def test_landmarks_are_marked_versions_and_the_ends_of_bursts():
         get_at(a.table, X, written[4].id)
     a.maintain(10_000 * SECOND)  # the two bursts have merged
     assert kept(a) == [b"53", b"50"]
+
+
+def counts_from_creation(patch):
+    keeps = Retention.keeps
+    patch.setattr(
+        Retention,
+        "keeps",
+        lambda self, old, now_ns: keeps(
+            self, replace(old, superseded_ns=old.version.time_ns), now_ns
+        ),
+    )
+
+
+def prunes_the_current_version(patch):
+    maintain = Records.maintain
+
+    def prune_all(self, now_ns, **limits):
+        for key in data(self):
+            (only,) = current(self.table, key)
+            aged = replace(only, superseded_ns=only.version.time_ns)
+            if not self.settings.retention_of(key).keeps(aged, now_ns):
+                self.table.delete(b"d" + key)
+        return maintain(self, now_ns, **limits)
+
+    patch.setattr(Records, "maintain", prune_all)
+
+
+def returns_a_neighbour(patch):
+    def nearest(table, key, version):
+        return next(each.value for each in history(table, key) if each.version.id <= version)
+
+    patch.setitem(globals(), "get_at", nearest)
+
+
+WINDOW = test_the_window_counts_from_supersession_and_spares_the_current_version
+LANDMARKS = test_landmarks_are_marked_versions_and_the_ends_of_bursts
+
+
+@pytest.mark.parametrize(
+    ("mutate", "check"),
+    [
+        (counts_from_creation, WINDOW),
+        (prunes_the_current_version, WINDOW),
+        (returns_a_neighbour, LANDMARKS),
+    ],
+    ids=lambda function: function.__name__[:30],
+)
+def test_the_retention_tests_catch(mutate, check, monkeypatch):
+    mutate(monkeypatch)
+    with pytest.raises((AssertionError, pytest.fail.Exception)):
+        check()
 
 
 # --- tombstones -----------------------------------------------------------------------------------

@@ -3,9 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from concur import Simulation
 from concur.effects import Definite
-from concur.histories.weaker import check_consistency
 from concur.machines.kv import Delete, Get, Put
 from concur.messages import COUNT_MAX
 from concur.protocols.honu import Honu
@@ -14,17 +12,11 @@ from concur.protocols.honu.pull_messages import Pull, PullReply
 from concur.protocols.honu.records import VALUE_BYTES_MAX, qualify
 from concur.protocols.honu.replica import Replica
 from concur.verify import verify
-from tests.protocols.harness import KV, Table, apart
+from tests.protocols.harness import apart
 from tests.protocols.honu.audit import audit
-from tests.protocols.honu.stores import X, data
+from tests.protocols.honu.clusters import cluster, reads_its_writes, stored
+from tests.protocols.honu.stores import X
 from tests.scale import scaled
-
-
-def cluster(kind=Honu, replicas=3, **params):
-    """Return replicas that have met. Client cN uses replica rN."""
-    table = Table(kind(**{"routing": "numbered"} | params), replicas, clients=replicas)
-    table.run(3)
-    return table
 
 
 def differing_at_r2(**settings):
@@ -33,10 +25,6 @@ def differing_at_r2(**settings):
             return replace(super().new_settings(), **settings if self.id == "r2" else {})
 
     return type("Mixed", (Honu,), {"replica": Differs})
-
-
-def stored(table):
-    return [data(table.nodes[name].records) for name in table.config.members if name in table.nodes]
 
 
 def name_of(table, replica):
@@ -192,14 +180,6 @@ def test_a_peer_whose_numbers_would_overflow_is_refused(field):
 
 
 # --- tickets --------------------------------------------------------------------------------------
-
-
-def reads_its_writes(kind=Honu, **params):
-    run = Simulation(kind(routing="rotating", **params), clients=2, network="wan-3", seed=1)
-    run.run("uniform:keys=4,think_s=0.001", seconds=6)
-    assert run.violations_ == ()
-    assert len(run.history_) > 30
-    return check_consistency(run.history_, KV, "read-your-writes").valid
 
 
 def test_read_your_writes_fails_without_tickets_and_holds_with_them():

@@ -25,25 +25,7 @@ from concur.protocols.multi_paxos.messages import (
 )
 from concur.values import Map
 from tests.protocols.harness import KV, Table, apart
-
-
-def value(text: str) -> tuple[Command, ...]:
-    return (Command("elsewhere", 1, KV.encode(Put("x", text))),)
-
-
-def cluster(replicas: int = 3, **params: Any) -> Table:
-    """A cluster that r1 leads, and a client with a session."""
-    params.setdefault("pre_vote", False)  # so that firing a timer starts a ballot
-    table = Table(MultiPaxos(**params), replicas)
-    table.run(0)
-    table.write("first")
-    table.run(0.3)
-    table.wires.clear()
-    return table
-
-
-def state(table: Table, node: str) -> Any:
-    return table.nodes[node]
+from tests.protocols.multi_paxos.helpers import cluster, state, value
 
 
 def prepare(table: Table, ballot: tuple[int, str], to: str, slot: int = 1) -> None:

@@ -18,7 +18,7 @@ from concur.protocols.multi_paxos.messages import (
 )
 from concur.values import Map
 from tests.protocols.harness import Table, apart
-from tests.protocols.multi_paxos.test_paper import cluster, state, value
+from tests.protocols.multi_paxos.helpers import cluster, state, value
 
 VOTES = (Promise, Accepted, HeartbeatAck)
 

@@ -9,24 +9,7 @@ from concur.stepping.cluster import Violated
 from concur.values import Map
 from tests.mutants.transactions import AbortsEarly
 from tests.protocols.transactions import Shards
-
-
-def wipe(shards, replica):
-    shards.crash(replica, wiped=True)
-    shards.restart(replica, kind="wiped")
-
-
-def refused_by_r1_only(protocol):
-    """Return a cluster in which r1 has refused c1's x=1, y=1, and all others have locked it."""
-    shards = Shards(protocol)
-    shards.begin("c2", x=2)
-    shards.pass_on(Prepare, to="r1")
-    shards.take()
-    shards.crash("c2")
-    op = shards.begin("c1", x=1, y=1)
-    shards.pass_on(Prepare)
-    shards.pass_on(Status)
-    return shards, op
+from tests.protocols.u2pc.helpers import refused_by_r1_only, wipe
 
 
 def test_a_commit_takes_one_round_trip():

@@ -12,7 +12,7 @@ from concur.protocols.u2pc.messages import Copy, Fetch, Ping, Propose, Vote, is_
 from tests.mutants.transactions import WIPED, StaleProposer, UnconfirmedReads
 from tests.protocols.lasting import PAUSE_MAX_S, matrix, pause_s
 from tests.protocols.transactions import Shards
-from tests.protocols.u2pc.test_paper import refused_by_r1_only, wipe
+from tests.protocols.u2pc.helpers import refused_by_r1_only, wipe
 
 
 def members(shards, replica):

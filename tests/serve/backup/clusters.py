@@ -6,9 +6,11 @@ from itertools import count
 
 from concur.machines.kv import Get, KeyValue, Put
 from concur.serve.backup import file as files
+from concur.serve.backup.file import verify
 from concur.serve.backup.restore import restore_node
 from concur.serve.client import AsyncClient
 from concur.serve.config import NodeConfig
+from tests.polling import async_until
 from tests.serve.named import Named
 from tests.serve.sites import playing_on
 
@@ -38,11 +40,6 @@ def local(server, key):
     return KeyValue().apply(server.replica.machine_state, Get(key))[1]
 
 
-async def until(condition):
-    while not condition():
-        await asyncio.sleep(0.01)
-
-
 async def connect(cluster: Named):
     return await AsyncClient.connect([cluster[name].nodes[name] for name in cluster.servers])
 
@@ -60,7 +57,7 @@ async def writing(cluster: Named):
     async with await connect(cluster) as client:
         tasks = [asyncio.create_task(write(client)) for _ in range(4)]
         try:
-            await until(lambda: len(acknowledged) >= 40)
+            await async_until(lambda: len(acknowledged) >= 40)
             yield acknowledged
         finally:
             for task in tasks:
@@ -72,3 +69,18 @@ def contents(folder):
     """Return the bytes and the time of change of every file below `folder`."""
     found = (path for path in folder.rglob("*") if path.is_file())
     return {path: (path.read_bytes(), path.stat().st_mtime_ns) for path in found}
+
+
+def recover(tmp_path, *survivors):
+    output = str(tmp_path / "recovered")
+    return "recover", *(str(tmp_path / name) for name in survivors), "--output", output
+
+
+def recovered(tmp_path, key):
+    return KeyValue().apply(verify(tmp_path / "recovered").load(KeyValue()), Get(key))[1]
+
+
+async def put(cluster, key, value):
+    """Write through a new session, and wait until every running replica has executed it."""
+    await cluster.ask(Put(key, value))
+    await async_until(lambda: all(local(each, key) == value for each in cluster.servers.values()))

@@ -15,8 +15,8 @@ from concur.serve.clocks import bounded_clock
 from concur.serve.system import kernel_clock
 from concur.serve.system.environment import env
 from tests.cli.helpers import concur_json, refused
-from tests.serve.sites import until
-from tests.serve.test_shards import KEYS, contents, fill, play, store
+from tests.polling import async_until
+from tests.serve.shards.stores import KEYS, contents, fill, play, store
 
 DAY_NS = 86_400 * 10**9
 
@@ -74,7 +74,7 @@ def test_a_prepared_transaction_follows_its_coordinator(tmp_path, monkeypatch, d
 
             monkeypatch.setattr(kind, "submit", drop)
             running = asyncio.create_task(client.transact(fill, 20))
-            await until(lambda: seen)
+            await async_until(lambda: seen)
             assert any(server.replica.data.prepared for server in cluster.servers.values())
             running.cancel()
 

@@ -24,12 +24,12 @@ from concur.serve.server import Server
 from concur.serve.storage import layout
 from concur.serve.storage.disk import Disk
 from tests.cli.helpers import concur, concur_json, refused
-from tests.serve.backup.clusters import backup_of, play, restore, until
+from tests.polling import async_until
+from tests.serve.backup.clusters import backup_of, play, put, recover, recovered, restore
 from tests.serve.backup.clusters import local as local_value
-from tests.serve.backup.test_recover import put, recover, recovered
 from tests.serve.named import Named
+from tests.serve.net.certificates import Authority
 from tests.serve.sites import on_each_loop
-from tests.serve.test_tls import Authority
 
 
 def test_a_survivor_that_has_all_of_another_and_more_is_used_in_any_ballot(tmp_path):
@@ -39,7 +39,7 @@ def test_a_survivor_that_has_all_of_another_and_more_is_used_in_any_ballot(tmp_p
             await put(cluster, "x", 1)
             stale = min(set("abc") - {cluster["a"].leader})
             cluster[stale].host.receive(stale, stale, "", TakeSnapshot())
-            await until(lambda: cluster[stale].replica_status().snapshot_index)
+            await async_until(lambda: cluster[stale].replica_status().snapshot_index)
             await cluster.crash(stale)
             await put(cluster, "x", 2)
             other = min(cluster.servers)
@@ -48,7 +48,7 @@ def test_a_survivor_that_has_all_of_another_and_more_is_used_in_any_ballot(tmp_p
             server = cluster[stale]
             server.replica.promised = 99, other  # as after a Prepare
             server.host.receive(stale, stale, "", TakeSnapshot())
-            await until(lambda: not server.host.inbox_length)
+            await async_until(lambda: not server.host.inbox_length)
         await asyncio.to_thread(concur_json, *recover(tmp_path, stale, other), "--yes")
 
     play(scenario)
@@ -65,7 +65,7 @@ def test_a_survivor_that_has_caught_up_is_preferred_to_one_that_has_not(tmp_path
             await cluster.crash(stale, late)
             await put(cluster, "x", 2)
             await cluster.launch(late)  # it learns the last entries, which gives them no ballot
-            await until(lambda: local_value(cluster[late], "x") == 2)
+            await async_until(lambda: local_value(cluster[late], "x") == 2)
         await asyncio.to_thread(concur_json, *recover(tmp_path, stale, late), "--yes")
 
     play(scenario)
@@ -134,7 +134,7 @@ def test_the_other_nodes_of_concur_up_are_not_set_aside_silently_or_while_they_r
     async def scenario():
         server = Server(local.make(tmp_path / "data", Raft(), 2, "kv", 0)[0])
         await server.start()
-        await until(lambda: server.replica.began)
+        await async_until(lambda: server.replica.began)
         await server.stop()
 
     play(scenario)

@@ -1,7 +1,5 @@
 """The backup format: stored files keep loading, and no damaged one is accepted."""
 
-from pathlib import Path
-
 import pytest
 
 from concur.errors import BadInput
@@ -12,8 +10,7 @@ from concur.serve.lifecycle import cluster_id
 from concur.serve.storage.disk import Disk
 from tests.cli.helpers import concur, concur_json, refused
 from tests.serve.backup.clusters import backup_of
-
-STORED = Path(__file__).parent / "data" / "redis-v1.backup"
+from tests.serve.backup.stored import STORED
 
 
 def test_a_backup_of_format_1_loads():

@@ -13,13 +13,13 @@ from concur._internal.text import toml_text
 from concur.errors import BadInput
 from concur.machines.kv import Get, Put
 from concur.serve.client import Client
+from tests.cli.clusters import GENEROUS_S, up
 from tests.cli.helpers import concur, concur_json, refused
-from tests.cli.test_process import CONCUR
-from tests.cli.test_serve_bootstrap import ARGUMENTS
-from tests.cli.test_up import GENEROUS_S, up
+from tests.deploy.units import ARGUMENTS
 from tests.embedded.banks import Bank
-from tests.embedded.clusters import until
-from tests.serve.backup.test_file import STORED
+from tests.polling import until
+from tests.processes import CONCUR
+from tests.serve.backup.stored import STORED
 from tests.serve.named import addresses
 
 pytestmark = pytest.mark.xdist_group("processes")

@@ -11,7 +11,7 @@ import pytest
 from concur.cli import app
 from concur.errors import BadInput
 from concur.logs import Log
-from concur.machines.kv import Get, KeyValue, Put
+from concur.machines.kv import Get
 from concur.messages import Command
 from concur.node import Node, durable
 from concur.parts.client import Request
@@ -23,28 +23,22 @@ from concur.serve.backup.replay import replay
 from concur.serve.lifecycle.remedies import WrongCluster
 from concur.sessions import opening
 from tests.cli.helpers import concur, concur_json, refused
+from tests.polling import async_until
 from tests.scale import scaled
-from tests.serve.backup.clusters import connect, contents, local, play, restore, until
+from tests.serve.backup.clusters import (
+    connect,
+    contents,
+    play,
+    put,
+    recover,
+    recovered,
+    restore,
+)
 from tests.serve.named import Named
 
 PROTOCOLS = ["raft", "multi-paxos", "epaxos", "virtual-log"]
 MORE = ["zab", "chain-replication", "craq", "pig-paxos", "fast-paxos"]
 MORE += ["viewstamped-replication-on-disk"]
-
-
-def recover(tmp_path, *survivors):
-    output = str(tmp_path / "recovered")
-    return "recover", *(str(tmp_path / name) for name in survivors), "--output", output
-
-
-def recovered(tmp_path, key):
-    return KeyValue().apply(verify(tmp_path / "recovered").load(KeyValue()), Get(key))[1]
-
-
-async def put(cluster, key, value):
-    """Write through a new session, and wait until every running replica has executed it."""
-    await cluster.ask(Put(key, value))
-    await until(lambda: all(local(each, key) == value for each in cluster.servers.values()))
 
 
 @pytest.mark.parametrize("protocol", scaled(PROTOCOLS[:1], PROTOCOLS + MORE))
@@ -54,7 +48,7 @@ def test_the_most_advanced_survivor_continues_with_its_snapshot_and_its_log(tmp_
             await cluster.start()
             await put(cluster, "in the snapshot", 1)
             cluster["c"].host.receive("c", "c", "", TakeSnapshot())
-            await until(lambda: cluster["c"].replica_status().snapshot_index)
+            await async_until(lambda: cluster["c"].replica_status().snapshot_index)
             await cluster.crash("b")
             await put(cluster, "in the log", 2)
             if protocol == "virtual-log":
@@ -86,7 +80,7 @@ def test_a_deposed_leaders_longer_log_loses_to_a_later_term(tmp_path):
             await cluster.crash(*others)
             for i in range(30):
                 leader.host.receive(leader.client, name, "", Request(opening(f"lost {i}", 1)))
-            await until(lambda: not leader.host.inbox_length)
+            await async_until(lambda: not leader.host.inbox_length)
             await cluster.crash(name)
             await cluster.start(*others)
             await put(cluster, "x", "acknowledged")
@@ -139,7 +133,9 @@ def test_a_returning_old_member_does_not_stop_the_nodes_that_wait_to_found(tmp_p
             concur_json(*recover(tmp_path, "a"), "--yes")
             restore(cluster, verify(tmp_path / "recovered"), "b")
             starts = list(map(cluster.launch, "abc"))
-            await until(lambda: all("runs another cluster" in cluster[n].waiting for n in "ab"))
+            await async_until(
+                lambda: all("runs another cluster" in cluster[n].waiting for n in "ab")
+            )
             await cluster.wipe("c")
             with pytest.raises(BadInput, match="disagree on the restored backup"):
                 await cluster.launch("c")
@@ -158,7 +154,7 @@ def stopped(tmp_path):
             await cluster.start()
             await put(cluster, "x", 1)
             cluster["a"].host.receive("a", "a", "", TakeSnapshot())
-            await until(lambda: cluster["a"].replica_status().snapshot_index)
+            await async_until(lambda: cluster["a"].replica_status().snapshot_index)
             await put(cluster, "x", 2)
             assert "stop it first" in refused("inspect", str(tmp_path / "a"))
             assert "stop it first" in refused(*recover(tmp_path, "a"), "--yes")
@@ -248,7 +244,7 @@ def test_salvage_keeps_the_snapshot_and_the_log_up_to_the_damage(
             await put(cluster, "x", "early value")
             await put(cluster, "x", "in the snapshot")
             cluster["a"].host.receive("a", "a", "", TakeSnapshot())
-            await until(lambda: cluster["a"].replica_status().snapshot_index)
+            await async_until(lambda: cluster["a"].replica_status().snapshot_index)
             await put(cluster, "x", "in the log")
             await put(cluster, "x", "late value")
             await put(cluster, "x", "after the damage")
@@ -259,7 +255,7 @@ def test_salvage_keeps_the_snapshot_and_the_log_up_to_the_damage(
             path.write_bytes(data)
             if restarted:
                 await cluster.launch("a")
-                await until(lambda: cluster["a"].host.counters["syncs"])
+                await async_until(lambda: cluster["a"].host.counters["syncs"])
                 await cluster.crash("a")
                 report = concur_json("inspect", str(tmp_path / "a"), status=1)
                 assert "has lost its state" in report["items"][0]["problems"][0]

@@ -13,8 +13,9 @@ from concur.serve.backup.capture import write_backup
 from concur.serve.config import Listen
 from concur.serve.server import Server
 from tests.cli.helpers import concur, concur_json, refused
+from tests.polling import async_until
 from tests.scale import scaled
-from tests.serve.backup.clusters import backup_of, local, play, restore, until, writing
+from tests.serve.backup.clusters import backup_of, local, play, restore, writing
 from tests.serve.named import Named
 
 PAIRS = [("raft", "multi-paxos"), ("epaxos", "virtual-log"), ("virtual-log", "epaxos")]
@@ -97,7 +98,7 @@ def test_a_node_that_a_restore_forgot_is_told_to_restore(tmp_path):
             restore(cluster, backup_of(tmp_path / "one", x=1), "a")
             cluster.launch("a")
             cluster.launch("b", bootstrap=False)
-            await until(lambda: "the backup that a has restored" in cluster["b"].waiting)
+            await async_until(lambda: "the backup that a has restored" in cluster["b"].waiting)
             assert "--bootstrap" not in cluster["b"].waiting
 
     play(scenario)
@@ -116,12 +117,12 @@ def test_a_restored_node_does_not_enter_a_running_cluster_or_forget_its_votes(tm
             await cluster.wipe("c")
             restore(cluster, backup_of(tmp_path / "two", x=3), "c")
             start = cluster.launch("c")
-            await until(lambda: "runs another cluster" in cluster["c"].waiting)
+            await async_until(lambda: "runs another cluster" in cluster["c"].waiting)
             assert not start.done()
             await cluster.wipe("c")
             restore(cluster, backup, "c")  # the same backup: entering would restore nothing
             start = cluster.launch("c")
-            await until(lambda: "runs another cluster" in cluster["c"].waiting)
+            await async_until(lambda: "runs another cluster" in cluster["c"].waiting)
             assert not start.done()
             await cluster.wipe("c")
             await cluster.start("c")
@@ -142,7 +143,7 @@ def test_a_node_that_starts_without_asking_is_kept_out(tmp_path, caplog, initial
             if initialised:
                 Server(cluster.configs["r3"]).make_store()
             await cluster.launch("r3")
-            await until(lambda: "belong to different clusters" in caplog.text)
+            await async_until(lambda: "belong to different clusters" in caplog.text)
             stray = cluster["r3"]
             await cluster.crash("r3")
             assert await cluster.ask(Get("x")) == 1

@@ -15,7 +15,7 @@ from concur.serve.backup import rotation
 from concur.serve.config import Listen
 from concur.serve.system.environment import env
 from tests.cli.helpers import concur, concur_json, refused
-from tests.cli.test_serve_bootstrap import UNITS
+from tests.deploy.units import UNITS
 from tests.serve.backup.clusters import play
 from tests.serve.named import Named
 

@@ -4,16 +4,16 @@ import json
 import os
 import shutil
 import subprocess
-import time
 from contextlib import contextmanager
 
 import pytest
 
 from concur._internal.text import toml_text
 from tests.cli.helpers import concur
-from tests.cli.test_process import CONCUR
+from tests.polling import until
+from tests.processes import CONCUR
 from tests.serve.named import addresses
-from tests.serve.test_tls import Authority
+from tests.serve.net.certificates import Authority
 
 DEADLINE_S = 240
 NAMES = ("db1", "db2", "db3", "db4")
@@ -23,15 +23,6 @@ NAMES = ("db1", "db2", "db3", "db4")
 def needs(*programs):
     missing = [program for program in programs if not shutil.which(program)]
     return pytest.mark.skipif(bool(missing), reason=f"needs {' and '.join(missing)} on the PATH")
-
-
-def until(condition):
-    """Return the first true result of `condition`."""
-    deadline_s = time.monotonic() + DEADLINE_S
-    while not (result := condition()):
-        assert time.monotonic() < deadline_s, f"still false after {DEADLINE_S} s: {condition}"
-        time.sleep(0.5)
-    return result
 
 
 def spawn(command, log, **options):

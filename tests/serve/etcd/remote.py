@@ -10,7 +10,6 @@ import queue
 import shutil
 import subprocess
 import threading
-import time
 from contextlib import ExitStack, closing, contextmanager, suppress
 from http.client import HTTPConnection, HTTPException
 
@@ -20,6 +19,7 @@ from aetcd.rpc import rpc_pb2 as rpc
 from google.protobuf.json_format import MessageToDict
 
 from concur.serve.local import free_ports
+from tests.polling import until
 from tests.serve.etcd.clusters import etcd_nodes
 
 GENEROUS_S = 60
@@ -48,15 +48,6 @@ def plain(message):
 
 def revision_of(reply):
     return int(reply["header"].get("revision", 0))
-
-
-def wait_for(condition, what):
-    """Return the first true value of `condition`."""
-    deadline_s = time.monotonic() + GENEROUS_S
-    while not (value := condition()):
-        assert time.monotonic() < deadline_s, f"{what}: not within {GENEROUS_S} s"
-        time.sleep(0.01)
-    return value
 
 
 class Remote:
@@ -197,7 +188,7 @@ def real_etcd(directory):
         process = subprocess.Popen(words, stdout=log, stderr=log, env={})
     try:
         with closing(Remote(client.removeprefix("http://"))) as remote:
-            wait_for(lambda: process.poll() is not None or remote.is_healthy(), "etcd starts")
+            until(lambda: process.poll() is not None or remote.is_healthy(), "etcd starts")
             assert process.poll() is None, (directory / "etcd.log").read_text()
             yield remote
     finally:
@@ -239,5 +230,13 @@ def threaded(directory, protocol=None, replicas=3):
             if "etcd" in server.addresses:
                 remote = stack.enter_context(closing(Remote(server.addresses["etcd"])))
                 cluster.remotes[name] = remote
-                wait_for(remote.is_healthy, f"{name} serves")
+                until(remote.is_healthy, f"{name} serves")
         yield cluster
+
+
+def comparable(value):
+    """Return a reply without its ids and terms."""
+    if type(value) is dict:
+        ignored = "cluster_id", "member_id", "raft_term"
+        return {name: comparable(each) for name, each in value.items() if name not in ignored}
+    return list(map(comparable, value)) if type(value) is list else value

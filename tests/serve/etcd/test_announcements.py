@@ -9,16 +9,12 @@ import pytest
 from concur.protocols import protocol
 from concur.serve.net.addresses import split_address
 from concur.serve.replica import announcements
+from tests.polling import async_until
 from tests.serve.etcd.clusters import etcd_nodes
 
 DEADLINE_S = 30
 NEVER_S = 100.0
 KEY = base64.b64encode(b"key").decode()
-
-
-async def until(condition):
-    while not condition():
-        await asyncio.sleep(0.005)
 
 
 async def post(server, path, request):
@@ -39,7 +35,9 @@ async def put(server):
 async def ready(cluster):
     """Return the leader and the followers."""
     leader = cluster.servers[await cluster.leader()]
-    await until(lambda: all(each.etcd.gateway.replica.ready for each in cluster.servers.values()))
+    await async_until(
+        lambda: all(each.etcd.gateway.replica.ready for each in cluster.servers.values())
+    )
     return leader, *[each for each in cluster.servers.values() if each is not leader]
 
 
@@ -51,7 +49,7 @@ def test_a_follower_serves_watches_and_lists_without_a_heartbeat(tmp_path, name)
         async with asyncio.timeout(DEADLINE_S), etcd_nodes(tmp_path, patient) as cluster:
             leader, watching, listing = await ready(cluster)
             leader.replica.params.heartbeat_s, last = NEVER_S, leader.replica.round
-            await until(lambda: leader.replica.round > last)
+            await async_until(lambda: leader.replica.round > last)
             watches = []
             for id in (5, 5, 7):  # the first two share their responses
                 request = {"create_request": {"key": KEY, "watch_id": id}}
@@ -83,9 +81,11 @@ def test_a_subscription_ends_with_the_last_watcher(tmp_path, monkeypatch):
             leader, watching, _ = await ready(cluster)
             ours, name = leader.etcd.gateway.announcements, watching.config.node
             _, writer = await post(watching, "watch", {"create_request": {"key": KEY}})
-            await until(lambda: name in ours.subscribers)
+            await async_until(lambda: name in ours.subscribers)
             first_s = ours.subscribers[name]
-            await until(lambda: ours.subscribers.get(name, 0) > first_s + announcements.VALID_S)
+            await async_until(
+                lambda: ours.subscribers.get(name, 0) > first_s + announcements.VALID_S
+            )
             writer.close()
             while ours.subscribers:
                 await put(leader)

@@ -23,10 +23,11 @@ from concur.serve.local import directory, free_ports, make
 from concur.serve.net.addresses import split_address
 from concur.serve.net.tls import client_context
 from concur.serve.server import Server
-from tests.serve.endpoints import ask, bearer
+from tests.polling import async_until
 from tests.serve.etcd.wire import NO_LEADER, hold_batches, post, run, served
-from tests.serve.sites import on_each_loop, until
-from tests.serve.test_tls import Authority
+from tests.serve.net.certificates import Authority
+from tests.serve.ops.endpoints import ask, bearer
+from tests.serve.sites import on_each_loop
 
 
 def one_node(folder, etcd="127.0.0.1:0", protocol=None, machine="coordination"):
@@ -116,7 +117,7 @@ def test_a_node_without_a_quorum_refuses_at_once_and_then_recovers(tmp_path):
             client, gateway = await nodes.grpc(), nodes.gateway()
             for name in ("r2", "r3"):
                 await nodes.cluster.crash(name)
-            await until(lambda: gateway._leaderless)
+            await async_until(lambda: gateway._leaderless)
             commands = gateway.pipeline.counters["commands"]
             assert await client.start("Put", key=b"k").end() == NO_LEADER
             reader, writer = await nodes.socket()
@@ -126,7 +127,7 @@ def test_a_node_without_a_quorum_refuses_at_once_and_then_recovers(tmp_path):
             assert len((await client.call("MemberList")).members) == 3
             assert gateway.pipeline.counters["commands"] <= commands + 1  # its own probe
             await nodes.cluster.start("r2")
-            await until(lambda: not gateway._leaderless)
+            await async_until(lambda: not gateway._leaderless)
             assert (await client.call("Range", key=b"k")).count == 0
             assert len((await client.call("MemberList", linearizable=True)).members) == 3
 
@@ -261,7 +262,7 @@ def test_a_shutdown_answers_pending_calls_and_ends_streams(tmp_path):
             _, release = hold_batches(gateway)
             put = client.start("Put", key=b"k")
             writer.write(post("/v3/kv/put", {"key": "aw=="}))
-            await until(lambda: gateway.pipeline.pending == 2)
+            await async_until(lambda: gateway.pipeline.pending == 2)
             finished = asyncio.create_task(nodes.cluster.servers["r1"].etcd.finish())
             assert await watch.end() == (14, "etcdserver: server stopped")
             release()

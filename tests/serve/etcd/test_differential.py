@@ -18,6 +18,7 @@ from tests.serve.etcd.programs import Program, flattened, operations, txn
 from tests.serve.etcd.remote import (
     EVERYTHING,
     cancel,
+    comparable,
     create,
     plain,
     real_etcd,
@@ -34,14 +35,6 @@ DUPLICATE = "etcdserver: duplicate key given in txn request"
 NO_KEY, NO_LEASE = "etcdserver: key not found", "etcdserver: requested lease not found"
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
 FUTURE = "etcdserver: mvcc: required revision is a future revision"
-
-
-def comparable(value):
-    """Return a reply without its ids and terms."""
-    if type(value) is dict:
-        ignored = "cluster_id", "member_id", "raft_term"
-        return {name: comparable(each) for name, each in value.items() if name not in ignored}
-    return list(map(comparable, value)) if type(value) is list else value
 
 
 def selects(request, key):

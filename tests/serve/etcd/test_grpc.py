@@ -10,10 +10,10 @@ from concur.serve.etcd.api import GRPC_METHODS
 from concur.serve.etcd.authority import AuthorityRepair
 from concur.serve.etcd.grpc import GrpcConnection
 from concur.serve.etcd.schema import pb
+from tests.polling import async_until
 from tests.scale import scaled
 from tests.serve.etcd.fuzzing import mutated, pieces, random_message
 from tests.serve.etcd.wire import PATHS, Grpc, framed, run, served
-from tests.serve.sites import until
 
 PUT = framed(pb.PutRequest(key=b"k", value=b"v"))
 
@@ -79,7 +79,7 @@ def test_trailers_half_close_a_call_and_a_reset_ends_it(tmp_path):
             for _ in range(1200):  # more than libnghttp2 allows by default
                 client.open("Put").write(PUT).reset()
             assert await client.put(b"k") == 4
-            await until(lambda: not nodes.gateway().watches.count)
+            await async_until(lambda: not nodes.gateway().watches.count)
 
     run(main())
 
@@ -153,7 +153,7 @@ def test_no_input_fails_a_connection_or_leaves_anything_behind(tmp_path):
                 connection.data_received(piece)
             await asyncio.sleep(rng.choice([0, 0.002]))
         if rng.random() < 0.5:  # the others leave before their answers
-            await until(lambda: not gateway.pipeline.pending)
+            await async_until(lambda: not gateway.pipeline.pending)
         if rng.random() < 0.1 and not connection.transport.closed:
             connection.shut_down()
             await asyncio.sleep(0)

@@ -6,10 +6,11 @@ from random import Random
 
 from concur.serve.etcd.api import JSON_METHODS
 from concur.serve.etcd.json_codec import JsonCodec
+from tests.polling import async_until
 from tests.scale import scaled
 from tests.serve.etcd.fuzzing import mutated, pieces, random_message
 from tests.serve.etcd.wire import post, responses_in, run, served
-from tests.serve.sites import on_each_loop, until
+from tests.serve.sites import on_each_loop
 
 BODY = {"key": "aw==", "value": "dg=="}
 PUT = post("/v3/kv/put", BODY)
@@ -95,7 +96,7 @@ def test_each_chunk_of_a_watch_has_one_message_and_a_close_ends_it(tmp_path, pla
                 count += len(result["events"])
             assert count == len(keys)
             writer.close()
-            await until(lambda: not nodes.gateway().watches.count)
+            await async_until(lambda: not nodes.gateway().watches.count)
 
     play(main)
 

@@ -23,8 +23,9 @@ from concur.protocols.raft import Raft
 from concur.protocols.virtual_log import VirtualLog
 from concur.serve.etcd.members import numeric_id
 from concur.serve.local import Cluster, free_ports, make
+from tests.polling import until
 from tests.serve.etcd.programs import txn
-from tests.serve.etcd.remote import EVERYTHING, Remote, create, revision_of, wait_for
+from tests.serve.etcd.remote import EVERYTHING, Remote, create, revision_of
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("processes")]
 
@@ -115,7 +116,7 @@ class Load:
 
     def await_progress(self):
         count = len(self.shown) + 100
-        wait_for(lambda: len(self.shown) >= count, "the clients are served")
+        until(lambda: len(self.shown) >= count, "the clients are served")
 
 
 def kill_in_rounds(cluster, remotes, load, rounds):
@@ -124,7 +125,7 @@ def kill_in_rounds(cluster, remotes, load, rounds):
     for number in range(rounds):
         load.await_progress()
         asked = remotes[names[number // 3 % len(names)]]
-        id = wait_for(lambda r=asked: r.call(rpc.StatusRequest()).get("leader"), "a leader")
+        id = until(lambda r=asked: r.call(rpc.StatusRequest()).get("leader"), "a leader")
         [leader] = [name for name in names if numeric_id(name) == int(id)]
         follower = [name for name in names if name != leader][number % 2]
         killed = {
@@ -133,9 +134,9 @@ def kill_in_rounds(cluster, remotes, load, rounds):
         for process in killed.values():
             os.kill(process.pid, signal.SIGKILL)
         for name, process in killed.items():
-            wait_for(lambda n=name, p=process: cluster.processes[n] is not p, f"{name} restarts")
+            until(lambda n=name, p=process: cluster.processes[n] is not p, f"{name} restarts")
         for name, remote in remotes.items():
-            wait_for(remote.is_healthy, f"{name} serves")
+            until(remote.is_healthy, f"{name} serves")
     load.await_progress()
 
 

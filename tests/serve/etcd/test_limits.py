@@ -15,6 +15,7 @@ from concur.effects import Definite, Indefinite
 from concur.serve.etcd import ranges
 from concur.serve.etcd.schema import pb
 from concur.status import OVERLOADED
+from tests.polling import async_until
 from tests.serve.etcd.wire import (
     NO_LEADER,
     TOO_MANY,
@@ -25,7 +26,7 @@ from tests.serve.etcd.wire import (
     run,
     served,
 )
-from tests.serve.sites import on_each_loop, until
+from tests.serve.sites import on_each_loop
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 TIMED_OUT = (14, "etcdserver: request timed out")
@@ -38,7 +39,7 @@ def test_connections_beyond_the_limit_are_closed(tmp_path, play):
             clients = [await nodes.grpc() for _ in range(2)]
             await asyncio.gather(*[client.put(b"k") for client in clients])
             silent = await asyncio.gather(*[nodes.socket() for _ in range(20)])
-            await until(lambda: sum(reader.at_eof() for reader, _ in silent) == 19)
+            await async_until(lambda: sum(reader.at_eof() for reader, _ in silent) == 19)
             clients.append(await nodes.grpc())  # it takes the place of the last silent one
             await clients[-1].put(b"k")
             assert await (await nodes.socket())[0].read() == b""
@@ -134,7 +135,7 @@ def test_the_client_that_holds_most_is_closed_when_memory_runs_out(tmp_path, rea
                     greedy.transport.pause_reading()
                 for _ in range(30):
                     greedy.start("Range", key=b"k")
-                await until(lambda: gateway.counters["evicted"])
+                await async_until(lambda: gateway.counters["evicted"])
             assert await client.put(b"j") == 3
 
     run(main())
@@ -164,7 +165,7 @@ def test_a_stream_that_sends_and_never_reads_holds_little_and_ends(tmp_path, met
                 await client.watch(key=b"j"),
             )
             stream.read(False)
-            await until(lambda: len(gateway.streams) == 2)
+            await async_until(lambda: len(gateway.streams) == 2)
             while len(gateway.streams) == 2:
                 stream.write(data * 400)
                 revision = await client.put(b"j")
@@ -227,7 +228,7 @@ def test_a_write_with_an_unknown_outcome_is_reported_so_and_never_repeated(tmp_p
             }
             for outcome, status in outcomes.items():
                 call = client.start("Put", key=b"k")
-                await until(lambda: batches)
+                await async_until(lambda: batches)
                 *batch, done = batches.pop()
                 if status == TIMED_OUT:  # it is executed, and the reply is lost
                     submit(*batch, lambda _, done=done, outcome=outcome: done(outcome))

@@ -7,10 +7,9 @@ import pytest
 
 from concur.serve.etcd.api import JSON_METHODS
 from concur.serve.etcd.schema import pb
-from tests.serve.etcd.remote import GENEROUS_S, plain, real_etcd, threaded
-from tests.serve.etcd.test_differential import comparable
+from tests.polling import async_until
+from tests.serve.etcd.remote import GENEROUS_S, comparable, plain, real_etcd, threaded
 from tests.serve.etcd.wire import ALL_PATHS, METHODS, post, run, served
-from tests.serve.sites import until
 
 
 def script(name, lease):
@@ -67,7 +66,7 @@ def test_replies_equal_those_of_etcd(tmp_path):
 async def enqueue(nodes, client, lease, method="Lock", **fields):
     await client.call("LeaseGrant", ID=lease, TTL=600)
     call = client.start(method, name=b"q", lease=lease, **fields)
-    await until(lambda: item(nodes, lease))
+    await async_until(lambda: item(nodes, lease))
     return call
 
 
@@ -83,12 +82,12 @@ def test_waiters_are_served_in_order_past_those_that_left_and_through_an_outage(
             holder, cancelled, expired, second, third = calls
             assert (await holder.next()).key == b"q/9"
             cancelled.reset()
-            await until(lambda: not item(nodes, 8))
+            await async_until(lambda: not item(nodes, 8))
             await client.call("LeaseRevoke", ID=7)
             assert await expired.end() == (2, "mutex: session is expired")
             for name in ("r2", "r3"):
                 await nodes.cluster.crash(name)
-            await until(lambda: not nodes.gateway().is_led)
+            await async_until(lambda: not nodes.gateway().is_led)
             unlocking = client.start("Unlock", key=b"q/9")
             assert (second.responses, second.status) == ([], None)
             await nodes.cluster.start("r2")
@@ -107,9 +106,9 @@ def test_a_late_withdrawal_does_not_remove_the_key_of_a_repeated_call(tmp_path):
             client = await nodes.grpc()
             _, first = [await enqueue(nodes, client, lease) for lease in (1, 2)]
             again = client.start("Lock", name=b"q", lease=2)
-            await until(lambda: nodes.gateway().watches.count == 4)
+            await async_until(lambda: nodes.gateway().watches.count == 4)
             first.reset()
-            await until(lambda: nodes.gateway().watches.count == 2)
+            await async_until(lambda: nodes.gateway().watches.count == 2)
             await client.call("Unlock", key=b"q/1")
             assert (await again.next()).key == b"q/2"
 
@@ -121,13 +120,13 @@ def test_a_waiter_that_gives_up_in_an_outage_leaves_the_queue_afterwards(tmp_pat
         async with served(tmp_path, 2, no_leader_s=0.2) as nodes:
             client, gateway = await nodes.grpc(), nodes.gateway()
             _, waiter = [await enqueue(nodes, client, lease) for lease in (1, 2)]
-            await until(lambda: gateway.watches.count == 2)
+            await async_until(lambda: gateway.watches.count == 2)
             await nodes.cluster.crash("r2")
-            await until(lambda: not gateway.is_led)
+            await async_until(lambda: not gateway.is_led)
             waiter.reset()
-            await until(lambda: not gateway.watches.count)
+            await async_until(lambda: not gateway.watches.count)
             await nodes.cluster.start("r2")
-            await until(lambda: not item(nodes, 2))
+            await async_until(lambda: not item(nodes, 2))
 
     run(main())
 
@@ -138,12 +137,12 @@ def test_a_late_withdrawal_does_not_free_a_lock_that_an_earlier_call_got(tmp_pat
             client, gateway = await nodes.grpc(), nodes.gateway()
             _, first = [await enqueue(nodes, client, lease) for lease in (1, 2)]
             again = client.start("Lock", name=b"q", lease=2)
-            await until(lambda: gateway.watches.count == 4)
+            await async_until(lambda: gateway.watches.count == 4)
             withdrawals = []
             with monkeypatch.context() as patch:
                 patch.setattr(gateway.pipeline, "add", lambda *each: withdrawals.append(each))
                 again.reset()
-                await until(lambda: withdrawals)
+                await async_until(lambda: withdrawals)
             await client.call("Unlock", key=b"q/1")
             assert (await first.next()).key == b"q/2"
             gateway.pipeline.add(*withdrawals[0])
@@ -160,9 +159,9 @@ def test_a_json_waiter_that_disconnects_leaves_the_queue(tmp_path):
             assert (await nodes.json("/v3/lock/lock", {"name": "cQ=="}))[0] == 200
             _, writer = await nodes.socket()
             writer.write(post("/v3/lock/lock", {"name": "cQ=="}))
-            await until(lambda: state().count() == 2)
+            await async_until(lambda: state().count() == 2)
             writer.close()
-            await until(lambda: state().count() == 1)
+            await async_until(lambda: state().count() == 1)
 
     run(main())
 
@@ -172,7 +171,7 @@ def test_an_observer_gets_each_value_of_each_leader(tmp_path):
         async with served(tmp_path) as nodes:
             client = await nodes.grpc()
             observer = client.start("Observe", name=b"q")
-            await until(lambda: nodes.gateway().watches.count)
+            await async_until(lambda: nodes.gateway().watches.count)
             held = (await (await enqueue(nodes, client, 1, "Campaign", value=b"a")).next()).leader
             await enqueue(nodes, client, 2, "Campaign", value=b"d")
             for value in (b"b", b"c"):

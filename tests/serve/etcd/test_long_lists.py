@@ -13,9 +13,9 @@ from concur.machines.coordination import Coordination, history, operations
 from concur.machines.coordination import commands as c
 from concur.serve.etcd import ranges, slices, translation, watches
 from concur.serve.etcd.schema import pb
+from tests.polling import async_until
 from tests.scale import scaled
 from tests.serve.etcd.wire import framed, run, served
-from tests.serve.sites import until
 
 MACHINE = Coordination()
 KEYS = scaled(5000, 100_000)
@@ -125,13 +125,13 @@ async def watchers(nodes, client, count):
         request = {"key": name(number % 2 * number), "start_revision": 3 + number % 2}
         stream.write(framed(pb.WatchRequest(create_request=request)))
     stream.send(progress_request={})
-    await until(lambda: len(stream.responses) == count)
+    await async_until(lambda: len(stream.responses) == count)
     for _ in range(3):
         await client.put(name(0))
-    await until(lambda: any(each.watch_id == -1 for each in stream.responses))
+    await async_until(lambda: any(each.watch_id == -1 for each in stream.responses))
     await client.fill([b"x%d" % n for n in range(30)])  # a large revision
     stream.send(progress_request={})
-    await until(
+    await async_until(
         lambda: (stream.responses[-1].watch_id, stream.responses[-1].header.revision) == (-1, 5)
     )
 

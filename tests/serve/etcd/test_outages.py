@@ -8,9 +8,9 @@ import pytest
 import concur
 from concur.protocols.raft import Raft
 from concur.serve.ops.store_limits import configure
+from tests.polling import async_until
 from tests.serve.etcd.wire import NO_LEADER, hold_batches, run, served
-from tests.serve.sites import until
-from tests.serve.test_repair import folder, spoil, stop, take_snapshot
+from tests.serve.storage.damage import folder, spoil, stop, take_snapshot
 
 RESUMABLE = 14, "etcdserver: request timed out"
 
@@ -24,7 +24,7 @@ async def restart_alone(nodes):
     for name in ("r1", "r2", "r3"):
         await nodes.cluster.crash(name)
     await nodes.cluster.start("r1")
-    await until(lambda: not nodes.gateway().is_led)
+    await async_until(lambda: not nodes.gateway().is_led)
     return await nodes.grpc()
 
 
@@ -79,7 +79,7 @@ def test_a_node_that_is_cut_off_serves_no_state_without_a_write_that_it_acknowle
         async with served(tmp_path, 2, no_leader_s=0.2) as nodes:
             await nodes.cluster.crash("r2")
             nodes.gateway().replica.revision = 100
-            await until(lambda: not nodes.gateway().is_led)
+            await async_until(lambda: not nodes.gateway().is_led)
             read = (await nodes.grpc()).start("Range", key=b"k", serializable=True)
             assert await read.end() == NO_LEADER
 
@@ -91,7 +91,7 @@ def test_a_read_in_flight_fails_when_the_leader_is_lost(tmp_path):
         async with served(tmp_path, 2, no_leader_s=0.2) as nodes:
             batches, _ = hold_batches(nodes.gateway())
             read = (await nodes.grpc()).start("Range", key=b"k")
-            await until(lambda: batches)
+            await async_until(lambda: batches)
             await nodes.cluster.crash("r2")
             assert await read.end() == NO_LEADER
 

@@ -18,7 +18,8 @@ import pytest
 
 from concur.serve.local import free_ports
 from examples.postgres_isolation import find_programs
-from tests.serve.etcd.deployment import NAMES, bare_environment, deployed, needs, spawn, until
+from tests.polling import until
+from tests.serve.etcd.deployment import NAMES, bare_environment, deployed, needs, spawn
 
 pytestmark = [
     pytest.mark.long,

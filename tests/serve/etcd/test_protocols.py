@@ -15,15 +15,9 @@ from concur.serve.config import runs_on_tcp
 from concur.serve.etcd.members import numeric_id
 from concur.serve.lifecycle.preflight import check_etcd
 from concur.serve.net.transport import Transport
+from tests.polling import until
 from tests.serve.etcd.programs import txn
-from tests.serve.etcd.remote import (
-    EVERYTHING,
-    create,
-    revision_of,
-    take_events,
-    threaded,
-    wait_for,
-)
+from tests.serve.etcd.remote import EVERYTHING, create, revision_of, take_events, threaded
 
 pytestmark = pytest.mark.long
 
@@ -96,12 +90,12 @@ def test_each_node_serves_keys_watches_and_leases(name, tmp_path):
             lease = int(remotes[0].call(rpc.LeaseGrantRequest(TTL=2))["ID"])
             return "code" not in remotes[-1].call(rpc.PutRequest(key=b"expired", lease=lease))
 
-        wait_for(put_with_short_lease, "a put with a lease")
+        until(put_with_short_lease, "a put with a lease")
         written += [b"revoked"] * 2 + [b"expired"] * 2
         for stream in streams:
             assert keys_of(take_events(stream, len(written))) == written
 
-        wait_for(lambda: have_a_leader(cluster, list(cluster.remotes)), "a leader")
+        until(lambda: have_a_leader(cluster, list(cluster.remotes)), "a leader")
         members = remotes[0].call(rpc.MemberListRequest())["members"]
         assert {member["name"]: member["clientURLs"] for member in members} == {
             node: [f"http://{remote.address}"] for node, remote in cluster.remotes.items()
@@ -145,7 +139,7 @@ def test_a_minority_shows_no_write_and_reports_no_leader(name, tmp_path, monkeyp
             assert "code" not in remote.call(rpc.PutRequest(key=b"before " + node.encode()))
         for stream in streams.values():
             take_events(stream, len(remotes))
-        wait_for(lambda: have_a_leader(cluster, list(remotes)), "a leader")
+        until(lambda: have_a_leader(cluster, list(remotes)), "a leader")
 
         leader = cluster.do(lambda: servers["r1"].leader)
         minority = sorted(remotes, key=lambda node: node != leader)[:2]
@@ -156,10 +150,10 @@ def test_a_minority_shows_no_write_and_reports_no_leader(name, tmp_path, monkeyp
             pool.submit(remotes[node].call, rpc.PutRequest(key=b"doubtful " + node.encode()))
             for node in minority
         ]
-        wait_for(lambda: have_a_leader(cluster, majority), "the majority has a leader")
+        until(lambda: have_a_leader(cluster, majority), "the majority has a leader")
         put = rpc.PutRequest(key=b"committed")
-        wait_for(lambda: "code" not in remotes[majority[0]].call(put), "the majority writes")
-        wait_for(lambda: reported_leaders(cluster, minority) == ["", ""], "the minority has none")
+        until(lambda: "code" not in remotes[majority[0]].call(put), "the majority writes")
+        until(lambda: reported_leaders(cluster, minority) == ["", ""], "the minority has none")
         for node in minority:
             reply = remotes[node].call(rpc.RangeRequest(**EVERYTHING, serializable=True))
             assert revision_of(reply) == 1 + len(remotes)
@@ -169,9 +163,9 @@ def test_a_minority_shows_no_write_and_reports_no_leader(name, tmp_path, monkeyp
 
         cluster.do(partition.unreachable.clear)
         acknowledged = ["code" not in each.result() for each in doubtful]
-        wait_for(lambda: have_a_leader(cluster, list(remotes)), "a leader for all")
+        until(lambda: have_a_leader(cluster, list(remotes)), "a leader for all")
         last = rpc.PutRequest(key=b"last")
-        reply = wait_for(lambda: remotes[minority[0]].call(last).get("header"), "a last write")
+        reply = until(lambda: remotes[minority[0]].call(last).get("header"), "a last write")
         count = int(reply["revision"]) - 1 - len(remotes)
         logs = [keys_of(take_events(stream, count))[:count] for stream in streams.values()]
         assert logs == [logs[0]] * len(logs)

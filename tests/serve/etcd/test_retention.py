@@ -10,8 +10,8 @@ from concur.machines.coordination import Compact, Configure, Put, Retain, histor
 from concur.serve.etcd.results import MACHINE
 from concur.serve.ops.store_limits import configure
 from concur.serve.replica import retention
+from tests.polling import async_until
 from tests.serve.etcd.wire import run, served
-from tests.serve.sites import until
 
 MIB = 1 << 20
 FIXTURE = Path(__file__).parents[2] / "compat/data/coordination-3.snapshot"
@@ -38,7 +38,7 @@ def warning(nodes):
 
 
 async def rewrite(nodes):
-    await until(lambda: service_of(nodes)._samples)
+    await async_until(lambda: service_of(nodes)._samples)
     client = await nodes.grpc()
     for _ in range(25):
         await client.put(b"large", bytes(MIB))
@@ -81,7 +81,7 @@ def test_young_history_outgrows_the_initial_limits_and_old_history_shrinks_to_th
             client = await rewrite(nodes)
             assert (await client.call("Range", key=b"large", revision=2)).kvs[0].version == 1
             await configure(server, {"history_s": "1"})
-            await until(lambda: state().history.compacted == 11)
+            await async_until(lambda: state().history.compacted == 11)
             await client.put(b"quiet")
             assert (await idle.next()).events
             assert not warning(nodes)
@@ -95,10 +95,10 @@ def test_a_limit_that_is_set_to_its_initial_value_stays_and_warns(tmp_path):
             server = nodes.cluster.servers["r1"]
             await configure(server, {"history_bytes": str(32 * MIB)})
             await rewrite(nodes)
-            await until(lambda: "600,000 revisions or 32 MiB" in warning(nodes))
+            await async_until(lambda: "600,000 revisions or 32 MiB" in warning(nodes))
             assert (await configure(server, {}))["history_bytes"] == 32 * MIB
             service, state = service_of(nodes), nodes.gateway().replica.state()
-            await until(lambda: service._compacted == state.history.compacted)
+            await async_until(lambda: service._compacted == state.history.compacted)
             await configure(server, {"history_bytes": str(640 * MIB)})
             assert nodes.gateway().replica.state().limits == history.BY_AGE
             assert not warning(nodes)
@@ -111,7 +111,7 @@ def test_a_node_that_lacks_the_memory_compacts_and_warns(tmp_path):
         async with served(tmp_path) as nodes:
             service_of(nodes)._free = lambda: MIB
             await rewrite(nodes)
-            await until(lambda: nodes.gateway().replica.state().history.compacted == 11)
+            await async_until(lambda: nodes.gateway().replica.state().history.compacted == 11)
             assert "the node's memory" in warning(nodes)
 
     run(main())
@@ -123,9 +123,9 @@ def test_an_upgraded_cluster_keeps_its_way_back_until_it_uses_the_level(tmp_path
             upgrades = nodes.cluster.servers["r1"].upgrades
             upgrades.known.releases["r1"] = replace(upgrades.known.releases["r1"], since_ms=1)
             await rewrite(nodes)
-            await until(lambda: "--history-s" in warning(nodes))
+            await async_until(lambda: "--history-s" in warning(nodes))
             assert upgrades.used < QUOTAS
             upgrades.require(QUOTAS)
-            await until(lambda: nodes.gateway().replica.state().limits == history.BY_AGE)
+            await async_until(lambda: nodes.gateway().replica.state().limits == history.BY_AGE)
 
     run(main())

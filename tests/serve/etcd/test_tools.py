@@ -15,14 +15,8 @@ import pytest
 from aetcd.rpc import rpc_pb2 as rpc
 
 from tests.cli.helpers import concur
-from tests.serve.etcd.remote import (
-    GENEROUS_S,
-    JSON_PATHS,
-    program,
-    real_etcd,
-    threaded,
-    wait_for,
-)
+from tests.polling import until
+from tests.serve.etcd.remote import GENEROUS_S, JSON_PATHS, program, real_etcd, threaded
 
 pytestmark = pytest.mark.xdist_group("processes")
 
@@ -74,7 +68,7 @@ def etcdctl(cluster):
 
 
 def lines(path, count):
-    wait_for(lambda: path.read_text().count("\n") >= count, f"{count} lines in {path.name}")
+    until(lambda: path.read_text().count("\n") >= count, f"{count} lines in {path.name}")
     return path.read_text().splitlines()
 
 
@@ -118,7 +112,7 @@ def test_etcdctl_has_one_holder_at_a_time(command, value, cluster, etcdctl, tmp_
         holder.enter_context(etcdctl.running(tmp_path / "first", *words))
         first = lines(tmp_path / "first", 2)
         with etcdctl.running(tmp_path / "second", *words):
-            wait_for(lambda: count_of(remote, command.encode()) == 2, "the second one queues")
+            until(lambda: count_of(remote, command.encode()) == 2, "the second one queues")
             assert (tmp_path / "second").read_text() == ""
             holder.close()
             second = lines(tmp_path / "second", 2)
@@ -143,7 +137,7 @@ def test_etcdctl_describes_the_cluster(cluster, etcdctl):
         leader = cluster.run(cluster.nodes.leader())
         return {row.get("leader") for row in rows.values()} == {members[leader]["ID"]}
 
-    wait_for(agree, "every endpoint names the leader")
+    until(agree, "every endpoint names the leader")
 
 
 def test_etcdctl_mirrors_an_etcd_into_the_cluster(cluster, etcdctl, tmp_path):
@@ -153,10 +147,10 @@ def test_etcdctl_mirrors_an_etcd_into_the_cluster(cluster, etcdctl, tmp_path):
             etcd.call(rpc.PutRequest(key=b"mirror/%d" % number, value=b"old"))
         words = "make-mirror", "--prefix=mirror/", target.address
         with Etcdctl(etcd).running(tmp_path / "mirror", *words):
-            wait_for(lambda: count_of(target, b"mirror") == 20, "the existing keys arrive")
+            until(lambda: count_of(target, b"mirror") == 20, "the existing keys arrive")
             etcd.call(rpc.PutRequest(key=b"mirror/0", value=b"new"))
             etcd.call(rpc.DeleteRangeRequest(key=b"mirror/1", range_end=b"mirror/2"))
-            wait_for(lambda: count_of(target, b"mirror") == 9, "the changes arrive")
+            until(lambda: count_of(target, b"mirror") == 9, "the changes arrive")
         assert etcdctl("get", "--prefix", "mirror/") == Etcdctl(etcd)("get", "--prefix", "mirror/")
 
 
@@ -271,7 +265,7 @@ def test_etcdctl_resumes_a_watch_that_a_change_of_members_has_ended(tmp_path):
             writer("put", "k", "1")
             lines(tmp_path / "watch", 3)
             make_voters("r1,r2")
-            wait_for(lambda: not gateway.replica.follows, "r3 is no member")
+            until(lambda: not gateway.replica.follows, "r3 is no member")
             writer("put", "k", "2")
             make_voters("r1,r2,r3")
             assert lines(tmp_path / "watch", 6) == ["PUT", "k", "1", "PUT", "k", "2"]

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from concur.machines.coordination import history
 from concur.parts.membership import Order
 from concur.serve.storage.syncer import Syncer
+from tests.polling import async_until
 from tests.scale import scaled
 from tests.serve.etcd.clusters import etcd_nodes
 from tests.serve.etcd.wire import NO_LEADER, Failed, Served, run, served
-from tests.serve.sites import until
 
 STOPPED = (14, "etcdserver: server stopped")
 HASLEADER = {b"hasleader": b"true"}
@@ -153,11 +153,11 @@ async def random_run(nodes, rng, steps, large, seen):
             stream.read(not stream.reading)
     for _ in range(9):  # every future start is reached
         await fill([key()])
-    await until(lambda: all(nodes.gateway(name).revision == model.revision for name in names))
+    await async_until(lambda: all(nodes.gateway(name).revision == model.revision for name in names))
     for stream, creations in streams.items():
         stream.read()
         stream.send(progress_request={})
-        await until(partial(has_progress, stream, model.revision, len(creations)))
+        await async_until(partial(has_progress, stream, model.revision, len(creations)))
         check_stream(model, stream.responses, creations, seen)
 
 
@@ -296,7 +296,7 @@ def test_a_spare_and_a_removed_node_refuse(tmp_path):
             await nodes.cluster.servers[leader].order(Order((leader, other, "r4")))
             assert await stream.end() == STOPPED
             await refuses(client)
-            await until(lambda: nodes.gateway("r4").replica.ready)
+            await async_until(lambda: nodes.gateway("r4").replica.ready)
             assert await (await nodes.grpc("r4")).put(b"k") == 2
 
     run(main())
@@ -333,9 +333,9 @@ def test_a_write_whose_sync_fails_is_never_shown(tmp_path, monkeypatch, writes_b
 
             with patch.multiple(disk, write=record, sync=fail_once_written):
                 client.start("Put", key=b"lost")
-                await until(host.failed.done)
+                await async_until(host.failed.done)
             assert "the disk is full" in str(host.failed.exception())
-            await until(lambda: stream.responses or stream.status)
+            await async_until(lambda: stream.responses or stream.status)
             assert (stream.responses, stream.status) == ([], STOPPED)
             assert [await call.end() for call in late] == [STOPPED] * 2
             assert not any(call.responses for call in late)

@@ -16,8 +16,8 @@ from concur.serve.etcd.api import GRPC_METHODS, GRPC_SERVICES
 from concur.serve.etcd.limits import Limits
 from concur.serve.etcd.schema import pb
 from concur.serve.net.addresses import split_address
+from tests.polling import async_until
 from tests.serve.etcd.clusters import etcd_nodes
-from tests.serve.sites import until
 
 DEADLINE_S = 240
 PATHS = {path.rpartition(b"/")[2].decode(): path for path in GRPC_METHODS}
@@ -244,7 +244,7 @@ class Served:
         for server in self.cluster.servers.values():
             try:
                 async with asyncio.timeout(DEADLINE_S / 8):
-                    await until(lambda server=server: not held(server.etcd))
+                    await async_until(lambda server=server: not held(server.etcd))
             except TimeoutError:
                 raise AssertionError(f"left over: {held(server.etcd)}") from None
 
@@ -275,7 +275,7 @@ async def served(directory, replicas=1, spares=0, protocol=None, **limits):
             async with etcd_nodes(directory, protocol, replicas, spares) as cluster:
                 nodes = Served(cluster)
                 voters = [nodes.gateway(name) for name in list(cluster.servers)[:replicas]]
-                await until(lambda: all(gateway.replica.ready for gateway in voters))
+                await async_until(lambda: all(gateway.replica.ready for gateway in voters))
                 yield nodes
                 await nodes.leave()
                 assert not any(server.host.failed.done() for server in cluster.servers.values())

@@ -1,0 +1,45 @@
+"""Running clusters of three simulated servers."""
+
+from contextlib import contextmanager
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from tests.lifecycle.files import scratch
+from tests.lifecycle.schedule import Schedule, found
+from tests.lifecycle.simulation import Simulation
+from tests.lifecycle.site import Site
+
+
+@contextmanager
+def founded(protocol="raft"):
+    with scratch() as root, Simulation(1) as system:
+        schedule = Schedule.parse(f"{protocol} r 3 bootstrap 1")
+        site = Site(schedule, system, Path(root), lambda line: None)
+        found(site, Random(1))
+        site.wait(2)
+        yield site, *site.hosts
+
+
+OK = b"+OK\r\n"
+
+
+@pytest.fixture(params=["raft", "multi-paxos", "virtual-log"])
+def cluster(request):
+    """A site with frequent snapshots, its leader, and its two followers."""
+    with scratch() as root, Simulation(3) as system:
+        schedule = Schedule.parse(f"{request.param} r 3 bootstrap 3")
+        site = Site(schedule, system, Path(root), lambda line: None)
+        found(site, Random(3))
+        site.wait(2)
+        assert [site.redis(host, "SET a 1") for host in site.hosts] == [OK] * 3
+        yield site, *sorted(site.hosts, key=lambda host: not leads(host))
+
+
+def leads(host):
+    return host.process.observe().leads
+
+
+def count(hosts, name):
+    return sum(host.process.server.host.counters[name] for host in hosts)

@@ -1,0 +1,411 @@
+"""A rolling upgrade from each earlier release loses nothing, under load and with real processes.
+
+An earlier release runs from the git history. CONCUR_PREVIOUS names an installed `concur` program
+to use instead; select the matching cases then, for example with `-k 75eacb2`.
+"""
+
+import itertools
+import json
+import os
+import signal
+import subprocess
+import threading
+import time
+import urllib.request
+from contextlib import suppress
+
+import pytest
+
+from concur.errors import DefiniteError
+from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST
+from concur.machines.redis import Get
+from concur.machines.transactions import ReadOnly, WriteOnly
+from concur.protocols import protocol as protocol_named
+from concur.serve.client import Client
+from concur.serve.local import free_ports, node_names
+from concur.serve.shards.service import UNSERVED_S
+from tests.compat.earlier import CURRENT, earlier
+from tests.polling import until
+from tests.serve.storage.damage import spoil
+
+redis = pytest.importorskip("redis")
+pytestmark = pytest.mark.long
+
+LEVELS = {"b4abcd5": FIRST, "75eacb2": COLLECTIONS, "3c89c6f": ANNOUNCED}
+PROTOCOLS = {
+    "b4abcd5": ["raft", "multi-paxos"],
+    "75eacb2": [
+        "raft", "multi-paxos", "viewstamped-replication", "viewstamped-replication-on-disk", "zab",
+        "epaxos", "pig-paxos", "fast-paxos", "chain-replication", "craq", "compartmentalized-paxos",
+        "virtual-log", "adaptive-log", "abd",
+    ],
+}  # fmt: skip
+PROTOCOLS["3c89c6f"] = PROTOCOLS["75eacb2"]
+CASES = [(commit, name) for commit, names in PROTOCOLS.items() for name in names]
+DEADLINE_S = 120
+OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+class Processes:
+    """Three replicas, and the servers of other roles, each of which runs some release."""
+
+    def __init__(self, folder, name):
+        self.folder, self.protocol, self.running = folder, protocol_named(name)(), {}
+        self.names = node_names(self.protocol, 3)
+        self.replicas = self.names[:3]
+        ports = iter(free_ports(3 * len(self.names)))
+        self.peers, self.redis, self.admin = ({n: next(ports) for n in self.names} for _ in "pra")
+        small = {
+            "snapshot_every": 40,
+            "lag_max": 20,
+        }  # so that a node that was down needs a snapshot
+        known = self.protocol.get_params()
+        for node in self.names:
+            lines = [
+                f'cluster = "c"\nnode = "{node}"\nprotocol = "{name}"\nmachine = "redis"',
+                f'directory = "{node}"\n[parameters]',
+                *(f"{key} = {value}" for key, value in small.items() if key in known),
+                "[nodes]",
+                *(f'{n} = "127.0.0.1:{port}"' for n, port in self.peers.items()),
+                f'[listen]\nadmin = "127.0.0.1:{self.admin[node]}"',
+                f'redis = "127.0.0.1:{self.redis[node]}"' * (node in self.replicas),
+            ]
+            (folder / f"{node}.toml").write_text("\n".join(lines))
+
+    def start(self, node, release, *flags):
+        command, environment = release
+        with (self.folder / f"{node}.log").open("ab") as log:
+            self.running[node] = subprocess.Popen(
+                [*command, "serve", "--while-stdin", "--config", f"{node}.toml", *flags],
+                cwd=self.folder, env=os.environ | environment, stdin=subprocess.PIPE, stdout=log,
+                stderr=log,
+            )  # fmt: skip
+
+    def edit(self, node, line):
+        file = self.folder / f"{node}.toml"
+        file.write_text(file.read_text().replace("[parameters]", f"[parameters]\n{line}"))
+
+    def stop(self, node, how):
+        with self.running.pop(node) as process:
+            process.send_signal(how)
+
+    def get(self, node, path):
+        assert self.running[node].poll() is None, (self.folder / f"{node}.log").read_text()[-2000:]
+        with (
+            suppress(OSError),
+            OPENER.open(f"http://127.0.0.1:{self.admin[node]}{path}", None, 9) as r,
+        ):
+            return r.read()
+        return None
+
+    def ready(self):
+        for node in self.running:
+            until(lambda node=node: self.get(node, "/ready") is not None, f"{node} is ready")
+
+    def status(self, node):
+        return json.loads(self.get(node, "/status"))
+
+    def client(self, node):
+        never = redis.retry.Retry(redis.backoff.NoBackoff(), 0)
+        return redis.Redis("127.0.0.1", self.redis[node], socket_timeout=30, retry=never)
+
+
+class Load:
+    """Writes new keys and increments a counter through every gateway, until the block ends."""
+
+    def __init__(self, cluster):
+        self.keys, self.sums, self.unknown = [], [], []
+        self.counts = cluster.protocol.serves is None
+        self.stopped = threading.Event()
+        self.threads = [
+            threading.Thread(target=self.run, args=(node, cluster.client(node)))
+            for node in cluster.replicas
+        ]
+
+    def run(self, node, client):
+        with client:
+            for key in (f"{node}-{number}".encode() for number in itertools.count()):
+                if self.stopped.wait(0.01):
+                    return
+                with suppress(redis.RedisError):
+                    client.set(key, key)
+                    self.keys.append(key)
+                    self.increment(client)
+
+    def increment(self, client):
+        try:
+            self.sums += [client.incr("sum")] if self.counts else []
+        except redis.RedisError as error:
+            self.unknown.append(error)
+
+    def progress(self):
+        goal = len(self.keys) + 100
+        until(lambda: len(self.keys) >= goal, "the cluster has acknowledged more writes")
+
+    def __enter__(self):
+        for thread in self.threads:
+            thread.start()
+        return self
+
+    def __exit__(self, *_):
+        self.stopped.set()
+        for thread in self.threads:
+            thread.join()
+
+
+def restart(cluster, load, node, release, how):
+    cluster.stop(node, how)
+    load.progress()
+    cluster.start(node, release)
+    cluster.ready()
+    load.progress()
+
+
+def upgrade(cluster, old, level):
+    for node in cluster.names:
+        cluster.start(node, old, "--init")
+    cluster.ready()
+    assert cluster.status("r1").get("feature_level") == (level if level >= ANNOUNCED else None)
+    last, signals = cluster.replicas[-1], itertools.cycle([signal.SIGTERM, signal.SIGKILL])
+    with Load(cluster) as load:
+        load.progress()
+        for node in cluster.names:
+            if node != last:
+                restart(cluster, load, node, CURRENT, next(signals))
+        restart(cluster, load, last, old, signal.SIGKILL)  # it catches up from upgraded nodes
+        status = cluster.status("r1")
+        assert status["cluster_feature_level"] == level
+        assert status["releases"][last]["source"] == (
+            "announced" if level >= ANNOUNCED else "inferred"
+        )
+        if level == FIRST:
+            assert "snapshot_installed" in cluster.status(last)["counters"]
+            with cluster.client("r1") as client, pytest.raises(redis.ResponseError, match=last):
+                client.hset("hash", "field", "value")
+        if load.counts and level < ANNOUNCED:
+            for words in ("sadd set a", "zadd zset 1 a", "xadd stream * f v", "blpop list 0"):
+                with cluster.client("r1") as client, pytest.raises(redis.ResponseError, match=last):
+                    client.execute_command(*words.split())
+        restart(cluster, load, last, CURRENT, signal.SIGTERM)
+        for release in (old, CURRENT) if level >= ANNOUNCED else ():  # nothing new has been used
+            restart(cluster, load, "r1", release, signal.SIGTERM)
+    return load
+
+
+def holds(client, node, keys):
+    with suppress(DefiniteError):
+        return all(client.read(Get(key), consistency="local", node=node) == key for key in keys)
+    return False
+
+
+@pytest.mark.parametrize(("commit", "protocol"), CASES)
+def test_a_rolling_upgrade_under_load_loses_nothing(commit, protocol, tmp_path):
+    old, cluster = earlier(commit, tmp_path), Processes(tmp_path, protocol)
+    try:
+        load = upgrade(cluster, old, LEVELS[commit])
+        with cluster.client("r2") as client:
+            reads = client.pipeline(transaction=False)
+            for key in load.keys:
+                reads.get(key)
+            assert reads.execute() == load.keys
+            if load.counts:
+                assert len(set(load.sums)) == len(load.sums)
+                assert 0 <= int(client.get("sum")) - len(load.sums) <= len(load.unknown)
+                assert client.hset("hash", "field", "value") == client.sadd("set", "a") == 1
+        if cluster.protocol.tags.ordering != "none":
+            with Client([f"127.0.0.1:{cluster.peers['r1']}"]) as client:
+                for node in cluster.replicas:
+                    until(lambda n=node: holds(client, n, load.keys), f"{node} has every key")
+        for node in cluster.names:
+            status = cluster.status(node)
+            assert (status["cluster_feature_level"], status["alarms"]) == (LATEST, [])
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)
+
+
+@pytest.mark.parametrize("commit", ["75eacb2", "3c89c6f"])
+def test_parameters_that_differ_or_are_edited_in_an_upgrade_cause_no_outage(commit, tmp_path):
+    old, cluster = earlier(commit, tmp_path), Processes(tmp_path, "multi-paxos")
+
+    def says(node, key, text):
+        until(lambda: text in str(cluster.status(node)[key]), f"{node} says {text}")
+
+    try:
+        cluster.edit("r3", "phase1_quorum = 3\nphase2_quorum = 2")  # safe beside the default
+        for node in cluster.names:
+            cluster.start(node, old, "--init")
+        cluster.ready()
+        with Load(cluster) as load:
+            restart(cluster, load, "r1", CURRENT, signal.SIGTERM)
+            says("r1", "alarms", "r3 has phase1_quorum=3, phase2_quorum=2, but r1 has")
+            cluster.edit("r2", "phase2_quorum = 1")
+            for node in ("r2", "r3"):
+                restart(cluster, load, node, CURRENT, signal.SIGKILL)
+                says(node, "alarms", f"the configuration of {node} has")
+                assert set(cluster.status(node)["settings"].values()) == {None}
+            cluster.stop("r2", signal.SIGTERM)
+            cluster.start("r2", old)  # which obeys the edited file
+            for node in ("r1", "r3"):
+                says(node, "ignored_peers", "r2 has phase2_quorum=1")
+            restart(cluster, load, "r2", CURRENT, signal.SIGKILL)
+        with cluster.client("r2") as client:
+            assert client.mget(load.keys) == load.keys
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)
+
+
+def test_the_first_upgraded_node_takes_its_values_from_the_earlier_release(tmp_path):
+    old, cluster = earlier("3c89c6f", tmp_path), Processes(tmp_path, "multi-paxos")
+    try:
+        for node in cluster.names:
+            cluster.start(node, old, "--init")
+        cluster.ready()
+        cluster.edit("r1", "phase2_quorum = 1")
+        with Load(cluster) as load:
+            restart(cluster, load, "r1", CURRENT, signal.SIGTERM)
+        status = cluster.status("r1")
+        assert (status["parameters"]["phase2_quorum"], status["settings_basis"]) == (
+            None,
+            "confirmed",
+        )
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)
+
+
+@pytest.mark.parametrize(
+    ("protocol", "setting"),
+    [
+        ("raft", 'reads = "lease"'),
+        ("craq", 'reads = "lease"'),
+        ("virtual-log", 'loglet = "raft:reads=lease"'),
+    ],
+)
+def test_nodes_with_leases_upgrade_and_roll_back(protocol, setting, tmp_path):
+    old, cluster = earlier("3c89c6f", tmp_path), Processes(tmp_path, protocol)
+    try:
+        for node in cluster.names:
+            cluster.edit(node, setting)
+        load = upgrade(cluster, old, ANNOUNCED)
+        for node in cluster.replicas:
+            with cluster.client(node) as client:
+                assert client.mget(load.keys) == load.keys
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)
+
+
+def test_an_alarm_lasts_while_an_earlier_release_assumes_longer_leases(tmp_path):
+    old, cluster = earlier("3c89c6f", tmp_path), Processes(tmp_path, "raft")
+
+    def alarms(node):
+        return [each for each in cluster.status(node)["alarms"] if "can be stale" in each]
+
+    try:
+        for node in ("r1", "r2"):
+            cluster.edit(node, 'reads = "lease"')
+        for node in cluster.names:
+            cluster.start(node, old if node == "r1" else CURRENT, "--init")
+        cluster.ready()
+        until(lambda: alarms("r3"), "r3 raises the alarm")
+        assert "r1 has reads='lease', but r3 has reads='quorum';" in alarms("r3")[0]
+        assert not alarms("r2")
+        cluster.stop("r1", signal.SIGTERM)
+        cluster.start("r1", CURRENT)
+        until(lambda: not alarms("r3"), "the alarm ends")
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)
+
+
+def test_the_shards_of_two_releases_report_nothing_about_each_other(tmp_path):
+    old, cluster = earlier("3c89c6f", tmp_path), Processes(tmp_path, "two-phase-commit")
+    for file in tmp_path.glob("*.toml"):
+        file.write_text(file.read_text().replace('"redis"', '"transactions"').split("redis =")[0])
+    try:
+        for node in cluster.names:
+            cluster.start(node, old, "--init")
+        cluster.ready()
+        for node in ("r1", "s1"):
+            cluster.stop(node, signal.SIGTERM)
+            cluster.start(node, CURRENT)
+            cluster.ready()
+            time.sleep(UNSERVED_S + 1)  # after which a silent shard would be reported
+            until(lambda: not cluster.status("r1")["findings"], "r1 has no findings")
+            assert not cluster.status("s2")["alarms"]
+            with Client(tmp_path / "r1.toml") as client:
+                client.transact(lambda each: [each.put(f"k{n}", n) for n in range(9)])
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)
+
+
+def test_eiger_serves_both_variants_through_an_upgrade_and_a_rollback(tmp_path):
+    old, cluster = earlier("3c89c6f", tmp_path), Processes(tmp_path, "eiger")
+    for file in tmp_path.glob("*.toml"):
+        text = file.read_text().replace('"redis"', '"transactions"')
+        file.write_text(text.partition("redis =")[0])
+    values, read = itertools.count(), ReadOnly(("x", "y"))
+
+    def exchange(*clients):
+        cluster.ready()
+        for writer, reader in itertools.permutations(clients):
+            pair = (next(values),) * 2
+            writer.propose(WriteOnly(tuple(zip("xy", pair, strict=True))))
+            assert writer.read(read) == pair
+            until(lambda r=reader, p=pair: r.read(read) == p, "the other client reads it")
+
+    try:
+        for node in cluster.names:
+            cluster.start(node, old, "--bootstrap")
+        cluster.ready()
+        file = tmp_path / "r1.toml"
+        with Client(file) as original, Client(file, protocol="eiger:variant=port") as port:
+            for node, release in [*((n, CURRENT) for n in cluster.names), ("r1", old), ("s2", old)]:
+                cluster.stop(node, signal.SIGKILL)
+                cluster.start(node, release)
+                exchange(original, port)
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)
+
+
+def test_an_earlier_release_refuses_a_log_under_repair_and_opens_it_afterwards(tmp_path):
+    old, cluster = earlier("3c89c6f", tmp_path), Processes(tmp_path, "raft")
+    try:
+        for node in cluster.names:
+            cluster.start(node, CURRENT, "--init")
+        cluster.ready()
+        with cluster.client("r1") as client:
+            client.set("k", "the only value")
+        (journal,) = (tmp_path / "r1").glob("journal-*.log")
+        until(lambda: b"the only value" in journal.read_bytes(), "r1 has the entry")
+        cluster.stop("r1", signal.SIGTERM)
+        for node in ("r2", "r3"):
+            cluster.stop(node, signal.SIGKILL)
+        spoil(tmp_path / "r1", b"the only value")
+        cluster.start("r1", CURRENT)
+        until(lambda: b"may be committed" in (cluster.get("r1", "/status") or b""), "r1 says why")
+        until(lambda: "has not answered" in (tmp_path / "r1.log").read_text(), "r1 logs why")
+        cluster.stop("r1", signal.SIGKILL)
+        cluster.start("r1", old)
+        with cluster.running.pop("r1") as refusing:
+            assert refusing.wait(DEADLINE_S) == 2
+        assert "under_repair" in (tmp_path / "r1.log").read_text()
+        for node in cluster.names:
+            cluster.start(node, CURRENT)
+        cluster.ready()
+        until(lambda: b"concur_scrubs 1" in cluster.get("r1", "/metrics"), "r1 has scrubbed")
+        for node in cluster.names:
+            cluster.stop(node, signal.SIGKILL)
+        for node in cluster.names:
+            cluster.start(node, old)
+        cluster.ready()
+        with cluster.client("r1") as client:
+            assert client.get("k") == b"the only value"
+        assert "wiped" not in (tmp_path / "r1.log").read_text()
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)

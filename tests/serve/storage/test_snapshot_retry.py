@@ -1,0 +1,38 @@
+"""A node retries a snapshot that it failed to save."""
+
+import errno
+
+import pytest
+
+from concur.parts import transfer
+from concur.parts.transfer import TakeSnapshot
+from concur.serve.storage import snapshots
+from tests.polling import async_until
+from tests.serve.backup.clusters import play, put
+from tests.serve.named import Named
+
+
+@pytest.mark.parametrize("protocol", ["raft", "virtual-log"])
+def test_a_failed_snapshot_is_replaced_although_nothing_is_written(tmp_path, monkeypatch, protocol):
+    def no_space(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(transfer, "LARGE_BYTES", 1)
+    monkeypatch.setattr(snapshots, "RETRY_S", 0.05)
+
+    async def scenario():
+        async with Named(tmp_path, ("a",), protocol=protocol) as cluster:
+            await cluster.start()
+            server = cluster["a"]
+            server.host.receive("a", "a", "", TakeSnapshot())
+            await async_until(lambda: server.replica_status().snapshot_index)
+            await put(cluster, "x", 1)
+            with monkeypatch.context() as patch:
+                patch.setattr(snapshots, "snapshot_pieces", no_space)
+                server.host.receive("a", "a", "", TakeSnapshot())
+                await async_until(lambda: server.store.snapshot_failures)
+            await async_until(
+                lambda: server.replica_status().snapshot_index == server.replica.executed
+            )
+
+    play(scenario)
