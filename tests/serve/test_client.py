@@ -220,7 +220,9 @@ def test_a_ttl_counts_from_the_request(tmp_path: Path) -> None:
             assert await c.propose(exec_) == (encode(True),)
             for key in (b"b", b"c"):
                 at_ms = await c.read(ExpireTime(key))
-                assert before + 5000 <= at_ms <= time.time_ns() // 1_000_000 + 5000
+                after = time.time_ns() // 1_000_000
+                # The client's reading of a node's clock may be ahead by half a round trip.
+                assert before <= at_ms - 5000 <= after + (after - before + 1) / 2
 
     runs(main)
 

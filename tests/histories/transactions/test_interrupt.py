@@ -11,10 +11,12 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 sits = [[pigeon * 14 + hole + 1 for hole in range(14)] for pigeon in range(15)]
 apart = [[-a, -b] for hole in zip(*sits) for a, b in itertools.combinations(hole, 2)]
 calls = itertools.count()
+# Started beforehand: Python would ignore a KeyboardInterrupt that arrived in Popen.__del__.
+killer = subprocess.Popen(f"read line; kill -INT {os.getpid()}", shell=True, stdin=subprocess.PIPE)
 
 def spend(steps):
     if next(calls) == 1:
-        subprocess.Popen(["kill", "-INT", str(os.getpid())])
+        os.write(killer.stdin.fileno(), b"now\\n")
 
 state = types.SimpleNamespace(
     solver=None, clauses=sits + apart, assignment={}, budget=types.SimpleNamespace(spend=spend)
