@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from html import escape
 from importlib.util import find_spec
+from itertools import groupby
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,7 @@ from mkdocs.structure.files import File, Files
 from typer.main import get_command
 
 from concur.cli import app
+from concur.cli.declarations import MAIN
 from concur.cli.list import cluster_settings, guarantee, runs_in, why_no_cluster
 from concur.explorer.lessons import NAMES, lesson
 from concur.protocols import all_protocols, exhibits
@@ -85,9 +87,10 @@ def commands(command: Any = None, parent: Any = None) -> Iterator[str]:
     yield f"```text\n{path} {' '.join(command.collect_usage_pieces(context))}\n```\n"
     yield _text(command.help) + "\n"
     params = [p for p in command.get_params(context) if p.name != "help" and not p.hidden]
-    if params:
-        yield from _head("argument or option", "meaning")
-        yield from (_parameter(param, context) for param in params)
+    for panel, own in groupby(params, lambda param: param.rich_help_panel or MAIN):
+        yield ""
+        yield from _head("argument or option" if panel == MAIN else panel.lower(), "meaning")
+        yield from (_parameter(param, context) for param in own)
     members = getattr(command, "commands", {})
     if members:
         yield ""

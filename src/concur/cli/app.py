@@ -1,6 +1,7 @@
 """Register the commands of `concur`, and turn errors and warnings into lines on stderr."""
 
 import atexit
+import copy
 import gc
 import io
 import re
@@ -10,12 +11,13 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import cache, partial
 from importlib import import_module
-from typing import Annotated, Any
+from typing import Any
 
 import typer
 from typer.core import TyperCommand, TyperGroup
 
 from concur._internal.parallel import unwinding
+from concur.cli.declarations import flattened, switch
 from concur.errors import BadInput, InputWarning
 
 UsageError: type[Exception] = next(
@@ -67,7 +69,8 @@ MODULES = {
 """The module of each command, in the order of `--help`.
 
 It has a function named after the command's last word, and examples in `WORD_EXAMPLES` or else
-`EXAMPLES`. It is imported only when the command runs, or its help is shown.
+`EXAMPLES`. Its `COMMON` names the parameters that help shows first. It is imported
+only when the command runs, or its help is shown.
 """
 FUNCTIONS = {"list": "list_protocols", "import": "import_data", "test": "run_tests"}
 """The functions of the commands whose names Python or pytest has taken."""
@@ -91,7 +94,7 @@ class _PlainParameters:
         params = super().get_params(ctx)  # type: ignore[misc]
         for param in params:
             shown = None
-            param.show_default = param.default is not None and getattr(param, "show_default", False)
+            param.show_default = param.default not in (None, "") and param.show_default
             if param.param_type_name == "option" and not param.is_flag:
                 kind = param.bare_type().lower() if hasattr(param, "bare_type") else ""
                 shown = param.metavar or PLACEHOLDERS.get(kind, "TEXT")
@@ -107,6 +110,12 @@ class Command(_PlainParameters, TyperCommand):
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self.help = re.sub(r"(?<=\S)\n(?=[^\s*-])", " ", self.help or "")
+        for param in tuple(self.params):
+            if others := [name for name in param.opts if name.startswith("--")][1:]:
+                alias: Any = copy.copy(param)  # the parser stores its values under the same name
+                alias.opts, alias.hidden, alias.expose_value = others, True, False
+                param.opts = [name for name in param.opts if name not in others]
+                self.params.append(alias)
 
 
 def _convert(param: Any, ctx: Any, value: Any) -> Any:
@@ -166,7 +175,8 @@ def _load(path: str) -> Any:
         )
     else:
         function = getattr(module, FUNCTIONS.get(path, name))
-        one.command(name, cls=Command, epilog=epilog)(function)
+        common = getattr(module, "COMMON", ())
+        one.command(name, cls=Command, epilog=epilog)(flattened(function, common))
     return typer.main.get_command(one)
 
 
@@ -252,10 +262,9 @@ def _version(wanted: bool) -> None:
 @app.callback(invoke_without_command=True)
 def concur(
     context: typer.Context,
-    version: Annotated[
-        bool,
-        typer.Option("--version", callback=_version, is_eager=True, help="Show version and build."),
-    ] = False,
+    version: bool = switch(
+        "Show version and build.", flag="--version", callback=_version, is_eager=True
+    ),
 ) -> None:
     """Consensus protocols behind one small API: simulate, compare, verify, check, run."""
     _help(context)

@@ -1,14 +1,13 @@
 """`concur calibrate`: fit the simulator's costs to a real cluster on this machine."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
-
-import typer
+from typing import TYPE_CHECKING
 
 from concur._internal.output import check_target
 from concur._internal.text import shell_command
-from concur.cli.options import OUTPUT, RUN, Json, Replicas
-from concur.cli.terminal import err, out, print_json, progress
+from concur.cli.declarations import OUTPUT, argument
+from concur.cli.options import JSON, RUN
+from concur.cli.terminal import err, out, print_figures, print_json, progress, warn
 
 if TYPE_CHECKING:
     from concur.calibration import Calibration
@@ -19,36 +18,32 @@ concur calibrate && concur compare --costs costs.toml
 
 concur calibrate raft --dir /mnt/ssd --seconds 120 --output ssd.toml"""
 
+COLUMNS = "protocol", "clients", "bytes", "puts/s", "model", "error", "p50 ms", "model", "error"
 NOISY = 0.15
 """Rounds that differ by more than this share of their median suggest a busy machine."""
 
 
 def calibrate(
-    protocols: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="PROTOCOL",
-            help="The protocols to measure; one model is fitted to all. Default: raft, "
-            "multi-paxos and epaxos.",
-        ),
-    ] = None,
-    replicas: Replicas = 3,
-    seconds: Annotated[
-        float, RUN.option("Total seconds of measurement. Warm-ups and the fit come on top.")
-    ] = 30.0,
-    rounds: Annotated[int, RUN.option("How often each load is measured.")] = 3,
-    directory: Annotated[
-        Path | None,
-        RUN.option(
-            "A folder on the disk to measure. Default: the system's temporary folder.",
-            "DIR",
-            flag="--dir",
-        ),
-    ] = None,
-    output: Annotated[Path, OUTPUT.option("The file to write.", flag="--output -o")] = Path(
-        "costs.toml"
+    protocols: list[str] | None = argument(
+        "The protocols to measure; one model is fitted to all. Default: raft, "
+        "multi-paxos and epaxos.",
+        "PROTOCOL",
+        default=None,
     ),
-    json: Json = False,
+    replicas: int = RUN.option("Number of replicas.", default=3),
+    seconds: float = RUN.option(
+        "Total seconds of measurement. Warm-ups and the fit come on top.", default=30.0
+    ),
+    rounds: int = RUN.option("How often each load is measured.", default=3),
+    directory: Path | None = RUN.option(
+        "A folder on the disk to measure. Default: the system's temporary folder.",
+        "DIR",
+        flag="--dir",
+    ),
+    output: Path = OUTPUT.option(
+        "The file to write.", default=Path("costs.toml"), flag="--output -o"
+    ),
+    json: bool = JSON,
 ) -> int:
     """Measure a real cluster on this machine, and fit the simulator's costs to it.
 
@@ -73,10 +68,9 @@ def calibrate(
     else:
         _print(found)
     if found.noise > NOISY:
-        err().print(
-            f"concur: note: the rounds differ by ±{found.noise:.0%}; calibrate again on an idle "
-            "machine, or with more --seconds",
-            soft_wrap=True,
+        warn(
+            f"note: the rounds differ by ±{found.noise:.0%}; calibrate again on an idle "
+            "machine, or with more --seconds"
         )
     usage = shell_command("concur", "compare", "--costs", output)
     err().print(f"wrote {output}; use it as in: {usage}", soft_wrap=True)
@@ -84,27 +78,22 @@ def calibrate(
 
 
 def _print(found: "Calibration") -> None:
-    from rich import box
-    from rich.table import Table
 
     from concur.comparison.formatting import counted, figure
 
-    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, collapse_padding=True)
-    table.add_column("protocol")
-    for title in ("clients", "bytes", "puts/s", "model", "error", "p50 ms", "model", "error"):
-        table.add_column(title, justify="right")
-    for match in found.matches:
-        point = match.point
-        table.add_row(
-            point.protocol.label, str(point.clients), str(point.value_bytes),
+    rows = [
+        (
+            match.point.protocol.label, str(match.point.clients), str(match.point.value_bytes),
             f"{match.throughput:,.0f}", f"{match.predicted_throughput:,.0f}",
             f"{match.throughput_error:+.0%}",
             figure(match.latency_ms_p50), figure(match.predicted_latency_ms_p50),
             f"{match.latency_error:+.0%}",
-        )  # fmt: skip
+        )
+        for match in found.matches
+    ]  # fmt: skip
     costs, console = found.costs, out()
     cpu, request_ns = costs.server, costs.gateway.request_ns if costs.gateway else 0
-    console.print(table)
+    print_figures(COLUMNS, rows)
     console.print(
         f"\nMedian error on these points, which the fit used: {found.throughput_error:.0%} in "
         f"throughput, {found.latency_error:.0%} in latency.\n"

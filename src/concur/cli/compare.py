@@ -1,19 +1,33 @@
 """`concur compare`: run protocols side by side."""
 
 import sys
-from typing import TYPE_CHECKING, Annotated
-
-import typer
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 from concur._internal.text import shell_command
 from concur.cli import options
-from concur.cli.options import OUTPUT, PLACEMENT, RUN, WORLD
-from concur.cli.terminal import err, print_json, progress
+from concur.cli.declarations import OUTPUT, argument
+from concur.cli.options import (
+    PLACEMENT,
+    RUN,
+    WORLD,
+    Conditions,
+    Pool,
+)
+from concur.cli.terminal import (
+    INTERRUPTED,
+    STATUSES,
+    err,
+    print_json,
+    progress,
+    warn,
+)
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
     from concur.comparison.candidates import Candidate
 
+COMMON = ("network", "workload", "faults", "replicas", "lose", "seeds", "html", "json")
 EXAMPLES = """Examples:
 
 concur compare --network rtt.csv --workload ops.csv --seeds 0:4 --html report.html
@@ -26,87 +40,51 @@ concur compare raft multi-paxos --disk-sync-ms 5 --sweep"""  # noqa: E501
 
 
 def compare(
-    protocols: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="PROTOCOL",
-            help="A name from concur list, file.py:Class or package.module:Class. Parameters, "
-            "replicas and leader may follow, as in raft:reads=lease,replicas=3. Default: all that "
-            "can run on the network.",
-        ),
-    ] = None,
-    network: options.Network = "lan",
-    one_way: options.OneWay = False,
-    transport: options.Transport = None,
-    workload: options.Workload = None,
-    faults: options.Faults = "none",
-    lose: Annotated[
-        list[str] | None,
-        WORLD.option(
-            "Also keep this region or zone down, or each-region or each-zone in turn, and show "
-            "the outage and the settled latency. Several are lost one at a time.",
-            "REGION",
-        ),
-    ] = None,
-    replicas: Annotated[
-        int | None, WORLD.option("Number of replicas. Default: 5, or more if more are listed.")
-    ] = None,
-    clients: options.Clients = None,
-    spares: options.Spares = None,
-    costs: options.CostsFile = None,
-    disk_sync_ms: options.DiskSyncMs = None,
-    cpu_budget: options.CpuBudget = None,
-    gateway: options.Gateway = False,
-    leader: options.Leader = None,
-    replica_regions: Annotated[
-        str | None,
-        PLACEMENT.option(
-            "Where replicas go, round robin. Default: the leader's region and the others, "
-            "nearest first; spread out if that serves the protocol better.",
-            "A,B,...",
-        ),
-    ] = None,
-    client_regions: options.ClientRegions = None,
-    witness: options.Witness = None,
-    read_replicas: options.ReadReplicas = None,
-    prices: options.Prices = None,
-    seconds: Annotated[
-        float | None,
-        RUN.option(
-            "Simulated seconds of load. Default: all of a trace; otherwise 30, or 5 if "
-            "messages take under a millisecond."
-        ),
-    ] = None,
-    warmup: options.Warmup = None,
-    consistency: Annotated[
-        str,
-        RUN.option(
-            "The weakest acceptable consistency model, such as eventual. Weaker protocols "
-            "run only if named, and are ranked apart.",
-            "MODEL",
-        ),
-    ] = "linearizable",
-    sweep: Annotated[
-        bool,
-        RUN.option(
-            "Also raise the load until each protocol saturates, and find its knee.", flag="--sweep"
-        ),
-    ] = False,
-    sweep_max: options.SweepMax = None,
-    machine: options.Machine = None,
-    settings: options.Settings = None,
-    seed: options.Seed = None,
-    seeds: options.Seeds = None,
-    jobs: options.Jobs = None,
-    backend: options.Backend = "local",
-    address: options.Address = None,
-    check_s_max: options.CheckSMax = 60.0,
-    html: options.Html = None,
-    table: Annotated[
-        bool, OUTPUT.option("Print only the tables of metrics, losses and costs.", flag="--table")
-    ] = False,
-    json: options.Json = False,
-    details: options.Details = False,
+    protocols: list[str] | None = argument(
+        "A name from concur list, file.py:Class or package.module:Class. Parameters, "
+        "replicas and leader may follow, as in raft:reads=lease,replicas=3. Default: all that "
+        "can run on the network.",
+        "PROTOCOL",
+        default=None,
+    ),
+    *,
+    conditions: Conditions,
+    transport: str | None = options.TRANSPORT,
+    lose: list[str] | None = WORLD.option(
+        "Also keep this region or zone down, or each-region or each-zone in turn, and show "
+        "the outage and the settled latency. Several are lost one at a time.",
+        "REGION",
+    ),
+    replicas: int | None = WORLD.option(
+        "Number of replicas. Default: 5, or more if more are listed."
+    ),
+    replica_regions: str | None = PLACEMENT.option(
+        "Where replicas go, round robin. Default: the leader's region and the others, "
+        "nearest first; spread out if that serves the protocol better.",
+        "A,B,...",
+    ),
+    seconds: float | None = RUN.option(
+        "Simulated seconds of load. Default: all of a trace; otherwise 30, or 5 if "
+        "messages take under a millisecond."
+    ),
+    consistency: str = RUN.option(
+        "The weakest acceptable consistency model, such as eventual. Weaker protocols "
+        "run only if named, and are ranked apart.",
+        "MODEL",
+        default="linearizable",
+    ),
+    sweep: bool = RUN.switch(
+        "Also raise the load until each protocol saturates, and find its knee."
+    ),
+    sweep_max: float | None = options.SWEEP_MAX,
+    settings: list[str] | None = options.SETTINGS,
+    seed: int | None = options.SEED,
+    seeds: str | None = options.SEEDS,
+    pool: Pool,
+    html: Path | None = options.HTML,
+    table: bool = OUTPUT.switch("Print only the tables of metrics, losses and costs."),
+    json: bool = options.JSON,
+    details: bool = options.DETAILS,
 ) -> int:
     """Simulate protocols side by side, check every history, and rank the results.
 
@@ -116,46 +94,29 @@ def compare(
     """
     from concur.cli.comparison_table import print_comparison, print_table
     from concur.comparison.compare import Stopped, execute, prepare
-    from concur.simulate.networks import with_one_way, with_transport
 
     if table and (json or details):
         raise BadInput(
             f"--table and --{'json' if json else 'details'}: both given, expected only one"
         )
     if html is not None:
-        options.check_report(html, network, workload, faults, costs, prices, *protocols or ())
+        conditions.check_report(html, *protocols or ())
     plan = prepare(
         _candidates(protocols, settings),
-        network=with_transport(with_one_way(network, one_way), transport),
-        workload=workload,
-        faults=faults,
         replicas=replicas,
-        clients=clients,
-        seconds=seconds,
-        warmup_s=warmup,
-        machine=machine,
-        spares=spares,
-        leader=leader,
         replica_regions=replica_regions,
-        client_regions=client_regions,
-        costs=costs,
-        disk_sync_ms=disk_sync_ms,
-        cpu_budget=cpu_budget,
-        gateway=gateway,
+        seconds=seconds,
         consistency=consistency,
         sweep=sweep,
         sweep_max=sweep_max,
         lose=options.joined(lose),
-        witness=options.joined(witness),
-        read_replicas=options.joined(read_replicas),
-        prices=prices,
         seeds=options.seeds_of(seed, seeds),
-        check_s_max=check_s_max,
+        **conditions.arguments(transport),
     )
     try:
         with progress("comparing") as advance:
             advance(0, plan.runs, "")
-            found = execute(plan, jobs=jobs, backend=backend, address=address, progress=advance)
+            found = execute(plan, progress=advance, **vars(pool))
     except Stopped as stopped:
         found = stopped.comparison
     if json:
@@ -168,14 +129,14 @@ def compare(
         done = sum(len(row.all_runs) for row in found.rows)
         when = f"after {done} of {plan.runs} runs" if done < plan.runs else "during the sweep"
         without = ", no report was written" if html is not None else ""
-        err().print(f"concur: stopped {when}{without}", style="yellow")
-        return 130
+        warn(f"stopped {when}{without}")
+        return INTERRUPTED
     if html is not None:
         from concur.comparison.report.page import write_report
 
         write_report(found, html, command=shell_command("concur", *sys.argv[1:]))
         err().print(f"wrote {html}", soft_wrap=True)
-    return {True: 0, False: 1, "unknown": 3}[found.valid]
+    return STATUSES[found.valid]
 
 
 def _candidates(names: list[str] | None, settings: list[str] | None) -> "list[Candidate]":

@@ -4,18 +4,18 @@ import gc
 import threading
 import webbrowser
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
-
-import typer
+from typing import TYPE_CHECKING, Any
 
 from concur._internal.output import check_target, write_whole
-from concur.cli.options import OUTPUT, RUN, WORLD, Machine, OneWay, Seed, Settings, with_settings
-from concur.cli.terminal import err
+from concur.cli.declarations import OUTPUT, Options, argument
+from concur.cli.options import MACHINE, ONE_WAY, RUN, SEED, SETTINGS, WORLD, reject, with_settings
+from concur.cli.terminal import err, warn
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
     from concur.explorer import Exploration
 
+COMMON = ("lesson", "replicas", "network", "html")
 EXAMPLES = """Examples:
 
 concur explore raft
@@ -34,54 +34,46 @@ DEMO_S = 3.0
 """With --html, a protocol starts for so many virtual seconds, and gets as long for a command."""
 
 
+class Setup(Options):
+    """The cluster of a new run."""
+
+    replicas: int | None = WORLD.option("Number of replicas. Default: 5.")
+    network: str | None = WORLD.option(
+        "A preset such as wan-3, or a file, as for concur simulate. Default: lan.", "NAME|FILE"
+    )
+    one_way: bool = ONE_WAY
+    machine: str | None = MACHINE
+    param: list[str] | None = SETTINGS
+    seed: int | None = SEED
+
+
 def explore(
-    what: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="[PROTOCOL [PROTOCOL] | FILE]",
-            help="A protocol, as a name or file.py:Class, or two to run side by side. Or a trace, "
-            "a counterexample or a saved exploration.",
-        ),
-    ] = None,
-    lesson: Annotated[
-        str | None,
-        RUN.option(
-            "A scripted run with explanations: flp, cap, timestamps, fencing, figure-8, jit-paxos, "
-            "split-brain or snapshot.",
-            "NAME",
-        ),
-    ] = None,
-    replicas: Annotated[int | None, WORLD.option("Number of replicas. Default: 5.")] = None,
-    network: Annotated[
-        str | None,
-        WORLD.option(
-            "A preset such as wan-3, or a file, as for concur simulate. Default: lan.", "NAME|FILE"
-        ),
-    ] = None,
-    one_way: OneWay = False,
-    machine: Machine = None,
-    settings: Settings = None,
-    seed: Seed = None,
-    protocol: Annotated[
-        list[str] | None,
-        RUN.option(
-            "A file's protocol that is not built in, because a file never imports code.", "PROTOCOL"
-        ),
-    ] = None,
-    at: Annotated[
-        str | None,
-        RUN.option("Open a file at this step, or at its first violation.", "STEP|violation"),
-    ] = None,
-    html: Annotated[
-        Path | None,
-        OUTPUT.option("Write one page that plays the run without a server, and exit.", "FILE"),
-    ] = None,
-    port: Annotated[
-        int | None, OUTPUT.option("The port on 127.0.0.1. Default: a free one.", min=0, max=65535)
-    ] = None,
-    no_browser: Annotated[
-        bool, OUTPUT.option("Only print the page's address.", flag="--no-browser")
-    ] = False,
+    what: list[str] | None = argument(
+        "A protocol, as a name or file.py:Class, or two to run side by side. Or a trace, "
+        "a counterexample or a saved exploration.",
+        "[PROTOCOL [PROTOCOL] | FILE]",
+        default=None,
+    ),
+    lesson: str | None = RUN.option(
+        "A scripted run with explanations: flp, cap, timestamps, fencing, figure-8, jit-paxos, "
+        "split-brain or snapshot.",
+        "NAME",
+    ),
+    *,
+    setup: Setup,
+    protocol: list[str] | None = RUN.option(
+        "A file's protocol that is not built in, because a file never imports code.", "PROTOCOL"
+    ),
+    at: str | None = RUN.option(
+        "Open a file at this step, or at its first violation.", "STEP|violation"
+    ),
+    html: Path | None = OUTPUT.option(
+        "Write one page that plays the run without a server, and exit."
+    ),
+    port: int | None = OUTPUT.option(
+        "The port on 127.0.0.1. Default: a free one.", min=0, max=65535
+    ),
+    no_browser: bool = OUTPUT.switch("Only print the page's address."),
 ) -> int:
     """Watch a protocol in a browser, send it commands, inject faults by hand, and rewind.
 
@@ -90,19 +82,15 @@ def explore(
     from concur.explorer.server import Server
 
     if html is not None:
-        _reject({"--port": port}, "a server, not to --html")
+        reject({"--port": port}, "applies to a server, not to --html")
         check_target("page", html)
         if any(
             Path(each).exists() and html.exists() and html.samefile(each) for each in what or ()
         ):
             raise BadInput(f"--html {html}: that is the file to explore, expected another")
-    setup = {
-        "--replicas": replicas, "--network": network, "--one-way": one_way or None,
-        "--machine": machine, "--param": settings, "--seed": seed,
-    }  # fmt: skip
     run = _exploration(what or [], lesson, setup, protocol, at, is_page=html is not None)
     if run.notice:
-        err().print(f"concur: {run.notice}", soft_wrap=True)
+        warn(run.notice)
     if html is not None:
         write_whole("page", html, run.html())
         err().print(f"wrote {html}", soft_wrap=True)
@@ -115,12 +103,6 @@ def explore(
             threading.Thread(target=webbrowser.open, args=(server.url,), daemon=True).start()
         server.serve_forever()
     return 0
-
-
-def _reject(options: dict[str, Any], use: str) -> None:
-    for name, value in options.items():
-        if value is not None:
-            raise BadInput(f"{name}: applies to {use}")
 
 
 def _is_file(word: str) -> bool:
@@ -145,7 +127,7 @@ def _step(at: str | None) -> Any:
 def _exploration(
     what: list[str],
     lesson: str | None,
-    setup: dict[str, Any],
+    setup: Setup,
     protocols: list[str] | None,
     at: str | None,
     *,
@@ -155,13 +137,14 @@ def _exploration(
     from concur.protocols import as_protocol
     from concur.simulate.networks import with_one_way
 
+    for_protocols = {f"--{name.replace('_', '-')}": value for name, value in vars(setup).items()}
     for_files = {"--protocol": protocols, "--at": at}
     if lesson is not None and what:
         raise BadInput(f"{what[0]} and --lesson {lesson}: expected one of them")
     if lesson is None and not what:
         raise BadInput("expected a protocol or a file, as in concur explore raft, or --lesson NAME")
     if lesson is not None:
-        _reject(setup | for_files, "protocols or files, not to a lesson")
+        reject(for_protocols | for_files, "applies to protocols or files, not to a lesson")
         return explorer.lesson(lesson)
     files = [word for word in what if _is_file(word)]
     if files:
@@ -171,23 +154,23 @@ def _exploration(
             raise BadInput(
                 f"{files[0]}: expected one file alone, and its own protocol as --protocol"
             )
-        _reject(setup, "protocols; a file has its own setting")
+        reject(for_protocols, "applies to protocols; a file has its own setting")
         return explorer.Exploration.open(files[0], protocols=protocols or (), step=_step(at))
-    _reject(for_files, "a file, not to a protocol")
+    reject(for_files, "applies to a file, not to a protocol")
     chosen = [as_protocol(each) for each in what]
-    with_settings(chosen, setup["--param"])
+    with_settings(chosen, setup.param)
     run = explorer.Exploration(
         *chosen,
-        replicas=5 if setup["--replicas"] is None else setup["--replicas"],
-        network=with_one_way(setup["--network"] or "lan", bool(setup["--one-way"])),
-        machine=setup["--machine"],
-        seed=setup["--seed"] or 0,
+        replicas=5 if setup.replicas is None else setup.replicas,
+        network=with_one_way(setup.network or "lan", setup.one_way),
+        machine=setup.machine,
+        seed=setup.seed or 0,
     )
     if is_page:
         run.wait(DEMO_S)
-        if setup["--machine"] is None:
+        if setup.machine is None:
             run.act("send", "c1", text="put x 1")
             run.wait(DEMO_S)
         else:
-            err().print("concur: with --machine, the page shows the start and no command")
+            warn("with --machine, the page shows the start and no command")
     return run

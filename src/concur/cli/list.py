@@ -3,14 +3,14 @@
 import re
 from contextlib import suppress
 from textwrap import fill
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
-import typer
 
 from concur._internal.text import shell_command
 from concur.base import listed_parameters
-from concur.cli.options import Json, plain_parameters
+from concur.cli.declarations import argument
+from concur.cli.options import JSON
 from concur.cli.terminal import out, print_json, say
 from concur.errors import BadInput
 
@@ -33,14 +33,12 @@ concur list NAME shows a protocol's idea, paper, needs and parameters."""
 
 
 def list_protocols(
-    names: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="PROTOCOL",
-            help="Show these protocols with the default and the meaning of each parameter.",
-        ),
-    ] = None,
-    json: Json = False,
+    names: list[str] | None = argument(
+        "Show these protocols with the default and the meaning of each parameter.",
+        "PROTOCOL",
+        default=None,
+    ),
+    json: bool = JSON,
 ) -> int:
     """List the protocols with their guarantees and costs, or explain the parameters of one."""
     from concur.protocols import all_protocols, as_protocol, exhibits, profiles
@@ -129,7 +127,7 @@ def _as_json(protocol: "Protocol") -> dict[str, Any]:
         "runs_in": runs_in(protocol),
         "why_no_cluster": why_no_cluster(protocol),
         "cluster_defaults": dict(protocol.cluster_defaults),
-        "parameters": plain_parameters(protocol),
+        "parameters": _plain_parameters(protocol),
     }
 
 
@@ -172,3 +170,16 @@ def _print(protocol: "Protocol") -> None:
     example = f"{protocol.label}:{next(iter(parameters))}=VALUE"
     indented(f"To set one: {shell_command('concur', 'compare', example)}", 2)
     console.print()
+
+
+def _plain_parameters(protocol: "Protocol") -> dict[str, Any]:
+    """Return each parameter's default, accepted values and description, for JSON output."""
+    return {
+        name: {
+            "default": getattr(declared.default, "label", declared.default),  # a nested protocol
+            "expected": declared.describe(),
+            "doc": declared.doc,
+            "scope": declared.scope,
+        }
+        for name, declared in type(protocol).parameters.items()
+    }

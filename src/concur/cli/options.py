@@ -2,218 +2,201 @@
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
-
-import typer
+from typing import TYPE_CHECKING, Any
 
 from concur._internal.output import check_target
+from concur._internal.text import shell_command
+from concur.cli.declarations import OUTPUT, Options, Panel
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
     from concur.base import Protocol
 
 
-class Panel(str):
-    """The title of a group of options in `--help`."""
-
-    def option(self, help: str, metavar: str | None = None, *, flag: str = "", **more: Any) -> Any:
-        """Declare an option of this panel. `flag` lists its names, if typer cannot derive them."""
-        return typer.Option(*flag.split(), help=help, metavar=metavar, rich_help_panel=self, **more)
-
-
 WORLD = Panel("Cluster and load")
 PLACEMENT = Panel("Placement")
 RUN = Panel("Run")
-OUTPUT = Panel("Output")
+NODES = Panel("Nodes")
 
-Network = Annotated[
-    str,
-    WORLD.option(
+ONE_WAY = WORLD.switch(
+    "The network's table holds one-way delays, not round trips. Short for FILE:one_way=true."
+)
+TRANSPORT = WORLD.option(
+    "Share each host's bandwidth among its messages: in order (stream), in turn (fair) or "
+    "shortest first (homa). Short for NETWORK:transport=NAME. Default: each pair of hosts has "
+    "the bandwidth to itself.",
+    "NAME",
+)
+MACHINE = WORLD.option(
+    "The state machine: kv, register, counter, lock, queue, versioned, coordination (etcd) or "
+    "package.module:Class. Default: the one that the workload is for.",
+    "NAME",
+)
+SEED = RUN.option("The random seed. Default: 0.")
+SEEDS = RUN.option("A range of seeds, from A to B-1.", "A:B")
+SETTINGS = WORLD.option(
+    "A parameter of the protocol, as in batch_max=16; repeatable. In concur compare it "
+    "applies to every protocol that has it; PROTOCOL.NAME=VALUE, as in raft.batch_max=16, "
+    "applies to one.",
+    "NAME=VALUE",
+    flag="--param --set -p",
+)
+NODE = NODES.option(
+    "Which node of a file that nodes share (default: CONCUR_NODE), or of concur up.",
+    "NAME",
+    flag="--node",
+)
+JSON = OUTPUT.switch("Print one JSON object, and nothing else.")
+SWEEP_MAX = RUN.option("Sweep up to this many commands per second.", "RATE")
+DETAILS = OUTPUT.switch("Print all tables and conditions.")
+HTML = OUTPUT.option("Write a report with charts.")
+
+
+class Simulated(Options):
+    """What every simulation has. The attributes have the names of the library's parameters."""
+
+    network: str | None = WORLD.option(
         "rack, lan, datacenter, wan-3, wan-5, aws-15, or your own round-trip times: a "
         "table, JSON, a .toml file or a folder of ping output. To use only some regions: "
-        "rtt.csv:regions=lima+quito+bogota. To split them into zones: wan-3:zones=3.",
+        "rtt.csv:regions=lima+quito+bogota. To split them into zones: wan-3:zones=3. "
+        "Default: lan.",
         "NAME|FILE",
-    ),
-]
-OneWay = Annotated[
-    bool,
-    WORLD.option(
-        "The network's table holds one-way delays, not round trips. Short for FILE:one_way=true.",
-        flag="--one-way",
-    ),
-]
-Transport = Annotated[
-    str | None,
-    WORLD.option(
-        "Share each host's bandwidth among its messages: in order (stream), in turn (fair) or "
-        "shortest first (homa). Short for NETWORK:transport=NAME. Default: each pair of hosts has "
-        "the bandwidth to itself.",
-        "NAME",
-    ),
-]
-Workload = Annotated[
-    str | None,
-    WORLD.option(
+    )
+    workload: str | None = WORLD.option(
         "ycsb-a to ycsb-f, twitter-read-heavy, -mixed, -write-heavy, -counters or -hot, zipf, "
         "uniform, hot-key, mixed, counter, lock, queue, register, cart, or a .toml file; "
-        "parameters as "
-        "in ycsb-b:rate_total=200. Or a YCSB property file, or a trace: a table with columns such "
-        "as time_s,client,region,f,key,value_bytes, JSON lines or a Kubernetes audit log, as in "
-        "ops.csv:speed=2. Default: ycsb-a to compare, mixed to simulate, or what fits "
+        "parameters as in ycsb-b:rate_total=200. Or a YCSB property file, or a trace: a table with "
+        "columns such as time_s,client,region,f,key,value_bytes, JSON lines or a Kubernetes audit "
+        "log, as in ops.csv:speed=2. Default: ycsb-a to compare, mixed to simulate, or what fits "
         "--machine.",
         "NAME|FILE",
-    ),
-]
-Faults = Annotated[
-    str,
-    WORLD.option(
+    )
+    faults: str = WORLD.option(
         "none, all (a random schedule from the seed), steered, reactive, races, byzantine, lies, "
         "damaged, mixed-settings, kind=count,... such as leader-crash,partition=2 or "
         "region-down:tokyo, or a .json schedule. A kind that a protocol does not support is "
         "rejected; a comparison omits it with a note.",
         "FAULTS",
-    ),
-]
-Replicas = Annotated[int, WORLD.option("Number of replicas.")]
-Spares = Annotated[
-    int | None,
-    WORLD.option(
+        default="none",
+    )
+    clients: int | None = WORLD.option(
+        "Number of clients. Default: 50, more if rate_total needs them, or as many as a "
+        "trace names."
+    )
+    spares: int | None = WORLD.option(
         "Extra replicas that a membership change can add. Default: 2 if the faults include "
         "such a change."
-    ),
-]
-Machine = Annotated[
-    str | None,
-    WORLD.option(
-        "The state machine: kv, register, counter, lock, queue, versioned, coordination (etcd) or "
-        "package.module:Class. Default: the one that the workload is for.",
-        "NAME",
-    ),
-]
-CostsFile = Annotated[
-    str | None,
-    WORLD.option(
+    )
+    costs: str | None = WORLD.option(
         "CPU and disk costs: a file from concur calibrate, or 'server' for those measured on "
         "Concur's own server. Default: those of a fast native server.",
         "FILE",
-        flag="--costs",
-    ),
-]
-Seed = Annotated[int | None, RUN.option("The random seed. Default: 0.")]
-Seeds = Annotated[str | None, RUN.option("A range of seeds, from A to B-1.", "A:B")]
-Settings = Annotated[
-    list[str] | None,
-    WORLD.option(
-        "A parameter of the protocol, as in batch_max=16; repeatable. In concur compare it "
-        "applies to every protocol that has it; PROTOCOL.NAME=VALUE, as in raft.batch_max=16, "
-        "applies to one.",
-        "NAME=VALUE",
-        flag="--param --set -p",
-    ),
-]
-Backend = Annotated[
-    str,
-    RUN.option(
-        "What runs the simulations: local processes, or a Dask or Ray cluster.", "local|dask|ray"
-    ),
-]
-Address = Annotated[
-    str | None,
-    RUN.option(
-        "The Dask scheduler or Ray head to use; it must be one that you trust. Default: "
-        "start a cluster of --jobs workers on this machine.",
-        "HOST:PORT",
-    ),
-]
-Json = Annotated[bool, OUTPUT.option("Print one JSON object, and nothing else.", flag="--json")]
-Clients = Annotated[
-    int | None,
-    WORLD.option(
-        "Number of clients. Default: 50, more if rate_total needs them, or as many as a "
-        "trace names."
-    ),
-]
-DiskSyncMs = Annotated[
-    float | None,
-    WORLD.option("How long a disk sync takes. Default: as --costs says, or 0.1.", "MS"),
-]
-CpuBudget = Annotated[
-    int | None,
-    WORLD.option(
+    )
+    check_s_max: float = RUN.option("Seconds of real time for checking one history.", default=60.0)
+    machine: str | None = MACHINE
+    one_way: bool = ONE_WAY
+
+    def arguments(self, transport: str | None = None) -> dict[str, Any]:
+        """Return the given options as keyword arguments."""
+        from concur.simulate.networks import with_one_way, with_transport
+
+        found = {k: joined(v) if isinstance(v, list) else v for k, v in self.given().items()}
+        if found.pop("one_way", False) or transport is not None:
+            network = with_one_way(found.get("network", "lan"), self.one_way)
+            found["network"] = with_transport(network, transport)
+        return found
+
+
+class Conditions(Simulated):
+    """The conditions that `compare` and `search` share."""
+
+    disk_sync_ms: float | None = WORLD.option(
+        "How long a disk sync takes. Default: as --costs says, or 0.1.", "MS"
+    )
+    cpu_budget: int | None = WORLD.option(
         "Cores that all servers of a protocol share, so that every protocol has the same "
         "resources. Default: as --costs says, or one core for each server.",
         "CORES",
-    ),
-]
-Gateway = Annotated[
-    bool,
-    WORLD.option(
+    )
+    gateway: bool = WORLD.switch(
         "Simulate Redis clients, which connect to the nearest replica's gateway. Default: "
-        "clients that run the protocol, unless --costs has a gateway.",
-        flag="--gateway",
-    ),
-]
-Leader = Annotated[
-    str | None,
-    PLACEMENT.option("The leader's region. Default: the best one for the clients.", "REGION"),
-]
-ClientRegions = Annotated[
-    str | None,
-    PLACEMENT.option(
-        "Where clients go, round robin. Default: a trace's region column, or all regions.",
-        "A,B,...",
-    ),
-]
-Witness = Annotated[
-    list[str] | None,
-    PLACEMENT.option(
-        "Make one of the replicas a witness in this region or zone: it votes, but serves no "
-        "clients and does not stay leader; repeatable.",
-        "REGION",
-    ),
-]
-ReadReplicas = Annotated[
-    list[str] | None,
-    PLACEMENT.option(
-        "Add a replica that serves reads and does not vote in each of these regions or zones. "
-        "For local reads, name a bound, as in raft:staleness_s=1.",
-        "A,B,...",
-    ),
-]
-Prices = Annotated[
-    str | None,
-    WORLD.option(
+        "clients that run the protocol, unless --costs has a gateway."
+    )
+    prices: str | None = WORLD.option(
         "Prices of servers and traffic, for cost_per_month: a .toml file, or 'example' for "
         "made-up ones. Needs a workload with a fixed rate.",
         "FILE",
-    ),
-]
-Warmup = Annotated[
-    float | None,
-    RUN.option(
+    )
+    leader: str | None = PLACEMENT.option(
+        "The leader's region. Default: the best one for the clients.", "REGION"
+    )
+    client_regions: str | None = PLACEMENT.option(
+        "Where clients go, round robin. Default: a trace's region column, or all regions.",
+        "A,B,...",
+    )
+    witness: list[str] | None = PLACEMENT.option(
+        "Make one of the replicas a witness in this region or zone: it votes, but serves no "
+        "clients and does not stay leader; repeatable.",
+        "REGION",
+    )
+    read_replicas: list[str] | None = PLACEMENT.option(
+        "Add a replica that serves reads and does not vote in each of these regions or zones. "
+        "For local reads, name a bound, as in raft:staleness_s=1.",
+        "A,B,...",
+    )
+    warmup_s: float | None = RUN.option(
         "Seconds at the start of the load that metrics leave out. Default: 0 for a trace, "
-        "otherwise a tenth and at most 2."
-    ),
-]
-SweepMax = Annotated[float | None, RUN.option("Sweep up to this many commands per second.", "RATE")]
-Jobs = Annotated[
-    int | None,
-    RUN.option("Parallel runs. Default: one for each core, or for each worker at --address."),
-]
-CheckSMax = Annotated[float, RUN.option("Seconds of real time for checking one history.")]
-Details = Annotated[bool, OUTPUT.option("Print all tables and conditions.", flag="--details")]
-Html = Annotated[Path | None, OUTPUT.option("Write a report with charts.", "FILE")]
+        "otherwise a tenth and at most 2.",
+        flag="--warmup",
+    )
+
+    def check_report(self, html: Path, *more: str | None) -> None:
+        """Raise BadInput if the report cannot be written, or would replace an input."""
+        from concur.diagrams.canvas import require_matplotlib
+
+        require_matplotlib()
+        check_target("report", html)
+        inputs = self.network, self.workload, self.faults, self.costs, self.prices, *more
+        for text in (one.removeprefix("@") for one in inputs if one and html.exists()):
+            if any(os.path.exists(f) and html.samefile(f) for f in (text, text.partition(":")[0])):
+                raise BadInput(f"report {html}: is also an input, expected another file")
 
 
-def check_report(html: Path, *inputs: object) -> None:
-    """Raise BadInput if the report cannot be written, or would replace one of the `inputs`."""
-    from concur.diagrams.canvas import require_matplotlib
+class Pool(Options):
+    """The workers that run the simulations."""
 
-    require_matplotlib()
-    check_target("report", html)
-    for text in (str(one).removeprefix("@") for one in inputs if one and html.exists()):
-        if any(os.path.exists(f) and html.samefile(f) for f in (text, text.partition(":")[0])):
-            raise BadInput(f"report {html}: is also an input, expected another file")
+    jobs: int | None = RUN.option(
+        "Parallel runs. Default: one for each core, or for each worker at --address."
+    )
+    backend: str = RUN.option(
+        "What runs the simulations: local processes, or a Dask or Ray cluster.",
+        "local|dask|ray",
+        default="local",
+    )
+    address: str | None = RUN.option(
+        "The Dask scheduler or Ray head to use; it must be one that you trust. Default: "
+        "start a cluster of --jobs workers on this machine.",
+        "HOST:PORT",
+    )
+
+
+def check_outputs(outputs: dict[str, Path | None], *inputs: str) -> dict[str, Path]:
+    """Return the given `outputs`. Raises BadInput unless each can be written to its own file."""
+    files = {what: path for what, path in outputs.items() if path is not None}
+    taken = dict.fromkeys((Path(one).resolve() for one in inputs), "is already an input or output")
+    for what, path in files.items():
+        check_target(what, path)
+        if why := taken.get(path.resolve()):
+            raise BadInput(f"{what} {path}: {why}, expected another file")
+        taken[path.resolve()] = "is given for two outputs"
+    return files
+
+
+def reject(options: dict[str, Any], reason: str) -> None:
+    """Raise BadInput for the first of `options` that is neither None nor False."""
+    for name, value in options.items():
+        if value is not None and value is not False:
+            raise BadInput(f"{name}: {reason}")
 
 
 def joined(values: list[str] | None) -> str | None:
@@ -257,14 +240,9 @@ def with_settings(protocols: "list[Protocol]", settings: list[str] | None) -> No
             protocol.set_params(**{name: value})
 
 
-def plain_parameters(protocol: "Protocol") -> dict[str, Any]:
-    """Return each parameter's default, accepted values and description, for JSON output."""
-    return {
-        name: {
-            "default": getattr(declared.default, "label", declared.default),  # a nested protocol
-            "expected": declared.describe(),
-            "doc": declared.doc,
-            "scope": declared.scope,
-        }
-        for name, declared in type(protocol).parameters.items()
-    }
+def opening_command(verb: str, path: str | Path, protocol: "Protocol") -> str:
+    """Return the command that opens a trace or a counterexample of `protocol`."""
+    from concur.base import import_name
+
+    name = import_name(protocol)
+    return shell_command("concur", verb, path, *(["--protocol", name] if ":" in name else []))

@@ -4,14 +4,23 @@ import re
 from collections import deque
 from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
-
-import typer
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from concur._internal.output import check_target
+from concur._internal.plural import counted
 from concur._internal.text import shell_command
-from concur.cli.options import OUTPUT, RUN, Json, Panel
-from concur.cli.terminal import err, out, print_json
+from concur.cli.declarations import OUTPUT, Panel, argument
+from concur.cli.options import (
+    JSON,
+    RUN,
+    reject,
+)
+from concur.cli.terminal import (
+    err,
+    out,
+    print_json,
+    warn,
+)
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -20,6 +29,7 @@ if TYPE_CHECKING:
     from concur.node import Config
     from concur.simulate.trace import Header, Replay
 
+COMMON = ("stop_at", "show", "steps", "diagram", "json")
 EXAMPLES = """Examples:
 
 concur replay run.trace
@@ -49,80 +59,51 @@ class FromFile(NamedTuple):
 
 
 def replay(
-    trace: Annotated[
-        Path,
-        typer.Argument(
-            metavar="TRACE",
-            help="A file from concur simulate --trace, concur verify --save or concur explore.",
-        ),
-    ],
-    stop_at: Annotated[
-        int | None, RUN.option("Stop after this many steps. Default: run to the end.")
-    ] = None,
-    protocol: Annotated[
-        str | None,
-        RUN.option(
-            "The traced protocol, as package.module:Class or file.py:Class. Required unless "
-            "it is built in, because a trace file is never allowed to import code.",
-            "PROTOCOL",
-        ),
-    ] = None,
-    show: Annotated[
-        list[str] | None,
-        OUTPUT.option("Print this node's state where the replay stops. May be repeated.", "NODE"),
-    ] = None,
-    against: Annotated[
-        Path | None,
-        RUN.option(
-            "Run nothing, and print the first step that differs from this other trace.", "TRACE"
-        ),
-    ] = None,
-    steps: Annotated[
-        int,
-        OUTPUT.option(
-            "Print the last N steps. 0 prints none of a trace, and all of a counterexample.", min=0
-        ),
-    ] = 0,
-    diagram: Annotated[
-        Path | None,
-        DIAGRAM.option(
-            "Draw the space-time diagram of the run, or of the range between --from and "
-            "--to: nodes, messages, leaders, decisions and faults.",
-            "FILE.svg",
-        ),
-    ] = None,
-    begin: Annotated[
-        str | None,
-        DIAGRAM.option(
-            "Where the diagram begins: a step, as --stop-at counts them, or a time in the run "
-            "such as 2.5s or 340ms. Default: the beginning.",
-            "STEP|TIME",
-            flag="--from",
-        ),
-    ] = None,
-    end: Annotated[
-        str | None,
-        DIAGRAM.option(
-            "Where the diagram ends. Default: the end, or --stop-at.", "STEP|TIME", flag="--to"
-        ),
-    ] = None,
-    nodes: Annotated[
-        list[str] | None,
-        DIAGRAM.option(
-            "Nodes to draw, as in r1,r2,c3; 'clients' selects all clients. Default: all "
-            "active nodes; more than two clients share one line.",
-            "NODE,...",
-        ),
-    ] = None,
-    hide: Annotated[
-        list[str] | None,
-        DIAGRAM.option(
-            "Messages, timers and observations to leave out, by name, as in "
-            "Heartbeat,HeartbeatAck; 'decided' leaves out decisions.",
-            "NAME,...",
-        ),
-    ] = None,
-    json: Json = False,
+    trace: Path = argument(
+        "A file from concur simulate --trace, concur verify --save or concur explore.", "TRACE"
+    ),
+    stop_at: int | None = RUN.option("Stop after this many steps. Default: run to the end."),
+    protocol: str | None = RUN.option(
+        "The traced protocol, as package.module:Class or file.py:Class. Required unless "
+        "it is built in, because a trace file is never allowed to import code.",
+        "PROTOCOL",
+    ),
+    show: list[str] | None = OUTPUT.option(
+        "Print this node's state where the replay stops. May be repeated.", "NODE"
+    ),
+    against: Path | None = RUN.option(
+        "Run nothing, and print the first step that differs from this other trace.", "TRACE"
+    ),
+    steps: int = OUTPUT.option(
+        "Print the last N steps. 0 prints none of a trace, and all of a counterexample.",
+        default=0,
+        min=0,
+    ),
+    diagram: Path | None = DIAGRAM.option(
+        "Draw the space-time diagram of the run, or of the range between --from and "
+        "--to: nodes, messages, leaders, decisions and faults.",
+        "FILE.svg",
+    ),
+    begin: str | None = DIAGRAM.option(
+        "Where the diagram begins: a step, as --stop-at counts them, or a time in the run "
+        "such as 2.5s or 340ms. Default: the beginning.",
+        "STEP|TIME",
+        flag="--from",
+    ),
+    end: str | None = DIAGRAM.option(
+        "Where the diagram ends. Default: the end, or --stop-at.", "STEP|TIME", flag="--to"
+    ),
+    nodes: list[str] | None = DIAGRAM.option(
+        "Nodes to draw, as in r1,r2,c3; 'clients' selects all clients. Default: all "
+        "active nodes; more than two clients share one line.",
+        "NODE,...",
+    ),
+    hide: list[str] | None = DIAGRAM.option(
+        "Messages, timers and observations to leave out, by name, as in "
+        "Heartbeat,HeartbeatAck; 'decided' leaves out decisions.",
+        "NAME,...",
+    ),
+    json: bool = JSON,
 ) -> int:
     """Rerun a trace and compare it step by step. Stop at any step to inspect the state of nodes, or
     draw part of the run.
@@ -135,14 +116,15 @@ def replay(
     """
     from concur.diagrams.recorded import TraceFileRecorder
     from concur.diagrams.recorder import DiagramRecorder
+    from concur.explorer.files import is_exploration
     from concur.simulate.trace import Recorder, Replay, read_header
     from concur.simulate.trace import replay as run
     from concur.verify.counterexamples.files import is_counterexample
 
     filters = {"--from": begin, "--to": end, "--nodes": nodes, "--hide": hide}
-    if _is_exploration(trace):
+    if is_exploration(trace):
         others = {"--against": against, "--stop-at": stop_at, "--show": show, "--diagram": diagram}
-        _reject_if_given(
+        reject(
             others | filters | {"--steps": steps or None},
             "does not apply to a saved exploration; use concur explore",
         )
@@ -151,18 +133,12 @@ def replay(
         from concur.cli.verify.replay import replay_counterexample
 
         reason = "applies to simulation traces, not to a counterexample"
-        _reject_if_given({"--against": against, **filters}, reason)
+        reject({"--against": against, **filters}, reason)
         return replay_counterexample(
-            trace,
-            protocol=_protocol(protocol),
-            stop_at=stop_at,
-            show=show or [],
-            steps=steps,
-            diagram=diagram,
-            json=json,
+            trace, _protocol(protocol), stop_at, show or [], steps, diagram, json
         )
     if diagram is None:
-        _reject_if_given(filters, "applies to a diagram, expected --diagram FILE.svg with it")
+        reject(filters, "applies to a diagram, expected --diagram FILE.svg with it")
     elif against is not None:
         raise BadInput(f"--diagram {diagram} and --against {against}: expected one of them")
     if against is not None:
@@ -203,17 +179,11 @@ def replay(
     else:
         _print(done, states, shown, stop_at, from_file)
     if show and not done.same:
-        err().print(f"concur: {_no_state_message(done)}", soft_wrap=True)
+        warn(_no_state_message(done))
     if diagram is not None and not json:
         source = "" if done.same else ", drawn from the trace file"
         err().print(f"wrote {diagram}{source}", soft_wrap=True)
     return 0 if done.same or diagram is not None else 1
-
-
-def _is_exploration(path: Path) -> bool:
-    from concur.explorer.files import is_exploration
-
-    return is_exploration(path)
 
 
 def _replay_exploration(path: Path, protocol: "Protocol | None", *, json: bool) -> int:
@@ -224,7 +194,7 @@ def _replay_exploration(path: Path, protocol: "Protocol | None", *, json: bool) 
     try:
         results = {title: run.results(side) for side, title in enumerate(run.titles)}
     except BadInput as error:  # the verdict still stands
-        err().print(f"concur: {error}", soft_wrap=True)
+        warn(str(error))
         results = {}
     if json:
         found = {"same": not run.notice, "divergence": run.notice}
@@ -295,12 +265,6 @@ def _no_state_message(done: "Replay") -> str:
 
 
 # --- the diagram ----------------------------------------------------------------------------------
-
-
-def _reject_if_given(options: dict[str, Any], reason: str) -> None:
-    for name, value in options.items():
-        if value is not None:
-            raise BadInput(f"{name}: {reason}")
 
 
 def _check_diagram(diagram: Path, trace: Path) -> None:
@@ -401,7 +365,8 @@ def _draw(done: "Replay", collector: "DiagramRecorder", path: Path) -> None:
         f"{header.protocol}, seed {header.seed}: {data.from_ns / 1e9:.6f} to "
         f"{data.to_ns / 1e9:.6f} s, steps {data.steps[0]} to {data.steps[1]}"
     )
-    facts = [f"{header.replicas} replicas and {_clients(header)} on {header.network.label}"]
+    clients = counted(header.clients, "client")
+    facts = [f"{header.replicas} replicas and {clients} on {header.network.label}"]
     if not done.same:
         facts.append("drawn from the trace file, because the run has changed")
     if data.hidden:
@@ -409,10 +374,6 @@ def _draw(done: "Replay", collector: "DiagramRecorder", path: Path) -> None:
         facts.append(f"not shown: {hidden}")
     facts.append("time runs downwards and is not to scale")
     write_diagram(draw(data, title=title, note="; ".join(facts) + "."), path)
-
-
-def _clients(header: "Header") -> str:
-    return f"{header.clients} client{'s'[: header.clients != 1]}"
 
 
 def _compare(trace: Path, against: Path, *, json: bool) -> int:
@@ -470,8 +431,9 @@ def _print(
     console = out()
     header = done.header
     console.print(
-        f"{header.protocol}, seed {header.seed}, {header.replicas} replicas, {_clients(header)} on "
-        f"{header.network.label}; written by concur {header.concur}"
+        f"{header.protocol}, seed {header.seed}, {header.replicas} replicas, "
+        f"{counted(header.clients, 'client')} on {header.network.label}; "
+        f"written by concur {header.concur}"
     )
     for line in last:
         console.print(line.decode(), soft_wrap=True)

@@ -1,16 +1,29 @@
 """`concur simulate`: simulate and check one run, or a campaign of many seeds."""
 
-import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
-import typer
 
 from concur._internal.output import check_target
+from concur._internal.plural import counted
 from concur.cli import options
-from concur.cli.options import OUTPUT, RUN, WORLD
-from concur.cli.terminal import err, out, print_json, progress
+from concur.cli.declarations import OUTPUT, argument
+from concur.cli.options import (
+    RUN,
+    WORLD,
+    Pool,
+    Simulated,
+    check_outputs,
+)
+from concur.cli.terminal import (
+    err,
+    out,
+    print_figures,
+    print_json,
+    progress,
+    warn,
+)
 from concur.errors import BadInput, between, whole
 
 if TYPE_CHECKING:
@@ -18,6 +31,7 @@ if TYPE_CHECKING:
     from concur.simulate.campaign import Campaign
     from concur.simulate.case import Case
 
+COMMON = ("faults", "seed", "seeds", "network", "workload", "settings", "trace", "json")
 EXAMPLES = """Examples:
 
 concur simulate multi-paxos --seed 7 --faults all --trace run.trace
@@ -29,74 +43,47 @@ concur simulate raft --seed 7 --faults steered:deposed-leader
 concur simulate multi-paxos --seeds 0:1000 --jobs 2 --faults all --shrink"""
 
 
+class CaseOptions(Simulated):
+    """The fields of a `Case`."""
+
+    replicas: int | None = WORLD.option("Number of replicas. Default: 3.")
+    clients: int | None = WORLD.option("Number of clients in all regions. Default: 10.")
+    seconds: float | None = RUN.option("Simulated seconds of load. Default: 10.")
+
+
+class CampaignOptions(Pool):
+    """The further arguments of `campaign`."""
+
+    jobs: int | None = RUN.option(
+        "Parallel runs; -1 uses every core. Default: 1, or all that Dask or Ray can run."
+    )
+    commands_min: int = RUN.option(
+        "Commands that each run must complete. A seed with fewer is run again, for twice "
+        "and then four times as long.",
+        default=0,
+    )
+    require_situations: bool = RUN.switch(
+        "Fail unless every situation that the protocol declares arose in some run."
+    )
+
+
 def simulate(
-    protocol: Annotated[
-        str,
-        typer.Argument(
-            metavar="PROTOCOL", help="A name from concur list, or package.module:Class."
-        ),
-    ],
-    network: Annotated[
-        str | None,
-        WORLD.option(
-            "rack, lan, datacenter, wan-3, wan-5, aws-15, or a .toml or .csv file of your "
-            "own. Default: lan.",
-            "NAME|FILE",
-        ),
-    ] = None,
-    one_way: options.OneWay = False,
-    transport: options.Transport = None,
-    workload: options.Workload = None,
-    faults: options.Faults = "none",
-    replicas: Annotated[int | None, WORLD.option("Number of replicas. Default: 3.")] = None,
-    clients: Annotated[
-        int | None, WORLD.option("Number of clients in all regions. Default: 10.")
-    ] = None,
-    spares: options.Spares = None,
-    costs: options.CostsFile = None,
-    seconds: Annotated[float | None, RUN.option("Simulated seconds of load. Default: 10.")] = None,
-    machine: options.Machine = None,
-    settings: options.Settings = None,
-    seed: options.Seed = None,
-    seeds: options.Seeds = None,
-    jobs: Annotated[
-        int | None,
-        RUN.option(
-            "Parallel runs; -1 uses every core. Default: 1, or all that Dask or Ray can run."
-        ),
-    ] = None,
-    backend: options.Backend = "local",
-    address: options.Address = None,
-    check_s_max: options.CheckSMax = 60.0,
-    commands_min: Annotated[
-        int,
-        RUN.option(
-            "Commands that each run must complete. A seed with fewer is run again, for twice "
-            "and then four times as long."
-        ),
-    ] = 0,
-    require_situations: Annotated[
-        bool,
-        RUN.option(
-            "Fail unless every situation that the protocol declares arose in some run.",
-            flag="--require-situations",
-        ),
-    ] = False,
-    trace: Annotated[
-        Path | None, OUTPUT.option("Write every step of the run, for concur replay.", "FILE")
-    ] = None,
-    history: Annotated[
-        Path | None,
-        OUTPUT.option("Write the clients' history as .jsonl or .edn, for concur check.", "FILE"),
-    ] = None,
-    shrink: Annotated[
-        bool,
-        OUTPUT.option(
-            "Minimise the first failing run, and write its fault schedule to PROTOCOL-SEED.json.",
-            flag="--shrink",
-        ),
-    ] = False,
-    json: options.Json = False,
+    protocol: str = argument("A name from concur list, or package.module:Class.", "PROTOCOL"),
+    *,
+    conditions: CaseOptions,
+    transport: str | None = options.TRANSPORT,
+    settings: list[str] | None = options.SETTINGS,
+    seed: int | None = options.SEED,
+    seeds: str | None = options.SEEDS,
+    runs: CampaignOptions,
+    trace: Path | None = OUTPUT.option("Write every step of the run, for concur replay."),
+    history: Path | None = OUTPUT.option(
+        "Write the clients' history as .jsonl or .edn, for concur check."
+    ),
+    shrink: bool = OUTPUT.switch(
+        "Minimise the first failing run, and write its fault schedule to PROTOCOL-SEED.json."
+    ),
+    json: bool = options.JSON,
 ) -> int:
     """Simulate a protocol, and check its properties and its clients' history.
 
@@ -112,53 +99,38 @@ def simulate(
     The result lists the handlers, commands, faults, parameters and situations that no run
     exercised.
     """
+    from concur.comparison.setting import load_and_machine
     from concur.protocols import as_protocol
     from concur.simulate.campaign import case_of, swarm_fixed
     from concur.simulate.case import Case
-    from concur.simulate.networks import with_one_way, with_transport
 
     numbers = options.seeds_of(seed, seeds)
-    for what, target in (("trace", trace), ("history", history)):
-        if target is None:
-            continue
-        check_target(what, target)
+    for what, target in check_outputs({"trace": trace, "history": history}).items():
         if numbers[1:]:
             raise BadInput(
                 f"--{what} {target}: a {what} records one run, expected --seed, not --seeds"
             )
     one = as_protocol(protocol)
     options.with_settings([one], settings)
-    if one_way or transport is not None:
-        network = with_transport(with_one_way(network or "lan", one_way), transport)
-    arguments: dict[str, Any] = {
-        "replicas": replicas,
-        "clients": clients,
-        "spares": spares,
-        "network": network,
-        "costs": costs,
-        "workload": workload,
-        "machine": _machine(workload, machine),
-        "faults": faults.strip(),
-        "seconds": seconds,
-        "check_s_max": check_s_max,
-    }
-    given = {name: value for name, value in arguments.items() if value is not None}
+    given = conditions.arguments(transport) | {"faults": conditions.faults.strip()}
+    if conditions.workload is not None:
+        _, machine = load_and_machine(conditions.workload, conditions.machine)
+        given["machine"] = conditions.machine or machine.name
     case = Case(protocol=one, seed=numbers[0], **given)
     one.validate(case.replicas)
     _check(case)
     fixed = None
     if seeds is not None and case.faults == "all":
         named = (text.partition("=")[0].rpartition(".")[2] for text in settings or ())
-        fixed = swarm_fixed(given, named, commands_min)
+        fixed = swarm_fixed(given, named, runs.commands_min)
     if shrink:
         check_target("schedule", _schedule_file(protocol, numbers[0]))
     if trace is not None or history is not None:
         _record(case_of(case, fixed, numbers[0]), trace, history)
-    pool = {"jobs": jobs, "backend": backend, "address": address}
-    demands = {"commands_min": commands_min, "require_situations": require_situations}
-    found = _campaign(one, numbers, given, fixed, **pool, **demands)
+    swarm = {} if fixed is None else {"swarm": True, "fixed": fixed}
+    found = _campaign(one, numbers, **given, **vars(runs), **swarm)
     if found.interrupted:
-        print(f"concur: {_stopped(found, len(numbers))}", file=sys.stderr)
+        warn(_stopped(found, len(numbers)))
     if json:
         nothing: dict[str, Any] = {} if found.runs else {"coverage": {}, "missing": []}
         print_json(found.to_json() | nothing | {"trace": None if trace is None else str(trace)})
@@ -173,19 +145,6 @@ def _stopped(found: "Campaign", planned: int) -> str:
     if planned == 1:
         return "stopped before the end of the run, nothing was checked"
     return f"stopped after {found.runs:,} of {planned:,} runs"
-
-
-def _machine(workload: str | None, machine: str | None) -> str | None:
-    """Return the name of the machine, or None for the protocol's default.
-
-    Raises BadInput if the workload is for another one.
-    """
-    from concur.comparison.setting import load_and_machine
-
-    if workload is None:
-        return machine
-    _, state = load_and_machine(workload, machine)
-    return machine or state.name
 
 
 def _check(case: "Case") -> None:
@@ -239,18 +198,10 @@ def _record(case: "Case", trace: Path | None, history: Path | None) -> None:
             out.write(run.history_.events())
 
 
-def _campaign(
-    protocol: "Protocol",
-    seeds: range,
-    given: dict[str, Any],
-    fixed: frozenset[str] | None,
-    **arguments: Any,
-) -> "Campaign":
-    """Run the campaign with a progress bar; it is a swarm unless `fixed` is None."""
+def _campaign(protocol: "Protocol", seeds: range, **arguments: Any) -> "Campaign":
+    """Run the campaign with a progress bar."""
     from concur.simulate.campaign import campaign
 
-    if fixed is not None:
-        arguments |= {"swarm": True, "fixed": fixed}
     done = violated = 0
     with progress("simulating") as advance:
         advance(0, len(seeds), "")
@@ -259,10 +210,9 @@ def _campaign(
             nonlocal done, violated
             done += 1
             violated += bool(run.failures)
-            seen = f"{violated:,} violation{'s'[: violated != 1]}"
-            advance(done, len(seeds), f"seed {run.seed}, {seen}")
+            advance(done, len(seeds), f"seed {run.seed}, {counted(violated, 'violation')}")
 
-        return campaign(protocol, seeds, progress=note, **arguments, **given)
+        return campaign(protocol, seeds, progress=note, **arguments)
 
 
 # --- output ---------------------------------------------------------------------------------------
@@ -283,10 +233,8 @@ OUTCOMES = {
 
 
 def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
-    from rich import box
-    from rich.table import Table
 
-    from concur.comparison.formatting import counted, satisfies, undecided_advice
+    from concur.comparison.formatting import satisfies, undecided_advice
     from concur.simulate.coverage import GROUPS
 
     console, model = out(), case.protocol.tags.consistency
@@ -296,14 +244,11 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
         f"({found.deliveries_per_second:,.0f} per second)"
     )
     if found.coverage:
-        table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False)
-        table.add_column("event")
-        table.add_column("count", justify="right")
-        for key, count in found.coverage.items():
-            if count or key != "leader changes" or case.protocol.tags.leader:
-                table.add_row(key, f"{count:,}")
+        events = dict(found.coverage)
+        if not (case.protocol.tags.leader or events.get("leader changes")):
+            events.pop("leader changes", None)
         console.print()
-        console.print(table)
+        print_figures(("event", "count"), ((key, f"{count:,}") for key, count in events.items()))
         for key, meaning in COVERAGE_NOTES.items():
             if found.coverage.get(key):
                 console.print(f"{key}: {meaning}", style="dim")
@@ -311,25 +256,20 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
     for group, names in found.never.items():
         if names:
             shown = ", ".join(names) if found.runs > 1 else f"{len(names)} (--json lists them)"
-            console.print(f"{GROUPS[group]}: {shown}", style="dim", markup=False)
+            console.print(f"{GROUPS[group]}: {shown}", style="dim")
     for warning in found.warnings:
-        console.print(f"WARNING, {warning}", style="yellow", soft_wrap=True, markup=False)
+        console.print(f"WARNING, {warning}", style="yellow", soft_wrap=True)
     for violation in found.violations:
         what = "VIOLATION IN ANARCHY" if violation.anarchy else "VIOLATION"
         console.print(f"{what}, seed {violation.seed}: {violation.property}", style="bold red")
         console.print(f"  {violation.reason}", soft_wrap=True)
         console.print(f"  {violation.replay}", soft_wrap=True)
     if found.violations:
-        from concur._internal.text import shell_command
-        from concur.base import import_name
-
-        name = import_name(case.protocol)
-        own = ["--protocol", name] if ":" in name else []
-        explore = shell_command(
-            "concur", "explore", trace or "failure.trace", *own, "--at", "violation"
-        )
+        explore = options.opening_command("explore", trace or "failure.trace", case.protocol)
         first = "" if trace else "add --trace failure.trace to its command, then run "
-        console.print(f"To watch a failure, {first or 'run '}{explore}", soft_wrap=True)
+        console.print(
+            f"To watch a failure, {first or 'run '}{explore} --at violation", soft_wrap=True
+        )
     for needed in found.missing if found.runs >= found.required_from else ():
         console.print(f"NOT COVERED: {needed.key} ({needed.why})", style="bold red")
     for name in found.unreached:

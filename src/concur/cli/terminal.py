@@ -6,12 +6,14 @@ import os
 import sys
 import time
 import unicodedata
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TextIO
 
 import msgspec
 import typer
+
+from concur._internal.text import plain
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -19,6 +21,11 @@ if TYPE_CHECKING:
 Advance = Callable[[int, int, str], None]
 
 
+UNDECIDED, INTERRUPTED = 3, 130
+STATUSES = {False: 1, None: 2, "unknown": UNDECIDED, True: 0}
+"""The exit status by verdict, where None is bad input. Among several, the first here wins."""
+OUTCOMES = {False: "invalid", None: "unreadable", "unknown": "undecided", True: "valid"}
+COLOURS = {True: "green", False: "red", "unknown": "yellow"}
 PIPE_CLOSED = 141
 """The exit status when the reader closes the pipe, as after SIGPIPE. It implies no verdict."""
 
@@ -59,6 +66,37 @@ def say(text: str, colour: str = "") -> None:
         print(text, flush=True)
     except BrokenPipeError:
         _pipe_closed()
+
+
+def show(*lines: str, style: str = "") -> None:
+    """Print lines that may hold text from a file or a node, without wrapping them."""
+    for line in lines:
+        out().print(plain(line), style=style, soft_wrap=True)
+
+
+def warn(*lines: str) -> None:
+    """Print such lines on stderr, each after the program's name."""
+    for line in lines:
+        print(plain(f"concur: {line}"), file=sys.stderr, flush=True)
+
+
+def print_figures(headings: Sequence[str], rows: Iterable[Iterable[str]], names: int = 1) -> None:
+    """Print a table whose first `names` columns are aligned left, and the others right."""
+    from rich import box
+    from rich.table import Table
+
+    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, collapse_padding=True)
+    for at, heading in enumerate(headings):
+        table.add_column(heading, justify="left" if at < names else "right")
+    for row in rows:
+        table.add_row(*row)
+    out().print(table)
+
+
+def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
+    """Return the lines of a table that never shortens a cell."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
 
 
 TRANSLITERATE = "concur-transliterate"

@@ -1,14 +1,16 @@
 """`concur test`: run Maelstrom nodes or real servers under faults, and check their history."""
 
-from typing import Annotated, Any
+from typing import Any
 
 import typer
 
 from concur import blackbox
-from concur.cli.options import OUTPUT, Json, Panel
-from concur.cli.terminal import print_json, say, ticking
+from concur.cli.declarations import OUTPUT, Options, Panel, argument
+from concur.cli.options import JSON
+from concur.cli.terminal import COLOURS, OUTCOMES, STATUSES, print_json, say, ticking
 from concur.errors import BadInput, whole
 
+COMMON = ("bin", "workload", "node_count", "time_limit_s", "nemesis", "seed", "test_count", "json")
 EXAMPLES = """Examples:
 
 concur test -w lin-kv --bin ./node --node-count 3 --time-limit 20 --nemesis partition
@@ -26,71 +28,72 @@ REPORTED = (
 )  # fmt: skip
 
 
+class RunOptions(Options):
+    """The arguments of `blackbox.run`."""
+
+    node_count: int | None = LOAD.option("Default: 5, or 3 servers.")
+    node_names: str | None = LOAD.option("Node names. Default: n0,n1 ...", "NAMES", flag="--nodes")
+    time_limit_s: float | None = LOAD.option(
+        "Seconds. Default: 60; servers: 20.", flag="--time-limit"
+    )
+    rate: float | None = LOAD.option("Requests per second in all. Default: 5; servers: 100.")
+    concurrency: str | None = LOAD.option(
+        "Clients; 2n is two per node. Default: 1n; servers: 3n.", "N"
+    )
+    availability: str | None = LOAD.option(
+        "The share that must succeed: 0 to 1, or total.", "SHARE"
+    )
+    nemesis: list[str] | None = FAULTS.option(
+        "none, all, or some of partition, one-way, pause, kill (up to all nodes) and kill-one; "
+        "for Maelstrom nodes also loss and duplication; for servers also failover.",
+        "KINDS",
+    )
+    nemesis_interval_s: float | None = FAULTS.option(
+        "Seconds of each fault and calm. Default: 10; servers: 3.", flag="--nemesis-interval"
+    )
+    network: str | None = FAULTS.option("A preset or a latency table.", "NAME")
+    budget_s: float | None = OUTPUT.option("Seconds for the check. Default: 30.")
+    store: str | None = OUTPUT.option("Where runs go. Default: store.", "DIR")
+
+
+class NodeOptions(Options):
+    """The arguments of `blackbox.Maelstrom`."""
+
+    workload: str | None = NODES.option(
+        "lin-kv (default), echo, unique-ids, broadcast, g-set, g-counter, pn-counter, "
+        "txn-list-append, txn-rw-register or kafka.",
+        "NAME",
+        flag="--workload -w",
+    )
+    latency_ms: float | None = NODES.option("The mean one-way delay, in ms.", flag="--latency")
+    latency_dist: str | None = NODES.option("constant, uniform or exponential.")
+    topology: str | None = NODES.option("grid, line, total, or tree2 to tree4.")
+    consistency_models: str | None = NODES.option("Isolation levels to check.")
+    key_count: int | None = NODES.option("Keys in use at a time.")
+    max_txn_length: int | None = NODES.option("Steps in a transaction.")
+    max_writes_per_key: int | None = NODES.option("Writes until a key retires.")
+    timeout_s: float | None = NODES.option("For a reply. Default: 5; lin-kv: 1.")
+    settle_s: float | None = NODES.option("Before the final reads. Default: 10.")
+    log_stderr: bool = NODES.switch("Show the nodes' logs.")
+    log_net_send: bool = NODES.switch("Show sends.")
+    log_net_recv: bool = NODES.switch("Show receipts.")
+
+
 def run_tests(
-    arguments: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="SYSTEM",
-            help="A system file, or etcd, etcd-serializable, redis, pysyncobj or concur. "
-            "With --bin: the node's arguments.",
-        ),
-    ] = None,
-    node_count: Annotated[int | None, LOAD.option("Default: 5, or 3 servers.")] = None,
-    nodes: Annotated[str | None, LOAD.option("Node names. Default: n0,n1 ...", "NAMES")] = None,
-    time_limit: Annotated[float | None, LOAD.option("Seconds. Default: 60; servers: 20.")] = None,
-    rate: Annotated[
-        float | None, LOAD.option("Requests per second in all. Default: 5; servers: 100.")
-    ] = None,
-    concurrency: Annotated[
-        str | None, LOAD.option("Clients; 2n is two per node. Default: 1n; servers: 3n.", "N")
-    ] = None,
-    availability: Annotated[
-        str | None, LOAD.option("The share that must succeed: 0 to 1, or total.", "SHARE")
-    ] = None,
-    seed: Annotated[
-        int | None, LOAD.option("Repeats load and faults, but not timing. Default: 0.")
-    ] = None,
-    test_count: Annotated[int, LOAD.option("Run this many consecutive seeds.")] = 1,
-    nemesis: Annotated[
-        list[str] | None,
-        FAULTS.option(
-            "none, all, or some of partition, one-way, pause, kill (up to all nodes) and kill-one; "
-            "for Maelstrom nodes also loss and duplication; for servers also failover.",
-            "KINDS",
-        ),
-    ] = None,
-    nemesis_interval: Annotated[
-        float | None, FAULTS.option("Seconds of each fault and calm. Default: 10; servers: 3.")
-    ] = None,
-    network: Annotated[str | None, FAULTS.option("A preset or a latency table.", "NAME")] = None,
-    bin: Annotated[str | None, NODES.option("The node's program.", "FILE")] = None,
-    workload: Annotated[
-        str | None,
-        typer.Option(
-            "--workload",
-            "-w",
-            metavar="NAME",
-            rich_help_panel="Maelstrom nodes",
-            help="lin-kv (default), echo, unique-ids, broadcast, g-set, g-counter, pn-counter, "
-            "txn-list-append, txn-rw-register or kafka.",
-        ),
-    ] = None,
-    latency: Annotated[float | None, NODES.option("The mean one-way delay, in ms.")] = None,
-    latency_dist: Annotated[str | None, NODES.option("constant, uniform or exponential.")] = None,
-    topology: Annotated[str | None, NODES.option("grid, line, total, or tree2 to tree4.")] = None,
-    consistency_models: Annotated[str | None, NODES.option("Isolation levels to check.")] = None,
-    key_count: Annotated[int | None, NODES.option("Keys in use at a time.")] = None,
-    max_txn_length: Annotated[int | None, NODES.option("Steps in a transaction.")] = None,
-    max_writes_per_key: Annotated[int | None, NODES.option("Writes until a key retires.")] = None,
-    timeout_s: Annotated[float | None, NODES.option("For a reply. Default: 5; lin-kv: 1.")] = None,
-    settle_s: Annotated[float | None, NODES.option("Before the final reads. Default: 10.")] = None,
-    log_stderr: Annotated[bool, NODES.option("Show the nodes' logs.", flag="--log-stderr")] = False,
-    log_net_send: Annotated[bool, NODES.option("Show sends.", flag="--log-net-send")] = False,
-    log_net_recv: Annotated[bool, NODES.option("Show receipts.", flag="--log-net-recv")] = False,
-    budget_s: Annotated[float | None, OUTPUT.option("Seconds for the check. Default: 30.")] = None,
-    store: Annotated[str | None, OUTPUT.option("Where runs go. Default: store.", "DIR")] = None,
-    show: Annotated[bool, OUTPUT.option("Only print a shipped file.", flag="--print")] = False,
-    json: Json = False,
+    arguments: list[str] | None = argument(
+        "A system file, or etcd, etcd-serializable, redis, pysyncobj or concur. "
+        "With --bin: the node's arguments.",
+        "SYSTEM",
+        default=None,
+    ),
+    *,
+    given: RunOptions,
+    seed: int | None = LOAD.option("Repeats load and faults, but not timing. Default: 0."),
+    test_count: int = LOAD.option("Run this many consecutive seeds.", default=1),
+    bin: str | None = NODES.option("The node's program.", "FILE"),
+    of_nodes: NodeOptions,
+    show: bool = OUTPUT.switch("Only print a shipped file.", flag="--print"),
+    json: bool = JSON,
 ) -> None:
     """Test your own system, in any language, under load and faults on this machine.
 
@@ -98,24 +101,16 @@ def run_tests(
 
     Exit status: 0 if all runs are valid, 1 if one is invalid, 2 for bad input, 3 if undecided.
     """
-    from concur.cli.check.run import COLOURS, OUTCOMES, STATUSES
 
     if show:
         return _print_shipped(" ".join(arguments or ()))
     whole("--test-count", test_count, 1, 1_000_000)
-    of_nodes = _given(
-        workload=workload, latency_ms=latency, latency_dist=latency_dist, topology=topology,
-        consistency_models=consistency_models, key_count=key_count, max_txn_length=max_txn_length,
-        max_writes_per_key=max_writes_per_key, log_stderr=log_stderr, log_net_send=log_net_send,
-        log_net_recv=log_net_recv, timeout_s=timeout_s, settle_s=settle_s,
-    )  # fmt: skip
-    options = _given(
-        node_count=node_count, node_names=nodes, time_limit_s=time_limit, rate=rate, store=store,
-        concurrency=concurrency, availability=_share(availability), network=network,
-        nemesis=",".join(nemesis) if nemesis else None, nemesis_interval_s=nemesis_interval,
-        budget_s=budget_s,
-    )  # fmt: skip
-    system, runs = _system(bin, arguments or [], of_nodes), []
+    options = given.given()
+    if given.availability is not None:
+        options["availability"] = _share(given.availability)
+    if given.nemesis:
+        options["nemesis"] = ",".join(given.nemesis)
+    system, runs = _system(bin, arguments or [], of_nodes.given()), []
     first = system.defaults.get("seed", 0) if seed is None else seed
     for each in range(first, first + test_count):
         with ticking(f"seed {each}") as progress:
@@ -157,14 +152,8 @@ def _print_shipped(name: str) -> None:
     say(SHIPPED[name].read_text("utf-8").rstrip())
 
 
-def _given(**values: Any) -> dict[str, Any]:
-    return {
-        name: value for name, value in values.items() if value is not None and value is not False
-    }
-
-
-def _share(text: str | None) -> float | None:
+def _share(text: str) -> float:
     try:
-        return None if text is None else 1.0 if text == "total" else float(text)
+        return 1.0 if text == "total" else float(text)
     except ValueError:
         raise BadInput(f"--availability: {text!r}, expected total, or from 0 to 1") from None

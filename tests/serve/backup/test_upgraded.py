@@ -8,6 +8,7 @@ from concur.cli.cluster import admin
 from concur.machines import Batch, machine
 from concur.machines.redis import SetQuota
 from concur.serve.backup import file as files
+from tests.cli.helpers import concur
 
 STORED = Path(__file__).parent / "data" / "coordination-v4.backup"
 
@@ -37,4 +38,4 @@ def test_a_redis_quota_gets_the_new_version():
 def test_a_node_must_confirm_the_upgrade(monkeypatch, answer, status):
     row = {"node": "r1", "outcome": "ok", "snapshot": 1}
     monkeypatch.setattr(admin, "post", lambda *_: row | answer)
-    assert admin.snapshot(["127.0.0.1:1"], upgrade=True) == status
+    assert concur("admin", "snapshot", "127.0.0.1:1", "--upgrade").exit_code == status

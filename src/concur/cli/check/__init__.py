@@ -1,16 +1,48 @@
 """`concur check`: check a history file from Concur, Jepsen or any other tool for consistency."""
 
-import sys
 from functools import partial
 from pathlib import Path
-from typing import Annotated
-
-import typer
 
 from concur._internal.gc_pause import gc_paused
-from concur.cli.options import OUTPUT, Json, Panel
+from concur.cli.declarations import OUTPUT, Panel, argument
+from concur.cli.declarations import option as option
+from concur.cli.declarations import switch as switch
+from concur.cli.options import JSON, reject
+from concur.cli.options import MACHINE as MACHINE
+from concur.cli.options import NODE as NODE
+from concur.cli.options import ONE_WAY as ONE_WAY
+from concur.cli.options import PLACEMENT as PLACEMENT
+from concur.cli.options import RUN as RUN
+from concur.cli.options import SEED as SEED
+from concur.cli.options import SETTINGS as SETTINGS
+from concur.cli.options import WORLD as WORLD
+from concur.cli.options import Conditions as Conditions
+from concur.cli.options import Pool as Pool
+from concur.cli.options import Simulated as Simulated
+from concur.cli.options import check_outputs as check_outputs
+from concur.cli.options import seeds_of as seeds_of
+from concur.cli.options import with_settings as with_settings
+from concur.cli.terminal import COLOURS as COLOURS
+from concur.cli.terminal import INTERRUPTED as INTERRUPTED
+from concur.cli.terminal import OUTCOMES as OUTCOMES
+from concur.cli.terminal import STATUSES as STATUSES
+from concur.cli.terminal import UNDECIDED as UNDECIDED
+from concur.cli.terminal import Advance as Advance
+from concur.cli.terminal import aligned as aligned
+from concur.cli.terminal import err as err
+from concur.cli.terminal import is_terminal as is_terminal
+from concur.cli.terminal import out as out
+from concur.cli.terminal import print_figures as print_figures
+from concur.cli.terminal import print_json as print_json
+from concur.cli.terminal import printable as printable
+from concur.cli.terminal import progress as progress
+from concur.cli.terminal import say as say
+from concur.cli.terminal import show as show
+from concur.cli.terminal import ticking as ticking
+from concur.cli.terminal import warn
 from concur.errors import BadInput, between
 
+COMMON = ("model", "consistency", "html", "json")
 EXAMPLES = """Examples:
 
 concur check history.jsonl --model kv
@@ -42,108 +74,74 @@ BUDGET_S_MAX = 1e6
 
 
 def check(
-    files: Annotated[
-        list[str],
-        typer.Argument(
-            metavar="FILE",
-            help="Histories, each plain or gzip, or a folder of Cobra's logs; - is standard input.",
-        ),
-    ],
-    model: Annotated[
-        str,
-        INPUT.option(
-            "The data type to check against: register, cas-register, kv, counter, "
-            "fetch-add, lock, mutex, set, queue, stack, priority-queue, multi-register or "
-            "package.module:Class. For transactions: list-append or rw-register.",
-            "NAME",
-            show_default=False,
-        ),
-    ] = "",
-    checker: Annotated[
-        str,
-        INPUT.option(
-            "Instead of a model, run one of Jepsen's checkers, which count anomalies: "
-            "set, set-full, set-full-linearizable, broadcast, queue, total-queue, "
-            "total-queue-exactly-once, counter, g-counter, pn-counter (both eventually "
-            "consistent), unique-ids, bank, bank-negative-balances, long-fork, kafka or echo.",
-            "NAME",
-            show_default=False,
-        ),
-    ] = "",
-    consistency: Annotated[
-        str | None,
-        INPUT.option(
-            "The consistency model: linearizable (default), sequential, causal, pram, "
-            "k-atomic=2, bounded-staleness=100ms ..., or spectrum to check "
-            "them all. For transactions: read-committed, read-atomic, causal, snapshot-isolation, "
-            "serializable, strict-serializable ..., by default all.",
-            "NAME",
-        ),
-    ] = None,
-    format: Annotated[
-        str,
-        INPUT.option(
-            "jsonl (Concur), edn (Jepsen, Knossos), json (Jepsen's JSON array), txt "
-            "(Jepsen's history.txt) or porcupine; for transactions also cobra, dbcop, plume (and "
-            "PolySI) or awdit. Default: detected from the content.",
-            "NAME",
-            show_default=False,
-        ),
-    ] = "",
-    keyed: Annotated[
-        bool | None,
-        INPUT.option(
-            "Whether each value is a pair of a key and a value, as jepsen.independent writes "
-            "them. Default: guessed, with a note.",
-            flag="--keyed/--no-keyed",
-        ),
-    ] = None,
-    initial: Annotated[
-        str | None,
-        INPUT.option(
-            "The initial value, as JSON: 0, null, '\"x\"', [1, 2]. An empty argument is "
-            "the empty string. Default: the model's own. For --checker bank, the total.",
-            "VALUE",
-        ),
-    ] = None,
-    failed_cas: Annotated[
-        str,
-        INPUT.option(
-            "How to treat a failed compare-and-set whose error does not say what it found: "
-            "dropped ignores it, as Jepsen does; evidence takes it to show that the value "
-            "differed.",
-            "dropped|evidence",
-        ),
-    ] = "dropped",
-    budget_s: Annotated[
-        float,
-        INPUT.option(
-            "Seconds for the search, after which the history is undecided. The step limit "
-            "scales with it. Explaining a violation and suggesting an --initial each get as "
-            "long again."
-        ),
-    ] = 10.0,
-    verify_certificate: Annotated[
-        Path | None,
-        INPUT.option("Verify the order in this file instead of searching for one.", "FILE"),
-    ] = None,
-    html: Annotated[
-        Path | None,
-        OUTPUT.option(
-            "Write the explanation of a violation, with a picture, as one HTML file.", "FILE"
-        ),
-    ] = None,
-    certificate: Annotated[
-        Path | None,
-        OUTPUT.option(
-            "If the history is valid, write a linearization or a commit order as proof.", "FILE"
-        ),
-    ] = None,
-    write: Annotated[
-        Path | None,
-        OUTPUT.option("Convert the history to this file, which ends in .jsonl or .edn.", "FILE"),
-    ] = None,
-    json: Json = False,
+    files: list[str] = argument(
+        "Histories, each plain or gzip, or a folder of Cobra's logs; - is standard input.", "FILE"
+    ),
+    model: str = INPUT.option(
+        "The data type to check against: register, cas-register, kv, counter, "
+        "fetch-add, lock, mutex, set, queue, stack, priority-queue, multi-register or "
+        "package.module:Class. For transactions: list-append or rw-register.",
+        "NAME",
+        default="",
+    ),
+    checker: str = INPUT.option(
+        "Instead of a model, run one of Jepsen's checkers, which count anomalies: "
+        "set, set-full, set-full-linearizable, broadcast, queue, total-queue, "
+        "total-queue-exactly-once, counter, g-counter, pn-counter (both eventually "
+        "consistent), unique-ids, bank, bank-negative-balances, long-fork, kafka or echo.",
+        "NAME",
+        default="",
+    ),
+    consistency: str | None = INPUT.option(
+        "The consistency model: linearizable (default), sequential, causal, pram, "
+        "k-atomic=2, bounded-staleness=100ms ..., or spectrum to check "
+        "them all. For transactions: read-committed, read-atomic, causal, snapshot-isolation, "
+        "serializable, strict-serializable ..., by default all.",
+        "NAME",
+    ),
+    format: str = INPUT.option(
+        "jsonl (Concur), edn (Jepsen, Knossos), json (Jepsen's JSON array), txt "
+        "(Jepsen's history.txt) or porcupine; for transactions also cobra, dbcop, plume (and "
+        "PolySI) or awdit. Default: detected from the content.",
+        "NAME",
+        default="",
+    ),
+    keyed: bool | None = INPUT.option(
+        "Whether each value is a pair of a key and a value, as jepsen.independent writes "
+        "them. Default: guessed, with a note.",
+        flag="--keyed/--no-keyed",
+    ),
+    initial: str | None = INPUT.option(
+        "The initial value, as JSON: 0, null, '\"x\"', [1, 2]. An empty argument is "
+        "the empty string. Default: the model's own. For --checker bank, the total.",
+        "VALUE",
+    ),
+    failed_cas: str = INPUT.option(
+        "How to treat a failed compare-and-set whose error does not say what it found: "
+        "dropped ignores it, as Jepsen does; evidence takes it to show that the value "
+        "differed.",
+        "dropped|evidence",
+        default="dropped",
+    ),
+    budget_s: float = INPUT.option(
+        "Seconds for the search, after which the history is undecided. The step limit "
+        "scales with it. Explaining a violation and suggesting an --initial each get as "
+        "long again.",
+        default=10.0,
+    ),
+    verify_certificate: Path | None = INPUT.option(
+        "Verify the order in this file instead of searching for one."
+    ),
+    html: Path | None = OUTPUT.option(
+        "Write the explanation of a violation, with a picture, as one HTML file."
+    ),
+    certificate: Path | None = OUTPUT.option(
+        "If the history is valid, write a linearization or a commit order as proof."
+    ),
+    write: Path | None = OUTPUT.option(
+        "Convert the history to this file, which ends in .jsonl or .edn."
+    ),
+    json: bool = JSON,
 ) -> int:
     """Check that a history is linearizable, or meets another model, and explain any violation.
 
@@ -163,10 +161,10 @@ def check(
     between("--budget-s", budget_s, 0.0, BUDGET_S_MAX)
     if certificate is not None and verify_certificate is not None:
         raise BadInput("--certificate: cannot be combined with --verify-certificate")
-    single = {"html": html, "certificate": certificate, "write": write}
-    for option, path in (single | {"verify-certificate": verify_certificate}).items():
-        if path is not None and len(files) > 1:
-            raise BadInput(f"--{option}: applies to one history, but {len(files)} files are given")
+    if len(files) > 1:
+        single = {"--html": html, "--certificate": certificate, "--write": write}
+        why = f"applies to one history, but {len(files)} files are given"
+        reject(single | {"--verify-certificate": verify_certificate}, why)
     if files.count("-") > 1:
         raise BadInput("-: standard input can be read only once")
     consistency = consistency and consistency.removeprefix(":")  # as Jepsen writes it
@@ -180,7 +178,7 @@ def check(
 
         choose = partial(Transactional, consistency=consistency)
         if consistency == "repeatable-read":
-            print(f"concur: {REPEATABLE_READ}", file=sys.stderr)
+            warn(REPEATABLE_READ)
     if len(files) > 1:  # a mode holds the state of one check
         return run_all(files, lambda file: Case(file, format, keyed, choose(options)), json)
     return run(Case(files[0], format, keyed, choose(options)), html, write, json)

@@ -3,7 +3,6 @@
 A checker that only some modes or verdicts need is imported when it is first used.
 """
 
-import sys
 from functools import partial
 from pathlib import Path
 from time import perf_counter
@@ -11,6 +10,7 @@ from typing import Any, NamedTuple
 
 from concur import histories
 from concur._internal.inputs import parse_json
+from concur.cli.terminal import warn
 from concur.errors import BadInput
 from concur.histories import History, Specification, Valid, Verdict, check
 from concur.histories.certificate import (
@@ -105,7 +105,7 @@ class WriteCertificate(Mode):
         if verdict.certificate is not None:
             write_certificate(path, history, self.machine, verdict.certificate)
         else:
-            print(f"concur: no linearization was found, {path} is not written", file=sys.stderr)
+            warn(f"no linearization was found, {path} is not written")
         return verdict
 
 
@@ -122,7 +122,7 @@ class VerifyCertificate(Mode):
         faults = verify(history, self.machine, order)
         if faults and holds_without_errors(history, self.machine, order):
             note = f"{path} does not account for the history's errors, so they need a search"
-            print(f"concur: {note}; --certificate writes a complete one", file=sys.stderr)
+            warn(f"{note}; --certificate writes a complete one")
             return super().decide(history)
         proved = f"the order in {path} is a linearization of the history"
         return Verdict(

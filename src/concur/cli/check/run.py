@@ -14,10 +14,24 @@ from typing import TYPE_CHECKING, Any
 import typer
 from msgspec import to_builtins
 
-from concur._internal.output import check_target, write_whole
+from concur._internal.output import write_whole
 from concur._internal.text import shell_command
 from concur.cli.check.modes import LINEARIZABLE, Mode
-from concur.cli.terminal import Advance, err, is_terminal, out, print_json, progress, say
+from concur.cli.options import check_outputs
+from concur.cli.terminal import (
+    COLOURS,
+    INTERRUPTED,
+    OUTCOMES,
+    STATUSES,
+    Advance,
+    err,
+    is_terminal,
+    out,
+    print_json,
+    progress,
+    say,
+    warn,
+)
 from concur.errors import BadInput
 from concur.histories import Event, History, Verdict, formats
 from concur.histories.formats import Source, format_of, open_history, plain, reading, writer
@@ -28,8 +42,6 @@ from concur.histories.verdict import NOT_CHECKED, NOT_USED
 if TYPE_CHECKING:
     from concur.histories import Explanation
 
-UNDECIDED = 3
-INTERRUPTED = 130
 
 HELD_EVENTS_MAX = 4_000_000
 """The most events that are held in memory. A longer history is checked while it is read."""
@@ -37,40 +49,25 @@ CHUNK_EVENTS = 4096
 BRIEF_BYTES, BRIEF_EVENTS = 100_000, 20
 """Reading fewer bytes, or checking fewer events, takes less time than starting a display."""
 
-COLOURS = {True: "green", False: "red", "unknown": "yellow"}
-OUTCOMES = {False: "invalid", None: "unreadable", "unknown": "undecided", True: "valid"}
-STATUSES = {False: 1, None: 2, "unknown": UNDECIDED, True: 0}
-"""The exit status by verdict, where None is bad input. Among several files, the first here wins."""
 
 PROCESS = re.compile(r"process (-?[0-9]{1,20})")
 
 
 def run(case: "Case", html: Path | None, write: Path | None, json: bool) -> int:
     """Check the file, print the result, write the requested files, and return the exit status."""
-    file, certificate = case.file, case.mode.options.certificate
+    outputs = {"certificate": case.mode.options.certificate, "explanation": html, "history": write}
+    check_outputs(outputs, *{case.file} - {"-"})
     with ExitStack() as stack:
-        targets = {"certificate": certificate, "explanation": html, "history": write}
-        taken = [] if file == "-" else [Path(file).resolve()]
-        for what, target in targets.items():
-            if target is None:
-                continue
-            check_target(what, target)
-            if target.resolve() in taken:
-                raise BadInput(
-                    f"{what} {target}: is already an input or output, expected another file"
-                )
-            taken.append(target.resolve())
         if write is not None:
             case.copy = stack.enter_context(writer(str(write)))
         try:
             verdict = case.run()
         except KeyboardInterrupt:
             if not json:
-                print(f"concur: stopped after {case.events} events", file=sys.stderr)
+                warn(f"stopped after {case.events} events")
                 raise typer.Exit(INTERRUPTED) from None
             verdict = case.stopped()
-    for note in case.notes:
-        print(f"concur: {note}", file=sys.stderr)
+    warn(*case.notes)
     if not json:
         _headline(case, verdict)
     explanation = case.explain(verdict)
@@ -81,7 +78,7 @@ def run(case: "Case", html: Path | None, write: Path | None, json: bool) -> int:
             why = "there is nothing to explain"
             if verdict.valid is False:
                 why = "a streamed history cannot be explained"
-            print(f"concur: {why}, {html} is not written", file=sys.stderr)
+            warn(f"{why}, {html} is not written")
     if json:
         print_json(_as_json(case, verdict, explanation))
     else:
@@ -124,7 +121,7 @@ def _report(case: "Case", json: bool) -> dict[str, Any]:
     if case.interrupted:
         raise KeyboardInterrupt
     for note in case.notes:
-        print(plain(f"concur: {case.file}: {note.removeprefix(f'{case.file}: ')}"), file=sys.stderr)
+        warn(f"{case.file}: {note.removeprefix(f'{case.file}: ')}")
     if not json:
         say(plain(f"{case.file}: {line}"), COLOURS.get(report["valid"], "red"))
     return report
@@ -219,17 +216,14 @@ class Case:
                 return self.mode.explain(self.history, verdict)
         except KeyboardInterrupt:
             self.interrupted = True
-            print("concur: stopped before the violation was explained", file=sys.stderr)
+            warn("stopped before the violation was explained")
             return None
 
     def stream(self, source: Source, history: History, rest: Iterator[Event]) -> Verdict:
         from concur.histories.stream import check_stream
 
         self.streamed = True
-        print(
-            f"concur: more than {len(history):,} operations: checking them as a stream",
-            file=sys.stderr,
-        )
+        warn(f"more than {len(history):,} operations: checking them as a stream")
         machine, options = self.mode.machine, self.mode.options
         with self.working("checking the stream"):
             events = reading.located(source, chain(history.events(), rest))

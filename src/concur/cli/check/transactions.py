@@ -1,11 +1,11 @@
 """The mode of `concur check` for the models of transactions, list-append and rw-register."""
 
-import sys
 from time import perf_counter
 from typing import Any
 
 from concur import histories
 from concur.cli.check.modes import SPECTRUM, Mode, Options, parse_initial
+from concur.cli.terminal import warn
 from concur.errors import BadInput
 from concur.histories import History, Verdict
 from concur.histories.formats.values import json_text
@@ -53,7 +53,7 @@ class Transactional(Mode):
         if path is not None and self.verdict.valid is True:
             write_order(path, history, self.model, self.verdict)
         elif path is not None:
-            print(f"concur: no commit order was found, {path} is not written", file=sys.stderr)
+            warn(f"no commit order was found, {path} is not written")
         return self.verdict
 
     def _check(self, history: History, initial: Any) -> TransactionVerdict:

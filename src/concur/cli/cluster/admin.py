@@ -1,15 +1,20 @@
 """`concur admin`: take snapshots, and change the leader, members and limits of a cluster."""
 
-from typing import Annotated, Any
+from typing import Any
 from urllib.parse import quote, urlencode
-
-import typer
 
 from concur._internal.text import plain
 from concur.cli.cluster import endpoints
-from concur.cli.cluster.serve import Node
-from concur.cli.options import Json
-from concur.cli.terminal import err, out, print_json
+from concur.cli.cluster.endpoints import Nodes
+from concur.cli.declarations import argument, option, switch
+from concur.cli.options import (
+    JSON,
+)
+from concur.cli.terminal import (
+    print_json,
+    show,
+    warn,
+)
 from concur.errors import BadInput, whole
 
 EXAMPLES = """Examples:
@@ -82,29 +87,18 @@ LIMIT_MAX = 10**12
 BAD_INPUT = (400, 401, 404, 421, 501)
 UNDECIDED = 504
 
-Name = Annotated[str, typer.Argument(metavar="NODE", help="The node's name.")]
-PeerAddress = Annotated[
-    str, typer.Argument(metavar="HOST:PORT", help="The address at which its peers reach it.")
-]
+NAME = argument("The node's name.", "NODE")
+PEER_ADDRESS = argument("The address at which its peers reach it.", "HOST:PORT")
 
 
 def snapshot(
-    addresses: endpoints.Addresses = None,
-    directory: endpoints.Directory = None,
-    node: Node = None,
-    token_file: endpoints.TokenFile = None,
-    authority: endpoints.Authority = None,
-    json: Json = False,
-    upgrade: Annotated[
-        bool,
-        typer.Option(
-            "--upgrade", help="Use the newest format from now on; no node can be downgraded."
-        ),
-    ] = False,
+    nodes: Nodes,
+    json: bool = JSON,
+    upgrade: bool = switch("Use the newest format from now on; no node can be downgraded."),
 ) -> int:
     """Make nodes save a snapshot now and compact their logs."""
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node or None)
-    rows = [post(endpoint, "/snapshot" + "?upgrade=1" * upgrade) for endpoint in nodes]
+    nodes.node = nodes.node or None
+    rows = [post(endpoint, "/snapshot" + "?upgrade=1" * upgrade) for endpoint in nodes.find()]
     for row in rows:
         if upgrade and row["outcome"] == "ok" and not row.get("upgraded"):
             why = "its release ignores --upgrade, and saved the old format; upgrade the node first"
@@ -113,60 +107,32 @@ def snapshot(
 
 
 def leader(
-    to: Annotated[str, typer.Argument(metavar="NODE", help="The new leader, such as r2.")],
-    addresses: endpoints.Addresses = None,
-    directory: endpoints.Directory = None,
-    node: Node = None,
-    token_file: endpoints.TokenFile = None,
-    authority: endpoints.Authority = None,
-    json: Json = False,
+    to: str = argument("The new leader, such as r2.", "NODE"), *, nodes: Nodes, json: bool = JSON
 ) -> int:
     """Transfer leadership. The request may go to any node, which finds the leader."""
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
-    row = post_to_any(nodes, f"/leader?to={quote(to, safe='')}")
+    row = post_to_any(nodes.find(), f"/leader?to={quote(to, safe='')}")
     return _report([row], json, lambda row: f"the leader is {row['leader']}")
 
 
 def members(
-    to: Annotated[
-        str, typer.Argument(metavar="NODE,...", help="The new voters, such as r1,r2,r4.")
-    ],
-    addresses: endpoints.Addresses = None,
-    learners: Annotated[
-        str,
-        typer.Option(
-            metavar="NODE,...", help="Members that replicate without voting.", show_default=False
-        ),
-    ] = "",
-    directory: endpoints.Directory = None,
-    node: Node = None,
-    token_file: endpoints.TokenFile = None,
-    authority: endpoints.Authority = None,
-    json: Json = False,
+    to: str = argument("The new voters, such as r1,r2,r4.", "NODE,..."),
+    *,
+    nodes: Nodes,
+    learners: str = option("Members that replicate without voting.", "NODE,...", default=""),
+    json: bool = JSON,
 ) -> int:
     """Change the voting members. The request may go to any node; new members catch up first."""
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
     target = f"/members?to={quote(to, safe=',')}&learners={quote(learners, safe=',')}"
-    row = post_to_any(nodes, target)
+    row = post_to_any(nodes.find(), target)
     return _report([row], json, lambda row: f"the voters are {', '.join(row['members'])}")
 
 
-def add(
-    name: Name,
-    peer: PeerAddress,
-    addresses: endpoints.Addresses = None,
-    directory: endpoints.Directory = None,
-    node: Node = None,
-    token_file: endpoints.TokenFile = None,
-    authority: endpoints.Authority = None,
-    json: Json = False,
-) -> int:
+def add(name: str = NAME, peer: str = PEER_ADDRESS, *, nodes: Nodes, json: bool = JSON) -> int:
     """Add a node. It votes once it runs with --join and has caught up.
 
     With adaptive-log, it joins as a spare if its vote would break the parameter survive.
     """
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
-    row = post_to_any(nodes, "/add?" + urlencode({"node": name, "address": peer}))
+    row = post_to_any(nodes.find(), "/add?" + urlencode({"node": name, "address": peer}))
 
     def describe(row: dict[str, Any]) -> str:
         if why := row.get("spare"):
@@ -178,68 +144,38 @@ def add(
     return _report([row], json, describe)
 
 
-def move(
-    name: Name,
-    peer: PeerAddress,
-    addresses: endpoints.Addresses = None,
-    directory: endpoints.Directory = None,
-    node: Node = None,
-    token_file: endpoints.TokenFile = None,
-    authority: endpoints.Authority = None,
-    json: Json = False,
-) -> int:
+def move(name: str = NAME, peer: str = PEER_ADDRESS, *, nodes: Nodes, json: bool = JSON) -> int:
     """Tell all nodes and clients to reach a node at another address."""
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
-    row = post_to_any(nodes, "/move?" + urlencode({"node": name, "address": peer}))
+    row = post_to_any(nodes.find(), "/move?" + urlencode({"node": name, "address": peer}))
     return _report([row], json, lambda row: f"{name} is at {peer}")
 
 
-def remove(
-    name: Name,
-    addresses: endpoints.Addresses = None,
-    directory: endpoints.Directory = None,
-    node: Node = None,
-    token_file: endpoints.TokenFile = None,
-    authority: endpoints.Authority = None,
-    json: Json = False,
-) -> int:
+def remove(name: str = NAME, *, nodes: Nodes, json: bool = JSON) -> int:
     """Remove a node for good. It stops, and its name cannot be used again."""
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
-    row = post_to_any(nodes, "/remove?" + urlencode({"node": name}))
+    row = post_to_any(nodes.find(), "/remove?" + urlencode({"node": name}))
     return _report([row], json, lambda row: f"{name} is removed")
 
 
 def limits(
-    addresses: endpoints.Addresses = None,
-    history_revisions: Annotated[
-        int | None, typer.Option(help="Compact the history beyond this many revisions.")
-    ] = None,
-    history_mib: Annotated[
-        int | None, typer.Option(help="Compact the history beyond this size.")
-    ] = None,
-    store_mib: Annotated[
-        int | None, typer.Option(help="Refuse writes that grow keys and values beyond this size.")
-    ] = None,
-    history_s: Annotated[
-        int | None,
-        typer.Option(help="Keep this many seconds of history, within its limits. Ends downgrades."),
-    ] = None,
-    directory: endpoints.Directory = None,
-    node: Node = None,
-    token_file: endpoints.TokenFile = None,
-    authority: endpoints.Authority = None,
-    json: Json = False,
+    nodes: Nodes,
+    history_revisions: int | None = option("Compact the history beyond this many revisions."),
+    history_mib: int | None = option("Compact the history beyond this size."),
+    store_mib: int | None = option("Refuse writes that grow keys and values beyond this size."),
+    history_s: int | None = option(
+        "Keep this many seconds of history, within its limits. Ends downgrades."
+    ),
+    json: bool = JSON,
 ) -> int:
     """Print or change the limits of the coordination machine's store, for the whole cluster."""
     query = {}
-    for option, value, name, unit in (
+    for flag, value, name, unit in (
         ("--history-revisions", history_revisions, "history_revisions", 1),
         ("--history-mib", history_mib, "history_bytes", MIB),
         ("--store-mib", store_mib, "store_bytes", MIB),
         ("--history-s", history_s, "history_s", 1),
     ):
         if value is not None:
-            whole(option, value, 1, LIMIT_MAX)
+            whole(flag, value, 1, LIMIT_MAX)
             query[name] = value * unit
 
     def describe(row: dict[str, Any]) -> str:
@@ -249,8 +185,7 @@ def limits(
             f"{row['history_bytes'] / MIB:,g} MiB, and the store {row['store_bytes'] / MIB:,g} MiB"
         )
 
-    nodes = endpoints.find_endpoints(addresses, directory, token_file, authority, node)
-    return _report([post_to_any(nodes, f"/limits?{urlencode(query)}")], json, describe)
+    return _report([post_to_any(nodes.find(), f"/limits?{urlencode(query)}")], json, describe)
 
 
 def post_to_any(nodes: list[endpoints.Endpoint], target: str) -> dict[str, Any]:
@@ -291,10 +226,10 @@ def _report(rows: list[dict[str, Any]], json: bool, done: Any) -> int:
         for row in rows:
             name = row["node"] or row["address"]
             if row["outcome"] == "ok":
-                out().print(plain(f"{name}: {done(row)}"), soft_wrap=True)
+                show(f"{name}: {done(row)}")
             else:
                 why = row.get("error", "no reason given")
-                err().print(plain(f"concur: {name}: {row['outcome']}: {why}"), soft_wrap=True)
+                warn(f"{name}: {row['outcome']}: {why}")
     outcomes = {row["outcome"] for row in rows}
     if outcomes & {"definite", "down"}:
         return 1

@@ -4,17 +4,25 @@ import http.client
 from collections.abc import Generator
 from contextlib import closing, nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
-import typer
 
-from concur._internal.text import plain, shell_command
+from concur._internal.text import shell_command
 from concur.cli.cluster import endpoints
 from concur.cli.cluster.admin import BAD_INPUT
-from concur.cli.cluster.serve import Node
-from concur.cli.options import Json
-from concur.cli.terminal import err, out, print_json, ticking
+from concur.cli.cluster.endpoints import Nodes
+from concur.cli.declarations import argument, option, switch
+from concur.cli.options import (
+    JSON,
+    NODE,
+)
+from concur.cli.terminal import (
+    print_json,
+    show,
+    ticking,
+    warn,
+)
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -42,30 +50,16 @@ concur restore orders.backup --dir data/a      # for every node; then: concur.em
 SILENCE_S_MAX = 900.0
 """A node sends nothing while it encodes its state, which may be gigabytes."""
 
-File = Annotated[Path, typer.Argument(metavar="FILE", help="The backup file.")]
-
 
 def backup(
-    file: Annotated[
-        Path,
-        typer.Argument(metavar="FILE", help="The backup file, or a directory for a numbered one."),
-    ],
-    addresses: endpoints.Addresses = None,
-    overwrite: Annotated[
-        bool, typer.Option("--overwrite", help="Replace FILE, once the new backup is complete.")
-    ] = False,
-    directory: endpoints.Directory = None,
-    token_file: endpoints.TokenFile = None,
-    authority: endpoints.Authority = None,
-    json: Json = False,
-    keep: Annotated[
-        int | None,
-        typer.Option(
-            metavar="N",
-            help="In a directory, then delete all but this cluster's last N numbered backups.",
-        ),
-    ] = None,
-    node: Node = None,
+    file: Path = argument("The backup file, or a directory for a numbered one.", "FILE"),
+    *,
+    nodes: Nodes,
+    overwrite: bool = switch("Replace FILE, once the new backup is complete."),
+    json: bool = JSON,
+    keep: int | None = option(
+        "In a directory, then delete all but this cluster's last N numbered backups.", "N"
+    ),
 ) -> int:
     """Save the cluster's state, with every write that was acknowledged before the command began.
 
@@ -84,7 +78,7 @@ def backup(
         raise BadInput(f"--keep {keep}: {why}")
     if not numbered:
         files.check_target(path, overwrite, "choose another name, or pass --overwrite")
-    for endpoint in endpoints.find_endpoints(addresses, directory, token_file, authority, node):
+    for endpoint in nodes.find():
         with rotation.locked(path) if numbered else nullcontext():
             try:
                 with closing(_download(endpoint)) as data:
@@ -102,7 +96,7 @@ def backup(
         if json:
             print_json({"done": True} | facts_of(saved) | {"deleted": list(map(str, deleted))})
         else:
-            say(f"{saved.path}: saved {saved}", *(f"{each}: deleted" for each in deleted))
+            show(f"{saved.path}: saved {saved}", *(f"{each}: deleted" for each in deleted))
         return 0
     for line in errors:
         warn(f"no backup: {line}")
@@ -136,33 +130,19 @@ def _download(endpoint: endpoints.Endpoint) -> Generator[bytes, None, None]:
 
 
 def restore(
-    file: File,
-    directory: Annotated[
-        Path | None,
-        typer.Option(
-            "--dir",
-            metavar="DIR",
-            help="A new directory for concur up, or for one node of concur.embed.",
-        ),
-    ] = None,
-    config: Annotated[
-        Path | None,
-        typer.Option(
-            "--config",
-            metavar="FILE",
-            help="The configuration of one node of the new cluster. Its storage must be empty.",
-        ),
-    ] = None,
-    alone: Annotated[
-        bool,
-        typer.Option(
-            "--alone",
-            help="With --config: confirm that a node which was added to the old cluster, and lists "
-            "only itself, is to be the only node of the new one.",
-        ),
-    ] = False,
-    json: Json = False,
-    name: Node = None,
+    file: Path = argument("The backup file.", "FILE"),
+    directory: Path | None = option(
+        "A new directory for concur up, or for one node of concur.embed.", "DIR", flag="--dir"
+    ),
+    config: Path | None = option(
+        "The configuration of one node of the new cluster. Its storage must be empty."
+    ),
+    alone: bool = switch(
+        "With --config: confirm that a node which was added to the old cluster, and lists "
+        "only itself, is to be the only node of the new one."
+    ),
+    json: bool = JSON,
+    name: str | None = NODE,
 ) -> None:
     """Prepare a new cluster that starts from a backup, with any size and any log protocol.
 
@@ -192,7 +172,7 @@ def restore(
     if json:
         print_json({"done": True, "next": then} | facts_of(found))
     else:
-        say(f"restored {found}", f"Next, {then}")
+        show(f"restored {found}", f"Next, {then}")
 
 
 def _after_restore(node: "NodeConfig", path: Path, name: str | None) -> str:
@@ -221,14 +201,3 @@ def up_command(found: "Backup", directory: Path) -> str:
 def facts_of(found: "Backup") -> dict[str, Any]:
     """Return the description of a backup for --json."""
     return {"file": str(found.path), "digest": found.digest} | msgspec.structs.asdict(found.header)
-
-
-def say(*lines: str) -> None:
-    """Print lines that may hold text from a file or a node."""
-    for line in lines:
-        out().print(plain(line), soft_wrap=True)
-
-
-def warn(line: str) -> None:
-    """Like `say`, on stderr."""
-    err().print(plain(f"concur: {line}"), soft_wrap=True)

@@ -3,15 +3,27 @@
 import math
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
-
-import typer
+from typing import TYPE_CHECKING, Any
 
 from concur._internal.output import check_target
 from concur._internal.text import plain
-from concur.cli.cluster.serve import Node
-from concur.cli.options import OUTPUT, RUN, Json, Panel
-from concur.cli.terminal import err, out, print_json, progress
+from concur.cli.declarations import OUTPUT, Options, Panel, argument
+from concur.cli.options import JSON, NODE, RUN
+from concur.cli.terminal import (
+    COLOURS,
+    INTERRUPTED,
+    STATUSES,
+    UNDECIDED,
+    Advance,
+    err,
+    out,
+    print_figures,
+    print_json,
+    progress,
+    say,
+    show,
+    warn,
+)
 from concur.errors import BadInput, between
 
 if TYPE_CHECKING:
@@ -19,6 +31,7 @@ if TYPE_CHECKING:
     from concur.serve.load.bench import Bench, Plan
     from concur.serve.load.target import Target
 
+COMMON = ("connections", "reads", "seconds", "json")
 EXAMPLES = """Examples:
 
 concur bench redis://127.0.0.1:6379
@@ -30,61 +43,53 @@ concur bench redis://127.0.0.1:6379 --seconds 60 --history history.jsonl --json
 concur bench ./store --keys 100 --kill-clients-s 1      # transfers on two-phase-commit"""
 
 LOAD = Panel("Workload")
-UNDECIDED = 3
-INTERRUPTED = 130
 BANK = ("total", "expected_total", "client_kills")
 BUSY = 0.9
 """A load generator that uses this share of a core may itself be the bottleneck."""
 
 
+class Load(Options):
+    """The fields of a `Plan` that describe its requests."""
+
+    connections: int = LOAD.option("Connections, each with one request in flight.", default=64)
+    reads: float = LOAD.option("Fraction of requests that are reads.", default=0.5)
+    keys: int = LOAD.option(
+        "Number of keys, chosen uniformly. They are new, and deleted afterwards.", default=10_000
+    )
+    value_bytes: int = LOAD.option("Size of each value.", default=128)
+    seconds: float = RUN.option("Length of the measurement.", default=10.0)
+    warmup_s: float = RUN.option("Seconds of load before measuring.", default=1.0, flag="--warmup")
+    timeout_s: float = RUN.option("Reconnect after this many seconds without a reply.", default=5.0)
+    seed: int = RUN.option("Seed of the random requests.", default=0, min=0)
+
+
 def bench(
-    targets: Annotated[
-        list[str],
-        typer.Argument(
-            metavar="TARGET",
-            help="Nodes of a cluster, redis://[[USER]:PASSWORD@]HOST:PORT, or rediss:// for TLS; "
-            "connections are spread round-robin. REDISCLI_AUTH may hold the password. For "
-            "two-phase-commit: the directory of concur up, a node's http:// address, or a node's "
-            "file, whose certificate is then used.",
-            show_default=False,
-        ),
-    ],
-    connections: Annotated[int, LOAD.option("Connections, each with one request in flight.")] = 64,
-    reads: Annotated[float, LOAD.option("Fraction of requests that are reads.")] = 0.5,
-    keys: Annotated[
-        int, LOAD.option("Number of keys, chosen uniformly. They are new, and deleted afterwards.")
-    ] = 10_000,
-    value_bytes: Annotated[int, LOAD.option("Size of each value.")] = 128,
-    seconds: Annotated[float, RUN.option("Length of the measurement.")] = 10.0,
-    warmup: Annotated[float, RUN.option("Seconds of load before measuring.")] = 1.0,
-    timeout_s: Annotated[
-        float, RUN.option("Reconnect after this many seconds without a reply.")
-    ] = 5.0,
-    seed: Annotated[int, RUN.option("Seed of the random requests.", min=0)] = 0,
-    kill_clients_s: Annotated[
-        float | None,
-        RUN.option("For two-phase-commit: stop a client abruptly this often.", "SECONDS"),
-    ] = None,
-    ca: Annotated[
-        Path | None,
-        LOAD.option(
-            "For rediss://, the authority that signed the servers' certificates; host names "
-            "are then not checked. Default: the system's authorities.",
-            "FILE",
-            flag="--ca --authority",
-        ),
-    ] = None,
-    check: Annotated[
-        bool,
-        RUN.option(
-            "Record a history and check that it is linearizable, or strictly serializable.",
-            flag="--check/--no-check",
-        ),
-    ] = True,
-    check_s_max: Annotated[float, RUN.option("Time limit of the check, in seconds.")] = 60.0,
-    history: Annotated[Path | None, OUTPUT.option("Save the history as .jsonl.", "FILE")] = None,
-    json: Json = False,
-    node: Node = None,
+    targets: list[str] = argument(
+        "Nodes of a cluster, redis://[[USER]:PASSWORD@]HOST:PORT, or rediss:// for TLS; "
+        "connections are spread round-robin. REDISCLI_AUTH may hold the password. For "
+        "two-phase-commit: the directory of concur up, a node's http:// address, or a node's "
+        "file, whose certificate is then used.",
+        "TARGET",
+    ),
+    *,
+    load: Load,
+    kill_clients_s: float | None = RUN.option(
+        "For two-phase-commit: stop a client abruptly this often.", "SECONDS"
+    ),
+    ca: Path | None = LOAD.option(
+        "For rediss://, the authority that signed the servers' certificates; host names "
+        "are then not checked. Default: the system's authorities.",
+        flag="--authority --ca",
+    ),
+    check: bool = RUN.option(
+        "Record a history and check that it is linearizable, or strictly serializable.",
+        default=True,
+        flag="--check/--no-check",
+    ),
+    check_s_max: float = RUN.option("Time limit of the check, in seconds.", default=60.0),
+    history: Path | None = OUTPUT.option("Save the history as .jsonl."),
+    json: bool = JSON,
+    node: str | None = NODE,
 ) -> int:
     """Benchmark a running Redis-compatible cluster or sharded store, and check its replies.
 
@@ -101,29 +106,14 @@ def bench(
     if node is not None and not Path(store).is_file():
         raise BadInput(f"--node {node}: expected the node file of a sharded store as the target")
     servers = () if store else _targets(targets)
-    plan = Plan(
-        targets=servers,
-        tls=None if store else tls_for(servers, "" if ca is None else str(ca)),
-        connections=connections,
-        seconds=seconds,
-        warmup_s=warmup,
-        reads=reads,
-        keys=keys,
-        value_bytes=value_bytes,
-        timeout_s=timeout_s,
-        seed=seed,
-        record=check or history is not None,
-    )
+    tls = None if store else tls_for(servers, "" if ca is None else str(ca))
+    plan = Plan(targets=servers, tls=tls, record=check or history is not None, **vars(load))
     plan.validate()
     between("--check-s-max", check_s_max, 0.0, 1e6)
     if history is not None:
         check_target("history", history)
     with progress("loading") as advance:
-        total = math.ceil(warmup + seconds)
-        result = _run(
-            plan, lambda at, done: advance(min(int(at), total), total, f"{done:,} replies"),
-            store, kill_clients_s, node,
-        )  # fmt: skip
+        result = _run(plan, advance, store, kill_clients_s, node)
     if history is not None:
         result.history.write_jsonl(str(history))
     verdict: Verdict | None = None
@@ -136,19 +126,21 @@ def bench(
     else:
         _print(plan, where, result, verdict)
     if not result.complete:
-        err().print("concur: interrupted; the results are partial", style="yellow")
+        warn("interrupted; the results are partial")
         return INTERRUPTED
     valid = not result.corruption if verdict is None else verdict.valid
     if valid is True and store and result.metrics["total"] is None:
         return UNDECIDED
-    return {True: 0, False: 1, "unknown": UNDECIDED}[valid]
+    return STATUSES[valid]
 
 
 def _store(targets: list[str], ca: Path | None, kill_s: float | None) -> str:
     """Return the target if it is one for the Python client, and otherwise "". Raises BadInput."""
     found = [at for at in targets if at.startswith("http://") or os.path.exists(at)]
     if found and (len(targets) > 1 or ca is not None):
-        raise BadInput(f"{found[0]}: leads to all nodes, expected no other TARGET and no --ca")
+        raise BadInput(
+            f"{found[0]}: leads to all nodes, expected no other TARGET and no --authority"
+        )
     if kill_s is not None:
         between("--kill-clients-s", kill_s, 0.01, 3600.0)
         if not found:
@@ -166,17 +158,22 @@ def _targets(urls: list[str]) -> "tuple[Target, ...]":
 
 
 def _run(
-    plan: "Plan", progress: Any, store: str, kill_s: float | None, node: str | None
+    plan: "Plan", advance: Advance, store: str, kill_s: float | None, node: str | None
 ) -> "Bench":
     from concur._internal.event_loop import run_loop
     from concur.serve.load.bench import bench as run
+
+    total = math.ceil(plan.warmup_s + plan.seconds)
+
+    def report(at_s: float, done: int) -> None:
+        advance(min(int(at_s), total), total, f"{done:,} replies")
 
     if store:
         from concur.serve.load import bank
 
         connect = bank.connector(store, node)
-        return run_loop(lambda: bank.bench(plan, connect, progress, kill_s))
-    return run_loop(lambda: run(plan, progress))
+        return run_loop(lambda: bank.bench(plan, connect, report, kill_s))
+    return run_loop(lambda: run(plan, report))
 
 
 # --- output ---------------------------------------------------------------------------------------
@@ -224,8 +221,6 @@ def _as_json(
 
 
 def _print(plan: "Plan", where: list[str], result: "Bench", verdict: "Verdict | None") -> None:
-    from rich import box
-    from rich.table import Table
 
     from concur.comparison.formatting import figure
     from concur.simulate.named_metrics import METRICS
@@ -239,20 +234,14 @@ def _print(plan: "Plan", where: list[str], result: "Bench", verdict: "Verdict | 
     console.print()
     names = ["commands", "throughput", "latency_ms_p50", "latency_ms_p99", "latency_ms_p999",
              "unanswered", "unavailable_s"]  # fmt: skip
-    table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0), show_edge=False)
-    for name in names:
-        table.add_column(METRICS[name].label, justify="right", no_wrap=True)
-    values = map(result.metrics.get, names)
-    table.add_row(*(f"{value:,}" if type(value) is int else figure(value) for value in values))
-    console.print(table)
+    cells = [f"{n:,}" if type(n) is int else figure(n) for n in map(result.metrics.get, names)]
+    print_figures([METRICS[name].label for name in names], [cells], names=0)
     console.print()
     if verdict is None:
         console.print(plain(result.corruption) or "the history was not checked", soft_wrap=True)
     else:
-        colours = {True: "bold green", False: "bold red", "unknown": "bold yellow"}
-        console.print(plain(verdict.headline), style=colours[verdict.valid], soft_wrap=True)
-        for line in verdict.details():
-            console.print(plain(line), soft_wrap=True)
+        say(plain(verdict.headline), COLOURS[verdict.valid])
+        show(*verdict.details())
     if "total" in result.metrics:
         total, expected, kills = (result.metrics[name] for name in BANK)
         found = "could not be read" if total is None else f"is {total:,}"

@@ -1,14 +1,11 @@
 """`concur certs`: create and renew a cluster's certificates."""
 
 from pathlib import Path
-from typing import Annotated
-
-import typer
 
 from concur._internal.extras import install_extra
-from concur.cli.cluster.backup import say, warn
-from concur.cli.options import Json, Panel
-from concur.cli.terminal import print_json
+from concur.cli.declarations import argument, option, switch
+from concur.cli.options import JSON
+from concur.cli.terminal import print_json, show, warn
 from concur.errors import BadInput
 
 EXAMPLES = """Examples:
@@ -20,22 +17,19 @@ concur certs db4 --host db4.example.com --host 10.0.0.4
 concur certs --renew      # all certificates in ./certs"""
 
 Names = list[str] | None
-option = Panel("Options").option
 
 
 def certs(
-    nodes: Annotated[
-        Names, typer.Argument(metavar="NODE", help="Default: all of --config.")
-    ] = None,
-    config: Annotated[Path | None, option("Take nodes and hosts from this node file.")] = None,
-    client: Annotated[Names, option("A Python or etcd client. May be repeated.", "NAME")] = None,
-    host: Annotated[Names, option("Another name or IP of the nodes. May be repeated.")] = None,
-    directory: Annotated[
-        Path | None, option("Default: certs, beside --config or here.", "DIR", flag="--dir")
-    ] = None,
-    days: Annotated[float, option("Lifetime of new certificates, within the authority's.")] = 365,
-    renew: Annotated[bool, option("Renew the named certificates, or all.", flag="--renew")] = False,
-    json: Json = False,
+    nodes: Names = argument("Default: all of --config.", "NODE", default=None),
+    config: Path | None = option("Take nodes and hosts from this node file."),
+    client: Names = option("A Python or etcd client. May be repeated.", "NAME"),
+    host: Names = option("Another name or IP of the nodes. May be repeated."),
+    directory: Path | None = option(
+        "Default: certs, beside --config or here.", "DIR", flag="--dir"
+    ),
+    days: float = option("Lifetime of new certificates, within the authority's.", default=365),
+    renew: bool = switch("Renew the named certificates, or all."),
+    json: bool = JSON,
 ) -> None:
     """Create a certificate authority, certificates, a Redis password and an admin token.
 
@@ -90,8 +84,8 @@ def certs(
     if json:
         print_json({"directory": str(directory), "written": written, "expires": ends})
     else:
-        say(f"{directory}: wrote {', '.join(written) or 'nothing; to renew, pass --renew'}")
-        say(*(f"{name}.pem expires at {end}" for name, end in ends.items()))
+        show(f"{directory}: wrote {', '.join(written) or 'nothing; to renew, pass --renew'}")
+        show(*(f"{name}.pem expires at {end}" for name, end in ends.items()))
 
 
 def _names_of(node: str) -> list[str]:

@@ -5,13 +5,16 @@ import http.client
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
-import typer
 
 from concur._internal.inputs import ANSWER_BYTES_MAX, parse_json
-from concur.cli.options import Panel
+from concur.cli.declarations import Options, argument
+from concur.cli.options import (
+    NODE,
+    NODES,
+)
 from concur.errors import BadInput, ConcurError
 
 if TYPE_CHECKING:
@@ -24,37 +27,31 @@ snapshot may wait for a slow disk.
 """
 TOKEN_BYTES_MAX = 4096
 
-NODES = Panel("Nodes")
 
-Addresses = Annotated[
-    list[str] | None,
-    typer.Argument(
-        metavar="ADDRESS", help="Admin endpoints, such as 127.0.0.1:8001 or https://db1:8001."
-    ),
-]
-Directory = Annotated[
-    Path | None,
-    NODES.option(
+class Nodes(Options):
+    """The running nodes that a command addresses."""
+
+    addresses: list[str] | None = argument(
+        "Admin endpoints, such as 127.0.0.1:8001 or https://db1:8001.", "ADDRESS", default=None
+    )
+    directory: Path | None = NODES.option(
         "Read addresses and tokens from the directory of concur up or of one node, "
         "or from a node's configuration file.",
         "DIR",
         flag="--dir",
-    ),
-]
-TokenFile = Annotated[
-    Path | None,
-    NODES.option(
-        "The nodes' admin token: their token_file, or admin-token in their directory.", "FILE"
-    ),
-]
-Authority = Annotated[
-    Path | None,
-    NODES.option(
+    )
+    token_file: Path | None = NODES.option(
+        "The nodes' admin token: their token_file, or admin-token in their directory."
+    )
+    authority: Path | None = NODES.option(
         "For https, the authority that signed the nodes' certificates; host names are then "
-        "not checked. Default: the system's authorities.",
-        "FILE",
-    ),
-]
+        "not checked. Default: the system's authorities."
+    )
+    node: str | None = NODE
+
+    def find(self) -> "list[Endpoint]":
+        """Return their endpoints. Raises BadInput."""
+        return find_endpoints(**vars(self))
 
 
 class Unreachable(ConcurError):

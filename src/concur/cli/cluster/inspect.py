@@ -1,15 +1,13 @@
 """`concur inspect`: describe and verify the storage of stopped nodes, or a backup."""
 
 from pathlib import Path
-from typing import Annotated, Any
-
-import typer
+from typing import Any
 
 from concur._internal.inputs import read_toml
-from concur.cli.cluster.backup import facts_of, say
-from concur.cli.cluster.serve import Node
-from concur.cli.options import Json
-from concur.cli.terminal import print_json, ticking
+from concur.cli.cluster.backup import facts_of
+from concur.cli.declarations import argument
+from concur.cli.options import JSON, NODE
+from concur.cli.terminal import print_json, show, ticking
 from concur.errors import BadInput
 
 EXAMPLES = """Examples:
@@ -24,16 +22,13 @@ Exit status: 0 if everything is intact, 1 if something is damaged or missing, 2 
 
 
 def inspect(
-    path: Annotated[
-        Path,
-        typer.Argument(
-            metavar="DIR",
-            help="A node's directory, storage or configuration; the directory of concur up; or a "
-            "backup file.",
-        ),
-    ],
-    json: Json = False,
-    node: Node = None,
+    path: Path = argument(
+        "A node's directory, storage or configuration; the directory of concur up; or a "
+        "backup file.",
+        "DIR",
+    ),
+    json: bool = JSON,
+    node: str | None = NODE,
 ) -> int:
     """Describe a stopped node's storage and verify all its checksums, without changing it."""
     from concur.serve.system.paths import expand
@@ -52,8 +47,8 @@ def inspect(
         verdict = (
             "damaged" if problems else "intact, but outdated" if "retired" in row else "intact"
         )
-        say(f"{where}: {verdict}", *(f"  ! {p}" for p in problems))
-        say(*(f"  {k.replace('_', ' '):<18}{_text(v)}" for k, v in row.items() if _text(v)))
+        show(f"{where}: {verdict}", *(f"  ! {p}" for p in problems))
+        show(*(f"  {k.replace('_', ' '):<18}{_text(v)}" for k, v in row.items() if _text(v)))
     return 0 if intact else 1
 
 

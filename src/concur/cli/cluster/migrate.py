@@ -3,16 +3,13 @@
 import os
 import re
 from itertools import islice
-from typing import Annotated
-
-import typer
 
 from concur._internal.extras import install_extra
 from concur._internal.plural import counted
 from concur._internal.text import shell_command
-from concur.cli.cluster.backup import say, warn
-from concur.cli.options import Json
-from concur.cli.terminal import print_json, ticking
+from concur.cli.declarations import argument, option, switch
+from concur.cli.options import JSON
+from concur.cli.terminal import print_json, show, ticking, warn
 from concur.errors import BadInput
 from concur.migration.report import MARKER, Failed, Progress, Report
 from concur.migration.urls import Url, parse
@@ -43,16 +40,14 @@ _ADDRESS = re.compile(r".*://.*|[^/]*:\d+/?|localhost|\d+(\.\d+){3}")
 
 
 def import_data(
-    source: Annotated[str, typer.Argument(metavar="SOURCE", help="A redis:// or etcd:// URL.")],
-    to: Annotated[
-        str,
-        typer.Option(
-            metavar="TARGET",
-            help="For Redis, the URL of a node of an empty cluster. For etcd, a new file for "
-            "concur restore.",
-        ),
-    ],
-    json: Json = False,
+    source: str = argument("A redis:// or etcd:// URL.", "SOURCE"),
+    to: str = option(
+        "For Redis, the URL of a node of an empty cluster. For etcd, a new file for "
+        "concur restore.",
+        "TARGET",
+        default=...,
+    ),
+    json: bool = JSON,
 ) -> int:
     """Copy all data from Redis or etcd into Concur, and verify it.
 
@@ -69,19 +64,12 @@ def import_data(
 
 
 def export(
-    target: Annotated[
-        str,
-        typer.Argument(metavar="TARGET", help="The redis:// or etcd:// URL of an empty server."),
-    ],
-    source: Annotated[str, typer.Option("--from", metavar="URL", help="The URL of a Concur node.")],
-    reset_revisions: Annotated[
-        bool,
-        typer.Option(
-            "--reset-revisions",
-            help="Accept an etcd whose revision is below Concur's. Then restart all its clients.",
-        ),
-    ] = False,
-    json: Json = False,
+    target: str = argument("The redis:// or etcd:// URL of an empty server.", "TARGET"),
+    source: str = option("The URL of a Concur node.", "URL", default=..., flag="--from"),
+    reset_revisions: bool = switch(
+        "Accept an etcd whose revision is below Concur's. Then restart all its clients."
+    ),
+    json: bool = JSON,
 ) -> int:
     """Copy all data from Concur into Redis or etcd, and verify it.
 
@@ -131,14 +119,14 @@ def _run(source: Url, target: Url | str, reset: bool, json: bool) -> int:
     if json:
         print_json(report)
     elif report.done:
-        say(f"copied and verified {counted(report.keys, 'key')} from {source} to {target}")
+        show(f"copied and verified {counted(report.keys, 'key')} from {source} to {target}")
         if isinstance(target, str):
-            say(f"Next, for each node: {shell_command('concur', 'restore', target)} --config FILE")
+            show(f"Next, for each node: {shell_command('concur', 'restore', target)} --config FILE")
     elif report.marked:
-        say(
+        show(
             f"INCOMPLETE: {target} has a partial copy. Empty it and copy again, or delete its key "
             f"{MARKER.decode()} to accept it as it is"
         )
     else:
-        say(f"INCOMPLETE: there is no verified copy in {target}")
+        show(f"INCOMPLETE: there is no verified copy in {target}")
     return 0 if report.done else status

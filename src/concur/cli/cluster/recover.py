@@ -6,15 +6,13 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
-
-import typer
+from typing import TYPE_CHECKING, Any
 
 from concur._internal.text import shell_command
-from concur.cli.cluster.backup import facts_of, say, up_command, warn
-from concur.cli.cluster.serve import Node
-from concur.cli.options import Json
-from concur.cli.terminal import print_json, ticking
+from concur.cli.cluster.backup import facts_of, up_command
+from concur.cli.declarations import argument, option, switch
+from concur.cli.options import JSON, NODE
+from concur.cli.terminal import print_json, show, ticking, warn
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -39,54 +37,31 @@ Exit status: 0 on success, 2 for bad input, without confirmation, or if a majori
 
 
 def recover(
-    paths: Annotated[
-        list[Path],
-        typer.Argument(
-            metavar="SURVIVOR",
-            help="The directory, storage or configuration of each stopped survivor; or the "
-            "directory of concur up.",
-        ),
-    ],
-    output: Annotated[
-        Path | None,
-        typer.Option(
-            metavar="FILE",
-            help="Where to save the recovered state, as a backup for the other nodes. Default: "
-            "recovered-TIME.backup.",
-        ),
-    ] = None,
-    objects: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--object",
-            metavar="NAME=MODULE:CLASS",
-            help="The class of a replicated object, as given to concur.embed. May be repeated.",
-        ),
-    ] = None,
-    salvage: Annotated[
-        bool,
-        typer.Option(
-            "--salvage",
-            help="Also use a damaged survivor: its snapshot and its log up to the damage, even if "
-            "it has set them aside. Later writes are lost.",
-        ),
-    ] = False,
-    export: Annotated[
-        bool,
-        typer.Option(
-            "--export",
-            help="Only save the backup. No storage changes, so the other nodes of an unsharded "
-            "cluster may run.",
-        ),
-    ] = False,
-    yes: Annotated[
-        bool,
-        typer.Option(
-            "--yes", help="Confirm that the old members are stopped, and that writes may be lost."
-        ),
-    ] = False,
-    json: Json = False,
-    node: Node = None,
+    paths: list[Path] = argument(
+        "The directory, storage or configuration of each stopped survivor; or the "
+        "directory of concur up.",
+        "SURVIVOR",
+    ),
+    output: Path | None = option(
+        "Where to save the recovered state, as a backup for the other nodes. Default: "
+        "recovered-TIME.backup."
+    ),
+    objects: list[str] | None = option(
+        "The class of a replicated object, as given to concur.embed. May be repeated.",
+        "NAME=MODULE:CLASS",
+        flag="--object",
+    ),
+    salvage: bool = switch(
+        "Also use a damaged survivor: its snapshot and its log up to the damage, even if "
+        "it has set them aside. Later writes are lost."
+    ),
+    export: bool = switch(
+        "Only save the backup. No storage changes, so the other nodes of an unsharded "
+        "cluster may run."
+    ),
+    yes: bool = switch("Confirm that the old members are stopped, and that writes may be lost."),
+    json: bool = JSON,
+    node: str | None = NODE,
 ) -> None:
     """Start a new cluster from what a minority still has. Acknowledged writes may be lost.
 
@@ -130,8 +105,7 @@ def recover(
             raise BadInput(f"--object: the machine is {plan.source.owner.machine}, which has none")
         # Copies of running shards are from different instants, and may hold half a transaction.
         notes = [] if export and not plan.shards else _ask_members(plan)
-        for line in (*_describe(plan), *notes):
-            warn(line)
+        warn(*_describe(plan), *notes)
         if export:
             return _print_result(plan.save(target), [], [], json)
         for directory in sorted(replaced - found.keys()):
@@ -163,8 +137,8 @@ def _print_result(saved: "Backup", kept: list[Path], steps: list[str], json: boo
     if json:
         print_json({"done": True, "kept": list(map(str, kept)), "next": steps} | facts_of(saved))
     else:
-        say(f"{saved.path}: saved {saved}", *(f"The old files are in {path}" for path in kept))
-        say(*(f"Next, {step}" for step in steps))
+        show(f"{saved.path}: saved {saved}", *(f"The old files are in {path}" for path in kept))
+        show(*(f"Next, {step}" for step in steps))
 
 
 def _import_object(text: str) -> tuple[str, Any]:

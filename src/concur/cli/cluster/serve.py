@@ -1,15 +1,16 @@
 """`concur serve`: one node of a real cluster."""
 
 from pathlib import Path
-from typing import Annotated
 
 import typer
 
 from concur._internal.extras import install_extra
 from concur._internal.loggers import log_as_json
-from concur.cli.options import OUTPUT
+from concur.cli.declarations import OUTPUT, option, switch
+from concur.cli.options import NODE
 from concur.errors import BadInput
 
+COMMON = ("config", "name")
 EXAMPLES = """Examples:
 
 concur serve --config db1.toml --bootstrap      # the first start
@@ -22,15 +23,6 @@ concur serve --config r1.toml --init      # only once; need not wait for all nod
 
 concur serve --config r1.toml --init --group audit      # once, when that group is added"""
 
-Node = Annotated[
-    str | None,
-    typer.Option(
-        "--node",
-        metavar="NAME",
-        help="Which node of a file that nodes share (default: CONCUR_NODE), or of concur up.",
-    ),
-]
-
 
 def _set_log_format(name: str) -> None:
     if name == "json":
@@ -40,73 +32,46 @@ def _set_log_format(name: str) -> None:
 
 
 def serve(
-    config: Annotated[
-        Path,
-        typer.Option(
-            "--config",
-            metavar="FILE",
-            help="The node's configuration file, in TOML. concur up --dir writes examples.",
-            show_default=False,
-        ),
-    ],
-    name: Node = None,
-    bootstrap: Annotated[
-        bool,
-        typer.Option(
-            "--bootstrap",
-            envvar="CONCUR_BOOTSTRAP",
-            help="With empty storage, wait for the listed nodes: found the cluster if all are "
-            "empty, and otherwise recover from them. If it stays set, a cluster that loses all its "
-            "storage starts again empty.",
-        ),
-    ] = False,
-    join: Annotated[
-        list[str] | None,
-        typer.Option(
-            metavar="ADDRESS",
-            help="With empty storage, join the cluster that has a node at this peer address, and "
-            "never found one. May be repeated. Safe on every start.",
-        ),
-    ] = None,
-    init: Annotated[
-        bool,
-        typer.Option(
-            "--init",
-            help="Create this node's storage, for a new cluster. Without this option, missing "
-            "storage counts as lost and the node recovers from its peers.",
-        ),
-    ] = False,
-    group: Annotated[
-        str | None,
-        typer.Option(help="With --init: create only this group's storage, in an existing cluster."),
-    ] = None,
-    insecure: Annotated[
-        bool,
-        typer.Option(
-            "--insecure",
-            help="Accept other machines without certificates or passwords, on a network that is "
-            "protected otherwise. The same as insecure = true in the file.",
-        ),
-    ] = False,
-    while_stdin: Annotated[
-        bool,
-        typer.Option(
-            "--while-stdin",
-            help="Also stop when standard input closes, as when the parent process dies.",
-        ),
-    ] = False,
-    listen_peers: Annotated[
-        str | None, typer.Option(hidden=True, help="Overrides listen.peers, for concur up.")
-    ] = None,
-    verbose: Annotated[bool, OUTPUT.option("Log in more detail.", flag="--verbose -v")] = False,
-    log_format: Annotated[
-        str,
-        OUTPUT.option(
-            "text, or json for one object per line.", "FORMAT",
-            envvar="CONCUR_LOG_FORMAT", callback=_set_log_format, is_eager=True,
-        ),
-    ] = "text",
-) -> None:  # fmt: skip
+    config: Path = option(
+        "The node's configuration file, in TOML. concur up --dir writes examples.", default=...
+    ),
+    name: str | None = NODE,
+    bootstrap: bool = switch(
+        "With empty storage, wait for the listed nodes: found the cluster if all are "
+        "empty, and otherwise recover from them. If it stays set, a cluster that loses all its "
+        "storage starts again empty.",
+        envvar="CONCUR_BOOTSTRAP",
+    ),
+    join: list[str] | None = option(
+        "With empty storage, join the cluster that has a node at this peer address, and "
+        "never found one. May be repeated. Safe on every start.",
+        "ADDRESS",
+    ),
+    init: bool = switch(
+        "Create this node's storage, for a new cluster. Without this option, missing "
+        "storage counts as lost and the node recovers from its peers."
+    ),
+    group: str | None = option(
+        "With --init: create only this group's storage, in an existing cluster."
+    ),
+    insecure: bool = switch(
+        "Accept other machines without certificates or passwords, on a network that is "
+        "protected otherwise. The same as insecure = true in the file."
+    ),
+    while_stdin: bool = switch(
+        "Also stop when standard input closes, as when the parent process dies."
+    ),
+    listen_peers: str | None = option("Overrides listen.peers, for concur up.", hidden=True),
+    verbose: bool = OUTPUT.switch("Log in more detail.", flag="--verbose -v"),
+    log_format: str = OUTPUT.option(
+        "text, or json for one object per line.",
+        "FORMAT",
+        default="text",
+        envvar="CONCUR_LOG_FORMAT",
+        callback=_set_log_format,
+        is_eager=True,
+    ),
+) -> None:
     """Run one node of a real cluster, until Ctrl-C or SIGTERM."""
     try:
         from msgspec.structs import replace

@@ -6,10 +6,17 @@ from typing import Any
 
 from concur._internal.text import plain
 from concur.cli.cluster import endpoints
-from concur.cli.cluster.serve import Node
+from concur.cli.cluster.endpoints import Nodes
 from concur.cli.cluster.switch import print_chain
-from concur.cli.options import Json
-from concur.cli.terminal import err, out, print_json
+from concur.cli.options import (
+    JSON,
+)
+from concur.cli.terminal import (
+    out,
+    print_json,
+    show,
+    warn,
+)
 from concur.errors import BadInput
 
 EXAMPLES = """Examples:
@@ -25,20 +32,12 @@ THREADS_MAX = 16
 COLUMNS = ("node", "state", "leader", "start", "executed", "journal MB", "up", "sync ms", "release")
 
 
-def status(
-    addresses: endpoints.Addresses = None,
-    directory: endpoints.Directory = None,
-    token_file: endpoints.TokenFile = None,
-    authority: endpoints.Authority = None,
-    json: Json = False,
-    chosen: Node = None,
-) -> int:
+def status(chosen: Nodes, json: bool = JSON) -> int:
     """Show the status of a running cluster, one row per node."""
     from concurrent.futures import ThreadPoolExecutor
 
-    found = endpoints.find_endpoints(addresses, directory, token_file, authority, chosen)
     with ThreadPoolExecutor(THREADS_MAX) as pool:
-        nodes = list(pool.map(fetch_status, found))
+        nodes = list(pool.map(fetch_status, chosen.find()))
     alarms, warnings = [*splits(nodes), *_lines(nodes, "alarms")], _lines(nodes, "warnings")
     warnings += _role_warnings(nodes)
     ready = not alarms and all(node["state"] == "ready" for node in nodes)
@@ -54,20 +53,17 @@ def status(
     print_chain(nodes)
     _print_table(nodes)
     summary = (_roles, _clocks, _fast_path, _builds, _level, _comparison)
-    for line in filter(None, (*_shards(nodes), *(describe(nodes) for describe in summary))):
-        out().print(plain(line), soft_wrap=True)
+    show(*filter(None, (*_shards(nodes), *(describe(nodes) for describe in summary))))
     for node in nodes:
         if node["why"]:
             name = node["node"] or node["address"]
             state = "" if node["state"] == "waiting" else f"{node['state']}: "
-            err().print(plain(f"concur: {name} is {state}{node['why']}"), soft_wrap=True)
+            warn(f"{name} is {state}{node['why']}")
     if first is not None:
         for change in ("joining", "leaving"):
             if names := first.get(change):
-                out().print(plain(f"{change}: {', '.join(map(str, names))}"), soft_wrap=True)
-    for kind, lines in (("warning", warnings), ("ALARM", alarms)):
-        for line in lines:
-            err().print(plain(f"concur: {kind}: {line}"), soft_wrap=True)
+                show(f"{change}: {', '.join(map(str, names))}")
+    warn(*(f"warning: {line}" for line in warnings), *(f"ALARM: {line}" for line in alarms))
     return 0 if ready else 1
 
 

@@ -1,17 +1,20 @@
 """`concur admin switch`, and the chain of a virtual log in `concur status`."""
 
 from collections.abc import Iterator
-from typing import Annotated, Any
+from typing import Any
 from urllib.parse import urlencode
 
-import typer
-
-from concur._internal.text import plain
 from concur.cli.cluster.admin import EXIT_STATUS, _report, post_to_any
-from concur.cli.cluster.endpoints import Addresses, Authority, Directory, TokenFile, find_endpoints
-from concur.cli.cluster.serve import Node
-from concur.cli.options import Json
-from concur.cli.terminal import out
+from concur.cli.cluster.endpoints import (
+    Nodes,
+)
+from concur.cli.declarations import argument, option
+from concur.cli.options import (
+    JSON,
+)
+from concur.cli.terminal import (
+    show,
+)
 from concur.errors import BadInput
 
 EXAMPLES = f"""Examples:
@@ -28,38 +31,27 @@ concur admin switch multi-paxos --members r1,r2,r4 127.0.0.1:8001 --token-file a
 
 
 def switch(
-    protocol: Annotated[
-        str,
-        typer.Argument(
-            metavar="PROTOCOL",
-            help="raft, multi-paxos, viewstamped-replication-on-disk, zab, epaxos, craq or "
-            "native-loglet. With adaptive-log, the choice stands until a switch to auto.",
-        ),
-    ],
-    addresses: Addresses = None,
-    settings: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--param",
-            "-p",
-            metavar="NAME=VALUE",
-            help="Set a parameter of the protocol; repeatable. Those of the previous protocol are "
-            "not kept.",
-        ),
-    ] = None,
-    leader: Annotated[str | None, typer.Option(metavar="NODE", help="The first leader.")] = None,
-    members: Annotated[str | None, typer.Option(metavar="NODE,...", help="The voters.")] = None,
-    directory: Directory = None,
-    node: Node = None,
-    token_file: TokenFile = None,
-    authority: Authority = None,
-    json: Json = False,
+    protocol: str = argument(
+        "raft, multi-paxos, viewstamped-replication-on-disk, zab, epaxos, craq or "
+        "native-loglet. With adaptive-log, the choice stands until a switch to auto.",
+        "PROTOCOL",
+    ),
+    *,
+    nodes: Nodes,
+    settings: list[str] | None = option(
+        "Set a parameter of the protocol; repeatable. Those of the previous protocol are not kept.",
+        "NAME=VALUE",
+        flag="--param -p",
+    ),
+    leader: str | None = option("The first leader.", "NODE"),
+    members: str | None = option("The voters.", "NODE,..."),
+    json: bool = JSON,
 ) -> int:
     """Switch a virtual-log cluster to another protocol or other parameters, without downtime."""
-    for option, names in (("--members", members), ("--leader", leader)):
+    for flag, names in (("--members", members), ("--leader", leader)):
         if names is not None and not all(names.split(",")):
-            raise BadInput(f"{option} {names[:60]!r}: a name is empty, expected one such as r1")
-    for address in addresses or ():
+            raise BadInput(f"{flag} {names[:60]!r}: a name is empty, expected one such as r1")
+    for address in nodes.addresses or ():
         if "=" in address:
             raise BadInput(f"{address[:60]!r} is no address; a parameter needs -p before it")
     for setting in settings or ():
@@ -67,9 +59,8 @@ def switch(
         if not (equals and name.isidentifier()):
             raise BadInput(f"parameter {setting[:60]!r}: expected NAME=VALUE")
         protocol += f"{',' if ':' in protocol else ':'}{setting}"
-    endpoints = find_endpoints(addresses, directory, token_file, authority, node)
     query = {"protocol": protocol, "members": members or "", "leader": leader or ""}
-    row = post_to_any(endpoints, f"/switch?{urlencode(query, errors='replace')}")
+    row = post_to_any(nodes.find(), f"/switch?{urlencode(query, errors='replace')}")
     text = "the learner chooses again" if protocol == "auto" else f"the cluster runs {protocol}"
     return _report([row], json, lambda row: text)
 
@@ -81,16 +72,14 @@ def print_chain(nodes: list[dict[str, Any]]) -> None:
     for number, segment in sorted(known.items()):
         state = "active" if number == max(known) else "sealed"
         reason = f" ({segment['reason']})" if segment["reason"] else ""
-        line = (
+        show(
             f"segment {number}, {state}, from position {segment['start'] + 1:,}: "
             f"{segment['loglet']} on {', '.join(segment['members'])}{reason}"
         )
-        out().print(plain(line), soft_wrap=True)
     # An adaptive log. A node that is behind, or has been away, knows least.
     learners = [(node["segment"], node["learner"]) for node in holders if "learner" in node]
     if learners:
-        for line in _learner_lines(max(learners, key=lambda each: (each[0], each[1]["epochs"]))[1]):
-            out().print(plain(line), soft_wrap=True)
+        show(*_learner_lines(max(learners, key=lambda each: (each[0], each[1]["epochs"]))[1]))
 
 
 def _learner_lines(learner: dict[str, Any]) -> Iterator[str]:

@@ -6,15 +6,15 @@ import signal
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Any
 
 import typer
 
 from concur._internal.extras import install_extra
-from concur._internal.text import plain
 from concur.base import REPLICAS_MAX, Protocol
-from concur.cli.options import Panel, Settings, with_settings
-from concur.cli.terminal import err
+from concur.cli.declarations import Options, Panel, argument
+from concur.cli.options import SETTINGS, with_settings
+from concur.cli.terminal import warn
 from concur.errors import BadInput, whole
 
 if TYPE_CHECKING:
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from concur.serve.local.delays import Delays
     from concur.simulate.networks import Network
 
+COMMON = ("replicas", "port", "directory", "machine", "settings")
 EXAMPLES = """Examples:
 
 concur up raft
@@ -52,104 +53,72 @@ CLUSTER, DELAYS = Panel("Nodes"), Panel("Delays")
 PORT_MAX = 65_000
 
 
+class DelayOptions(Options):
+    """The network that a local cluster imitates."""
+
+    network: str | None = DELAYS.option(
+        "Delay all messages as this network does: a name such as wan-3, or a table of "
+        "round trips. The protocol keeps its own timeouts.",
+        "NAME|FILE",
+    )
+    one_way: bool = DELAYS.switch("The network's table holds one-way delays, not round trips.")
+    replica_regions: str | None = DELAYS.option(
+        "The regions of r1, r2 and so on, round robin. Default: the network's, in order.", "A,B,..."
+    )
+    client_regions: str | None = DELAYS.option(
+        "Regions that get an address for delayed clients. Default: those of the replicas.",
+        "A,B,...",
+    )
+
+
 def up(
-    protocol: Annotated[
-        str,
-        typer.Argument(
-            metavar="PROTOCOL",
-            help="A name as concur list prints it, package.module:Class or file.py:Class; "
-            "parameters may follow, as in raft:reads=lease.",
-        ),
-    ],
-    replicas: Annotated[int, CLUSTER.option("Voting nodes.")] = 3,
-    spares: Annotated[
-        int, CLUSTER.option("Extra nodes, which do not vote until concur admin members adds them.")
-    ] = 0,
-    port: Annotated[
-        int,
-        CLUSTER.option(
-            "Client port of the first node; the others count up from it. It speaks Redis, or "
-            "etcd's API with --machine coordination. 0: free Redis ports and no etcd port, or "
-            "those that the cluster in --dir has."
-        ),
-    ] = 0,
-    new_ports: Annotated[
-        bool,
-        CLUSTER.option(
-            "Move the cluster in --dir to free ports, as when another program has taken one.",
-            flag="--new-ports",
-        ),
-    ] = False,
-    directory: Annotated[
-        Path | None,
-        CLUSTER.option(
-            "Directory for data and logs; an existing cluster there is restarted, given the "
-            "same --replicas, --spares, --read-replicas and --machine. Default: a temporary "
-            "directory, removed on exit.",
-            "DIR",
-            flag="--dir",
-        ),
-    ] = None,
-    machine: Annotated[
-        str | None,
-        CLUSTER.option(
-            "The state machine: redis, coordination, kv, register, counter, lock, queue, versioned "
-            "or package.module:Class. The Python client serves all of them. Default: redis, or "
-            "transactions for a sharded protocol.",
-            "NAME",
-        ),
-    ] = None,
-    network: Annotated[
-        str | None,
-        DELAYS.option(
-            "Delay all messages as this network does: a name such as wan-3, or a table of "
-            "round trips. The protocol keeps its own timeouts.",
-            "NAME|FILE",
-        ),
-    ] = None,
-    one_way: Annotated[
-        bool,
-        DELAYS.option(
-            "The network's table holds one-way delays, not round trips.", flag="--one-way"
-        ),
-    ] = False,
-    replica_regions: Annotated[
-        str | None,
-        DELAYS.option(
-            "The regions of r1, r2 and so on, round robin. Default: the network's, in order.",
-            "A,B,...",
-        ),
-    ] = None,
-    client_regions: Annotated[
-        str | None,
-        DELAYS.option(
-            "Regions that get an address for delayed clients. Default: those of the replicas.",
-            "A,B,...",
-        ),
-    ] = None,
-    settings: Settings = None,
-    from_search: Annotated[
-        Path | None,
-        typer.Option(
-            metavar="FILE",
-            help="For adaptive-log: take its arms, priors and objective from the output of concur "
-            "search --json.",
-        ),
-    ] = None,
-    witness: Annotated[
-        str | None,
-        CLUSTER.option(
-            "For raft and multi-paxos: voters that serve no clients, such as r3.", "NODE,..."
-        ),
-    ] = None,
-    read_replicas: Annotated[
-        str,
-        CLUSTER.option(
-            "For raft, multi-paxos and adaptive-log: extra nodes that follow the log without "
-            "voting, and serve reads. They follow the voters in --replica-regions.",
-            "N",
-        ),
-    ] = "0",
+    protocol: str = argument(
+        "A name as concur list prints it, package.module:Class or file.py:Class; "
+        "parameters may follow, as in raft:reads=lease.",
+        "PROTOCOL",
+    ),
+    replicas: int = CLUSTER.option("Voting nodes.", default=3),
+    spares: int = CLUSTER.option(
+        "Extra nodes, which do not vote until concur admin members adds them.", default=0
+    ),
+    port: int = CLUSTER.option(
+        "Client port of the first node; the others count up from it. It speaks Redis, or "
+        "etcd's API with --machine coordination. 0: free Redis ports and no etcd port, or "
+        "those that the cluster in --dir has.",
+        default=0,
+    ),
+    new_ports: bool = CLUSTER.switch(
+        "Move the cluster in --dir to free ports, as when another program has taken one."
+    ),
+    directory: Path | None = CLUSTER.option(
+        "Directory for data and logs; an existing cluster there is restarted, given the "
+        "same --replicas, --spares, --read-replicas and --machine. Default: a temporary "
+        "directory, removed on exit.",
+        "DIR",
+        flag="--dir",
+    ),
+    machine: str | None = CLUSTER.option(
+        "The state machine: redis, coordination, kv, register, counter, lock, queue, versioned "
+        "or package.module:Class. The Python client serves all of them. Default: redis, or "
+        "transactions for a sharded protocol.",
+        "NAME",
+    ),
+    *,
+    delays: DelayOptions,
+    settings: list[str] | None = SETTINGS,
+    from_search: Path | None = CLUSTER.option(
+        "For adaptive-log: take its arms, priors and objective from the output of concur "
+        "search --json."
+    ),
+    witness: str | None = CLUSTER.option(
+        "For raft and multi-paxos: voters that serve no clients, such as r3.", "NODE,..."
+    ),
+    read_replicas: str = CLUSTER.option(
+        "For raft, multi-paxos and adaptive-log: extra nodes that follow the log without "
+        "voting, and serve reads. They follow the voters in --replica-regions.",
+        "N",
+        default="0",
+    ),
 ) -> None:
     """Run a real cluster of processes on this machine, until Ctrl-C.
 
@@ -182,7 +151,7 @@ def up(
         raise BadInput(f"--port {port}: the {machine} machine has no Redis port; omit --port")
     whole("--spares", spares, 0, REPLICAS_MAX - replicas)
     spares += readers or len(instance.read_replica_ids)
-    where = _placed(network, one_way, replica_regions, client_regions, replicas + spares)
+    where = _placed(**vars(delays), replicas=replicas + spares)
     regions = where.place_replicas(replicas + spares) if where else ("",) * (replicas + spares)
     regions = tuple(map(where.region_of, regions)) if where else regions
     instance = instance.located({f"r{at}": each for at, each in enumerate(regions, 1)})
@@ -247,32 +216,32 @@ def _set_roles(protocol: Protocol, replicas: int, witness: str | None, readers: 
 
 
 def _placed(
-    name: str | None,
+    network: str | None,
     one_way: bool,
     replica_regions: str | None,
     client_regions: str | None,
     replicas: int,
 ) -> "Network | None":
-    """Return the network `name`, with its replicas and clients placed. Raises BadInput."""
-    if name is None:
+    """Return the `network`, with its replicas and clients placed. Raises BadInput."""
+    if network is None:
         if one_way or replica_regions is not None or client_regions is not None:
             raise BadInput("--one-way, --replica-regions and --client-regions: expected --network")
         return None
     from msgspec.structs import replace
 
     from concur.serve.local.delays import check_network
-    from concur.simulate.networks import network, note_unplaced, with_one_way
+    from concur.simulate import networks
 
     named = [
         [] if text is None else [part.strip() for part in text.split(",")]
         for text in (replica_regions, client_regions)
     ]
-    found = network(with_one_way(name, one_way), needed=named[0] + named[1])
+    found = networks.network(networks.with_one_way(network, one_way), needed=named[0] + named[1])
     check_network(found)
     servers, clients = (tuple(map(found.region, names)) for names in named)
     if len(servers) > replicas:
         raise BadInput(f"--replica-regions: {len(servers)} regions, expected at most {replicas}")
-    note_unplaced("replica", servers or found.replica_regions, replicas)
+    networks.note_unplaced("replica", servers or found.replica_regions, replicas)
     servers = found.spread(servers, replicas) or found.place_replicas(replicas)
     homes = clients or found.client_regions or servers
     clients = tuple(dict.fromkeys(site for name in homes for site in found.sites_of(name)))
@@ -310,19 +279,13 @@ async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | Non
     from concur.serve.local import Cluster
     from concur.serve.local.delays import client_name
 
-    console = err()
-
-    def report(line: str) -> None:
-        console.print(plain(f"concur: {line}"), soft_wrap=True)
-
     protocol, nodes = configs[0].make_protocol(), configs[0].nodes
-    for line in protocol_warnings(protocol, configs[0].machine):
-        report(line)
+    warn(*protocol_warnings(protocol, configs[0].machine))
     if protocol.moves_members and len(configs[0].replicas) == len(configs[0].founders):
-        report("survive: every node votes, so the voters cannot move; add --spares")
+        warn("survive: every node votes, so the voters cannot move; add --spares")
     for name in protocol.leaders if isinstance(protocol, AdaptiveLog) else ():
         if name not in nodes:  # no error, since it may be added later
-            report(f"leaders: {name!r} is not among {', '.join(nodes)}, so it cannot be chosen")
+            warn(f"leaders: {name!r} is not among {', '.join(nodes)}, so it cannot be chosen")
     loop = asyncio.get_running_loop()
     signalled: asyncio.Future[int] = loop.create_future()
 
@@ -332,10 +295,9 @@ async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | Non
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         loop.add_signal_handler(number, on_signal, number)
-    delays = None if network is None else _delays(configs[0], network, report)
-    for line in _election_warnings(configs[0], network) if network else ():
-        report(line)
-    cluster = Cluster(configs, report, delays)
+    delays = None if network is None else _delays(configs[0], network, warn)
+    warn(*_election_warnings(configs[0], network) if network else ())
+    cluster = Cluster(configs, warn, delays)
     try:
         await cluster.start()
         starting = asyncio.create_task(cluster.ready())
@@ -349,15 +311,15 @@ async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | Non
                 redis = f"{_url(config, 'redis', listen.redis)}, " if listen.redis else ""
                 node = config.node + (f" in {delays.regions[config.node]}" if delays else "")
                 etcd = f", etcd {_url(config, 'http', listen.etcd)}" if listen.etcd else ""
-                report(f"{node} at {redis}admin {_url(config, 'http', listen.admin)}{etcd}")
+                warn(f"{node} at {redis}admin {_url(config, 'http', listen.admin)}{etcd}")
             for region in network.client_regions if network else ():
                 how = f"Client({str(folder)!r}, name={client_name(region)!r})"
                 if delays and first.redis:
                     how = _url(configs[0], "redis", await delays.redis_address(region))
-                report(f"clients in {region}: {how}")
+                warn(f"clients in {region}: {how}")
             if configs[0].machine == "coordination" and not first.etcd:
-                report("no etcd port; --port opens one")
-            report(f"data and logs in {folder}")
+                warn("no etcd port; --port opens one")
+            warn(f"data and logs in {folder}")
             url = _url(configs[0], "redis" if first.redis else "http", first.redis or first.admin)
             print(f"ready {url}", flush=True)
             either = [signalled, cluster.failed]

@@ -7,15 +7,24 @@ from collections.abc import Iterable
 from contextlib import AbstractContextManager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Any
 
-import typer
+import msgspec
 
-from concur.cli.options import Json
+from concur._internal.text import plain
+from concur.cli.declarations import Options, argument, option
+from concur.cli.options import (
+    JSON,
+)
+from concur.cli.terminal import (
+    aligned,
+    print_json,
+    warn,
+)
 from concur.errors import BadInput, between, whole
 
 if TYPE_CHECKING:
-    from concur.honu import Database, Ticket, Version
+    from concur.honu import Database, Version
 
 EXAMPLES = """Examples:
 
@@ -86,37 +95,49 @@ Exit status: 0 once the backup is on disk, 2 if it failed, 3 if the application 
 ORIGIN = "counter", "replica", "region", "written (UTC)"
 SHOWN_BYTES_MAX = 60
 
-Directory = Annotated[Path, typer.Argument(help="The database's directory.")]
-Key = Annotated[str, typer.Argument(help="The key.")]
-Namespace = Annotated[
-    str, typer.Option(help="The key's namespace.", metavar="NAME", show_default=False)
-]
-After = Annotated[str | None, typer.Option(help="Wait for the write that printed this ticket.")]
-Timeout = Annotated[float, typer.Option(help="How long to wait for the ticket.", metavar="SECONDS")]
+DIRECTORY = argument("The database's directory.")
+NAMESPACE = option("The key's namespace.", "NAME", default="")
 
 
-def get(
-    directory: Directory,
-    key: Key,
-    namespace: Namespace = "",
-    ticket: After = None,
-    timeout: Timeout = 5.0,
-    json: Json = False,
-) -> int:
+class Location(Options):
+    """One key of a database."""
+
+    directory: Path = DIRECTORY
+    key: str = argument("The key.")
+    namespace: str = NAMESPACE
+
+
+class Wait(Options):
+    """The earlier write that a command waits for."""
+
+    ticket: str | None = option("Wait for the write that printed this ticket.")
+    timeout: float = option("How long to wait for the ticket.", "SECONDS", default=5.0)
+
+    def arguments(self) -> dict[str, Any]:
+        """Return the keyword arguments of a read or a write. Raises BadInput."""
+        from concur.honu import Ticket
+
+        between("--timeout", self.timeout, 0, 86_400)
+        ticket = None if self.ticket is None else Ticket.decode(self.ticket)
+        return {"ticket": ticket, "timeout_s": self.timeout}
+
+
+def get(at: Location, wait: Wait, json: bool = JSON) -> int:
     """Print a key's value: as escaped text on a terminal, and otherwise byte for byte."""
-    from concur.cli.terminal import print_json
     from concur.honu import Unmerged
 
-    after = _parse_ticket(ticket, timeout)
-    with _open(directory) as db:
+    after = wait.arguments()
+    with _open(at.directory) as db:
         try:
-            value = db.namespace(namespace).get(key, ticket=after, timeout_s=timeout)
+            value = db.namespace(at.namespace).get(at.key, **after)
         except Unmerged:
-            raise BadInput(f"key {key!r}: has concurrent values; see concur honu history") from None
+            raise BadInput(
+                f"key {at.key!r}: has concurrent values; see concur honu history"
+            ) from None
     if json:
-        print_json({"key": key, **_json_value(value)})
+        print_json({"key": at.key, **_json_value(value)})
     elif value is None:
-        print(f"concur: key {key!r} has no value", file=sys.stderr)
+        warn(f"key {at.key!r} has no value")
     elif sys.stdout.isatty():
         print(*map(_text, value.removesuffix(b"\n").split(b"\n")), sep="\n")
     else:
@@ -126,62 +147,46 @@ def get(
 
 
 def put(
-    directory: Directory,
-    key: Key,
-    value: Annotated[str | None, typer.Argument(help="The value, unless --file gives it.")] = None,
-    file: Annotated[
-        Path | None, typer.Option(help="Read the value from this file; - is standard input.")
-    ] = None,
-    namespace: Namespace = "",
-    ticket: After = None,
-    timeout: Timeout = 5.0,
-    json: Json = False,
+    at: Location,
+    value: str | None = argument("The value, unless --file gives it.", default=None),
+    file: Path | None = option("Read the value from this file; - is standard input."),
+    *,
+    wait: Wait,
+    json: bool = JSON,
 ) -> None:
     """Write a value, and print the write's ticket. A missing database is created."""
     if (value is None) == (file is None):
         raise BadInput("expected either a value or --file")
     data = os.fsencode(value or "") if file is None else _read_value(file)
-    after = _parse_ticket(ticket, timeout)
-    with _open(directory, writes=True, creates=True) as db:
-        keys = db.namespace(namespace)
-        if any(_is_crdt(each.value) for each in keys.siblings(key)) and not _is_crdt(data):
+    after = wait.arguments()
+    with _open(at.directory, writes=True, creates=True) as db:
+        keys = db.namespace(at.namespace)
+        if any(_is_crdt(each.value) for each in keys.siblings(at.key)) and not _is_crdt(data):
             raise BadInput(
-                f"key {key!r}: holds a CRDT, which a plain value would destroy; change it with "
+                f"key {at.key!r}: holds a CRDT, which a plain value would destroy; change it with "
                 "`update_crdt`, or delete the key first"
             )
-        written = keys.put(key, data, ticket=after, timeout_s=timeout)
+        written = keys.put(at.key, data, **after)
     _print_ticket(written.encode(), json)
 
 
-def delete(
-    directory: Directory,
-    key: Key,
-    namespace: Namespace = "",
-    ticket: After = None,
-    timeout: Timeout = 5.0,
-    json: Json = False,
-) -> None:
+def delete(at: Location, wait: Wait, json: bool = JSON) -> None:
     """Delete a key, and print the write's ticket."""
-    after = _parse_ticket(ticket, timeout)
-    with _open(directory, writes=True) as db:
-        written = db.namespace(namespace).delete(key, ticket=after, timeout_s=timeout)
+    after = wait.arguments()
+    with _open(at.directory, writes=True) as db:
+        written = db.namespace(at.namespace).delete(at.key, **after)
     _print_ticket(written.encode(), json)
 
 
 def history(
-    directory: Directory,
-    key: Key,
-    namespace: Namespace = "",
-    limit: Annotated[int | None, typer.Option(help="The most versions to show.")] = None,
-    json: Json = False,
+    at: Location, limit: int | None = option("The most versions to show."), json: bool = JSON
 ) -> int:
     """Show the versions of a key: the current ones, then the rest, newest first."""
-    from concur.cli.terminal import print_json
 
     if limit is not None:
         whole("--limit", limit, 1, 2**31)
-    with _open(directory) as db:
-        found = db.namespace(namespace).history(key, limit)
+    with _open(at.directory) as db:
+        found = db.namespace(at.namespace).history(at.key, limit)
     rows, versions = [], []
     for each in found:
         version = each.version
@@ -191,22 +196,21 @@ def history(
         shown = _text(each.value[:SHOWN_BYTES_MAX]) + "..." * (len(each.value) > SHOWN_BYTES_MAX)
         rows.append((*_origin(version), state, "(deleted)" if version.tombstone else shown))
     if json:
-        print_json({"key": key, "versions": versions})
+        print_json({"key": at.key, "versions": versions})
     elif rows:
         _print_table((*ORIGIN, "state", "value"), rows)
     else:
-        print(f"concur: key {key!r} has no versions", file=sys.stderr)
+        warn(f"key {at.key!r} has no versions")
     return int(not rows)
 
 
 def lost(
-    directory: Directory,
-    prefix: Annotated[str, typer.Argument(help="The start of the keys.", show_default=False)] = "",
-    namespace: Namespace = "",
-    json: Json = False,
+    directory: Path = DIRECTORY,
+    prefix: str = argument("The start of the keys.", default=""),
+    namespace: str = NAMESPACE,
+    json: bool = JSON,
 ) -> None:
     """List the writes that lost a conflict, the latest first. `history` shows their values."""
-    from concur.cli.terminal import print_json
 
     with _open(directory) as db:
         found = db.namespace(namespace).lost_writes(prefix)
@@ -219,12 +223,8 @@ def lost(
         print("no lost writes")
 
 
-def status(directory: Directory, json: Json = False) -> int:
+def status(directory: Path = DIRECTORY, json: bool = JSON) -> int:
     """Show a site's conflicts and its peers, with their state, lag and the bandit's estimates."""
-    import msgspec
-
-    from concur.cli.terminal import print_json
-    from concur.histories.formats import plain
 
     with _open(directory) as db:
         found = msgspec.to_builtins(db.status())
@@ -246,13 +246,13 @@ def status(directory: Directory, json: Json = False) -> int:
     own = ("this site", error), ("maintenance", found["maintenance_error"])
     for subject, problem in (*[(peer["address"], peer["problem"]) for peer in peers], *own):
         if problem:
-            print(plain(f"concur: {subject}: {problem}"), file=sys.stderr)
+            warn(f"{subject}: {problem}")
     return int(error is not None)
 
 
 def remove(
-    directory: Directory,
-    replica: Annotated[str, typer.Argument(help="The replica's id, from concur honu status.")],
+    directory: Path = DIRECTORY,
+    replica: str = argument("The replica's id, from concur honu status."),
 ) -> None:
     """Remove another replica for good, so that tombstones no longer wait for it."""
     with _open(directory, writes=True) as db:
@@ -261,8 +261,8 @@ def remove(
 
 
 def accept(
-    directory: Directory,
-    address: Annotated[str, typer.Argument(help="An address that the site has as a --peer.")],
+    directory: Path = DIRECTORY,
+    address: str = argument("An address that the site has as a --peer."),
 ) -> None:
     """Merge with the next site that answers at a peer's address, as after its disk was replaced."""
     with _open(directory, writes=True) as db:
@@ -270,7 +270,7 @@ def accept(
     print(f"the next site that answers at {address} will be accepted")
 
 
-def rejoin(directory: Directory) -> None:
+def rejoin(directory: Path = DIRECTORY) -> None:
     """Make a removed site a new member, which hands over its unreplicated writes."""
     with _open(directory, writes=True) as db:
         db.rejoin()
@@ -279,12 +279,11 @@ def rejoin(directory: Directory) -> None:
 
 
 def backup(
-    directory: Directory,
-    destination: Annotated[Path, typer.Argument(help="A new or empty directory for the backup.")],
-    json: Json = False,
+    directory: Path = DIRECTORY,
+    destination: Path = argument("A new or empty directory for the backup."),
+    json: bool = JSON,
 ) -> None:
     """Copy a consistent state of a database, even while it is open. The copy opens as a site."""
-    from concur.cli.terminal import print_json
 
     path = os.fsencode(destination.absolute())
     with _open(directory) as db:
@@ -303,13 +302,6 @@ def _open(
     return opened(directory, writes, creates)
 
 
-def _parse_ticket(ticket: str | None, timeout_s: float) -> "Ticket | None":
-    from concur.honu import Ticket
-
-    between("--timeout", timeout_s, 0, 86_400)
-    return None if ticket is None else Ticket.decode(ticket)
-
-
 def _is_crdt(value: bytes) -> bool:
     from concur import crdts
 
@@ -325,7 +317,6 @@ def _origin(version: "Version") -> tuple[object, ...]:
 
 
 def _json_version(version: "Version") -> dict[str, object]:
-    import msgspec
 
     fields: dict[str, object] = msgspec.to_builtins(msgspec.structs.asdict(version))
     return fields
@@ -346,7 +337,6 @@ def _read_value(file: Path) -> bytes:
 
 def _text(value: bytes) -> str:
     """Return `value` as one line of text that cannot control a terminal."""
-    from concur.histories.formats import plain
 
     return plain(value.decode(errors="backslashreplace"))
 
@@ -359,7 +349,6 @@ def _json_value(value: bytes | None) -> dict[str, str | None]:
 
 
 def _print_ticket(ticket: str, json: bool) -> None:
-    from concur.cli.terminal import print_json
 
     if json:
         print_json({"ticket": ticket})
@@ -369,12 +358,8 @@ def _print_ticket(ticket: str, json: bool) -> None:
 
 def _print_table(titles: Iterable[str], rows: Iterable[Iterable[object]]) -> None:
     """Print aligned columns, and never shorten a cell: ids must stay whole to be copied."""
-    from concur.histories.formats import plain
 
     def text(cell: object) -> str:
         return "-" if cell is None else f"{cell:.2f}" if type(cell) is float else plain(str(cell))
 
-    lines = [[text(cell) for cell in row] for row in (titles, *rows)]
-    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    for line in lines:
-        print("  ".join(map(str.ljust, line, widths)).rstrip())
+    print(*aligned([[text(cell) for cell in row] for row in (titles, *rows)]), sep="\n")

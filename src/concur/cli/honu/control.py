@@ -1,13 +1,13 @@
 """Open a database for one command, beside any process that has it open."""
 
 import signal
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import typer
 
+from concur.cli.terminal import UNDECIDED, warn
 from concur.errors import BadInput, ConcurError
 from concur.honu import Database, TicketTimeout
 from concur.honu.access import T
@@ -18,8 +18,6 @@ from concur.honu.sharing.channel import FOLDER as FOLDER
 from concur.honu.sharing.channel import Rank
 from concur.honu.sharing.guest import Unanswered
 from concur.honu.sharing.handle import Handle
-
-UNDECIDED = 3
 
 
 @contextmanager
@@ -37,9 +35,9 @@ def opened(path: Path, writes: bool = False, creates: bool = False) -> Iterator[
         with Database(handle, wanted.policies) as db:
             yield db
         if is_new:
-            print(f"concur: created a new database in {str(path)!r}", file=sys.stderr)
+            warn(f"created a new database in {str(path)!r}")
     except (TicketTimeout, Unanswered) as error:
-        print(f"concur: {error}", file=sys.stderr)
+        warn(str(error))
         raise typer.Exit(UNDECIDED) from None
     except ConcurError as error:
         raise BadInput(str(error)) from None

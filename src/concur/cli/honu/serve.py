@@ -4,14 +4,12 @@ import logging
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Annotated, Any
-
-import typer
 
 from concur._internal.loggers import log_to_stderr
-from concur.cli.options import OUTPUT
+from concur.cli.declarations import OUTPUT, Options, Panel, argument
 from concur.errors import BadInput
 
+COMMON = ("listen", "peers", "name", "tls")
 EXAMPLES = """Examples:
 
 concur honu serve paris --name paris --listen 127.0.0.1:7201
@@ -23,98 +21,65 @@ concur honu serve laptop --peer 127.0.0.1:7201
 concur honu serve data --listen 0.0.0.0:7201 --advertise lima.example.com:7201 --peer \
 paris.example.com:7201 --tls lima.pem lima.key ca.pem"""
 
-STORE = "Database"
-REPLICATION = "Replication"
+STORE, REPLICATION = Panel("Database"), Panel("Replication")
 
 
-def _option(text: str, metavar: str, *names: str, panel: str = REPLICATION) -> Any:
-    return typer.Option(*names, help=text, metavar=metavar, rich_help_panel=panel)
+class Site(Options):
+    """The options that go to `honu.open` unchanged."""
+
+    listen: str | None = REPLICATION.option(
+        "Where to accept peers. Port 0 picks one. Without it, only dial.", "HOST:PORT"
+    )
+    peers: list[str] | None = REPLICATION.option(
+        "Another site; repeatable. One is enough to learn all.", "HOST:PORT", flag="--peer"
+    )
+    advertise: str | None = REPLICATION.option(
+        "Where peers reach this site. Default: --listen.", "HOST:PORT"
+    )
+    cluster: str | None = REPLICATION.option(
+        "Only sites with the same cluster name connect.", "NAME"
+    )
+    tls: tuple[Path, Path, Path] | None = REPLICATION.option(
+        "PEM files for mutual TLS.", "CERT KEY CA"
+    )
+    insecure: bool = REPLICATION.switch("Allow addresses beyond loopback without --tls.")
+    interval_s: float | None = REPLICATION.option(
+        "The pause between exchanges. Default: 0.125.", "SECONDS", flag="--interval"
+    )
+    strategy: str | None = REPLICATION.option(
+        "thompson (the default), uniform, epsilon-greedy, annealing or ucb.", "NAME"
+    )
+    reward: str | None = REPLICATION.option("paper (the default) or priced.", "NAME")
+    name: str | None = STORE.option("The site's name, or its region.", "NAME")
+    engine: str | None = STORE.option("sqlite (the default), lmdb, rocksdb or leveldb.", "NAME")
+    shared: bool = STORE.switch(
+        "Replicate for applications that open the database with shared=True."
+    )
+    reconfigure: bool = STORE.switch(
+        "Replace the stored --name, --cluster or policies, or accept a moved directory."
+    )
 
 
 def serve(
-    directory: Annotated[
-        Path, typer.Argument(help="The database's directory. A missing one is created.")
-    ],
-    listen: Annotated[
-        str | None,
-        _option("Where to accept peers. Port 0 picks one. Without it, only dial.", "HOST:PORT"),
-    ] = None,
-    peer: Annotated[
-        list[str] | None,
-        _option("Another site; repeatable. One is enough to learn all.", "HOST:PORT"),
-    ] = None,
-    advertise: Annotated[
-        str | None, _option("Where peers reach this site. Default: --listen.", "HOST:PORT")
-    ] = None,
-    cluster: Annotated[
-        str | None, _option("Only sites with the same cluster name connect.", "NAME")
-    ] = None,
-    tls: Annotated[
-        tuple[Path, Path, Path] | None, _option("PEM files for mutual TLS.", "CERT KEY CA")
-    ] = None,
-    insecure: Annotated[
-        bool,
-        typer.Option(
-            "--insecure",
-            help="Allow addresses beyond loopback without --tls.",
-            rich_help_panel=REPLICATION,
-        ),
-    ] = False,
-    interval: Annotated[
-        float | None, _option("The pause between exchanges. Default: 0.125.", "SECONDS")
-    ] = None,
-    strategy: Annotated[
-        str | None,
-        _option("thompson (the default), uniform, epsilon-greedy, annealing or ucb.", "NAME"),
-    ] = None,
-    reward: Annotated[str | None, _option("paper (the default) or priced.", "NAME")] = None,
-    name: Annotated[
-        str | None,
-        _option("The site's name, or its region.", "NAME", "--name", panel=STORE),
-    ] = None,
-    engine: Annotated[
-        str | None, _option("sqlite (the default), lmdb, rocksdb or leveldb.", "NAME", panel=STORE)
-    ] = None,
-    prefix: Annotated[
-        list[str] | None,
-        _option("Hold only the keys with this prefix; repeatable.", "TEXT", panel=STORE),
-    ] = None,
-    siblings: Annotated[
-        list[str] | None,
-        _option("Keep concurrent values under this prefix; repeatable.", "PREFIX", panel=STORE),
-    ] = None,
-    clock: Annotated[
-        list[str] | None,
-        _option(
-            "Order concurrent writes under this prefix by time; repeatable.", "PREFIX", panel=STORE
-        ),
-    ] = None,
-    shared: Annotated[
-        bool,
-        typer.Option(
-            "--shared",
-            help="Replicate for applications that open the database with shared=True.",
-            rich_help_panel=STORE,
-        ),
-    ] = False,
-    reconfigure: Annotated[
-        bool,
-        typer.Option(
-            "--reconfigure",
-            help="Replace the stored --name, --cluster or policies, or accept a moved directory.",
-            rich_help_panel=STORE,
-        ),
-    ] = False,
-    verbose: Annotated[
-        bool,
-        typer.Option("--verbose", "-v", help="Log links and members too.", rich_help_panel=OUTPUT),
-    ] = False,
+    directory: Path = argument("The database's directory. A missing one is created."),
+    *,
+    site: Site,
+    prefix: list[str] | None = STORE.option(
+        "Hold only the keys with this prefix; repeatable.", "TEXT"
+    ),
+    siblings: list[str] | None = STORE.option(
+        "Keep concurrent values under this prefix; repeatable.", "PREFIX"
+    ),
+    clock: list[str] | None = STORE.option(
+        "Order concurrent writes under this prefix by time; repeatable.", "PREFIX"
+    ),
+    verbose: bool = OUTPUT.switch("Log links and members too.", flag="--verbose -v"),
 ) -> None:
     """Replicate a database until Ctrl-C or SIGTERM."""
     from concur import honu
     from concur.honu.sharing.channel import request_folder
 
-    if listen is None and not peer:
+    if site.listen is None and not site.peers:
         raise BadInput("expected --listen, --peer or both")
     if both := {*(siblings or ())} & {*(clock or ())}:
         raise BadInput(f"prefix {min(both)!r}: expected either --siblings or --clock")
@@ -123,17 +88,17 @@ def serve(
     logging.getLogger("concur.honu").setLevel(logging.INFO if verbose else logging.WARNING)
     try:
         db = honu.open(
-            directory, name=name, engine=engine, reconfigure=reconfigure,
+            directory,
             prefixes=[*prefix] if prefix else None,
-            conflicts=conflicts or None, shared=shared,
-            listen=listen, peers=peer, advertise=advertise, cluster=cluster, tls=tls,
-            insecure=insecure, interval_s=interval, strategy=strategy, reward=reward,
-        )  # fmt: skip
+            conflicts=conflicts or None,
+            **vars(site),
+        )
     except (BadInput, honu.StorageError) as error:
         raise BadInput(str(error).replace("reconfigure=True", "--reconfigure")) from None
     with db, suppress(KeyboardInterrupt, SystemExit):
         request_folder(Path(db.status().path))  # for commands in other containers
-        doing = f"listening at {db.address}" if listen else f"dialling {', '.join(peer or ())}"
+        peers = ", ".join(site.peers or ())
+        doing = f"listening at {db.address}" if site.listen else f"dialling {peers}"
         print(f"replica {db.replica} is {doing}", flush=True)
         while True:
             time.sleep(1)

@@ -1,23 +1,56 @@
 """`concur verify`: model-check a protocol from the command line."""
 
-import sys
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Any
 
 import typer
 
-from concur._internal.output import check_target, write_whole
-from concur._internal.text import shell_command
-from concur.cli.options import RUN, WORLD, Json, Panel, Seed, Settings, seeds_of, with_settings
-from concur.cli.terminal import err, ticking
-from concur.cli.verify.progress import Search, search_many
+from concur._internal.output import check_target as check_target
+from concur._internal.output import write_whole
+from concur._internal.text import shell_command as shell_command
+from concur.cli.declarations import OUTPUT as OUTPUT
+from concur.cli.declarations import Options, Panel, argument
+from concur.cli.declarations import option as option
+from concur.cli.declarations import switch as switch
+from concur.cli.options import (
+    JSON,
+    RUN,
+    SEED,
+    SETTINGS,
+    WORLD,
+    check_outputs,
+    opening_command,
+    reject,
+    seeds_of,
+    with_settings,
+)
+from concur.cli.options import MACHINE as MACHINE
+from concur.cli.options import NODE as NODE
+from concur.cli.options import ONE_WAY as ONE_WAY
+from concur.cli.options import PLACEMENT as PLACEMENT
+from concur.cli.options import Conditions as Conditions
+from concur.cli.options import Pool as Pool
+from concur.cli.options import Simulated as Simulated
+from concur.cli.terminal import COLOURS as COLOURS
+from concur.cli.terminal import INTERRUPTED, err, ticking, warn
+from concur.cli.terminal import OUTCOMES as OUTCOMES
+from concur.cli.terminal import STATUSES as STATUSES
+from concur.cli.terminal import UNDECIDED as UNDECIDED
+from concur.cli.terminal import Advance as Advance
+from concur.cli.terminal import aligned as aligned
+from concur.cli.terminal import is_terminal as is_terminal
+from concur.cli.terminal import out as out
+from concur.cli.terminal import print_figures as print_figures
+from concur.cli.terminal import print_json as print_json
+from concur.cli.terminal import printable as printable
+from concur.cli.terminal import progress as progress
+from concur.cli.terminal import say as say
+from concur.cli.terminal import show as show
 from concur.cli.verify.report import Report, print_report, readable
 from concur.errors import BadInput
 
-if TYPE_CHECKING:
-    from concur.verify.counterexamples.counterexample import Counterexample
-
+COMMON = ("budget_s", "faults", "timeouts", "replicas", "commands", "settings", "save", "json")
 EXAMPLES = """Examples:
 
 concur verify raft
@@ -36,192 +69,161 @@ concur verify unreplicated --commands "put x a, get x; get x" --timeouts retry=1
 
 concur verify raft --strategy breadth-first --save why.json --diagram why.svg"""
 
-INTERRUPTED = 130
 ON_VIOLATION = Panel("On a violation")
 WALKS_FIRST = "walks-first"
 WALKS = ("walks", "priorities")
 EXHAUSTIVE = ("breadth-first", "depth-first", "deepening")
 
-BOUNDS = (
-    "replicas", "clients", "commands", "machine", "spares", "order", "prologue", "faults",
-    "timeouts", "ticks", "clock", "skew", "turns", "copies",
-)  # fmt: skip
-"""Options that define the runs to explore."""
-SINGLE_SEARCH = ("liveness", "strategy", "reductions", "processes", "fingerprints")
-"""Options that configure one search, and so exclude growing bounds."""
 
 STATUS = {"holds": 0, "violated": 1, "unknown": 3}
 
 
+class Bounds(Options):
+    """Options that define the runs to explore."""
+
+    replicas: int = WORLD.option("Number of replicas.", default=3)
+    clients: int | None = WORLD.option(
+        "Number of clients. Default: 2, or one for each script in --commands."
+    )
+    commands: str = WORLD.option(
+        "Total number of commands (puts and gets on one key, assigned round-robin), or one "
+        "script for each client, as in 'put x a, get x; get x'.",
+        "COUNT|SCRIPT",
+        default="2",
+    )
+    machine: str = WORLD.option(
+        "The state machine: kv, register, counter, lock, queue, transactions or "
+        "package.module:Class. Default: kv, or the one that the protocol serves.",
+        "NAME",
+        default="",
+    )
+    spares: int = WORLD.option("Extra replicas that a membership change may add.", default=0)
+    order: list[str] | None = WORLD.option(
+        "An admin command that an operator issues at any time: members=r1,r2,r4 or leader=r2. "
+        "Repeat it for a sequence.",
+        "ORDER",
+    )
+    prologue: list[str] | None = WORLD.option(
+        "An event that precedes the search and does not count against the bounds: a label from "
+        "a trace, such as 'r1 timer election', or quiet to deliver all messages. Repeat it "
+        "for a sequence.",
+        "EVENT",
+    )
+    faults: str = WORLD.option(
+        "How often each fault may occur in a run: crash=1 (a replica stops, and may restart at "
+        "any time), wipe=1 (it also loses its disk), duplicate=1 (one message), duplicate=any "
+        "(unlimited), duplicate=servers (unlimited between servers), jump=1 (a wall clock is "
+        "set back), stall=1 (a node that writes behind goes on before its sync). "
+        "Loss and partitions are always covered, because any message may be delayed "
+        "forever; loss=2 makes up to two losses explicit events, which is slower and finds "
+        "nothing more.",
+        "FAULTS",
+        default="none",
+    )
+    timeouts: str = WORLD.option(
+        "How many timers may fire in a run. Limits by name (election=2,retry=1) or by name and "
+        "node (election@r1=1) disable all other timers.",
+        "COUNT|TIMERS",
+        default="2",
+    )
+    ticks: int = WORLD.option("How often time may pass without a timer firing.", default=0)
+    clock: int = WORLD.option("Largest wall-clock reading, in one-second ticks.", default=0)
+    skew: int | None = WORLD.option(
+        "Largest wall-clock error, in ticks. Default: clocks are independent."
+    )
+    turns: bool = WORLD.switch("Make the end of a turn a separate event, so that batches form.")
+    copies: int = WORLD.option(
+        "Copies of a message that may be in flight (1, 3, 7, ...). Others are lost.", default=3
+    )
+
+    def arguments(self) -> dict[str, Any]:
+        """Return the keyword arguments of `scenario_of`."""
+        found = dict(vars(self), prologue=tuple(self.prologue or ()))
+        found["orders"] = tuple(found.pop("order") or ())
+        for name in ("ticks", "clock", "skew", "copies"):
+            found[f"{name}_max"] = found.pop(name)
+        return found
+
+
+class SingleSearch(Options):
+    """Options that configure one search, and so exclude growing bounds."""
+
+    liveness: bool = RUN.switch(
+        "Also check that, from every state, all commands are answered once faults stop and "
+        "messages are fast. The result lists its assumptions."
+    )
+    strategy: str | None = RUN.option(
+        "walks-first (random walks for a tenth of the time, then breadth-first), walks, "
+        "priorities (PCTCP: walks with a known probability of finding a bug of a given depth), "
+        "breadth-first (shortest trace), depth-first or deepening. Default: walks-first, or "
+        "breadth-first with --liveness.",
+        "NAME",
+    )
+    reductions: str | None = RUN.option(
+        "State-space reductions for a breadth-first search: all (the default), none, or some "
+        "of dead-messages, dominated-states, sleep-sets, symmetry and saturation.",
+        "all|none|NAME,...",
+    )
+    processes: int = RUN.option(
+        "Number of search processes, or -1 for one per core. Several processes use no "
+        "reductions, so they suit state spaces that reductions do not shrink.",
+        default=1,
+    )
+    fingerprints: bool = RUN.switch("At the memory limit, continue with 16 bytes for each state.")
+
+    def check(self, method: str, outputs: dict[str, Any]) -> None:
+        """Raise BadInput if the options conflict with each other, or with `outputs`.
+
+        For liveness every state is a starting point, so none may be skipped. Its trace continues
+        after faults stop, which a `Counterexample` cannot represent.
+        """
+        scaled = {"--processes": self.processes != 1, "--fingerprints": self.fingerprints}
+        if self.reductions == "all" and (any(scaled.values()) or method in WALKS):
+            raise BadInput("--reductions all: conflicts with walks, --processes and --fingerprints")
+        if self.liveness and method not in EXHAUSTIVE:
+            raise BadInput(f"--strategy {method}: --liveness needs one of {', '.join(EXHAUSTIVE)}")
+        if self.liveness:
+            reduced = {"--reductions": self.reductions not in (None, "none")}
+            reject(reduced | scaled | outputs, "cannot be combined with --liveness")
+
+
 def verify(
     context: typer.Context,
-    protocol: Annotated[
-        str,
-        typer.Argument(
-            metavar="PROTOCOL",
-            help="A name from concur list, package.module:Class or file.py:Class. Parameters may "
-            "follow, as in raft:pre_vote=false.",
-        ),
-    ],
-    replicas: Annotated[int, WORLD.option("Number of replicas.")] = 3,
-    clients: Annotated[
-        int | None,
-        WORLD.option("Number of clients. Default: 2, or one for each script in --commands."),
-    ] = None,
-    commands: Annotated[
-        str,
-        WORLD.option(
-            "Total number of commands (puts and gets on one key, assigned round-robin), or one "
-            "script for each client, as in 'put x a, get x; get x'.",
-            "COUNT|SCRIPT",
-        ),
-    ] = "2",
-    machine: Annotated[
-        str,
-        WORLD.option(
-            "The state machine: kv, register, counter, lock, queue, transactions or "
-            "package.module:Class. Default: kv, or the one that the protocol serves.",
-            "NAME",
-        ),
-    ] = "",
-    settings: Settings = None,
-    spares: Annotated[int, WORLD.option("Extra replicas that a membership change may add.")] = 0,
-    order: Annotated[
-        list[str] | None,
-        WORLD.option(
-            "An admin command that an operator issues at any time: members=r1,r2,r4 or leader=r2. "
-            "Repeat it for a sequence.",
-            "ORDER",
-        ),
-    ] = None,
-    prologue: Annotated[
-        list[str] | None,
-        WORLD.option(
-            "An event that precedes the search and does not count against the bounds: a label from "
-            "a trace, such as 'r1 timer election', or quiet to deliver all messages. Repeat it "
-            "for a sequence.",
-            "EVENT",
-        ),
-    ] = None,
-    faults: Annotated[
-        str,
-        WORLD.option(
-            "How often each fault may occur in a run: crash=1 (a replica stops, and may restart at "
-            "any time), wipe=1 (it also loses its disk), duplicate=1 (one message), duplicate=any "
-            "(unlimited), duplicate=servers (unlimited between servers), jump=1 (a wall clock is "
-            "set back), stall=1 (a node that writes behind goes on before its sync). "
-            "Loss and partitions are always covered, because any message may be delayed "
-            "forever; loss=2 makes up to two losses explicit events, which is slower and finds "
-            "nothing more.",
-            "FAULTS",
-        ),
-    ] = "none",
-    timeouts: Annotated[
-        str,
-        WORLD.option(
-            "How many timers may fire in a run. Limits by name (election=2,retry=1) or by name and "
-            "node (election@r1=1) disable all other timers.",
-            "COUNT|TIMERS",
-        ),
-    ] = "2",
-    ticks: Annotated[int, WORLD.option("How often time may pass without a timer firing.")] = 0,
-    clock: Annotated[int, WORLD.option("Largest wall-clock reading, in one-second ticks.")] = 0,
-    skew: Annotated[
-        int | None,
-        WORLD.option("Largest wall-clock error, in ticks. Default: clocks are independent."),
-    ] = None,
-    turns: Annotated[
-        bool,
-        WORLD.option(
-            "Make the end of a turn a separate event, so that batches form.", flag="--turns"
-        ),
-    ] = False,
-    copies: Annotated[
-        int,
-        WORLD.option("Copies of a message that may be in flight (1, 3, 7, ...). Others are lost."),
-    ] = 3,
-    grow: Annotated[
-        bool | None,
-        RUN.option(
-            "Increase replicas, commands, timeouts and crashes step by step, except those given, "
-            "and report the largest bounds exhausted. --no-grow makes one search, even if no "
-            "bound is given.",
-            flag="--grow/--no-grow",
-        ),
-    ] = None,
-    liveness: Annotated[
-        bool,
-        RUN.option(
-            "Also check that, from every state, all commands are answered once faults stop and "
-            "messages are fast. The result lists its assumptions.",
-            flag="--liveness",
-        ),
-    ] = False,
-    strategy: Annotated[
-        str | None,
-        RUN.option(
-            "walks-first (random walks for a tenth of the time, then breadth-first), walks, "
-            "priorities (PCTCP: walks with a known probability of finding a bug of a given depth), "
-            "breadth-first (shortest trace), depth-first or deepening. Default: walks-first, or "
-            "breadth-first with --liveness.",
-            "NAME",
-        ),
-    ] = None,
-    reductions: Annotated[
-        str | None,
-        RUN.option(
-            "State-space reductions for a breadth-first search: all (the default), none, or some "
-            "of dead-messages, dominated-states, sleep-sets, symmetry and saturation.",
-            "all|none|NAME,...",
-        ),
-    ] = None,
-    processes: Annotated[
-        int,
-        RUN.option(
-            "Number of search processes, or -1 for one per core. Several processes use no "
-            "reductions, so they suit state spaces that reductions do not shrink."
-        ),
-    ] = 1,
-    fingerprints: Annotated[
-        bool,
-        RUN.option(
-            "At the memory limit, continue with 16 bytes for each state.", flag="--fingerprints"
-        ),
-    ] = False,
-    budget_s: Annotated[float, RUN.option("Time limit of the search, in seconds.")] = 60.0,
-    max_states: Annotated[
-        int | None, RUN.option("Limit on distinct states. Default: none.")
-    ] = None,
-    max_memory: Annotated[
-        str | None,
-        RUN.option(
-            "Memory limit for all processes together, as in 500MB or 2GB. Default: three quarters "
-            "of this machine's memory.",
-            "SIZE",
-        ),
-    ] = None,
-    seed: Seed = None,
-    minimise: Annotated[
-        bool,
-        ON_VIOLATION.option(
-            "Remove unnecessary events, then try fewer replicas, clients and commands."
-        ),
-    ] = True,
-    transcript: Annotated[
-        bool, ON_VIOLATION.option("Print each node's effects at each event.", flag="--transcript")
-    ] = False,
-    diagram: Annotated[
-        Path | None,
-        ON_VIOLATION.option("Draw the trace as a space-time diagram, .svg or .html.", "FILE"),
-    ] = None,
-    save: Annotated[
-        Path | None, ON_VIOLATION.option("Save the counterexample for concur replay.", "FILE")
-    ] = None,
-    regression_test: Annotated[
-        Path | None,
-        ON_VIOLATION.option("Write a pytest file that replays the counterexample.", "FILE"),
-    ] = None,
-    json: Json = False,
+    protocol: str = argument(
+        "A name from concur list, package.module:Class or file.py:Class. Parameters may "
+        "follow, as in raft:pre_vote=false.",
+        "PROTOCOL",
+    ),
+    *,
+    bounds: Bounds,
+    settings: list[str] | None = SETTINGS,
+    grow: bool | None = RUN.option(
+        "Increase replicas, commands, timeouts and crashes step by step, except those given, "
+        "and report the largest bounds exhausted. --no-grow makes one search, even if no "
+        "bound is given.",
+        flag="--grow/--no-grow",
+    ),
+    how: SingleSearch,
+    budget_s: float = RUN.option("Time limit of the search, in seconds.", default=60.0),
+    max_states: int | None = RUN.option("Limit on distinct states. Default: none."),
+    max_memory: str | None = RUN.option(
+        "Memory limit for all processes together, as in 500MB or 2GB. Default: three quarters "
+        "of this machine's memory.",
+        "SIZE",
+    ),
+    seed: int | None = SEED,
+    minimise: bool = ON_VIOLATION.option(
+        "Remove unnecessary events, then try fewer replicas, clients and commands.", default=True
+    ),
+    transcript: bool = ON_VIOLATION.switch("Print each node's effects at each event."),
+    diagram: Path | None = ON_VIOLATION.option(
+        "Draw the trace as a space-time diagram, .svg or .html."
+    ),
+    save: Path | None = ON_VIOLATION.option("Save the counterexample for concur replay."),
+    regression_test: Path | None = ON_VIOLATION.option(
+        "Write a pytest file that replays the counterexample."
+    ),
+    json: bool = JSON,
 ) -> int:
     """Explore every order of messages, timeouts and faults, within bounds.
 
@@ -242,64 +244,30 @@ def verify(
     from msgspec.structs import replace
 
     from concur.cli.verify.options import budget_of, reductions_of, scenario_of, strategy_of
+    from concur.cli.verify.progress import Search, search_many
     from concur.protocols import as_protocol
     from concur.verify.exercising import run_exercises
     from concur.verify.growth import grow as grow_bounds
 
-    given = [name for name in (*BOUNDS, *SINGLE_SEARCH) if _was_typed(context, name)]
-    if grow and (conflicting := [name for name in given if name in SINGLE_SEARCH]):
+    given = [name for name in vars(bounds) | vars(how) if _was_typed(context, name)]
+    if grow and (conflicting := [name for name in given if name in vars(how)]):
         raise BadInput(f"--{conflicting[0]}: cannot be combined with --grow")
     number = seeds_of(seed, None)[0]
-    method = strategy_of(strategy or (EXHAUSTIVE[0] if liveness else WALKS_FIRST))
-    budget = budget_of(budget_s, max_states, max_memory, processes)
-    files = _targets(diagram, save, regression_test)
-    reducing = reductions_of(reductions)
-    if reductions == "all" and (processes != 1 or fingerprints or method in WALKS):
-        raise BadInput("--reductions all: conflicts with walks, --processes and --fingerprints")
-    if liveness:
-        conflicts = {
-            "--transcript": transcript,
-            "--reductions": reductions not in (None, "none"),
-            "--processes": processes != 1,
-            "--fingerprints": fingerprints,
-        }
-        _check_liveness(method, [*(what for what, given in conflicts.items() if given), *files])
+    method = strategy_of(how.strategy or (EXHAUSTIVE[0] if how.liveness else WALKS_FIRST))
+    budget = budget_of(budget_s, max_states, max_memory, how.processes)
+    outputs = {"diagram": diagram, "counterexample": save, "regression test": regression_test}
+    files = check_outputs(outputs)
+    if diagram is not None and diagram.suffix not in (".svg", ".html"):
+        raise BadInput(f"diagram {diagram}: expected a name that ends in .svg or .html")
+    reducing = reductions_of(how.reductions)
+    how.check(method, {"--transcript": transcript, **files})
     one = as_protocol(protocol)
     if regression_test is not None and type(one).__module__.endswith(".py"):
         raise BadInput(
             f"--regression-test: a test cannot import {protocol}, expected package.module:Class"
         )
     with_settings([one], settings)
-    scenario = scenario_of(
-        one,
-        replicas=replicas,
-        clients=clients,
-        commands=commands,
-        machine=machine,
-        faults=faults,
-        timeouts=timeouts,
-        ticks_max=ticks,
-        clock_max=clock,
-        skew_max=skew,
-        turns=turns,
-        copies_max=copies,
-        spares=spares,
-        orders=tuple(order or ()),
-        prologue=tuple(prologue or ()),
-    )
-    search = Search(scenario)
-    if liveness:
-        query = partial(search.responds, method, budget)
-    else:
-        query = partial(
-            search.holds,
-            strategy=method,
-            budget=budget,
-            seed=number,
-            reductions=reducing,
-            processes=processes,
-            fingerprints=fingerprints,
-        )
+    scenario = scenario_of(one, **bounds.arguments())
     if grow:
         growth = search_many(partial(grow_bounds, scenario, budget, fixed=given), number)
         report = Report(growth.result.scenario, growth.result.found, number, growth)
@@ -307,10 +275,18 @@ def verify(
         base = replace(scenario, protocol=one, timed=True)
         done = search_many(partial(run_exercises, base, budget), number)
         report = Report(done.result.scenario, done.result.found, number, exercised=done)
+    elif how.liveness:
+        search = Search(scenario)
+        found = search.run(partial(search.responds, method, budget))
+        report = Report(scenario, found, number, response=search.response)
     else:
-        report = Report(scenario, search.run(query), number)
-        report.response = search.response
-    if report.found.verdict == "violated" and not liveness:
+        search, chosen = (
+            Search(scenario),
+            how.given() | {"strategy": method, "reductions": reducing},
+        )
+        found = search.run(partial(search.holds, budget=budget, seed=number, **chosen))
+        report = Report(scenario, found, number)
+    if report.found.verdict == "violated" and not how.liveness:
         _explain(report, minimise=minimise, transcript=transcript or json)
     print_report(report, json=json)
     _write(report, files)
@@ -320,33 +296,6 @@ def verify(
 def _was_typed(context: typer.Context, option: str) -> bool:
     source = context.get_parameter_source(option)
     return source is not None and source.name != "DEFAULT"
-
-
-def _targets(
-    diagram: Path | None, save: Path | None, regression_test: Path | None
-) -> dict[str, Path]:
-    """Return the output files by kind, checking before the search that they can be written."""
-    named = {"diagram": diagram, "counterexample": save, "regression test": regression_test}
-    files = {what: path for what, path in named.items() if path is not None}
-    for at, (what, path) in enumerate(files.items()):
-        check_target(what, path)
-        if path.resolve() in [other.resolve() for other in list(files.values())[:at]]:
-            raise BadInput(f"{what} {path}: is given for two outputs, expected another file")
-    if diagram is not None and diagram.suffix not in (".svg", ".html"):
-        raise BadInput(f"diagram {diagram}: expected a name that ends in .svg or .html")
-    return files
-
-
-def _check_liveness(method: str, wanted: list[str]) -> None:
-    """Reject options that conflict with --liveness.
-
-    Every state is a starting point, so none may be skipped. A liveness trace continues after faults
-    stop, which a `Counterexample` cannot represent.
-    """
-    if method not in EXHAUSTIVE:
-        raise BadInput(f"--strategy {method}: --liveness needs one of {', '.join(EXHAUSTIVE)}")
-    if wanted:
-        raise BadInput(f"{wanted[0]}: cannot be combined with --liveness")
 
 
 # --- counterexamples ------------------------------------------------------------------------------
@@ -368,17 +317,17 @@ def _explain(report: Report, *, minimise: bool, transcript: bool) -> None:
                 report.transcript = report.example.transcript()
     except KeyboardInterrupt:
         report.interrupted = True
-        print("concur: stopped before the trace was explained", file=sys.stderr)
+        warn("stopped before the trace was explained")
 
 
 def _write(report: Report, files: dict[str, Path]) -> None:
-    example: Counterexample | None = report.example
+    example, protocol = report.example, report.scenario.protocol
     if example is not None and "counterexample" not in files:
-        explore = _command("explore", example, Path("why.json"))
+        explore = opening_command("explore", Path("why.json"), protocol)
         err().print(f"to watch it: add --save why.json, then run {explore}", soft_wrap=True)
     for what, path in files.items():
         if example is None:
-            print(f"concur: there is no counterexample, {path} is not written", file=sys.stderr)
+            warn(f"there is no counterexample, {path} is not written")
             continue
         again = ""
         try:
@@ -386,21 +335,14 @@ def _write(report: Report, files: dict[str, Path]) -> None:
                 example.diagram(path)
             elif what == "counterexample":
                 example.save(path)
-                again = f": {_command('replay', example, path)}"
+                again = f": {opening_command('replay', path, protocol)}"
             else:
                 write_whole(what, path, example.regression_test())
         except BadInput as error:  # the verdict still stands
-            print(f"concur: {error}; {path} is not written", file=sys.stderr)
+            warn(f"{error}; {path} is not written")
         else:
             if what == "counterexample":
-                err().print(f"to watch it: {_command('explore', example, path)}", soft_wrap=True)
+                err().print(
+                    f"to watch it: {opening_command('explore', path, protocol)}", soft_wrap=True
+                )
             err().print(f"wrote {path}{again}", soft_wrap=True)
-
-
-def _command(verb: str, example: "Counterexample", path: Path) -> str:
-    """Return the command that opens a saved counterexample."""
-    from concur.base import import_name
-
-    protocol = import_name(example.scenario.protocol)
-    own = ["--protocol", protocol] if ":" in protocol else []
-    return shell_command("concur", verb, path, *own)

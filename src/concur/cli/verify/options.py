@@ -2,13 +2,17 @@
 
 import os
 import re
-from typing import TYPE_CHECKING, Any, get_args
+from typing import Any, get_args
 
+from concur.base import Protocol
 from concur.errors import BadInput, between, whole
-
-if TYPE_CHECKING:
-    from concur.base import Protocol
-    from concur.verify import Budget, Scenario
+from concur.machines import machine as machine_named
+from concur.verify import Budget, Scenario
+from concur.verify.large.parallel import PROCESSES_MAX
+from concur.verify.nodes.script_text import parse_scripts, syntax_of
+from concur.verify.reductions.reduced import REDUCTIONS
+from concur.verify.verify import SearchStrategy
+from concur.workloads import default_machine
 
 BUDGET_S_MAX = 1e6
 STATES_MAX = 10**12
@@ -21,7 +25,7 @@ SIZE = re.compile(r"(\d{1,15}(?:\.\d{1,6})?)\s*([kmgt]?)(i?)b", re.ASCII | re.IG
 
 
 def scenario_of(
-    protocol: "Protocol",
+    protocol: Protocol,
     *,
     clients: int | None,
     commands: str,
@@ -29,13 +33,8 @@ def scenario_of(
     faults: str,
     timeouts: str,
     **bounds: Any,
-) -> "Scenario":
+) -> Scenario:
     """Return the scenario that the options describe. `bounds` go to `Scenario` unchanged."""
-    from concur.machines import machine as machine_named
-    from concur.verify import Scenario
-    from concur.verify.nodes.script_text import parse_scripts, syntax_of
-    from concur.workloads import default_machine
-
     state = machine_named(machine or default_machine(protocol))
     scripts = int(commands) if _is_number(commands) else parse_scripts(commands, state)
     if isinstance(scripts, int):
@@ -66,11 +65,8 @@ def scenario_of(
 
 def budget_of(
     budget_s: float, states_max: int | None, memory: str | None, processes: int = 1
-) -> "Budget":
+) -> Budget:
     """Return the budget of a search, with the memory divided among its processes."""
-    from concur.verify import Budget
-    from concur.verify.large.parallel import PROCESSES_MAX
-
     between("--budget-s", budget_s, 0.0, BUDGET_S_MAX)
     if states_max is not None:
         whole("--max-states", states_max, 1, STATES_MAX)
@@ -83,8 +79,6 @@ def budget_of(
 
 def strategy_of(text: str) -> Any:
     """Return the strategy named by `text`, in which hyphens may replace spaces."""
-    from concur.verify.verify import SearchStrategy
-
     strategies = {name.replace(" ", "-"): name for name in get_args(SearchStrategy)}
     if text.replace(" ", "-") not in strategies:
         raise BadInput(f"--strategy {text!r}: expected one of {', '.join(strategies)}")
@@ -97,8 +91,6 @@ def _is_number(text: str) -> bool:
 
 def reductions_of(text: str | None) -> Any:
     """Parse "all", "none" or a list of reductions, in which hyphens may replace spaces."""
-    from concur.verify.reductions.reduced import REDUCTIONS
-
     if text in (None, "all", "none"):
         return text or "all"
     known = {name.replace(" ", "-"): name for name in REDUCTIONS}
@@ -137,7 +129,7 @@ def _faults(text: str) -> tuple[str, bool]:
     return ",".join(f"{kind}={count}" for kind, count in counted.items()), late_is_lost
 
 
-def _check_timeouts(text: str, protocol: "Protocol") -> None:
+def _check_timeouts(text: str, protocol: Protocol) -> None:
     """Reject unknown timer names: such a timer would never fire, and "holds" would mislead."""
     if _is_number(text):
         return

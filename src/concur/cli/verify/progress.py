@@ -4,15 +4,18 @@ import re
 from collections.abc import Callable
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from concur._internal.plural import counted
-from concur.cli.terminal import ticking
+from concur.cli.terminal import (
+    ticking,
+)
 from concur.errors import BadInput
-
-if TYPE_CHECKING:
-    from concur.verify import Budget, Progress, Scenario, Verification
-    from concur.verify.liveness.response import Response
+from concur.verify import Budget, Progress, Scenario, Verification, verify_scenario
+from concur.verify.engine.answers import Impure
+from concur.verify.engine.interning import TooMany
+from concur.verify.liveness.response import Response, responds
+from concur.verify.reductions.permuted import Asymmetric
 
 OPTION_NAMES = {
     "timeouts_max": "--timeouts",
@@ -33,7 +36,7 @@ def search_many(searches: Callable[..., Found], seed: int) -> Found:
     numbers = count(1)
     with ticking("verifying") as show:
 
-        def check(scenario: "Scenario", **how: Any) -> "Verification":
+        def check(scenario: Scenario, **how: Any) -> Verification:
             search, number = Search(scenario), next(numbers)
             query = partial(search.holds, seed=seed, **how)
             return search.attempt(query, lambda text: show(f"search {number}, {text}"))
@@ -44,28 +47,24 @@ def search_many(searches: Callable[..., Found], seed: int) -> Found:
 class Search:
     """One search. It keeps its latest progress, in case it is stopped between two phases."""
 
-    def __init__(self, scenario: "Scenario") -> None:
+    def __init__(self, scenario: Scenario) -> None:
         self.scenario = scenario
         self.states = self.transitions = self.depth = 0
         self.seconds = 0.0
         self.phase = "none"
         self.response: Response | None = None
 
-    def run(self, query: "Callable[[Callable[[Progress], None]], Verification]") -> "Verification":
+    def run(self, query: Callable[[Callable[[Progress], None]], Verification]) -> Verification:
         """Run `query` with a progress line. `query` is called with a progress callback."""
         with ticking("verifying") as show:
             return self.attempt(query, show)
 
     def attempt(
         self,
-        query: "Callable[[Callable[[Progress], None]], Verification]",
+        query: Callable[[Callable[[Progress], None]], Verification],
         show: Callable[[str], None],
-    ) -> "Verification":
+    ) -> Verification:
         """Run `query`, passing progress lines to `show`. A limit or Ctrl-C gives "unknown"."""
-        from concur.verify.engine.answers import Impure
-        from concur.verify.engine.interning import TooMany
-        from concur.verify.reductions.permuted import Asymmetric
-
         try:
             return query(partial(self.record, show))
         except BadInput as error:
@@ -84,18 +83,13 @@ class Search:
         except KeyboardInterrupt:
             return self.unfinished("interrupted")
 
-    def holds(self, progress: "Callable[[Progress], None]", **how: Any) -> "Verification":
+    def holds(self, progress: Callable[[Progress], None], **how: Any) -> Verification:
         """Call `verify_scenario` with the options in `how`."""
-        from concur.verify import verify_scenario
-
         return verify_scenario(self.scenario, progress=progress, **how)
 
     def responds(
-        self, strategy: Any, budget: "Budget", progress: "Callable[[Progress], None]"
-    ) -> "Verification":
-        from concur.verify import Verification
-        from concur.verify.liveness.response import responds
-
+        self, strategy: Any, budget: Budget, progress: Callable[[Progress], None]
+    ) -> Verification:
         found = self.response = responds(
             self.scenario, strategy=strategy, budget=budget, progress=progress
         )
@@ -116,7 +110,7 @@ class Search:
             stopped_by=found.stopped_by,
         )
 
-    def record(self, show: Callable[[str], None], so_far: "Progress") -> None:
+    def record(self, show: Callable[[str], None], so_far: Progress) -> None:
         self.states, self.transitions = so_far.states, so_far.transitions
         self.depth, self.seconds, self.phase = so_far.depth, so_far.seconds, so_far.phase
         show(
@@ -124,10 +118,8 @@ class Search:
             f"queue {so_far.queue:,}, depth {so_far.depth}, {so_far.seconds:.0f} s"
         )
 
-    def unfinished(self, stopped_by: Any, reason: str = "") -> "Verification":
+    def unfinished(self, stopped_by: Any, reason: str = "") -> Verification:
         """Return an "unknown" result from the latest progress, if the search returned none."""
-        from concur.verify import Verification
-
         met = counted(self.states, "state")
         return Verification(
             protocol=self.scenario.protocol.label,

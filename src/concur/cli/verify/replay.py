@@ -1,22 +1,21 @@
 """`concur replay` for a counterexample that `concur verify --save` wrote."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from concur.base import Protocol
 from concur.cli.terminal import err, print_json
 from concur.cli.verify.report import echo
 from concur.errors import BadInput
-
-if TYPE_CHECKING:
-    from concur.base import Protocol
-    from concur.verify.counterexamples.counterexample import Counterexample
-    from concur.verify.counterexamples.manual_replay import ReplayCluster
+from concur.verify.counterexamples.counterexample import Counterexample
+from concur.verify.counterexamples.manual_replay import ReplayCluster
+from concur.verify.counterexamples.replay import ReplayMismatch
+from concur.verify.counterexamples.transcript import conclusion, headline, replay_blocks
 
 
 def replay_counterexample(
     path: Path,
-    *,
-    protocol: "Protocol | None",
+    protocol: Protocol | None,
     stop_at: int | None,
     show: list[str],
     steps: int,
@@ -27,10 +26,6 @@ def replay_counterexample(
 
     Return exit status 1 if the counterexample no longer replays, and 0 otherwise.
     """
-    from concur.verify.counterexamples.counterexample import Counterexample
-    from concur.verify.counterexamples.replay import ReplayMismatch
-    from concur.verify.counterexamples.transcript import replay_blocks
-
     example = Counterexample.load(path, protocol)
     if stop_at is not None and not 1 <= stop_at <= len(example.events):
         raise BadInput(f"--stop-at {stop_at}: expected an event, from 1 to {len(example.events)}")
@@ -60,7 +55,7 @@ def replay_counterexample(
     return 0
 
 
-def _state(cluster: "ReplayCluster", name: str) -> dict[str, Any] | None:
+def _state(cluster: ReplayCluster, name: str) -> dict[str, Any] | None:
     """Return the fields of a node, or None while it is down."""
     if name not in cluster.slots:
         known = ", ".join(cluster.slots)
@@ -70,7 +65,7 @@ def _state(cluster: "ReplayCluster", name: str) -> dict[str, Any] | None:
 
 
 def _as_json(
-    example: "Counterexample",
+    example: Counterexample,
     blocks: list[str],
     states: dict[str, dict[str, Any] | None],
     stop_at: int | None,
@@ -93,13 +88,11 @@ def _as_json(
 
 
 def _print(
-    example: "Counterexample",
+    example: Counterexample,
     blocks: list[str],
     states: dict[str, dict[str, Any] | None],
     stop_at: int | None,
 ) -> None:
-    from concur.verify.counterexamples.transcript import conclusion, headline
-
     echo("\n".join(headline(example)))
     for block in blocks:
         echo(f"\n{block}")

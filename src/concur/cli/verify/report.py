@@ -1,14 +1,18 @@
 """Print the result of `concur verify`: the verdict, what was covered, and any counterexample."""
 
-import sys
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from concur._internal.plural import counted
-from concur._internal.text import plain
-from concur.cli.terminal import out, print_json
+from concur.cli.terminal import (
+    aligned,
+    print_json,
+    show,
+    warn,
+)
 
 if TYPE_CHECKING:
     from concur.verify import Scenario, Verification
@@ -32,6 +36,7 @@ SHOWN_MAX = 40
 """The most events to print of a liveness trace after faults stop."""
 
 
+@dataclass
 class Report:
     """The result of a search, with its counterexample if there is one.
 
@@ -39,26 +44,20 @@ class Report:
     decides the verdict. `interrupted` means that Ctrl-C was pressed at any stage.
     """
 
-    def __init__(
-        self,
-        scenario: "Scenario",
-        found: "Verification",
-        seed: int,
-        growth: "Growth | None" = None,
-        exercised: "Exercised | None" = None,
-    ) -> None:
-        self.exercised = exercised
-        self.growth = growth
-        self.scenario = scenario
-        self.found = found
-        self.seed = seed
-        self.response: Response | None = None
-        self.example: Counterexample | None = None
-        self.minimised = False
-        self.transcript = ""
-        self.events: tuple[str, ...] = ()  # the trace, with messages rendered as in transcripts
-        many = growth or exercised
-        self.interrupted = found.stopped_by == "interrupted" or bool(many and many.interrupted)
+    scenario: "Scenario"
+    found: "Verification"
+    seed: int
+    growth: "Growth | None" = None
+    exercised: "Exercised | None" = None
+    response: "Response | None" = None
+    example: "Counterexample | None" = None
+    minimised: bool = False
+    transcript: str = ""
+    events: tuple[str, ...] = ()  # the trace, with messages rendered as in transcripts
+
+    def __post_init__(self) -> None:
+        many = self.growth or self.exercised
+        self.interrupted = self.found.stopped_by == "interrupted" or bool(many and many.interrupted)
 
     @property
     def is_proved(self) -> bool:
@@ -106,11 +105,11 @@ def print_report(report: Report, *, json: bool) -> None:
         _print(report)
     if report.found.stopped_by == "interrupted":
         met = counted(report.found.unique_states, "state")
-        print(f"concur: stopped after {met}", file=sys.stderr)
+        warn(f"stopped after {met}")
     elif report.growth is not None and report.growth.interrupted:
-        print("concur: stopped before larger bounds were searched", file=sys.stderr)
+        warn("stopped before larger bounds were searched")
     elif report.exercised is not None and report.exercised.interrupted:
-        print("concur: stopped before all scenarios were searched", file=sys.stderr)
+        warn("stopped before all scenarios were searched")
 
 
 def _as_json(report: Report) -> dict[str, Any]:
@@ -184,9 +183,9 @@ def _liveness_json(response: "Response | None") -> dict[str, Any]:
     }
 
 
-def echo(text: str, style: str | None = None) -> None:
+def echo(text: str, style: str = "") -> None:
     """Print lines that may quote user input, with control characters escaped."""
-    out().print("\n".join(map(plain, text.split("\n"))), style=style, soft_wrap=True)
+    show(*text.split("\n"), style=style)
 
 
 def _print(report: Report) -> None:
@@ -207,15 +206,11 @@ def _print(report: Report) -> None:
         headline += f" ({'; '.join(parts)})"
     echo(headline, COLOURS[found.verdict])
     if exercised is not None:
-        echo(
-            "\n".join(
-                ["", *_exercises(exercised), "", f"{exercised.result.exercise.name}, in detail:"]
-            )
-        )
+        show("", *_exercises(exercised), "", f"{exercised.result.exercise.name}, in detail:")
     for line in (report.reason or found.caveat).splitlines():
         echo(f"  {line}")
     if report.transcript or report.trace:
-        echo("\n".join(["", *(report.transcript.splitlines() or _numbered_events(report)), ""]))
+        show("", *(report.transcript.splitlines() or _numbered_events(report)), "")
     echo(report.covered)
     echo(report.more)
     if report.response is not None:
@@ -230,7 +225,7 @@ def _print(report: Report) -> None:
         f"{rate:,.0f} states/s; seed {report.seed}"
     )
     if report.growth is not None and found.verdict != "violated":
-        echo("\n".join(["", *_searches(report.growth)]))
+        show("", *_searches(report.growth))
 
 
 def _checked(report: Report) -> list[str]:
@@ -258,7 +253,7 @@ def _searches(growth: "Growth") -> Iterator[str]:
         start = "prologue" if attempt.scenario.prologue else "initial"
         cells = (bounds["replicas"], script(attempt.scenario), bounds["timeouts"], bounds["crash"])
         rows.append([*map(str, cells), start, f"{found.unique_states:,}", result])
-    yield from _aligned(rows)
+    yield from aligned(rows)
     prologues = {attempt.scenario.prologue for attempt in growth.frontier()} - {()}
     for prologue in prologues:
         yield f"prologue: {'; '.join(prologue)}"
@@ -274,14 +269,8 @@ def _exercises(done: "Exercised") -> Iterator[str]:
     notes = [f"{name}: not run: {why}" for name, why in done.skipped.items()]
     for one in done.attempts:
         bounds, name = one.found.bounds, one.exercise.name
-        cells = (
-            name,
-            one.status,
-            f"{one.found.unique_states:,}",
-            bounds["timeouts"],
-            bounds["crash"],
-        )
-        rows.append([*map(str, cells), script(one.scenario).strip("; ")])
+        cells = f"{one.found.unique_states:,}", bounds["timeouts"], bounds["crash"]
+        rows.append([name, one.status, *map(str, cells), script(one.scenario).strip("; ")])
         if one.status == "not exercised":
             seen = f"no run served all commands and observed {one.scenario.reaches}"
             notes.append(f"{name}: {seen if one.found.answered else 'a command never succeeded'}")
@@ -289,13 +278,8 @@ def _exercises(done: "Exercised") -> Iterator[str]:
             notes.append(
                 f"{name}: parameters {_listed(bounds['parameters']) or 'at their defaults'}"
             )
-    yield from (*_aligned(rows), *notes)
+    yield from (*aligned(rows), *notes)
     yield "Only the exhausted scenarios are proved. Most start after a prologue (see --json)."
-
-
-def _aligned(rows: list[list[str]]) -> list[str]:
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
 
 
 def readable(example: "Counterexample") -> tuple[str, ...]:

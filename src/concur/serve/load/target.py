@@ -49,7 +49,7 @@ def tls_for(targets: Sequence[Target], authority: str = "") -> ssl.SSLContext | 
         raise BadInput("targets: expected the same user, password and TLS for all")
     if not targets[0].tls:
         return None
-    return verifying_context(authority or None, "--ca")
+    return verifying_context(authority or None, "--authority")
 
 
 class _Once(RequestSource):
