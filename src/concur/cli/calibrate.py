@@ -79,7 +79,8 @@ def calibrate(
 
 def _print(found: "Calibration") -> None:
 
-    from concur.comparison.formatting import counted, figure
+    from concur._internal.plural import counted
+    from concur.comparison.formatting import figure
 
     rows = [
         (

@@ -11,12 +11,12 @@ from concur.cli.terminal import out, printable
 from concur.comparison import conditions
 from concur.comparison.bills import bill_tables
 from concur.comparison.candidates import EXHIBIT, NO_LOG, WEAKER
-from concur.comparison.failure_tables import Table, failure_tables
+from concur.comparison.failure_tables import failure_tables, guarantee_tables
 from concur.comparison.findings import findings, opening, violations
-from concur.comparison.formatting import figure, numbered, spread, violation
+from concur.comparison.formatting import count, figure, numbered, spread, violation
 from concur.comparison.results import Results, Row
 from concur.comparison.roles import LACKS
-from concur.simulate.named_metrics import FRESHNESS, METRICS, TRANSACTIONAL
+from concur.simulate.named_metrics import METRICS
 
 Cell = tuple[str, str]
 """Text and style."""
@@ -71,15 +71,7 @@ def print_comparison(found: Results, details: bool = True) -> None:
     for line in (*conditions.round_trips(given.network), *conditions.placements(found) * details):
         _paragraph(console, line)
     console.print(end="\n" * details)
-    _metrics(console, found, spreads=details)
-    (_transactions if found.is_transactional else _freshness)(console, found)
-    if details:
-        _regions(console, found)
-        for table in failure_tables(found):
-            print_failures(console, table)
-    elif any(row.losses for row in found.rows):
-        print_failures(console, failure_tables(found)[-1])
-    _bills(console, found, traffic=details)
+    _tables(console, found, details)
     _sweeps(console, found)
     console.print()
     notes = [f"{name}: {changed}" for name, changed in legend.items()]
@@ -102,29 +94,27 @@ def print_table(found: Results) -> None:
     """Print only the metrics, and the losses and the bills if there are any."""
     found, legend = numbered(found)
     console = out()
-    _metrics(console, found)
-    (_transactions if found.is_transactional else _freshness)(console, found)
-    if any(row.losses for row in found.rows):
-        print_failures(console, failure_tables(found)[-1])
-    _bills(console, found, traffic=False)
+    _tables(console, found, details=False, spreads=True)
     for name, changed in legend.items():
         _paragraph(console, f"{name}: {changed}", "dim")
     for line in found.left_out:
         _paragraph(console, f"Not injected: {line}", "dim")
 
 
-def print_failures(console: Console, table: Table) -> None:
-    """Print a table of `concur.comparison.failure_tables` below its title."""
-    console.print()
-    _paragraph(console, f"{table.title}. {table.caption}", "bold")
-    names, *cells = map(list, zip(*table.lines, strict=True))
-    columns = dict(zip(table.headings[1:], cells, strict=True))
-    _wide_table(console, table.headings[0], names, columns)
-
-
-def _bills(console: Console, found: Results, traffic: bool) -> None:
-    for table in bill_tables({r.protocol: r for r in found.rows}, found.setting.prices, traffic):
-        print_failures(console, table)
+def _tables(console: Console, found: Results, details: bool, spreads: bool = False) -> None:
+    _metrics(console, found, spreads or details)
+    for table in guarantee_tables(found):
+        _wide_table(console, table.headings, table.lines)
+    titled = failure_tables(found)
+    if details:
+        _regions(console, found)
+    else:
+        titled = titled[-1:] if any(row.losses for row in found.rows) else []
+    titled += bill_tables({r.protocol: r for r in found.rows}, found.setting.prices, details)
+    for table in titled:
+        console.print()
+        _paragraph(console, f"{table.title}. {table.caption}", "bold")
+        _wide_table(console, table.headings, table.lines)
 
 
 def _paragraph(console: Console, text: str, style: str = "") -> None:
@@ -160,7 +150,7 @@ def _metrics(console: Console, found: Results, spreads: bool = True) -> None:
     def metric(name: str) -> Column:
         if name == "machines":
             return two_lines(name, [((str(row.machines), ""), "") for row in rows])
-        shown = figure if METRICS[name].unit != "commands" else _count
+        shown = figure if METRICS[name].unit != "commands" else count
         cells = [
             ((shown(row.figures.get(name)), ""), spread(row, name) if name in row.spread else "")
             for row in rows
@@ -190,10 +180,6 @@ def _metrics(console: Console, found: Results, spreads: bool = True) -> None:
     _table(console, [first, *(chosen[name] for name in COLUMNS if name in chosen), last])
 
 
-def _count(value: float | None) -> str:
-    return figure(None) if value is None else f"{value:,.0f}"
-
-
 def _history(row: Row) -> Cell:
     if row.valid is True:
         return row.consistency, "green"
@@ -203,69 +189,47 @@ def _history(row: Row) -> Cell:
     return violation(row).upper() if inconsistent else "VIOLATION", "bold red"
 
 
-def _freshness(console: Console, found: Results) -> None:
-    if found.has_weak_rows:
-        columns = {
-            METRICS[name].label: [figure(row.figures.get(name)) for row in found.rows]
-            for name in FRESHNESS
-        }
-        _wide_table(console, "protocol", [row.protocol for row in found.rows], columns)
-
-
-def _transactions(console: Console, found: Results) -> None:
-    columns = {
-        METRICS[name].label: [figure(row.figures.get(name)) for row in found.rows]
-        for name in TRANSACTIONAL
-    }
-    columns["most"] = [_count(row.figures.get("read_rounds_max")) for row in found.rows]
-    _wide_table(console, "protocol", [row.protocol for row in found.rows], columns)
-
-
 def _regions(console: Console, found: Results) -> None:
-    rows = [row for row in found.rows if row.figures]
-    cells = [
-        {region: figure(ms["p50"]) for region, ms in row.latency_ms_by_region.items()}
+    cells = {
+        row.protocol: {region: figure(ms["p50"]) for region, ms in row.latency_ms_by_region.items()}
         | dict.fromkeys(row.failing_regions, "failed")
-        for row in rows
-    ]
-    regions = sorted({region for each in cells for region in each})
+        for row in found.rows
+        if row.figures
+    }
+    regions = sorted({region for each in cells.values() for region in each})
     if len(found.setting.network.regions) > 1 and regions:
-        columns = {region: [each.get(region, figure(None)) for each in cells] for region in regions}
-        _wide_table(console, "p50 ms by region", [row.protocol for row in rows], columns)
+        lines = [[name, *(cells[name].get(r, figure(None)) for r in regions)] for name in cells]
+        _wide_table(console, ["p50 ms by region", *regions], lines)
 
 
 def _sweeps(console: Console, found: Results) -> None:
     for row in found.rows:
         if row.sweep is None:
             continue
-        points, knee = row.sweep.points, row.sweep.knee
-        columns = {
-            "offered/s": [figure(point.offered) for point in points],
-            "answered/s": [figure(point.throughput) for point in points],
-            "p50 ms": [figure(point.latency_ms_p50) for point in points],
-            "p99 ms": [figure(point.latency_ms_p99) for point in points],
-            "clients": [f"{point.clients:,}" for point in points],
-        }
-        marked = knee if row.sweep.beyond_knee else None
-        marks = ["knee" if p is marked else "saturated" if p.saturated else "" for p in points]
+        knee, lines = row.sweep.beyond_knee and row.sweep.knee, []
+        for point in row.sweep.points:
+            mark = "knee" if point is knee else "saturated" if point.saturated else ""
+            figures = point.offered, point.throughput, point.latency_ms_p50, point.latency_ms_p99
+            lines.append([mark, *map(figure, figures), f"{point.clients:,}"])
         console.print()
         _paragraph(console, f"Sweep of {row.protocol}, without faults", "bold")
-        _table(console, [_column(*one) for one in {"": marks, **columns}.items()])
+        headings = ["", "offered/s", "answered/s", "p50 ms", "p99 ms", "clients"]
+        _table(console, _columns(headings, lines))
 
 
-def _column(heading: str, cells: list[str]) -> Column:
-    return [(heading, "bold"), *((cell, "") for cell in cells)]
+def _columns(headings: list[str], lines: list[list[str]]) -> list[Column]:
+    texts = zip(headings, *lines, strict=True)
+    return [[(heading, "bold"), *((cell, "") for cell in cells)] for heading, *cells in texts]
 
 
-def _wide_table(
-    console: Console, heading: str, names: list[str], columns: dict[str, list[str]]
-) -> None:
+def _wide_table(console: Console, headings: list[str], lines: list[list[str]]) -> None:
     """Print a table in as many parts as the width requires; each part repeats the names."""
-    parts = [[_column(heading, names)]]
-    for column in (_column(*one) for one in columns.items()):
+    names, *columns = _columns(headings, lines)
+    parts = [[names]]
+    for column in columns:
         needed = sum(_width(console, each) + len(GAP) for each in parts[-1])
         if needed + _width(console, column) > console.width and len(parts[-1]) > 1:
-            parts.append([parts[0][0]])
+            parts.append([names])
         parts[-1].append(column)
     for part in parts:
         console.print()

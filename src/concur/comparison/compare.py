@@ -26,10 +26,10 @@ from concur.comparison.candidates import (
 from concur.comparison.comparison import Comparison
 from concur.comparison.faults import fault_spans, restrict_schedule, shared_schedule, withheld
 from concur.comparison.losses import loss_task, lost_regions
-from concur.comparison.placement import Placement, place, vote_s
+from concur.comparison.placement import Placement, election_warnings, place
 from concur.comparison.results import Row, row_of
 from concur.comparison.run import Run, Task, run
-from concur.comparison.setting import Setting, seeds_of, setting
+from concur.comparison.setting import Setting, seeds_of, setting_and_notes
 from concur.comparison.sweep import Sweep, at_rate, rate_range
 from concur.errors import BadInput, InputWarning
 from concur.faults.catalogue import RegionDown
@@ -190,37 +190,9 @@ def compare(
     >>> [row.leader_region for row in result.rows]
     ['virginia', 'virginia']
     """
-    plan = prepare(
-        protocols,
-        network=network,
-        workload=workload,
-        faults=faults,
-        replicas=replicas,
-        clients=clients,
-        seconds=seconds,
-        warmup_s=warmup_s,
-        seeds=seeds,
-        machine=machine,
-        spares=spares,
-        leader=leader,
-        replica_regions=replica_regions,
-        client_regions=client_regions,
-        costs=costs,
-        disk_sync_ms=disk_sync_ms,
-        cpu_budget=cpu_budget,
-        gateway=gateway,
-        witness=witness,
-        read_replicas=read_replicas,
-        prices=prices,
-        consistency=consistency,
-        sweep=sweep,
-        sweep_max=sweep_max,
-        lose=lose,
-        check_s_max=check_s_max,
-    )
-    return execute(
-        plan, jobs=jobs, n_jobs=n_jobs, backend=backend, address=address, progress=progress
-    )
+    arguments = dict(locals())
+    running = {k: arguments.pop(k) for k in ("jobs", "n_jobs", "backend", "address", "progress")}
+    return execute(prepare(**arguments), **running)
 
 
 class Stopped(KeyboardInterrupt):
@@ -265,11 +237,7 @@ class Plan(msgspec.Struct, frozen=True):
                 placement = self.placements[index]
                 replicas = len(placement.replicas)
                 faults = restrict_schedule(
-                    self.schedules[replicas, seed],
-                    protocol,
-                    replicas=replicas,
-                    clients=given.clients,
-                    spares=given.spares,
+                    self.schedules[replicas, seed], protocol, **given.sizes(replicas)
                 )
                 yield Task(
                     index, protocol, seed, faults, given, placement.replicas, weak, audited=audited
@@ -308,11 +276,7 @@ def prepare(
     parse(consistency)
     if conditions.get("workload") is None and conditions.get("machine") in (None, "transactions"):
         conditions["workload"] = shared_transactions(protocols)
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always", InputWarning)
-        given = setting(**conditions)
-    for warning in caught:
-        warnings.warn(warning.message, stacklevel=3)
+    given, notes = setting_and_notes(conditions)
     if conditions.get("workload") is None:
         given = with_served_workload(protocols, given)
     rates = rate_range(given, sweep_max) if sweep or sweep_max is not None else None
@@ -339,8 +303,7 @@ def prepare(
     schedules = {}
     left_out: list[str] = []
     for replicas in dict.fromkeys(len(placement.replicas) for placement in placements):
-        sizes: dict[str, Any] = {"replicas": replicas, "clients": given.clients}
-        sizes["spares"] = given.spares
+        sizes = given.sizes(replicas)
         for seed in numbers:
             schedules[replicas, seed] = shared_schedule(
                 spec, wanted, seed=seed, seconds=given.seconds, network=given.network, **sizes
@@ -352,7 +315,6 @@ def prepare(
         for fault in schedules[len(placement.replicas), numbers[0]].faults:
             if isinstance(fault, RegionDown) and not count_in(fault.region, placement.servers):
                 left_out.append(f"region-down on {label}: it has no replica in {fault.region}")
-    notes = [str(w.message) for w in caught if w.category is InputWarning]
     for replicas in sorted({len(placement.replicas) for placement in placements}):
         notes += note_unplaced("replica", given.witnesses + given.replica_regions, replicas)
     losses = []
@@ -362,12 +324,8 @@ def prepare(
             losses.append(loss_task(protocol, given, placement, region, index=index))
             if not count_in(region, placement.servers):
                 left_out.append(f"the loss of {region} on {label}: it has no replica there")
-        timeout_s = getattr(protocol, "election_timeout_s", None)
-        if isinstance(timeout_s, tuple) and sum(timeout_s) / 2 < (vote := vote_s(given, placement)):
-            notes.append(
-                f"{label}: a majority's votes can take {vote:.2g} s, longer than most timeouts, so "
-                "elections may never finish; raise election_timeout_s"
-            )
+        for line in election_warnings(protocol, given, placement):
+            notes.append(f"{label}: {line}")
             warnings.warn(notes[-1], InputWarning, stacklevel=3)
     return Plan(
         protocols=wanted,

@@ -7,8 +7,8 @@ import msgspec
 
 import concur
 from concur._internal.extras import install
+from concur._internal.plural import counted
 from concur.comparison.findings import findings
-from concur.comparison.formatting import counted
 from concur.comparison.losses import OUTAGES
 from concur.comparison.phases import LATENCIES
 from concur.comparison.report.notebook import summary

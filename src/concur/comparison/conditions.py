@@ -2,7 +2,8 @@
 
 from collections import Counter
 
-from concur.comparison.formatting import capitalised, counted, figure, names
+from concur._internal.plural import counted
+from concur.comparison.formatting import capitalised, figure, names
 from concur.comparison.results import Results, Row
 from concur.comparison.summary import roles
 from concur.simulate.networks import PRESETS, Network

@@ -1,13 +1,13 @@
-"""Lay out the tables about failures as text, for the terminal, the report and notebooks."""
+"""Lay out the tables of failures and weak guarantees, for the terminal, the report and notebooks."""
 
 from collections.abc import Mapping, Sequence
-from html import escape
 from typing import NamedTuple
 
-from concur.comparison.formatting import figure
+from concur.comparison.formatting import count, figure
 from concur.comparison.losses import Loss
 from concur.comparison.phases import ByRegion
 from concur.comparison.results import Results
+from concur.simulate.named_metrics import FRESHNESS, METRICS, TRANSACTIONAL
 
 
 class Table(NamedTuple):
@@ -17,20 +17,8 @@ class Table(NamedTuple):
     caption: str
     headings: list[str]
     lines: list[list[str]]
-
-    def html(self) -> str:
-        """Return a `table` element."""
-        head = "".join(f'<th scope="col">{escape(text)}</th>' for text in self.headings)
-        body = "".join(
-            f'<tr><th scope="row">{escape(name)}</th>'
-            + "".join(f"<td>{escape(cell)}</td>" for cell in cells)
-            + "</tr>"
-            for name, *cells in self.lines
-        )
-        return (
-            f"<table><caption>{escape(self.caption)}</caption>"
-            f"<thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
-        )
+    hints: Mapping[str, str] = {}
+    """What some of the headings mean."""
 
 
 def failure_tables(found: Results) -> list[Table]:
@@ -43,6 +31,23 @@ def failure_tables(found: Results) -> list[Table]:
         for table in (_headroom(found), _downtime(found), _phases(found), losses)
         if table.lines
     ]
+
+
+def guarantee_tables(found: Results) -> list[Table]:
+    """Return the table of rounds and aborts, or that of staleness, if either applies."""
+    title, names = "Rounds and aborts", list(TRANSACTIONAL)
+    caption = "The rounds of requests that clients waited for, and the attempts that aborted."
+    if not found.is_transactional:
+        title, names = "Staleness and visibility", list(FRESHNESS)
+        caption = (
+            "The reads that missed an acknowledged write, how long ago it was acknowledged, and "
+            "the time from a write's first replica to its last."
+        )
+    shown = {name: count if name == "read_rounds_max" else figure for name in names}
+    lines = [[row.protocol, *(shown[n](row.figures.get(n)) for n in names)] for row in found.rows]
+    hints = {METRICS[name].label: METRICS[name].doc for name in names}
+    table = Table(title, caption, ["protocol", *hints], lines, hints)
+    return [table] if found.is_transactional or found.has_weak_rows else []
 
 
 def loss_table(losses: Mapping[str, Sequence[Loss]]) -> Table:

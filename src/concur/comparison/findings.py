@@ -4,12 +4,12 @@ import math
 import statistics
 from collections import Counter
 
-from concur._internal.plural import listed
+from concur._internal.plural import counted, listed
 from concur._internal.text import shell_command
 from concur.comparison import summary
 from concur.comparison.bills import cost_line, unpriced
 from concur.comparison.capacity import FULL
-from concur.comparison.formatting import counted, figure, names, satisfies, undecided_advice
+from concur.comparison.formatting import figure, names, satisfies, undecided_advice
 from concur.comparison.losses import TOO_FEW_REQUESTS
 from concur.comparison.phases import FAILED_SHARE_MAX
 from concur.comparison.results import SEEDS_TO_RANK, Results, Row, rank_groups

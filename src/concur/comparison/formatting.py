@@ -72,9 +72,9 @@ def names(rows: Sequence[Row]) -> str:
     return listed(named)
 
 
-def counted(number: float, noun: str) -> str:
-    """Return "1 seed" or "4 seeds"."""
-    return f"{number:,.0f} {noun}{'s' * (number != 1)}"
+def count(value: float | None) -> str:
+    """Return a whole number, or a dash if it is missing."""
+    return figure(None) if value is None else f"{value:,.0f}"
 
 
 def capitalised(text: str) -> str:

@@ -186,6 +186,16 @@ def vote_s(given: Setting, placement: Placement) -> float:
     return (max(map(fastest_ns, set(placement.replicas))) + 2 * given.costs.disk.sync_ns) / 1e9
 
 
+def election_warnings(protocol: Protocol, given: Setting, placement: Placement) -> Iterator[str]:
+    """Yield a warning if most election timeouts are too short for the placement."""
+    timeout_s = getattr(protocol, "election_timeout_s", None)
+    if isinstance(timeout_s, tuple) and sum(timeout_s) / 2 < (vote := vote_s(given, placement)):
+        yield (
+            f"a majority's votes can take {vote:.2g} s, longer than most timeouts, so elections "
+            "may never finish; raise election_timeout_s"
+        )
+
+
 def read_share(given: Setting) -> float:
     """Return the share of read-only commands in a sample of the workload."""
     kinds = Counter(map(given.machine.read_only, sampled_commands(given)))

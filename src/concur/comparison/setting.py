@@ -71,6 +71,10 @@ class Setting(msgspec.Struct, frozen=True):
     """The sites that are left to these two roles, unless `replica_regions` is given."""
     prices: Prices | None = None
 
+    def sizes(self, replicas: int) -> dict[str, Any]:
+        """Return the numbers of hosts, as the functions of `concur.comparison.faults` take them."""
+        return {"replicas": replicas, "clients": self.clients, "spares": self.spares}
+
     def replica_sites(self) -> tuple[str, ...]:
         """Return the sites that may hold replicas that can lead, sorted."""
         listed = {site for name in self.replica_regions for site in self.network.sites_of(name)}
@@ -214,6 +218,16 @@ def setting(
         avoided=_avoided(where, named_witnesses, [name for name in readers if name != leader]),
         prices=None if prices is None else read_prices(prices, where),
     )  # fmt: skip
+
+
+def setting_and_notes(conditions: Mapping[str, Any]) -> tuple[Setting, list[str]]:
+    """Return the `setting` of `conditions`, and the text of each `InputWarning` that it gave."""
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always", InputWarning)
+        given = setting(**conditions)
+    for warning in caught:
+        warnings.warn(warning.message, stacklevel=4)
+    return given, [str(w.message) for w in caught if w.category is InputWarning]
 
 
 def _witness_sites(

@@ -3,9 +3,9 @@
 import statistics
 from collections import Counter
 
-from concur._internal.plural import listed
+from concur._internal.plural import counted, listed
 from concur.comparison.capacity import FULL, HEADROOM_MAX, Bottleneck, tightest
-from concur.comparison.formatting import counted, figure
+from concur.comparison.formatting import figure
 from concur.comparison.losses import high, percentile_of, worst_loss
 from concur.comparison.results import Row, values_of
 from concur.comparison.run import shortest_outage_s
@@ -48,9 +48,8 @@ def latency(row: Row) -> str:
     text += f", 99% within {figure(row.latency_ms_p99)} ms"
     reads, writes = row.read_latency_ms_p99, row.write_latency_ms_p99
     kinds = f" (reads {figure(reads)}, writes {figure(writes)})" if reads and writes else ""
-    few = f"; only {counted(row.commands or 0, 'request')}" * (
-        (row.commands or 0) < P99_COMMANDS_MIN
-    )
+    commands = round(row.commands or 0)
+    few = f"; only {counted(commands, 'request')}" * (commands < P99_COMMANDS_MIN)
     return f"{text}{kinds}{few}."
 
 

@@ -5,7 +5,8 @@ from itertools import zip_longest
 
 import msgspec
 
-from concur.comparison.formatting import counted, figure
+from concur._internal.plural import counted
+from concur.comparison.formatting import figure
 
 LATE_MS_MAX = 1.0
 """If messages were later than this on average, the machine was too busy to keep the delays."""

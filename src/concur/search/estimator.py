@@ -3,10 +3,10 @@
 import dataclasses
 import os
 import time
-import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from html import escape
+from inspect import signature
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
@@ -18,8 +18,8 @@ from concur.base import Protocol
 from concur.comparison.candidates import Named
 from concur.comparison.comparison import data_frames
 from concur.comparison.faults import withheld
-from concur.comparison.setting import Setting, seeds_of, setting
-from concur.errors import BadInput, InputWarning, between, whole
+from concur.comparison.setting import Setting, seeds_of, setting, setting_and_notes
+from concur.errors import BadInput, between, whole
 from concur.faults.schedule import Schedule
 from concur.machines import Machine
 from concur.search.evaluator import Evaluator
@@ -232,25 +232,14 @@ class ProtocolSearch:
         SearchStopped
             On Ctrl-C. The attributes then hold the trials that were finished.
         """
-        started_s = time.monotonic()
+        arguments, started_s = dict(locals()), time.monotonic()
+        conditions = {k: arguments[k] for k in signature(setting).parameters if k != "replicas"}
         self.set_params(**plain(self.get_params()))
         goal = objective(self.minimize, self.maximize, self.require, self.tradeoff, bool(prices))
         spec = faults if isinstance(faults, str | Schedule) else f"@{os.fspath(faults)}"
         has_faults = spec not in ("none", Schedule())
         screen, seeds = strategy_named(self.strategy, goal, has_faults), seeds_of(self.seeds)
-        conditions: dict[str, Any] = {
-            "network": network, "workload": workload, "machine": machine, "clients": clients,
-            "seconds": seconds, "warmup_s": warmup_s, "check_s_max": check_s_max, "spares": spares,
-            "leader": leader, "replica_regions": replica_regions, "client_regions": client_regions,
-            "costs": costs, "disk_sync_ms": disk_sync_ms, "cpu_budget": cpu_budget,
-            "gateway": gateway, "witness": witness, "read_replicas": read_replicas,
-            "prices": prices,
-        }  # fmt: skip
-        with warnings.catch_warnings(record=True) as caught:
-            warnings.simplefilter("always", InputWarning)
-            given = setting(**conditions)
-        for warning in caught:
-            warnings.warn(warning.message, stacklevel=3)
+        given, notes = setting_and_notes(conditions)
         if gateway:
             check_gateway(given)
         given.check_prices()
@@ -260,7 +249,6 @@ class ProtocolSearch:
         timed = seconds is not None or warmup_s is not None
         if not (timed or limits.faults or isinstance(given.workload, Recorded)):
             given = _long_enough(given, candidates)
-        notes = [str(w.message) for w in caught if w.category is InputWarning]
         notes += [
             f"Left out {name}: {why}."
             for name, why in skipped.items()
@@ -483,7 +471,6 @@ def _notes(
         )
     for replicas in sorted({len(one.regions) for one in candidates}):
         rivals = dict.fromkeys(one.protocol for one in candidates if len(one.regions) == replicas)
-        sizes: dict[str, Any] = {"clients": given.clients, "spares": given.spares}
-        left_out = withheld(spec, list(rivals), replicas=replicas, **sizes)
+        left_out = withheld(spec, list(rivals), **given.sizes(replicas))
         notes += [f"Not injected: {line}" for line in left_out]
     return notes

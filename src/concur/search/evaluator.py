@@ -157,17 +157,15 @@ class Evaluator:
     def task(self, index: int, given: Setting, seed: int, audited: bool) -> Task:
         """Return one run of a candidate."""
         one = self.candidates[index]
-        replicas, clients, spares = len(one.regions), given.clients, given.spares
+        sizes = given.sizes(replicas := len(one.regions))
         key = replicas, given.seconds, seed
         if key not in self._schedules:
             rivals = [c.protocol for c in self.candidates if len(c.regions) == replicas]
             self._schedules[key] = shared_schedule(
                 self.faults, list(dict.fromkeys(rivals)), seed=seed, seconds=given.seconds,
-                network=given.network, replicas=replicas, clients=clients, spares=spares,
+                network=given.network, **sizes,
             )  # fmt: skip
-        faults = restrict_schedule(
-            self._schedules[key], one.protocol, replicas=replicas, clients=clients, spares=spares
-        )
+        faults = restrict_schedule(self._schedules[key], one.protocol, **sizes)
         return Task(index, one.protocol, seed, faults, given, one.regions, audited=audited)
 
     def _record(self, index: int, effort: Effort) -> None:

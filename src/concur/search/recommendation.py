@@ -4,7 +4,7 @@ import re
 import shlex
 from collections.abc import Iterator, Sequence
 
-from concur._internal.plural import listed
+from concur._internal.plural import counted, listed
 from concur._internal.text import shell_command
 from concur.base import Protocol
 from concur.comparison import summary as plain
@@ -12,7 +12,7 @@ from concur.comparison.bills import cost_line
 from concur.comparison.conditions import round_trips
 from concur.comparison.failure_tables import Table, loss_table
 from concur.comparison.findings import staleness
-from concur.comparison.formatting import counted, figure
+from concur.comparison.formatting import figure
 from concur.comparison.results import separated
 from concur.comparison.roles import OPTIONS
 from concur.comparison.run import shortest_outage_s

@@ -6,18 +6,18 @@ from typing import TYPE_CHECKING
 
 from concur._internal.drawing.palette import INK, MUTED, looks
 from concur.comparison.bills import bill_tables
+from concur.comparison.failure_tables import Table
 from concur.comparison.formatting import figure
-from concur.comparison.report.page import document, reproduce, section
+from concur.comparison.report import markup
+from concur.comparison.report.charts import for_notebook
+from concur.comparison.report.markup import bullets, cell, element, section, span, table_section
 from concur.comparison.summary import placement
 from concur.diagrams.canvas import (
     WIDE_IN,
-    WITH_PYPLOT,
     Chart,
     canvas,
     plain_numbers,
-    require_matplotlib,
     short,
-    svg,
 )
 from concur.errors import BadInput
 from concur.search import recommendation as words
@@ -40,15 +40,12 @@ def html(found: SearchResult, *, command: str = "") -> str:
     facts = {
         "objective": str(goal),
         "requirements": ", ".join(map(str, goal.requirements)) or "none",
-        "survives": f"a {found.survive}"
-        if isinstance(found.survive, str)
-        else f"{found.survive} down",
+        "survives": f"a {lost}" if isinstance(lost := found.survive, str) else f"{lost} down",
         "network": given.network.label,
         "workload": given.workload.name,
         "faults": found.faults,
     }
     title = f"What to run on {given.network.label}"
-    listed = "".join(f"<div><dt>{k}</dt><dd>{escape(v)}</dd></div>" for k, v in facts.items())
     lines = list(words.violations(found))
     if best is None:
         lines += words.nothing_found(found)
@@ -58,60 +55,44 @@ def html(found: SearchResult, *, command: str = "") -> str:
         lines += [line for line in more if line.startswith("Warning")]
         more += [*words.rivals(found, best), *words.reproduction(found)]
     kind = "verdict" if best and not found.violations else "verdict bad"
-    parts = [
-        f'<header><p class="kicker">PROTOCOL SEARCH</p><h1>{escape(title)}</h1>'
-        f'<dl class="facts">{listed}</dl></header><main>',
-        f'<section class="{kind}" aria-label="Recommendation">{_list(lines)}</section>',
-    ]
+    parts = [element("section", bullets(lines), kind, aria_label="Recommendation")]
     if best is not None and len(given.network.regions) > 1:
-        chart = svg(placement_map(given.network, best.row))
-        parts.append(
-            _section(
-                "Placement",
-                f'<figure class="full"><figcaption>{CAPTION}</figcaption>{chart}</figure>',
-            )
-        )
+        chart = markup.drawing(placement_map(given.network, best.row), CAPTION)
+        parts.append(section("Placement", element("figure", chart, "full")))
     firsts = {trial.deployment.family: trial.index for trial in reversed(found.trials)}.values()
     each = [trial for trial in found.trials if trial.index in firsts]
     each.sort(key=lambda trial: (trial is not best, not trial.acceptable, trial.loss))
-    parts.append(_section("The best of each protocol", _trials(found, each, *SIDE_BY_SIDE)))
+    parts.append(_trials("The best of each protocol", "", found, each, *SIDE_BY_SIDE))
     if found.pareto:
         caption = (
             "Each mark is a candidate that meets the requirements. The line joins those that no "
             "other beats in both metrics. Hollow marks come from short screening runs."
         )
-        chart = (
-            f'<figure class="full"><figcaption>{caption}</figcaption>{svg(pareto(found))}</figure>'
-        )
-        parts.append(_section("Pareto front", chart + _trials(found, found.pareto)))
+        chart = element("figure", markup.drawing(pareto(found), caption), "full")
+        parts.append(_trials("Pareto front", chart, found, found.pareto))
     if best is not None:
-        parts.append(_section("Details", _list(line for line in more if line not in lines)))
-        rows = (map(_text, cells) for cells in words.latency_cells(best))
-        parts.append(_section("Expected latency", _table(("clients in", "p50 ms", "p99 ms"), rows)))
-        parts += map(section, bill_tables({best.row.protocol: best.row}, given.prices))
+        parts.append(section("Details", bullets(line for line in more if line not in lines)))
+        rows = [list(cells) for cells in words.latency_cells(best)]
+        latency = Table("Expected latency", "", ["clients in", "p50 ms", "p99 ms"], rows)
+        parts.append(table_section(latency, texts=range(3), sortable=True))
+        parts += map(table_section, bill_tables({best.row.protocol: best.row}, given.prices))
         if best.row.losses:
-            parts.append(section(words.losses(found, best)))
+            parts.append(table_section(words.losses(found, best)))
     cut = f"Only the best {ROWS_MAX} are listed." if len(found.trials) > ROWS_MAX else ""
-    parts.append(_section("Candidates", _list([cut]) + _trials(found, found.trials[:ROWS_MAX])))
+    parts.append(_trials("Candidates", bullets([cut]), found, found.trials[:ROWS_MAX]))
     skipped = [f"Left out: {name} {why}." for name, why in found.skipped.items()]
-    parts.append(_section("Conditions", _list([words.effort(found), *found.notes, *skipped])))
-    return document(title, [*parts, reproduce(command), "</main>"])
+    parts.append(section("Conditions", bullets([words.effort(found), *found.notes, *skipped])))
+    return markup.document(title, markup.header("PROTOCOL SEARCH", title, facts), parts, command)
 
 
 def pareto_figure(found: SearchResult, ax: "Axes | None") -> "Figure":
     """Return the chart of `pareto` as a pyplot figure, or in `ax`. Raises BadInput."""
-    require_matplotlib()
-    from matplotlib.axes import Axes
-
-    if ax is not None and not isinstance(ax, Axes):
-        raise BadInput(f"plot_pareto: ax is {ax!r:.60}, expected one matplotlib Axes")
-    if not found.pareto:
-        raise BadInput("plot_pareto: no candidate meets the requirements, expected at least one")
-    token = WITH_PYPLOT.set(True)
-    try:
+    with for_notebook("pareto", ax):
+        if not found.pareto:
+            raise BadInput(
+                "plot_pareto: no candidate meets the requirements, expected at least one"
+            )
         return pareto(found, ax).figure
-    finally:
-        WITH_PYPLOT.reset(token)
 
 
 def pareto(found: SearchResult, ax: "Axes | None" = None) -> Chart:
@@ -159,50 +140,26 @@ def pareto(found: SearchResult, ax: "Axes | None" = None) -> Chart:
         return Chart(drawn, "pareto", "Pareto front", described)
 
 
-def _trials(found: SearchResult, trials: Sequence[Trial], *more: str) -> str:
+def _trials(
+    title: str, before: str, found: SearchResult, trials: Sequence[Trial], *more: str
+) -> str:
     metrics = list(dict.fromkeys((*found.objective.metrics, *more, found.objective.tradeoff)))
 
     def cells(trial: Trial) -> Iterable[str]:
-        parameters = escape(", ".join(f"{k}={v}" for k, v in trial.deployment.parameters.items()))
-        yield (
-            f'<td class="text wrap" data-value="{escape(trial.row.protocol)}">'
-            f'{escape(trial.row.protocol)}<span class="spread">{parameters}</span></td>'
-        )
-        yield _text(placement(trial.row))
+        parameters = ", ".join(f"{k}={v}" for k, v in trial.deployment.parameters.items())
+        name = trial.row.protocol
+        yield cell(escape(name) + span(parameters, "spread"), "text wrap", data_value=name)
+        yield placement(trial.row)
         for metric in metrics:
             untried = metric in DOWNTIMES and not (trial.row.losses or trial.row.phases)
             value = None if untried else value_of(trial.row, metric)
-            yield f'<td data-value="{"" if value is None else value}">{figure(value)}</td>'
+            yield cell(figure(value), data_value="" if value is None else str(value))
         fresh = " fresh" * trial.effort.final
-        yield _text(f"{len(trial.row.runs)}{fresh} of {figure(trial.effort.seconds)} s")
-        yield _text(trial.reason or ("confirmed" if trial.confirmed else "not confirmed"))
+        yield f"{len(trial.row.runs)}{fresh} of {figure(trial.effort.seconds)} s"
+        yield trial.reason or ("confirmed" if trial.confirmed else "not confirmed")
 
     labels = [METRICS[name].label if name in METRICS else name for name in metrics]
-    return _table(("protocol", "placement", *labels, "runs", "status"), map(cells, trials), labels)
-
-
-def _table(
-    headings: Sequence[str], rows: Iterable[Iterable[str]], numeric: Sequence[str] = ()
-) -> str:
-    head = "".join(
-        f'<th scope="col" class="{"" if heading in numeric else "text"}">'
-        f'<button type="button">{escape(heading)}</button></th>'
-        for heading in headings
-    )
-    body = "\n".join(f"<tr>{''.join(cells)}</tr>" for cells in rows)
-    return (
-        '<div class="wide" tabindex="0"><table class="sortable">'
-        f"<thead><tr>{head}</tr></thead><tbody>\n{body}\n</tbody></table></div>"
-    )
-
-
-def _text(text: str) -> str:
-    return f'<td class="text wrap" data-value="{escape(text)}">{escape(text)}</td>'
-
-
-def _list(lines: Iterable[str]) -> str:
-    return f"<ul>{''.join(f'<li>{escape(line.strip())}</li>' for line in lines if line)}</ul>"
-
-
-def _section(title: str, body: str) -> str:
-    return f'<section aria-label="{title}"><h2>{title}</h2>{body}</section>'
+    headings = ["protocol", "placement", *labels, "runs", "status"]
+    texts = [at for at, heading in enumerate(headings) if heading not in labels]
+    table = Table(title, "", headings, [list(cells(trial)) for trial in trials])
+    return table_section(table, before, texts=texts, sortable=True)

@@ -259,18 +259,11 @@ def _delays(config: "NodeConfig", network: "Network", report: Callable[[str], No
 
 
 def _election_warnings(config: "NodeConfig", network: "Network") -> list[str]:
-    from concur.comparison.placement import Placement, vote_s
+    from concur.comparison.placement import Placement, election_warnings
     from concur.comparison.setting import setting
 
-    timeout_s = getattr(config.make_protocol(), "election_timeout_s", None)
     voters = Placement(network.place_replicas(len(config.founders)), ())
-    vote = vote_s(setting(network=network), voters)
-    if not isinstance(timeout_s, tuple) or sum(timeout_s) / 2 >= vote:
-        return []
-    return [
-        f"a majority's votes can take {vote:.2g} s, longer than most timeouts, so elections may "
-        "never finish; raise election_timeout_s"
-    ]
+    return list(election_warnings(config.make_protocol(), setting(network=network), voters))
 
 
 async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | None" = None) -> int:

@@ -2,7 +2,8 @@
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any
 
@@ -55,22 +56,14 @@ def timeline(found: Results) -> Chart:
         for axes, row in zip(panels, rows, strict=True):
             _panel(axes, row, appearance(found)[row.protocol], seconds, zero=each > 0.5)
             for fault in spans:
-                axes.axvspan(
-                    fault.from_s, fault.to_s, color=FAULT, alpha=0.22, linewidth=0, zorder=0.5
-                )
+                _shade(axes, fault.from_s, fault.to_s, FAULT, 0.22)
             if found.setting.warmup_s:
-                axes.axvspan(0, found.setting.warmup_s, color=MUTED, alpha=0.12, linewidth=0,
-                             zorder=0.5)  # fmt: skip
+                _shade(axes, 0, found.setting.warmup_s, MUTED, 0.12)
         _tags(panels[0], [(fault.from_s, fault.to_s) for fault in spans], seconds)
         panels[-1].set_xlabel("seconds of the run")
         panels[-1].set_xlim(0, seconds)
-        drawn.subplots_adjust(
-            left=_room(rows) + 0.065,
-            right=0.985,
-            top=1 - 0.28 / size,
-            bottom=0.42 / size,
-            hspace=0.22,
-        )
+        left, top = _room(rows) + 0.065, 1 - 0.28 / size
+        drawn.subplots_adjust(left=left, right=0.985, top=top, bottom=0.42 / size, hspace=0.22)
         what = "; ".join(
             f"{row.protocol}: {sum(row.runs[0].timeline):,} commands, "
             f"down for {figure(row.runs[0].metrics['unavailable_s'])} s"
@@ -126,11 +119,8 @@ def latencies(found: Results) -> Chart:
         whole, tail = drawn.subplots(1, 2)
         curves = {row.protocol: _cdf(row) for row in rows}
         for row in rows:
-            chosen = look[row.protocol]
             x, shares = curves[row.protocol]
-            style: dict[str, Any] = {
-                "color": chosen.colour, "linestyle": chosen.line, "linewidth": 1.6,
-            }  # fmt: skip
+            style = _stroke(look[row.protocol], linewidth=1.6)
             whole.step(x, [100 * share for share in shares], where="post", **style)
             tail.step(x, [max(1 - share, 1e-9) for share in shares], where="post", **style)
         whole.set_ylim(0, 101)
@@ -146,14 +136,7 @@ def latencies(found: Results) -> Chart:
         _limits(whole, tail, [x for x, _ in curves.values()])
         whole.set_title("all commands", loc="left", color=MUTED)
         tail.set_title("the slowest tenth, magnified", loc="left", color=MUTED)
-        drawn.subplots_adjust(
-            left=0.06,
-            right=1 - _room(rows) - 0.05,
-            top=1 - 0.3 / size,
-            bottom=0.45 / size,
-            wspace=0.2,
-        )
-        _legend(drawn, rows, look, size)
+        _legend(drawn, rows, look, left=0.06, top=1 - 0.3 / size, wspace=0.2)
         return _latency_chart(drawn, rows)
 
 
@@ -182,16 +165,16 @@ def _limits(whole: "Axes", tail: "Axes", curves: "list[list[float]]") -> None:
         plain_numbers(axes.xaxis)
 
 
-def _legend(drawn: "Figure", rows: "list[Row]", look: dict[str, Look], size: float) -> None:
-    """Draw a legend in the margin on the right."""
+def _legend(drawn: "Figure", rows: list[Row], look: dict[str, Look], **margins: float) -> None:
+    """Set the `margins`, and draw a legend in that on the right."""
     from matplotlib.lines import Line2D
 
+    size, x = drawn.get_figheight(), 1 - _room(rows) - 0.035
+    drawn.subplots_adjust(right=1 - _room(rows) - 0.05, bottom=0.45 / size, **margins)
     for place, row in enumerate(rows):
-        chosen = look[row.protocol]
         y = 1 - (0.42 + 0.17 * place) / size
-        x = 1 - _room(rows) - 0.035
-        style: dict[str, Any] = {"color": chosen.colour, "linestyle": chosen.line}
-        drawn.add_artist(Line2D([x, x + 0.026], [y, y], linewidth=1.8, **style))
+        style = _stroke(look[row.protocol], linewidth=1.8)
+        drawn.add_artist(Line2D([x, x + 0.026], [y, y], **style))
         drawn.text(x + 0.032, y, short(row.protocol, NAME_MAX), va="center", color=INK)
 
 
@@ -217,8 +200,7 @@ def quantiles(found: Results) -> Chart:
                       markeredgecolor=PAPER)  # fmt: skip
         axes.set_xscale("log")
         plain_numbers(axes.xaxis)
-        axes.set_yticks(range(len(rows)), [short(row.protocol, NAME_MAX) for row in rows])
-        axes.tick_params(axis="y", length=0, labelcolor=INK, labelsize=FONT)
+        _label_rows(axes, [row.protocol for row in rows])
         axes.set_ylim(len(rows) - 0.4, -0.6)
         axes.spines["left"].set_visible(False)
         axes.set_xlabel("latency, ms (logarithmic; lower is better)")
@@ -245,7 +227,7 @@ def regions(found: Results, ax: "Axes | None" = None) -> Chart:
     each, look = [row.latency_ms_by_region for row in rows], appearance(found)
     names = sorted({region for latencies in each for region in latencies})
     height = max(1.0 + len(names) * (0.2 + 0.07 * len(rows)), 0.8 + REGION_ROW_IN * len(rows))
-    with canvas(WIDE_IN, height, ax) as (drawn, size):
+    with canvas(WIDE_IN, height, ax) as (drawn, _):
         axes = ax or drawn.subplots()
         step = 0.8 / len(rows)
         for place, (row, latencies) in enumerate(zip(rows, each, strict=True)):
@@ -257,15 +239,12 @@ def regions(found: Results, ax: "Axes | None" = None) -> Chart:
                 color=look[row.protocol].colour,
                 alpha=0.55 if look[row.protocol].dash else 0.9,
             )
-        axes.set_yticks(range(len(names)), [short(name, NAME_MAX) for name in names])
-        axes.tick_params(axis="y", length=0, labelcolor=INK, labelsize=FONT)
+        _label_rows(axes, names)
         axes.invert_yaxis()
         axes.set_xlabel("median latency, ms")
         axes.grid(True, axis="x")
         if ax is None:
-            left, right = _share(names) + 0.02, 1 - _room(rows) - 0.05
-            drawn.subplots_adjust(left=left, right=right, top=0.98, bottom=0.45 / size)
-            _legend(drawn, rows, look, size)
+            _legend(drawn, rows, look, left=_share(names) + 0.02, top=0.98)
         what = "; ".join(f"{row.protocol}: {len(row.latency_ms_by_region)} regions" for row in rows)
         return Chart(drawn, "regions", "Median latency by client region", what)
 
@@ -274,17 +253,14 @@ def sweep(found: Results, ax: "Axes | None" = None) -> Chart:
     """Draw latency against throughput along each protocol's sweep, with a ring at its knee."""
     swept = [(row, row.sweep) for row in found.rows if row.sweep]
     rows, look = [row for row, _ in swept], appearance(found)
-    with canvas(WIDE_IN, max(4.0, 0.6 + 0.17 * len(rows)), ax) as (drawn, size):
+    with canvas(WIDE_IN, max(4.0, 0.6 + 0.17 * len(rows)), ax) as (drawn, _):
         axes = ax or drawn.subplots()
         described = []
         for row, steps in swept:
             chosen = look[row.protocol]
-            axes.plot(
-                [point.throughput for point in steps.points],
-                [point.latency_ms_mean for point in steps.points],
-                color=chosen.colour, linestyle=chosen.line, marker=chosen.marker, markersize=3.5,
-                linewidth=1.4, label=row.protocol,
-            )  # fmt: skip
+            style = _stroke(chosen, marker=chosen.marker, markersize=3.5, linewidth=1.4)
+            points = [(point.throughput, point.latency_ms_mean) for point in steps.points]
+            axes.plot(*zip(*points, strict=True), label=row.protocol, **style)
             knee = steps.knee if steps.beyond_knee else None
             if knee is not None:
                 axes.plot([knee.throughput], [knee.latency_ms_mean], "o", markersize=11,
@@ -299,9 +275,7 @@ def sweep(found: Results, ax: "Axes | None" = None) -> Chart:
         axes.set_ylabel("mean latency, ms")
         axes.grid(True)
         if ax is None:
-            right = 1 - _room(rows) - 0.05
-            drawn.subplots_adjust(left=0.07, right=right, top=0.97, bottom=0.45 / size)
-            _legend(drawn, rows, look, size)
+            _legend(drawn, rows, look, left=0.07, top=0.97)
         return Chart(drawn, "sweep", "Throughput against latency", "; ".join(described))
 
 
@@ -313,11 +287,9 @@ def cost(found: Results, ax: "Axes | None" = None) -> Chart:
         axes = ax or drawn.subplots()
         for row in rows:
             chosen = look[row.protocol]
-            axes.plot(
-                [_number(row, "latency_ms_p50"), _number(row, "latency_ms_p99")],
-                [_number(row, "cost_per_month")] * 2, color=chosen.colour, linestyle=chosen.line,
-                marker=chosen.marker, markevery=[0], linewidth=1.4, label=row.protocol,
-            )  # fmt: skip
+            style = _stroke(chosen, marker=chosen.marker, markevery=[0], linewidth=1.4)
+            latency = [_number(row, "latency_ms_p50"), _number(row, "latency_ms_p99")]
+            axes.plot(latency, [_number(row, "cost_per_month")] * 2, label=row.protocol, **style)
         axes.margins(0.05, 0.15)
         axes.set_xlabel("latency, ms")
         axes.set_ylabel(f"cost, {prices.unit}", parse_math=False)
@@ -325,9 +297,7 @@ def cost(found: Results, ax: "Axes | None" = None) -> Chart:
         axes.ticklabel_format(useOffset=False, style="plain")
         axes.grid(True)
         if ax is None:
-            right = 1 - _room(rows) - 0.05
-            drawn.subplots_adjust(left=0.08, right=right, top=1 - 0.3 / size, bottom=0.45 / size)
-            _legend(drawn, rows, look, size)
+            _legend(drawn, rows, look, left=0.08, top=1 - 0.3 / size)
         what = "; ".join(f"{r.protocol}: {figure(r.cost_per_month)} {prices.unit}" for r in rows)
         return Chart(drawn, "cost", "Cost against latency", what)
 
@@ -335,12 +305,7 @@ def cost(found: Results, ax: "Axes | None" = None) -> Chart:
 def _overlaid(found: Results, name: str, ax: "Axes") -> None:
     """Draw the chart `timeline` or `latency`, which otherwise has several panels, into one."""
     for row in drawable(found):
-        look = appearance(found)[row.protocol]
-        style: dict[str, Any] = {
-            "color": look.colour,
-            "linestyle": look.line,
-            "label": row.protocol,
-        }
+        style = _stroke(appearance(found)[row.protocol], label=row.protocol)
         if name == "timeline":
             ax.stairs(*_rates(row, found.setting.seconds), **style)
         elif row.figures["latency_ms_p50"] is not None:
@@ -359,36 +324,52 @@ def figure_of(found: Results, name: str, ax: "Axes | None" = None) -> "Figure":
 
     Raises BadInput if matplotlib is missing or the comparison has no data for it.
     """
-    require_matplotlib()
     found, _ = numbered(found)
     if name == "sweep" and not any(row.sweep for row in found.rows):
         raise BadInput("plot_sweep: there is no sweep, expected compare(..., sweep=True)")
     if name == "cost" and not any(row.bill for row in found.rows):
         raise BadInput("plot_cost: no protocol has a cost, expected compare(..., prices=FILE)")
-    single = {"regions": regions, "sweep": sweep, "cost": cost}
     if not any(row.figures.get("latency_ms_p50") for row in found.rows):
         raise BadInput(f"plot_{name}: no protocol has metrics, expected a valid run with answers")
-    if ax is not None:
-        from matplotlib.axes import Axes
-
-        if not isinstance(ax, Axes):
-            raise BadInput(f"plot_{name}: ax is {ax!r:.60}, expected one matplotlib Axes")
+    single = {"regions": regions, "sweep": sweep, "cost": cost}
+    with for_notebook(name, ax):
+        if ax is None:
+            latency = quantiles if len(drawable(found)) > CURVES_MAX else latencies
+            return {"latency": latency, "timeline": timeline, **single}[name](found).figure
         if name in single:
             single[name](found, ax)
         else:
             _overlaid(found, name, ax)
         ax.legend()
         return ax.figure.figure
-    draw: dict[str, Callable[[Results], Chart]] = {
-        "latency": quantiles if len(drawable(found)) > CURVES_MAX else latencies,
-        "timeline": timeline,
-        **single,
-    }
+
+
+@contextmanager
+def for_notebook(name: str, ax: "Axes | None") -> Iterator[None]:
+    """Register the figures of `plot_NAME` with pyplot. Raises BadInput for a wrong `ax`."""
+    require_matplotlib()
+    from matplotlib.axes import Axes
+
+    if ax is not None and not isinstance(ax, Axes):
+        raise BadInput(f"plot_{name}: ax is {ax!r:.60}, expected one matplotlib Axes")
     token = WITH_PYPLOT.set(True)
     try:
-        return draw[name](found).figure
+        yield
     finally:
         WITH_PYPLOT.reset(token)
+
+
+def _stroke(look: Look, **more: Any) -> dict[str, Any]:
+    return {"color": look.colour, "linestyle": look.line, **more}
+
+
+def _label_rows(axes: "Axes", names: list[str]) -> None:
+    axes.set_yticks(range(len(names)), [short(name, NAME_MAX) for name in names])
+    axes.tick_params(axis="y", length=0, labelcolor=INK, labelsize=FONT)
+
+
+def _shade(axes: "Axes", from_s: float, to_s: float, colour: str, alpha: float) -> None:
+    axes.axvspan(from_s, to_s, color=colour, alpha=alpha, linewidth=0, zorder=0.5)
 
 
 def _room(rows: "list[Row]") -> float:
@@ -427,8 +408,7 @@ def bars(found: Results, name: str, title: str, unit: str) -> Chart:
                 axes.plot([low, high], [place, place], "|", color=INK, markersize=5)
                 end = high
             axes.text(end + (most or 1) * 0.02, place, figure(row.figures[name]), va="center")
-        axes.set_yticks(range(len(rows)), [short(row.protocol, NAME_MAX) for row in rows])
-        axes.tick_params(axis="y", length=0, labelcolor=INK, labelsize=FONT)
+        _label_rows(axes, [row.protocol for row in rows])
         axes.set_ylim(max(len(rows), 2) - 0.5, -0.5)
         axes.set_xlim(0, (most or 1) * 1.16)
         axes.spines["left"].set_visible(False)

@@ -1,11 +1,10 @@
 """The HTML that a notebook shows for a comparison: the findings and one table, without charts."""
 
-from html import escape
-
 from concur.comparison import conditions
-from concur.comparison.failure_tables import loss_table
+from concur.comparison.failure_tables import Table, loss_table
 from concur.comparison.findings import findings
 from concur.comparison.formatting import figure, spread
+from concur.comparison.report.markup import bullets, cell, element, table_element
 from concur.comparison.results import Results, Row
 from concur.simulate.named_metrics import METRICS
 
@@ -17,28 +16,20 @@ COLUMNS = (
 
 def summary(found: Results) -> str:
     """Return an HTML fragment that takes its style from the page around it."""
-    items = "".join(f"<li>{escape(line)}</li>" for line in findings(found))
     headings = ["protocol", "leader", *(METRICS[name].label for name in COLUMNS), "consistency"]
-    head = "".join(f"<th>{heading}</th>" for heading in headings)
-    body = "".join(map(_row, found.rows))
     caption = (
         f"{found.setting.network.label}; {conditions.load(found)}; faults {found.faults}. "
         f"{conditions.modelled(found)}"
     )
     losses = loss_table({row.protocol: row.losses for row in found.rows})
-    return (
-        f"<div><ul>{items}</ul><table><caption>{escape(caption)}</caption>"
-        f"<thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
-        f"{losses.html() if losses.lines else ''}</div>"
-    )
+    tables = Table("Metrics", caption, headings, list(map(_row, found.rows))), losses
+    shown = "".join(table_element(table) for table in tables if table.lines)
+    return element("div", bullets(findings(found)) + shown)
 
 
-def _row(row: Row) -> str:
-    cells = [escape(row.leader_region or "")]
+def _row(row: Row) -> list[str]:
+    cells = [row.protocol, row.leader_region or ""]
     for name in COLUMNS:
         noise = f" <small>{spread(row, name)}</small>" if name in row.spread else ""
-        cells.append(figure(row.figures.get(name)) + noise)
-    cells.append(escape(row.consistency if row.valid is not False else row.reason))
-    return (
-        f"<tr><th>{escape(row.protocol)}</th>{''.join(f'<td>{cell}</td>' for cell in cells)}</tr>"
-    )
+        cells.append(cell(figure(row.figures.get(name)) + noise))
+    return [*cells, row.consistency if row.valid is not False else row.reason]

@@ -5,18 +5,16 @@ or wall time, so equal comparisons give identical files.
 """
 
 from html import escape
-from importlib.resources import files
 from pathlib import Path
 
 import concur
 from concur._internal.drawing.layout import letters
-from concur._internal.drawing.page import html_page
 from concur._internal.drawing.palette import DASHES, Look
 from concur._internal.output import write_whole
 from concur._internal.plural import listed
 from concur.comparison import conditions
 from concur.comparison.bills import bill_tables
-from concur.comparison.failure_tables import Table, failure_tables
+from concur.comparison.failure_tables import Table, failure_tables, guarantee_tables
 from concur.comparison.findings import (
     favours_near_clients,
     findings,
@@ -25,20 +23,14 @@ from concur.comparison.findings import (
     ranks,
     violations,
 )
-from concur.comparison.formatting import (
-    capitalised,
-    figure,
-    names,
-    numbered,
-    spread,
-    violation,
-)
-from concur.comparison.report import charts
+from concur.comparison.formatting import capitalised, figure, names, numbered, spread, violation
+from concur.comparison.report import charts, markup
+from concur.comparison.report.markup import cell, element, span, table_section
 from concur.comparison.results import Results, Row, rank_groups
-from concur.diagrams.canvas import Chart, require_matplotlib, svg
+from concur.diagrams.canvas import Chart, require_matplotlib
 from concur.properties import STANDARD
 from concur.simulate.liveness import PROPERTY
-from concur.simulate.named_metrics import FRESHNESS, METRICS, TRANSACTIONAL
+from concur.simulate.named_metrics import METRICS
 from concur.simulate.simulation import LIVENESS_S
 
 __all__ = ["html", "require_matplotlib", "write_report"]
@@ -71,28 +63,17 @@ def html(found: Results, *, command: str = "") -> str:
     """Return the report that `write_report` writes. Needs matplotlib."""
     found, legend = numbered(found)
     parts = [
-        _header(found),
-        "<main>",
         _verdict(found),
         _table(found, legend),
-        _transactions(found) if found.is_transactional else _freshness(found),
+        *map(table_section, guarantee_tables(found)),
         _regions(found),
-        *map(section, bill_tables({r.protocol: r for r in found.rows}, found.setting.prices)),
-        *map(section, failure_tables(found)),
+        *map(table_section, bill_tables({r.protocol: r for r in found.rows}, found.setting.prices)),
+        *map(table_section, failure_tables(found)),
         _charts(found),
         _checked(found),
         _conditions(found),
-        reproduce(command),
-        "</main>",
     ]
-    return document(_title(found), parts)
-
-
-def document(title: str, parts: list[str]) -> str:
-    """Return a page with the report's style and script around the HTML fragments `parts`."""
-    script = (files("concur.comparison.report") / "report.js").read_text("utf-8")
-    note = "All runs are simulated; the same command gives the same report."
-    return html_page(title, "\n".join(filter(None, parts)), note=note, script=script)
+    return markup.document(_title(found), _header(found), parts, command)
 
 
 # --- header and findings --------------------------------------------------------------------------
@@ -107,38 +88,25 @@ def _title(found: Results) -> str:
 
 
 def _header(found: Results) -> str:
-    given = found.setting
-    seeds = (
-        f"seed {found.seeds[0]}"
-        if len(found.seeds) == 1
-        else f"{len(found.seeds)} ({min(found.seeds)} to {max(found.seeds)})"
-    )
+    given, seeds = found.setting, found.seeds
+    several = f"{len(seeds)} ({min(seeds)} to {max(seeds)})"
     facts = {
         "network": given.network.label,
         "workload": conditions.load(found),
         "machine": given.machine.name,
         "faults": found.faults,
         "measured": conditions.measured(found),
-        "seed" if len(found.seeds) == 1 else "seeds": seeds.removeprefix("seed "),
+        **({"seeds": several} if seeds[1:] else {"seed": str(seeds[0])}),
         "concur": concur.__version__,
     }
-    listed = "".join(
-        f"<div><dt>{escape(name)}</dt><dd>{escape(value)}</dd></div>"
-        for name, value in facts.items()
-    )
-    return (
-        '<header>\n<p class="kicker">CONSENSUS PROTOCOLS, SIDE BY SIDE</p>\n'
-        f'<h1>{escape(_title(found))}</h1>\n<dl class="facts">{listed}</dl>\n'
-        + "".join(f'<p class="note">{escape(line)}</p>' for line in conditions.placements(found))
-        + "</header>"
-    )
+    kicker = "CONSENSUS PROTOCOLS, SIDE BY SIDE"
+    return markup.header(kicker, _title(found), facts, conditions.placements(found))
 
 
 def _verdict(found: Results) -> str:
     kind = {True: "verdict", False: "verdict bad", "unknown": "verdict unknown"}[found.valid]
     lines = dict.fromkeys((*violations(found), *opening(found), *findings(found)))
-    items = "".join(f"<li>{escape(line)}</li>" for line in lines)
-    return f'<section class="{kind}" aria-label="Findings"><ul>{items}</ul></section>'
+    return element("section", markup.bullets(lines), kind, aria_label="Findings")
 
 
 # --- the table ------------------------------------------------------------------------------------
@@ -147,72 +115,42 @@ def _verdict(found: Results) -> str:
 def _table(found: Results, legend: dict[str, str]) -> str:
     look = charts.appearance(found)
     headings = ["Protocol", "consistency", *(label for _, label in COLUMNS)]
-    text = {0, 1}
-    head = "".join(
-        f'<th scope="col"{_class("text" if i in text else "")}{_hint(i)}>'
-        f'<button type="button">{escape(label)}</button></th>'
-        for i, label in enumerate(headings)
-    )
     best = {name: _best(found, name) for name, _ in COLUMNS}
     most = {name: max(row.figures.get(name) or 0.0 for row in found.rows) for name in best}
-    body = "\n".join(
-        _row(row, look[row.protocol], best, most, legend.get(row.protocol)) for row in found.rows
-    )
-    several = (
-        f" Each metric is the median of {len(found.seeds)} seeds, with their spread below it; "
-        "★ marks a lead over all others beyond that spread."
-        if len(found.seeds) > 1
-        else ""
-    )
+    lines = [_row(r, look[r.protocol], best, most, legend.get(r.protocol)) for r in found.rows]
+    advice = "Click a heading to sort. Bars are scaled per column."
+    if len(found.seeds) > 1:
+        advice += (
+            f" Each metric is the median of {len(found.seeds)} seeds, with their spread below it; "
+            "★ marks a lead over all others beyond that spread."
+        )
     reasons = "; ".join(f"{name} {reason}" for name, reason in found.skipped.items())
-    skipped = f'<p class="note">Skipped: {escape(reasons)}.</p>' if reasons else ""
-    return (
-        '<section aria-label="Metrics"><h2>Metrics</h2>\n'
-        f'<p class="note">Click a heading to sort. Bars are scaled per column.{several}</p>'
-        '<div class="wide" tabindex="0" role="region" aria-label="Table of metrics">'
-        '<table class="sortable"><caption>One row for each protocol.</caption>\n'
-        f"<thead><tr>{head}</tr></thead>\n<tbody>\n{body}\n</tbody></table>"
-        f"</div>{skipped}</section>"
-    )
-
-
-def _hint(column: int) -> str:
-    if column < 2:
-        return ""
-    return f' title="{escape(METRICS[COLUMNS[column - 2][0]].doc)}"'
-
-
-def _class(name: str) -> str:
-    return f' class="{name}"' if name else ""
+    skipped = reasons and markup.note(f"Skipped: {reasons}.")
+    hints = {label: METRICS[name].doc for name, label in COLUMNS}
+    table = Table("Metrics", "One row for each protocol.", headings, lines, hints)
+    return table_section(table, markup.note(advice), skipped, texts=(0, 1), sortable=True)
 
 
 def _row(
     row: Row, look: Look, best: dict[str, str], most: dict[str, float], legend: str | None
-) -> str:
-    cells = []
+) -> list[str]:
+    cells = [cell(_mark(row), "text", data_value=row.consistency)]
     for name, _ in COLUMNS:
-        value = row.figures.get(name)
-        text = f"<span{_class('best' if best[name] == row.protocol else '')}>{figure(value)}</span>"
-        hint = ""
+        value, hint = row.figures.get(name), None
+        text = span(figure(value), "best" if best[name] == row.protocol else None)
         if name in row.spread:
-            low, high = row.spread[name]
-            text += f'<span class="spread">{escape(spread(row, name))}</span>'
-            hint = f' title="{figure(low)} to {figure(high)}"'
+            text += span(spread(row, name), "spread")
+            hint = " to ".join(map(figure, row.spread[name]))
         key = "" if value is None else repr(float(value))
-        bar = f' style="--share: {100 * (value or 0.0) / (most[name] or 1.0):.1f}%"'
-        cells.append(f'<td data-value="{key}"{hint}{bar}>{text}</td>')
-    tag = '<span class="tag">baseline</span>' if row.baseline else ""
+        bar = f"--share: {100 * (value or 0.0) / (most[name] or 1.0):.1f}%"
+        cells.append(cell(text, data_value=key, title=hint, style=bar))
     if legend is None:
         legend = ", ".join(f"{name}={value!r}" for name, value in row.parameters.items())
     if row.machines > len(row.replica_regions):
         legend = "; ".join(filter(None, (legend, f"{row.machines} machines")))
-    changed = f'<span class="spread">{escape(legend)}</span>' if legend else ""
-    return (
-        f'<tr><th scope="row" data-value="{escape(row.protocol)}"><span class="name">'
-        f"{_swatch(look)}{escape(row.protocol)}{tag}</span>{changed}</th>"
-        f'<td class="text" data-value="{escape(row.consistency)}">{_mark(row)}</td>'
-        f"{''.join(cells)}</tr>"
-    )
+    label = _swatch(look) + escape(row.protocol) + span("baseline" * row.baseline, "tag")
+    label = element("span", label, "name") + span(legend, "spread")
+    return [markup.Cell(element("th", label, scope="row", data_value=row.protocol)), *cells]
 
 
 def _swatch(look: Look) -> str:
@@ -245,76 +183,19 @@ def _best(found: Results, name: str) -> str:
     return rows[0].protocol if ahead else ""
 
 
-def _freshness(found: Results) -> str:
-    if not found.has_weak_rows:
-        return ""
-    caption = (
-        "The reads that missed an acknowledged write, how long ago it was acknowledged, and the "
-        "time from a write's first replica to its last."
-    )
-    return _metric_table(found, FRESHNESS, "Staleness and visibility", "staleness", caption)
-
-
-def _transactions(found: Results) -> str:
-    caption = "The rounds of requests that clients waited for, and the attempts that aborted."
-    return _metric_table(found, TRANSACTIONAL, "Rounds and aborts", "rounds and aborts", caption)
-
-
-def _metric_table(
-    found: Results, metrics: tuple[str, ...], title: str, subject: str, caption: str
-) -> str:
-    head = "".join(
-        f'<th scope="col" title="{escape(METRICS[name].doc)}">{METRICS[name].label}</th>'
-        for name in metrics
-    )
-    body = "".join(
-        f'<tr><th scope="row">{escape(row.protocol)}</th>'
-        + "".join(f"<td>{figure(row.figures.get(name))}</td>" for name in metrics)
-        + "</tr>"
-        for row in found.rows
-    )
-    return (
-        f'<section aria-label="{title}"><h2>{title}</h2>'
-        f'<div class="wide" tabindex="0" role="region" aria-label="Table of {subject}">'
-        f"<table><caption>{caption}</caption>"
-        f'<thead><tr><th scope="col">Protocol</th>{head}</tr></thead>'
-        f"<tbody>{body}</tbody></table></div></section>"
-    )
-
-
-def section(table: Table) -> str:
-    """Return a table as a section of a report."""
-    return (
-        f'<section aria-label="{table.title}"><h2>{table.title}</h2>'
-        f'<div class="wide" tabindex="0" role="region" aria-label="Table: {table.title}">'
-        f"{table.html()}</div></section>"
-    )
-
-
 def _regions(found: Results) -> str:
     rows = [(row, row.latency_ms_by_region) for row in found.rows]
     regions = sorted({region for _, latencies in rows for region in latencies})
     if not regions or len(found.setting.network.regions) == 1:
         return ""
-    head = "".join(f'<th scope="col">{escape(region)}</th>' for region in regions)
-    body = []
+    lines = []
     for row, latencies in rows:
-        cells = "".join(
-            f'<td>{figure(one.get("p50"))}<span class="spread">{figure(one.get("p99"))}</span></td>'
-            for one in (latencies.get(region, {}) for region in regions)
-        )
-        leader = escape(row.leader_region or "none")
-        body.append(
-            f'<tr><th scope="row">{escape(row.protocol)}</th>'
-            f'<td class="text">{leader}</td>{cells}</tr>'
-        )
-    return (
-        '<section aria-label="Latency by region"><h2>Latency by region</h2>'
-        '<div class="wide" tabindex="0" role="region" aria-label="Table of latency by region">'
-        "<table><caption>Median latency in ms for the clients in each region, with p99 below it."
-        '</caption><thead><tr><th scope="col">Protocol</th><th scope="col" class="text">leader</th>'
-        f"{head}</tr></thead><tbody>{''.join(body)}</tbody></table></div></section>"
-    )
+        each = [[figure(latencies.get(r, {}).get(p)) for p in ("p50", "p99")] for r in regions]
+        cells = (cell(p50 + span(p99, "spread")) for p50, p99 in each)
+        lines.append([row.protocol, cell(escape(row.leader_region or "none"), "text"), *cells])
+    caption = "Median latency in ms for the clients in each region, with p99 below it."
+    table = Table("Latency by region", caption, ["Protocol", "leader", *regions], lines)
+    return table_section(table, texts=(1,))
 
 
 # --- the charts -----------------------------------------------------------------------------------
@@ -355,8 +236,8 @@ def _charts(found: Results) -> str:
     if not rows:
         return ""
     missing = ", ".join(row.protocol for row in found.rows if not row.figures)
-    parts = [f'<p class="note">Not drawn, because of a violation: {escape(missing)}.</p>']
-    parts = [*parts[: bool(missing)], '<div class="charts">']
+    absent = missing and markup.note(f"Not drawn, because of a violation: {missing}.")
+    parts = []
     if any(row.sweep for row in rows):
         parts.append(_drawn(charts.sweep(found), SWEEP))
     if any(row.bill for row in rows):
@@ -371,14 +252,12 @@ def _charts(found: Results) -> str:
             parts.append(_drawn(charts.latencies(found), CURVES + near))
         for name, title, caption, unit in BARS:
             parts.append(_drawn(charts.bars(found, name, title, unit), caption, full=False))
-    return f'<section aria-label="Charts"><h2>Charts</h2>{"".join(parts)}</div></section>'
+    return markup.section("Charts", absent, element("div", "\n".join(parts), "charts"))
 
 
 def _drawn(chart: Chart, caption: str, *, full: bool = True, below: str = "") -> str:
-    return (
-        f"<figure{_class('full' if full else '')}><h3>{escape(chart.title)}</h3>"
-        f"<figcaption>{escape(caption)}</figcaption>{svg(chart)}{below}</figure>\n"
-    )
+    body = element("h3", escape(chart.title)) + markup.drawing(chart, caption) + below
+    return element("figure", body, "full" if full else None)
 
 
 def _faults(found: Results) -> str:
@@ -397,22 +276,18 @@ def _faults(found: Results) -> str:
 
 
 def _checked(found: Results) -> str:
-    rows = "\n".join(
-        f'<tr><th scope="row">{escape(row.protocol)}</th>'
-        f'<td class="text">{_mark(row)}</td>'
-        f"<td>{sum(run.operations for run in row.runs):,}</td>"
-        f'<td class="text">{escape(", ".join(_algorithms(row)))}</td>'
-        f'<td class="text">{_properties(row)}</td>'
-        f'<td class="text wrap">{escape(row.reason) or "none"}</td></tr>'
-        for row in found.rows
-    )
+    lines = []
+    for row in found.rows:
+        algorithms = escape(", ".join(sorted({run.verdict.algorithm for run in row.runs})))
+        mark, *checks = (cell(body, "text") for body in (_mark(row), algorithms, _properties(row)))
+        operations = f"{sum(run.operations for run in row.runs):,}"
+        lines.append([row.protocol, mark, operations, *checks, row.reason or "none"])
     sentences = "".join(
         f"<li><code>{escape(known.name)}</code>: {escape(_first_line(known.__doc__))}</li>"
         for known in STANDARD
     )
     bound = figure(LIVENESS_S)
-    return (
-        '<section aria-label="What was checked"><h2>What was checked</h2>'
+    method = (
         "<p>The history of each run holds every request and its outcome, and is checked against "
         "the consistency model that the protocol declares. Its properties are checked at every "
         "step of a run, and its invariants at every step of the first seed. For a protocol with "
@@ -420,17 +295,11 @@ def _checked(found: Results) -> str:
         f"<ul>{sentences}<li><code>{PROPERTY}</code>: once all faults "
         f"are over, every command is answered within {bound} s, unless a configured limit "
         "rejects it.</li></ul>"
-        '<div class="wide" tabindex="0" role="region" aria-label="Table of verdicts"><table>'
-        "<caption>Verdicts: operations are summed over the seeds.</caption><thead><tr>"
-        '<th scope="col">Protocol</th><th scope="col" class="text">consistency</th>'
-        '<th scope="col">operations</th><th scope="col" class="text">algorithm</th>'
-        '<th scope="col" class="text">properties</th><th scope="col" class="text">remarks</th>'
-        f"</tr></thead><tbody>\n{rows}\n</tbody></table></div></section>"
     )
-
-
-def _algorithms(row: Row) -> list[str]:
-    return sorted({run.verdict.algorithm for run in row.runs})
+    headings = ["Protocol", "consistency", "operations", "algorithm", "properties", "remarks"]
+    caption = "Verdicts: operations are summed over the seeds."
+    table = Table("What was checked", caption, headings, lines)
+    return table_section(table, method, texts=(1, 3, 4, 5))
 
 
 def _properties(row: Row) -> str:
@@ -467,17 +336,4 @@ def _conditions(found: Results) -> str:
         for summary, rows in alike.items()
         if summary
     )
-    items = "".join(f"<li>{escape(line)}</li>" for line in lines)
-    return (
-        '<section aria-label="Conditions"><h2>Conditions</h2>'
-        f"<ul>{items}</ul><ul>{about}</ul></section>"
-    )
-
-
-def reproduce(command: str) -> str:
-    """Return the section that shows `command`, or "" if there is none."""
-    if not command:
-        return ""
-    return (
-        f'<section aria-label="Reproduce"><h2>Reproduce</h2><pre>{escape(command)}</pre></section>'
-    )
+    return markup.section("Conditions", markup.bullets(lines), element("ul", about))

@@ -1,0 +1,93 @@
+"""The HTML elements of reports. Each function escapes text, and takes a `body` as markup."""
+
+from collections.abc import Container, Iterable, Mapping
+from html import escape
+from importlib.resources import files
+from typing import Any
+
+from concur._internal.drawing.page import html_page
+from concur.comparison.failure_tables import Table
+from concur.diagrams.canvas import Chart, svg
+
+
+class Cell(str):
+    """A whole cell as markup, which can take the place of a text in a `Table`."""
+
+
+def element(name: str, body: str, kind: str | None = None, **attributes: str | None) -> str:
+    """Return an element of the class `kind`. Underscores in attributes' names become hyphens."""
+    pairs = {**attributes, "class": kind}.items()
+    written = "".join(f' {k.replace("_", "-")}="{escape(v)}"' for k, v in pairs if v is not None)
+    return f"<{name}{written}>{body}</{name}>"
+
+
+def span(text: str, kind: str | None) -> str:
+    return element("span", escape(text), kind) if text else ""
+
+
+def cell(body: str, kind: str | None = None, **attributes: str | None) -> Cell:
+    return Cell(element("td", body, kind, **attributes))
+
+
+def note(text: str) -> str:
+    return element("p", escape(text), "note")
+
+
+def bullets(lines: Iterable[str]) -> str:
+    return element("ul", "".join(f"<li>{escape(line.strip())}</li>" for line in lines if line))
+
+
+def section(title: str, *body: str) -> str:
+    return element("section", f"<h2>{escape(title)}</h2>{''.join(body)}", aria_label=title)
+
+
+def drawing(chart: Chart, caption: str) -> str:
+    """Return the contents of a `figure`."""
+    return f"<figcaption>{escape(caption)}</figcaption>{svg(chart)}"
+
+
+def table_element(table: Table, texts: Container[int] = (), sortable: bool = False) -> str:
+    """Return a `table`. The columns at the positions `texts` hold words, not figures."""
+
+    def heading(at: int, text: str) -> str:
+        body = element("button", escape(text), type="button") if sortable else escape(text)
+        kind = "text" if at in texts else None
+        return element("th", body, kind, scope="col", title=table.hints.get(text))
+
+    def entry(at: int, text: str) -> str:
+        if isinstance(text, Cell):
+            return text
+        key = text if sortable else None
+        if not at:
+            return element("th", escape(text), scope="row", data_value=key)
+        return cell(escape(text), "text wrap" if at in texts else None, data_value=key)
+
+    columns = range(len(table.headings))
+    caption = table.caption and element("caption", escape(table.caption))
+    head = element("tr", "".join(map(heading, columns, table.headings)))
+    rows = "\n".join(element("tr", "".join(map(entry, columns, line))) for line in table.lines)
+    body = f"{caption}<thead>{head}</thead><tbody>{rows}</tbody>"
+    return element("table", body, "sortable" if sortable else None)
+
+
+def table_section(table: Table, before: str = "", after: str = "", **layout: Any) -> str:
+    """Return a section with a table that scrolls sideways. `table_element` takes the `layout`."""
+    label, body = f"Table: {table.title}", table_element(table, **layout)
+    wide = element("div", body, "wide", tabindex="0", role="region", aria_label=label)
+    return section(table.title, before, wide, after)
+
+
+def header(kicker: str, title: str, facts: Mapping[str, str], notes: Iterable[str] = ()) -> str:
+    terms = (f"<div><dt>{escape(k)}</dt><dd>{escape(v)}</dd></div>" for k, v in facts.items())
+    top = element("p", kicker, "kicker") + element("h1", escape(title))
+    listed = element("dl", "".join(terms), "facts")
+    return element("header", top + listed + "".join(map(note, notes)))
+
+
+def document(title: str, head: str, sections: list[str], command: str) -> str:
+    """Return a report, which ends with the `command` that reproduces it if there is one."""
+    last = command and section("Reproduce", element("pre", escape(command)))
+    main = element("main", "\n".join(filter(None, (*sections, last))))
+    script = (files("concur.comparison.report") / "report.js").read_text("utf-8")
+    remark = "All runs are simulated; the same command gives the same report."
+    return html_page(title, head + main, note=remark, script=script)
