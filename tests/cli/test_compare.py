@@ -5,16 +5,18 @@ import os
 import re
 import subprocess
 import sys
+from importlib import import_module
 
 import pytest
 from msgspec.structs import replace
 
-from concur.cli import main
+from concur.cli import main, terminal
 from concur.cli.app import MODULES
 from concur.cli.comparison_table import print_comparison
 from tests.cli.helpers import TINY, concur, concur_json, refused
 from tests.comparison.made import comparison, row
 from tests.comparison.made import run as made_run
+from tests.polling import until
 
 FAR = ("--network", "wan-3", "--seconds", "1", "--clients", "3", "--jobs", "1")
 ASCII = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0", "PYTHONIOENCODING": ""}
@@ -134,3 +136,18 @@ def test_a_report_does_not_replace_an_input(tmp_path):
         assert "is also an input" in refused(
             command, "--workload", f"{trace}:speed=2", "--html", str(trace)
         )
+
+
+def test_redirected_output_shows_progress_before_the_first_run_ends(monkeypatch) -> None:
+    module, lines = import_module("concur.comparison.compare"), []
+    run = module.run
+
+    def long_run(task):
+        until(lambda: lines)
+        return run(task)
+
+    monkeypatch.setattr(module, "run", long_run)
+    monkeypatch.setattr(terminal, "warn", lines.append)
+    monkeypatch.setattr(terminal, "FIRST_LINE_S", 0.05)
+    done = concur("compare", "raft", "--seconds", "0.1", "--clients", "1", "--jobs", "1")
+    assert (done.exit_code, lines[0]) == (0, "comparing, 0 of 1")

@@ -4,6 +4,7 @@ import codecs
 import json
 import os
 import sys
+import threading
 import time
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -132,12 +133,13 @@ def print_json(value: Any) -> None:
 
 @contextmanager
 def progress(what: str) -> Iterator[Advance]:
-    """Show progress on stderr: a bar on a terminal, and otherwise a line every 30 seconds.
+    """Show progress on stderr: a bar on a terminal, and otherwise periodic lines.
 
     Yields a function to call with (items done, total items, name of the last item).
     """
     if not is_terminal(sys.stderr):
-        yield _Lines(what).advance
+        with _Lines(what).repeating() as lines:
+            yield lines.advance
         return
     from rich.progress import (
         BarColumn,
@@ -184,20 +186,41 @@ LINE_EVERY_S = 30.0
 """The interval between progress lines: short jobs print none, and long ones show up in a log."""
 
 
+FIRST_LINE_S = 10.0
+"""When counted work first shows its progress, even if no item is done yet."""
+
+
 class _Lines:
     """Reports progress as plain lines, for when stderr is not a terminal."""
 
     def __init__(self, what: str) -> None:
-        self._what = what
-        self._reported_s = time.monotonic()
+        self._what, self._text = what, "starting"
+        self._reported_s, self._has_reported = time.monotonic(), False
+
+    @contextmanager
+    def repeating(self) -> Iterator["_Lines"]:
+        """Also report from a thread, since one item may take longer than the interval."""
+        ended = threading.Event()
+
+        def repeat() -> None:
+            while not ended.wait(FIRST_LINE_S):
+                self.report(self._text, force=not self._has_reported)
+
+        thread = threading.Thread(target=repeat, name="concur-progress", daemon=True)
+        thread.start()
+        try:
+            yield self
+        finally:
+            ended.set()
+            thread.join()
 
     def advance(self, done: int, total: int, last: str) -> None:
+        self._text = f"{done:,} of {total:,}: {last}".removesuffix(": ")
         if done:
-            self.report(f"{done:,} of {total:,}: {last}")
+            self.report(self._text)
 
-    def report(self, text: str) -> None:
+    def report(self, text: str, force: bool = False) -> None:
         now_s = time.monotonic()
-        if now_s - self._reported_s < LINE_EVERY_S:
-            return
-        self._reported_s = now_s
-        print(f"concur: {self._what}, {text}", file=sys.stderr, flush=True)
+        if force or now_s - self._reported_s >= LINE_EVERY_S:
+            self._reported_s, self._has_reported = now_s, True
+            warn(f"{self._what}, {text}")
