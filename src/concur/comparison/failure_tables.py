@@ -1,4 +1,4 @@
-"""Lay out the tables of failures and weak guarantees, for the terminal, the report and notebooks."""
+"""Lay out the tables of failures and weak guarantees, for terminals, reports and notebooks."""
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
