@@ -38,6 +38,21 @@ class _Outage(Fault, frozen=True):
         cluster.restart(state)
 
 
+class _Adjustment(Fault, frozen=True):
+    """A fault that adds to a quantity of its `host`, or of all links, and later subtracts again."""
+
+    def _adjust(self, cluster: FaultTarget, host: str, sign: int) -> None:
+        raise NotImplementedError
+
+    def begin(self, cluster: FaultTarget) -> object:
+        if host := resolve(cluster, getattr(self, "host", "all links")):
+            self._adjust(cluster, host, 1)
+        return host or None
+
+    def end(self, cluster: FaultTarget, state: Any) -> None:
+        self._adjust(cluster, state, -1)
+
+
 class Crash(_Outage, frozen=True):
     """A host stops and restarts from its disk."""
 
@@ -257,41 +272,27 @@ class GcPause(Fault, frozen=True):
         return f"{self.pause_s * 1000:g} ms pauses of {hosts}, {self.share * 100:g} % of the time"
 
 
-class SlowNode(Fault, frozen=True):
+class SlowNode(_Adjustment, frozen=True):
     """Work takes `factor` times as long on one host."""
 
     host: str
     factor: int
 
-    def begin(self, cluster: FaultTarget) -> object:
-        host = resolve(cluster, self.host)
-        if not host:
-            return None
-        cluster.add_slowness(host, self.factor - 1, 0)
-        return host
-
-    def end(self, cluster: FaultTarget, state: Any) -> None:
-        cluster.add_slowness(state, 1 - self.factor, 0)
+    def _adjust(self, cluster: FaultTarget, host: str, sign: int) -> None:
+        cluster.add_slowness(host, sign * (self.factor - 1), 0)
 
     def __str__(self) -> str:
         return f"{_display(self.host)} {self.factor} times slower"
 
 
-class SlowDisk(Fault, frozen=True):
+class SlowDisk(_Adjustment, frozen=True):
     """Syncs take `factor` times as long on one host."""
 
     host: str
     factor: int
 
-    def begin(self, cluster: FaultTarget) -> object:
-        host = resolve(cluster, self.host)
-        if not host:
-            return None
-        cluster.add_slowness(host, 0, self.factor - 1)
-        return host
-
-    def end(self, cluster: FaultTarget, state: Any) -> None:
-        cluster.add_slowness(state, 0, 1 - self.factor)
+    def _adjust(self, cluster: FaultTarget, host: str, sign: int) -> None:
+        cluster.add_slowness(host, 0, sign * (self.factor - 1))
 
     def __str__(self) -> str:
         return f"disk of {_display(self.host)} {self.factor} times slower"
@@ -387,23 +388,19 @@ class OneWayPartition(_Blockage, frozen=True):
         return f"{targets} cannot receive from {sources or 'anyone'}"
 
 
-class Loss(Fault, frozen=True):
+class Loss(_Adjustment, frozen=True):
     """Every link loses the fraction `rate` of its messages."""
 
     rate: float
 
-    def begin(self, cluster: FaultTarget) -> object:
-        cluster.add_rates(self.rate, 0.0, 0.0)
-        return True
-
-    def end(self, cluster: FaultTarget, state: Any) -> None:
-        cluster.add_rates(-self.rate, 0.0, 0.0)
+    def _adjust(self, cluster: FaultTarget, host: str, sign: int) -> None:
+        cluster.add_rates(sign * self.rate, 0.0, 0.0)
 
     def __str__(self) -> str:
         return f"loss of {self.rate:.0%} of the messages"
 
 
-class Duplication(Fault, frozen=True):
+class Duplication(_Adjustment, frozen=True):
     """Every link duplicates the fraction `rate` of its messages; copies are up to `late_s` late.
 
     Late copies deliver messages of an old ballot to nodes that have since forgotten it.
@@ -412,19 +409,15 @@ class Duplication(Fault, frozen=True):
     rate: float
     late_s: float = 0.0
 
-    def begin(self, cluster: FaultTarget) -> object:
-        cluster.add_rates(0.0, self.rate, 0.0, seconds(self.late_s))
-        return True
-
-    def end(self, cluster: FaultTarget, state: Any) -> None:
-        cluster.add_rates(0.0, -self.rate, 0.0, -seconds(self.late_s))
+    def _adjust(self, cluster: FaultTarget, host: str, sign: int) -> None:
+        cluster.add_rates(0.0, sign * self.rate, 0.0, sign * seconds(self.late_s))
 
     def __str__(self) -> str:
         late = f", copies up to {self.late_s:g} s late" if self.late_s else ""
         return f"duplication of {self.rate:.0%} of the messages{late}"
 
 
-class Reordering(Fault, frozen=True):
+class Reordering(_Adjustment, frozen=True):
     """Every link delays the fraction `rate` of its messages.
 
     The extra delay is a few times the link's usual delay, plus up to `late_s`.
@@ -433,12 +426,8 @@ class Reordering(Fault, frozen=True):
     rate: float
     late_s: float = 0.0
 
-    def begin(self, cluster: FaultTarget) -> object:
-        cluster.add_rates(0.0, 0.0, self.rate, seconds(self.late_s))
-        return True
-
-    def end(self, cluster: FaultTarget, state: Any) -> None:
-        cluster.add_rates(0.0, 0.0, -self.rate, -seconds(self.late_s))
+    def _adjust(self, cluster: FaultTarget, host: str, sign: int) -> None:
+        cluster.add_rates(0.0, 0.0, sign * self.rate, sign * seconds(self.late_s))
 
     def __str__(self) -> str:
         late = f", up to {self.late_s:g} s late" if self.late_s else ""
@@ -469,24 +458,20 @@ class SlowLink(Fault, frozen=True):
 # --- clocks ---------------------------------------------------------------------------------------
 
 
-class ClockSkew(Fault, frozen=True):
+class ClockSkew(_Adjustment, frozen=True):
     """A host's wall clock is off by `offset_s` until the fault ends."""
 
     host: str
     offset_s: float
 
-    def begin(self, cluster: FaultTarget) -> object:
-        cluster.shift_clock(self.host, seconds(self.offset_s), 0)
-        return True
-
-    def end(self, cluster: FaultTarget, state: Any) -> None:
-        cluster.shift_clock(self.host, -seconds(self.offset_s), 0)
+    def _adjust(self, cluster: FaultTarget, host: str, sign: int) -> None:
+        cluster.shift_clock(host, sign * seconds(self.offset_s), 0)
 
     def __str__(self) -> str:
         return f"clock of {self.host} wrong by {self.offset_s:+g} s"
 
 
-class ClockDrift(Fault, frozen=True):
+class ClockDrift(_Adjustment, frozen=True):
     """All clocks of a host run fast by `drift_ppm` parts per million, or slow if it is negative.
 
     This includes timers and `uptime`. Time gained or lost is kept when the fault ends.
@@ -495,12 +480,8 @@ class ClockDrift(Fault, frozen=True):
     host: str
     drift_ppm: int
 
-    def begin(self, cluster: FaultTarget) -> object:
-        cluster.shift_clock(self.host, 0, self.drift_ppm)
-        return True
-
-    def end(self, cluster: FaultTarget, state: Any) -> None:
-        cluster.shift_clock(self.host, 0, -self.drift_ppm)
+    def _adjust(self, cluster: FaultTarget, host: str, sign: int) -> None:
+        cluster.shift_clock(host, 0, sign * self.drift_ppm)
 
     def __str__(self) -> str:
         return f"clocks of {self.host} drift by {self.drift_ppm:+d} ppm"
@@ -514,8 +495,9 @@ class ClockJump(Fault, frozen=True):
     offset_s: float
 
     def begin(self, cluster: FaultTarget) -> object:
-        cluster.shift_clock(self.host, seconds(self.offset_s), 0)
-        return True
+        if host := resolve(cluster, self.host):
+            cluster.shift_clock(host, seconds(self.offset_s), 0)
+        return host or None
 
     def __str__(self) -> str:
         return f"clock of {self.host} jumps by {self.offset_s:+g} s"

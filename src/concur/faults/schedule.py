@@ -58,6 +58,7 @@ from concur.errors import BadInput
 from concur.faults.base import LEADER, Fault, followers
 from concur.faults.catalogue import (
     AnyFault,
+    ClientCrash,
     ClockSkew,
     Crash,
     Isolation,
@@ -402,7 +403,7 @@ def _validate(found: Schedule, topology: Topology, where: str) -> Schedule:
         for field in fault.__struct_fields__:
             _check_number(f"{here}: {field}", field, getattr(fault, field))
         _check_hosts(here, hosts_of(fault), known)
-        if isinstance(fault, Settings):
+        if isinstance(fault, Settings | ClientCrash):
             _check_hosts(here, [fault.host], {*topology.servers, *topology.clients})
         if isinstance(fault, Twins) and fault.host not in topology.servers:
             raise BadInput(f"{here}: host {fault.host!r}, expected {', '.join(topology.servers)}")
