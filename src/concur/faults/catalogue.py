@@ -8,9 +8,10 @@ effect, except that a host restarts as soon as any fault that stopped it ends.
 """
 
 from collections.abc import Iterable
+from itertools import permutations, product
 from typing import Any, ClassVar, Literal
 
-import msgspec
+from msgspec.structs import replace
 
 from concur._internal.rng import Stream
 from concur.effects import Observe
@@ -167,11 +168,8 @@ class Blackout(Fault, frozen=True):
     """All replicas stop at once and restart from their disks."""
 
     def begin(self, cluster: FaultTarget) -> object:
-        down = []
-        for host in cluster.replica_hosts:
-            if cluster.may_lose(host, disk=False) and cluster.crash(host):
-                down.append(host)
-        return tuple(down) or None
+        may_stop = (host for host in cluster.replica_hosts if cluster.may_lose(host, disk=False))
+        return tuple(host for host in may_stop if cluster.crash(host)) or None
 
     def end(self, cluster: FaultTarget, state: Any) -> None:
         for host in state:
@@ -327,16 +325,8 @@ class Partition(_Blockage, frozen=True):
 
     def begin(self, cluster: FaultTarget) -> object:
         groups = [_resolved(cluster, group) for group in self.groups]
-        pairs = tuple(
-            (a, b)
-            for i, group in enumerate(groups)
-            for j, other in enumerate(groups)
-            if i != j
-            for a in group
-            for b in other
-            if a != b
-        )
-        return _block(cluster, pairs)
+        pairs = (pair for sides in permutations(groups, 2) for pair in product(*sides))
+        return _block(cluster, tuple((a, b) for a, b in pairs if a != b))
 
     def __str__(self) -> str:
         sides = " | ".join(" ".join(group) for group in self.groups)
@@ -798,34 +788,24 @@ def without_hosts(fault: Fault, gone: Iterable[str]) -> Fault | None:
     missing = set(gone)
     if not missing & set(hosts_of(fault)):
         return fault
-    if isinstance(fault, Triggered):
-        beside = tuple(host for host in fault.beside if host not in missing)
-        return msgspec.structs.replace(fault, beside=beside)
-    if isinstance(fault, Twins) and fault.host not in missing:
-        peers, shared = (
-            tuple(h for h in side if h not in missing) for side in (fault.peers, fault.shared)
-        )
-        return msgspec.structs.replace(fault, peers=peers, shared=shared)
-    if isinstance(fault, GcPause):
-        hosts = tuple(host for host in fault.hosts if host not in missing)
-        return msgspec.structs.replace(fault, hosts=hosts) if hosts else None
-    if isinstance(fault, Partition):
-        kept = tuple(tuple(h for h in group if h not in missing) for group in fault.groups)
-        groups = tuple(group for group in kept if group)
-        return msgspec.structs.replace(fault, groups=groups) if len(groups) > 1 else None
-    if isinstance(fault, OneWayPartition):
-        sources, targets = (
-            tuple(h for h in side if h not in missing) for side in (fault.sources, fault.targets)
-        )
-        if bool(sources) != bool(fault.sources) or bool(targets) != bool(fault.targets):
-            return None  # an empty side would mean all other hosts
-        return msgspec.structs.replace(fault, sources=sources, targets=targets)
-    if isinstance(fault, MembershipChange):
-        members, learners = (
-            tuple(h for h in side if h not in missing) for side in (fault.members, fault.learners)
-        )
-        if members:
-            return msgspec.structs.replace(fault, members=members, learners=learners)
+
+    def kept(hosts: tuple[str, ...]) -> tuple[str, ...]:
+        return tuple(host for host in hosts if host not in missing)
+
+    match fault:
+        case Triggered():
+            return replace(fault, beside=kept(fault.beside))
+        case Twins() if fault.host not in missing:
+            return replace(fault, peers=kept(fault.peers), shared=kept(fault.shared))
+        case GcPause() if hosts := kept(fault.hosts):
+            return replace(fault, hosts=hosts)
+        case Partition() if len(groups := tuple(filter(None, map(kept, fault.groups)))) > 1:
+            return replace(fault, groups=groups)
+        # A side that became empty would mean all other hosts.
+        case OneWayPartition() if all(map(kept, filter(None, (fault.sources, fault.targets)))):
+            return replace(fault, sources=kept(fault.sources), targets=kept(fault.targets))
+        case MembershipChange() if members := kept(fault.members):
+            return replace(fault, members=members, learners=kept(fault.learners))
     return None
 
 

@@ -9,8 +9,6 @@ measures time in failovers, so it works for any protocol.
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from msgspec.structs import asdict
-
 from concur._internal.rng import Stream
 from concur.base import Protocol
 from concur.faults.base import LEADER, Fault, followers
@@ -328,7 +326,7 @@ def reactive_phase(
     def at(*moments: str, scale: float = 1.0) -> dict[str, Any]:
         on = stream.choice(moments)
         rate, seed = round(scale * stream.choice(RATES[on]), 3), stream.below(1000)
-        return {"on": on, "rate": rate, "period_s": period_s, "seed": seed, **asdict(window)}
+        return {"on": on, "rate": rate, "period_s": period_s, "seed": seed, **window.times}
 
     together = at(*moments, *led) if stream.chance(0.35) else {}  # all strike at the same moments
     holds = can("reordering", 0.35 if tags.leader else 0.7)
@@ -363,7 +361,7 @@ def racing_phase(
     overlap, and messages arrive after their transaction was recovered, expired or collected.
     """
     e, length = _Episode(stream, topology, window.at_s, period_s), window.for_s / period_s
-    whole, (rate, late) = asdict(window), stream.choice(RACES)
+    whole, (rate, late) = window.times, stream.choice(RACES)
     if e.can("reordering"):
         yield Reordering(**whole, rate=rate, late_s=e.seconds(late))
     if e.can("duplication") and stream.chance(0.5):

@@ -6,38 +6,14 @@ schedule does not change it.
 """
 
 from collections.abc import Callable
+from typing import Any
 
 import msgspec
 
 from concur._internal.rng import Stream
 from concur.base import Tags
+from concur.faults import catalogue
 from concur.faults.base import LEADER, Fault
-from concur.faults.catalogue import (
-    Amnesia,
-    Blackout,
-    ClientCrash,
-    ClockDrift,
-    ClockJump,
-    ClockSkew,
-    Crash,
-    Duplication,
-    GcPause,
-    Isolation,
-    LeadershipTransfer,
-    Loss,
-    MembershipChange,
-    OneWayPartition,
-    Partition,
-    Pause,
-    ProtocolSwitch,
-    RegionDown,
-    Reordering,
-    SlowDisk,
-    SlowLink,
-    SlowNode,
-    TornWrite,
-    Wipe,
-)
 from concur.faults.damage import Damage
 from concur.faults.lies import LogCorruption, LogLoss, Twins
 from concur.runtime.tolerance import Tier, tier_hosts
@@ -120,6 +96,11 @@ class Window(msgspec.Struct, frozen=True):
     at_s: float
     for_s: float
 
+    @property
+    def times(self) -> dict[str, Any]:
+        """Both, as keyword arguments of a fault."""
+        return msgspec.structs.asdict(self)
+
 
 class Kind(msgspec.Struct, frozen=True):
     """A kind of fault.
@@ -181,42 +162,42 @@ def _natural(name: str) -> tuple[str, int]:
 
 
 def _crash(stream: Stream, topology: Topology, window: Window) -> Fault:
-    return Crash(at_s=window.at_s, for_s=window.for_s, host=stream.choice(topology.servers))
+    return catalogue.Crash(**window.times, host=stream.choice(topology.servers))
 
 
 def _leader_crash(stream: Stream, topology: Topology, window: Window) -> Fault:
-    return Crash(at_s=window.at_s, for_s=window.for_s, host=_leader(topology))
+    return catalogue.Crash(**window.times, host=_leader(topology))
 
 
 def _switch_crash(stream: Stream, topology: Topology, window: Window) -> Fault:
-    return Crash(at_s=window.at_s, for_s=window.for_s, host=stream.choice(topology.switches))
+    return catalogue.Crash(**window.times, host=stream.choice(topology.switches))
 
 
 def _slow_switch(stream: Stream, topology: Topology, window: Window) -> Fault:
     host, extra_s = stream.choice(topology.switches), stream.choice(SLOW_LINKS_S)
-    return SlowLink(at_s=window.at_s, for_s=window.for_s, host=host, extra_s=extra_s)
+    return catalogue.SlowLink(**window.times, host=host, extra_s=extra_s)
 
 
 def _blackout(stream: Stream, topology: Topology, window: Window) -> Fault:
-    return Blackout(at_s=window.at_s, for_s=window.for_s)
+    return catalogue.Blackout(**window.times)
 
 
 def _torn_write(stream: Stream, topology: Topology, window: Window) -> Fault:
     lead, host = stream.chance(0.3), stream.choice(topology.with_disks)
     host, factor = _leader(topology) if lead else host, stream.choice(FAILING_DISKS)
-    return TornWrite(at_s=window.at_s, for_s=window.for_s, host=host, factor=factor)
+    return catalogue.TornWrite(**window.times, host=host, factor=factor)
 
 
 def _wipe(stream: Stream, topology: Topology, window: Window) -> Fault:
     lead, host = stream.chance(0.3), stream.choice(topology.expendable or topology.with_disks)
     host = LEADER if lead and topology.tags.leader and not topology.expendable else host
-    return Wipe(at_s=window.at_s, for_s=window.for_s, host=host)
+    return catalogue.Wipe(**window.times, host=host)
 
 
 def _amnesia(stream: Stream, topology: Topology, window: Window) -> Fault:
     host = stream.choice(topology.expendable or topology.with_disks)
     percent, late_s = stream.choice(DELAYED_PERCENTS), stream.choice(DELAYED_S)
-    return Amnesia(at_s=window.at_s, for_s=window.for_s, host=host, percent=percent, late_s=late_s)
+    return catalogue.Amnesia(**window.times, host=host, percent=percent, late_s=late_s)
 
 
 def _membership_change(stream: Stream, topology: Topology, window: Window) -> Fault:
@@ -224,32 +205,32 @@ def _membership_change(stream: Stream, topology: Topology, window: Window) -> Fa
     size = topology.voters_min + stream.below(len(topology.members) + 2 - topology.voters_min)
     members = tuple(sorted(order[:size], key=_natural))
     learners = order[size : size + 1] if learns and topology.tags.learners else []
-    return MembershipChange(at_s=window.at_s, members=members, learners=tuple(learners))
+    return catalogue.MembershipChange(at_s=window.at_s, members=members, learners=tuple(learners))
 
 
 def _leadership_transfer(stream: Stream, topology: Topology, window: Window) -> Fault:
-    return LeadershipTransfer(at_s=window.at_s, host=stream.choice(topology.universe))
+    return catalogue.LeadershipTransfer(at_s=window.at_s, host=stream.choice(topology.universe))
 
 
 def _protocol_switch(stream: Stream, topology: Topology, window: Window) -> Fault:
-    return ProtocolSwitch(at_s=window.at_s, protocol=stream.choice(topology.tags.loglets))
+    return catalogue.ProtocolSwitch(at_s=window.at_s, protocol=stream.choice(topology.tags.loglets))
 
 
 def _pause(stream: Stream, topology: Topology, window: Window) -> Fault:
-    return Pause(at_s=window.at_s, for_s=window.for_s, host=_server(stream, topology))
+    return catalogue.Pause(**window.times, host=_server(stream, topology))
 
 
 def _gc_pause(stream: Stream, topology: Topology, window: Window) -> Fault:
-    return GcPause(at_s=window.at_s, for_s=window.for_s)
+    return catalogue.GcPause(**window.times)
 
 
 def _partition(stream: Stream, topology: Topology, window: Window) -> Fault:
-    return Partition(at_s=window.at_s, for_s=window.for_s, groups=_split(stream, topology))
+    return catalogue.Partition(**window.times, groups=_split(stream, topology))
 
 
 def _leader_isolation(stream: Stream, topology: Topology, window: Window) -> Fault:
     clients = stream.chance(0.5) or len(topology.servers) == 1
-    return Isolation(at_s=window.at_s, for_s=window.for_s, host=_leader(topology), clients=clients)
+    return catalogue.Isolation(**window.times, host=_leader(topology), clients=clients)
 
 
 def _one_way_partition(stream: Stream, topology: Topology, window: Window) -> Fault:
@@ -257,36 +238,36 @@ def _one_way_partition(stream: Stream, topology: Topology, window: Window) -> Fa
     pair, peer = stream.chance(0.3), stream.choice(topology.servers)
     rest = (peer,) if pair and peer != host and host != LEADER else ()
     sources, targets = (rest, (host,)) if inbound else ((host,), rest)
-    return OneWayPartition(at_s=window.at_s, for_s=window.for_s, sources=sources, targets=targets)
+    return catalogue.OneWayPartition(**window.times, sources=sources, targets=targets)
 
 
 def _loss(stream: Stream, topology: Topology, window: Window) -> Fault:
-    return Loss(at_s=window.at_s, for_s=window.for_s, rate=stream.choice(LOSS_RATES))
+    return catalogue.Loss(**window.times, rate=stream.choice(LOSS_RATES))
 
 
 def _duplication(stream: Stream, topology: Topology, window: Window) -> Fault:
     rate, late_s = stream.choice(DUPLICATION_RATES), stream.choice(LATE_S)
-    return Duplication(at_s=window.at_s, for_s=window.for_s, rate=rate, late_s=late_s)
+    return catalogue.Duplication(**window.times, rate=rate, late_s=late_s)
 
 
 def _reordering(stream: Stream, topology: Topology, window: Window) -> Fault:
     rate, late_s = stream.choice(REORDERING_RATES), stream.choice(LATE_S)
-    return Reordering(at_s=window.at_s, for_s=window.for_s, rate=rate, late_s=late_s)
+    return catalogue.Reordering(**window.times, rate=rate, late_s=late_s)
 
 
 def _slow_link(stream: Stream, topology: Topology, window: Window) -> Fault:
     host, extra_s = _server(stream, topology), stream.choice(SLOW_LINKS_S)
-    return SlowLink(at_s=window.at_s, for_s=window.for_s, host=host, extra_s=extra_s)
+    return catalogue.SlowLink(**window.times, host=host, extra_s=extra_s)
 
 
 def _slow_disk(stream: Stream, topology: Topology, window: Window) -> Fault:
     host, factor = _server(stream, topology), stream.choice(SLOW_DISKS)
-    return SlowDisk(at_s=window.at_s, for_s=window.for_s, host=host, factor=factor)
+    return catalogue.SlowDisk(**window.times, host=host, factor=factor)
 
 
 def _slow_node(stream: Stream, topology: Topology, window: Window) -> Fault:
     host, factor = _server(stream, topology), stream.choice(SLOW_NODES)
-    return SlowNode(at_s=window.at_s, for_s=window.for_s, host=host, factor=factor)
+    return catalogue.SlowNode(**window.times, host=host, factor=factor)
 
 
 def _offset(stream: Stream) -> float:
@@ -296,22 +277,22 @@ def _offset(stream: Stream) -> float:
 
 def _clock_skew(stream: Stream, topology: Topology, window: Window) -> Fault:
     host = stream.choice((*topology.servers, *topology.clients))
-    return ClockSkew(at_s=window.at_s, for_s=window.for_s, host=host, offset_s=_offset(stream))
+    return catalogue.ClockSkew(**window.times, host=host, offset_s=_offset(stream))
 
 
 def _clock_drift(stream: Stream, topology: Topology, window: Window) -> Fault:
     host = stream.choice((*topology.servers, *topology.clients))
     drift = stream.between(1, DRIFT_PPM_MAX) * (1 if stream.chance(0.5) else -1)
-    return ClockDrift(at_s=window.at_s, for_s=window.for_s, host=host, drift_ppm=drift)
+    return catalogue.ClockDrift(**window.times, host=host, drift_ppm=drift)
 
 
 def _clock_jump(stream: Stream, topology: Topology, window: Window) -> Fault:
     host = stream.choice((*topology.servers, *topology.clients))
-    return ClockJump(at_s=window.at_s, host=host, offset_s=_offset(stream))
+    return catalogue.ClockJump(at_s=window.at_s, host=host, offset_s=_offset(stream))
 
 
 def _client_crash(stream: Stream, topology: Topology, window: Window) -> Fault:
-    return ClientCrash(at_s=window.at_s, for_s=window.for_s, host=stream.choice(topology.clients))
+    return catalogue.ClientCrash(**window.times, host=stream.choice(topology.clients))
 
 
 def _liar(stream: Stream, topology: Topology) -> str:
@@ -328,17 +309,16 @@ def _twins(stream: Stream, topology: Topology, window: Window) -> Fault:
     peers = [h for of in (servers, topology.clients) for h in stream.sample(of, len(of) // 2)]
     shared = tuple(other for other in (*servers, *topology.clients) if stream.chance(share))
     own = tuple(sorted((peer for peer in peers if peer not in shared), key=_natural))
-    return Twins(at_s=window.at_s, for_s=window.for_s, host=host, peers=own, shared=shared)
+    return Twins(**window.times, host=host, peers=own, shared=shared)
 
 
 def _log_loss(stream: Stream, topology: Topology, window: Window) -> Fault:
-    return LogLoss(at_s=window.at_s, for_s=window.for_s, host=_liar(stream, topology))
+    return LogLoss(**window.times, host=_liar(stream, topology))
 
 
 def _damage(stream: Stream, topology: Topology, window: Window) -> Fault:
     host, percent = _server(stream, topology), stream.choice((10, 30, 60, 100))
-    when = {"at_s": window.at_s, "for_s": window.for_s}
-    return Damage(**when, host=host, percent=percent, snapshot=stream.chance(0.4))
+    return Damage(**window.times, host=host, percent=percent, snapshot=stream.chance(0.4))
 
 
 def _log_corruption(stream: Stream, topology: Topology, window: Window) -> Fault:
@@ -498,6 +478,6 @@ def kind_named(name: str) -> Kind:
         return KINDS.get(name) or ON_REQUEST[name]
 
     def draw(stream: Stream, topology: Topology, window: Window) -> Fault:
-        return RegionDown(at_s=window.at_s, for_s=window.for_s, region=region.strip())
+        return catalogue.RegionDown(**window.times, region=region.strip())
 
     return Kind(name, "all servers in a region stop", 1, "crashes", _always, draw)

@@ -49,6 +49,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from concur._internal.inputs import read_json
 from concur._internal.paths import FilePath, path_text
@@ -162,8 +163,8 @@ class Schedule(msgspec.Struct, frozen=True):
         """Return the same schedule for a load that starts `by_s` seconds into the run."""
         if not by_s:
             return self
-        faults = tuple(msgspec.structs.replace(f, at_s=f.at_s + by_s) for f in self.faults)
-        return msgspec.structs.replace(self, faults=faults, heal_at_s=self.heal_at_s + by_s)
+        faults = tuple(replace(f, at_s=f.at_s + by_s) for f in self.faults)
+        return replace(self, faults=faults, heal_at_s=self.heal_at_s + by_s)
 
     def lines(self) -> list[str]:
         """Return the schedule as readable text: one line per fault, in time order."""
@@ -218,12 +219,10 @@ def schedule(
     """
     found = _schedule(spec, seed, world, seconds, tags)
     faults = tuple(
-        msgspec.structs.replace(fault, region=region(fault.region))
-        if isinstance(fault, RegionDown)
-        else fault
+        replace(fault, region=region(fault.region)) if isinstance(fault, RegionDown) else fault
         for fault in found.faults
     )
-    return found if faults == found.faults else msgspec.structs.replace(found, faults=faults)
+    return found if faults == found.faults else replace(found, faults=faults)
 
 
 def _schedule(
@@ -233,8 +232,7 @@ def _schedule(
     if isinstance(spec, Schedule):
         return _validate(spec, topology, "schedule")
     text = spec.strip()
-    if text.startswith("@") or text.endswith(".json"):
-        path = text.removeprefix("@")
+    if (path := schedule_file(spec)) is not None:
         return _validate(read_schedule(path), topology, f"faults file {path}")
     if text == "none":
         return Schedule()
@@ -257,7 +255,7 @@ def _schedule(
     if text == "all":
         return random_schedule(seed, topology, reconfigured, seconds)
     counts = parse(text)
-    topology = msgspec.structs.replace(topology, liars=_victims(seed, topology))
+    topology = replace(topology, liars=_victims(seed, topology))
     if CHANGE in counts:
         topology = reconfigured
     if counts.keys().isdisjoint(LASTING):
@@ -297,13 +295,12 @@ def spares_for(spec: "str | Schedule", tags: Tags) -> int:
     """Return the default number of spare replicas: `SPARES` if the membership may change, or 0."""
     if not tags.membership:
         return 0
-    text = spec.strip() if isinstance(spec, str) else ""
-    if text.startswith("@") or text.endswith(".json"):
-        spec = read_schedule(text.removeprefix("@"))
+    if (path := schedule_file(spec)) is not None:
+        spec = read_schedule(path)
     if isinstance(spec, Schedule):
         changes = any(isinstance(fault, MembershipChange) for fault in spec.faults)
     else:
-        changes = text in RANDOM or (text != "none" and CHANGE in parse(text))
+        changes = (text := spec.strip()) in RANDOM or (text != "none" and CHANGE in parse(text))
     return SPARES if changes else 0
 
 
@@ -312,7 +309,7 @@ def _reconfigured(topology: Topology, world: Deployment) -> Topology:
     if KINDS[CHANGE].obstacle(topology):
         return topology
     tolerance = world.protocol.crash_tolerance(topology.voters_min)
-    return msgspec.structs.replace(topology, tolerance=min(topology.tolerance, tolerance))
+    return replace(topology, tolerance=min(topology.tolerance, tolerance))
 
 
 def parse(spec: str) -> dict[str, int]:
@@ -364,13 +361,19 @@ def obstacles(spec: "str | Schedule", topology: Topology) -> dict[str, str]:
         return {focus: why}
     if text == "damaged":
         return obstacles("damage", topology)
-    if text in ("none", *RANDOM) or text.startswith("@") or text.endswith(".json"):
+    if text in ("none", *RANDOM) or schedule_file(spec) is not None:
         return {}
     reasons = {
         n: lasting_obstacle(n, topology) if n in LASTING else kind_named(n).obstacle(topology)
         for n in parse(text)
     }
     return {name: why for name, why in reasons.items() if why}
+
+
+def schedule_file(spec: "str | Schedule") -> str | None:
+    """Return the path of the file that `spec` names, if it names one."""
+    text = spec.strip() if isinstance(spec, str) else ""
+    return text.removeprefix("@") if text.startswith("@") or text.endswith(".json") else None
 
 
 def faults_spec(faults: FilePath | Schedule) -> str | Schedule:
@@ -513,8 +516,7 @@ def random_schedule(
             faults += [
                 _random_fault(kind, i, seed, topology, seconds, heal, moments) for i in range(count)
             ]
-    faults.sort(key=lambda fault: fault.at_s)
-    return Schedule(tuple(faults), _ms(heal), core)
+    return Schedule(_in_order(faults), _ms(heal), core)
 
 
 def steered_schedule(
@@ -525,7 +527,7 @@ def steered_schedule(
     heal = _ms(stream.uniform(0.7, 0.9) * seconds, least=0.001)
     faults = episodes(seed, topology, min(failover_s(protocol), heal / 5), heal, focus)
     tolerance = Schedule(tuple(faults)).tolerance(protocol, len(topology.members))
-    topology = msgspec.structs.replace(topology, tolerance=min(tolerance, topology.tolerance))
+    topology = replace(topology, tolerance=min(tolerance, topology.tolerance))
     core, topology = _core(seed, topology)
     if core:
         faults = [fault for fault in faults if not isinstance(fault, Wipe)]
@@ -536,8 +538,7 @@ def steered_schedule(
     if topology.tags.loglets:  # so that the episodes meet every loglet
         for index in range(1, 2 + stream.below(KINDS[SWITCH].count_max)):
             faults.append(_random_fault(KINDS[SWITCH], index, seed, topology, seconds, heal, []))
-    faults.sort(key=lambda fault: fault.at_s)
-    return Schedule(tuple(faults), heal, core)
+    return Schedule(_in_order(faults), heal, core)
 
 
 def reactive_schedule(
@@ -561,15 +562,14 @@ def reactive_schedule(
         chance, count = ORDERS.get(kind.name, (0.06, kind.count_max))
         for index in range(count if stream.chance(chance) and not kind.obstacle(topology) else 0):
             faults.append(_random_fault(kind, index, seed, topology, seconds, heal, []))
-    faults.sort(key=lambda fault: fault.at_s)
-    return Schedule(tuple(faults), heal)
+    return Schedule(_in_order(faults), heal)
 
 
 def damaged_schedule(seed: int, topology: Topology, protocol: Protocol, seconds: float) -> Schedule:
     """Return a reactive schedule with bursts of damage, some after the leader was cut off."""
     found, kind = reactive_schedule(seed, topology, protocol, seconds), ON_REQUEST["damage"]
     if why := kind.obstacle(topology):
-        return msgspec.structs.replace(found, left_out=(f"damage: {why}",))
+        return replace(found, left_out=(f"damage: {why}",))
     stream, unit_s = Stream(seed, "fault", "damaged"), min(failover_s(protocol), seconds / 8)
     faults = [fault for fault in found.faults if stream.chance(0.5)]
     for _ in range(min(round(seconds / unit_s / 4), COUNT_MAX)):
@@ -580,7 +580,7 @@ def damaged_schedule(seed: int, topology: Topology, protocol: Protocol, seconds:
         for _ in range(1 + stream.below(len(topology.members) + 1)):
             window = Window(_ms(at), _ms(unit_s * stream.choice((0.02, 0.2, 2)), least=0.001))
             faults.append(kind.draw(stream, topology, window))
-    return Schedule(tuple(sorted(faults, key=lambda fault: fault.at_s)), found.heal_at_s)
+    return Schedule(_in_order(faults), found.heal_at_s)
 
 
 def racing_schedule(seed: int, topology: Topology, protocol: Protocol, seconds: float) -> Schedule:
@@ -589,9 +589,7 @@ def racing_schedule(seed: int, topology: Topology, protocol: Protocol, seconds: 
     tested = declared.test_values if declared else ()
     if loglets := [each for each in tested if each.partition(":")[0] in tags.loglets]:
         few = tuple(Stream(seed, "fault", "loglets").shuffled(loglets)[:3])
-        topology = msgspec.structs.replace(
-            topology, tags=msgspec.structs.replace(tags, loglets=few)
-        )
+        topology = replace(topology, tags=replace(tags, loglets=few))
     return reactive_schedule(seed, topology, protocol, seconds, racing_phase)
 
 
@@ -606,7 +604,7 @@ def byzantine_schedule(
     stream = Stream(seed, "fault", "byzantine")
     heal = _ms(stream.uniform(0.7, 0.9) * seconds, least=0.001)
     victims = _victims(seed, topology)
-    topology = msgspec.structs.replace(topology, liars=victims[: 1 + stream.below(len(victims))])
+    topology = replace(topology, liars=victims[: 1 + stream.below(len(victims))])
     moments = [stream.uniform(0.05 * seconds, 0.9 * heal) for _ in range(3)]
     faults: list[Fault] = []
     lying = [name for name in LYING if not ON_REQUEST[name].obstacle(topology)]
@@ -646,7 +644,7 @@ def lying_schedule(seed: int, topology: Topology, protocol: Protocol, seconds: f
     faults: list[Fault] = [SlowLink(at_s=0.0, host=witness, extra_s=extra_s)]
     first_s, first = stream.uniform(0.1, 0.4) * heal, stream.choice(kinds)
     for host in [each for each in active if each != witness] or members:
-        at, alone = first_s, msgspec.structs.replace(topology, liars=(host,))
+        at, alone = first_s, replace(topology, liars=(host,))
         if host == active[-1] != members[-1] and stream.chance(0.5):  # so that a passive one lags
             groups = (host,), (members[-1],)
             faults.append(Partition(at_s=_ms(at / 2), for_s=_ms(at / 2, 0.001), groups=groups))
@@ -657,7 +655,7 @@ def lying_schedule(seed: int, topology: Topology, protocol: Protocol, seconds: f
                 ends = _ms(at + lasts * stream.choice((0.5, 1, 1)) + 0.001)
                 faults.append(Crash(at_s=ends, for_s=0.001, host=host))
             at += lasts + unit_s * stream.uniform(0.05, 1.5)
-    return Schedule(tuple(sorted(faults, key=lambda fault: fault.at_s)), heal)
+    return Schedule(_in_order(faults), heal)
 
 
 def _victims(seed: int, topology: Topology) -> tuple[str, ...]:
@@ -702,7 +700,7 @@ def _tour(seed: int, topology: Topology, seconds: float, heal: float) -> list[Fa
     if tier is not None:
         others = tuple(host for host in topology.servers if host not in tier.hosts)
         tolerance = min(tier.tolerance, len(tier.hosts) - 1)  # one must be left as the pivot
-        topology = msgspec.structs.replace(
+        topology = replace(
             topology, members=tier.hosts, tolerance=tolerance, spares=(), others=others
         )
     plan = Stream(seed, "fault", "tour")
@@ -735,20 +733,15 @@ def _tour(seed: int, topology: Topology, seconds: float, heal: float) -> list[Fa
         window = Window(_ms(at), _ms(lasts, least=0.001))
         if pivot in (topology.expendable or topology.universe) and not kind.obstacle(topology):
             # Without a leader or other members, the generator must pick the pivot.
-            alone = msgspec.structs.replace(
-                topology,
-                members=(pivot,),
-                spares=(),
-                others=(),
-                switches=(),
-                tiers=(),
-                expendable=(pivot,),
-                tags=msgspec.structs.replace(topology.tags, leader=False),
-            )
+            alone = Topology((pivot,), (), (), 0, replace(topology.tags, leader=False))
             faults.append(kind.draw(stream, alone, window))
         rest = stream.shuffled([host for host in inside if host != pivot])
         outside = (rest + outside)[: topology.tolerance]
     return faults
+
+
+def _in_order(faults: Iterable[Fault]) -> tuple[Fault, ...]:
+    return tuple(sorted(faults, key=lambda fault: fault.at_s))
 
 
 def _duration(stream: Stream, seconds: float) -> float:
@@ -772,7 +765,7 @@ def _core(seed: int, topology: Topology) -> tuple[tuple[str, ...], Topology]:
     for tier in topology.tiers:
         outside += tuple(stream.sample(tier.hosts, tier.tolerance))
     core = tuple(host for host in topology.servers if host not in outside)
-    return core, msgspec.structs.replace(topology, expendable=outside)
+    return core, replace(topology, expendable=outside)
 
 
 def _ms(time_s: float, least: float = 0.0) -> float:

@@ -22,7 +22,7 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.faults.kinds import KINDS, Topology, kind_named
 from concur.faults.lasting import LASTING
-from concur.faults.schedule import RANDOM, Schedule, parse, read_schedule, spares_for
+from concur.faults.schedule import RANDOM, Schedule, parse, read_schedule, schedule_file, spares_for
 from concur.parts.recovery import has_repair
 from concur.protocols import as_protocol, split_settings
 from concur.simulate.anarchy import LABEL
@@ -397,12 +397,9 @@ def required(case: Case) -> tuple[Needed, ...]:
 
 def _kinds(faults: "str | Schedule") -> tuple[str, ...]:
     """Return the kinds of fault that `faults` names; none for an explicit schedule."""
-    if not isinstance(faults, str):
-        return ()
-    text = faults.strip()
-    if text.startswith("@") or text.endswith(".json"):
-        read_schedule(text.removeprefix("@"))
-        return ()
+    if (path := schedule_file(faults)) is not None:
+        faults = read_schedule(path)
+    text = faults.strip() if isinstance(faults, str) else "none"
     if text in ("none", *RANDOM):  # steered schedules have too few of each kind to require it
         return tuple(KINDS) if text == "all" else ()
     return tuple(kind for kind in parse(text) if kind not in LASTING)

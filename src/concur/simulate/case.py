@@ -11,7 +11,7 @@ from concur._internal.parameters import changed_parameters
 from concur._internal.paths import path_text
 from concur._internal.text import plain, shell_command
 from concur.base import Protocol, import_name
-from concur.faults.schedule import Schedule, faults_spec, read_schedule
+from concur.faults.schedule import Schedule, faults_spec, read_schedule, schedule_file
 from concur.machines import Machine, machine
 from concur.protocols import as_protocol
 from concur.simulate.cost_file import read_costs
@@ -65,22 +65,11 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
 
     def run(self, **options: Any) -> Simulation:
         """Run the case. `options` go to `Simulation.run`, for example `recorder` or `check`."""
-        costs = self.costs
-        if isinstance(costs, str):
-            costs = read_costs(costs, network(self.network), notes=False)
-        return Simulation(
-            self.protocol,
-            replicas=self.replicas,
-            clients=self.clients,
-            spares=self.spares,
-            network=self.network,
-            machine=self.machine,
-            seed=self.seed,
-            costs=costs,
-            liveness_s=self.liveness_s,
-            check_s_max=self.check_s_max,
-            check_every=self.check_every,
-        ).run(self.workload, faults=self.faults, seconds=self.seconds, **options)
+        fields = msgspec.structs.asdict(self)
+        if isinstance(self.costs, str):
+            fields["costs"] = read_costs(self.costs, network(self.network), notes=False)
+        load = {name: fields.pop(name) for name in ("workload", "faults", "seconds")}
+        return Simulation(**fields).run(**load, **options)
 
     def replay(self, faults: str = "") -> str:
         """Return the shell command that reproduces this case.
@@ -139,9 +128,8 @@ class FileReader:
             where = self._once(network, where)
         if isinstance(costs, str):
             costs = self._once(read_costs, costs, network(where), notes=False)
-        text = faults.strip() if isinstance(faults, str) else ""
-        if text.startswith("@") or text.endswith(".json"):
-            faults = self._once(read_schedule, text.removeprefix("@"))
+        if (path := schedule_file(faults)) is not None:
+            faults = self._once(read_schedule, path)
         return msgspec.structs.replace(
             case, machine=state, network=where, workload=load, faults=faults, costs=costs
         )

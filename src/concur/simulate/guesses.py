@@ -6,8 +6,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from concur.base import Protocol
-from concur.errors import BadInput
+from concur.base import Protocol, accepts_replicas
 from concur.simulate.case import Case
 from concur.simulate.parameters import guessed
 
@@ -53,8 +52,4 @@ def fewest_guesses(case: Case, given: Protocol, fails: Callable[[Case], bool]) -
 
 def _changed(case: Case, values: dict[str, Any]) -> Case | None:
     protocol = case.protocol.clone().set_params(**values)
-    try:
-        protocol.validate(case.replicas)
-    except BadInput:
-        return None
-    return replace(case, protocol=protocol)
+    return replace(case, protocol=protocol) if accepts_replicas(protocol, case.replicas) else None

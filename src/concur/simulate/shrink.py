@@ -14,6 +14,7 @@ from pathlib import Path
 import msgspec
 
 from concur._internal.paths import FilePath, path_text
+from concur._internal.plural import counted
 from concur.base import accepts_replicas
 from concur.errors import BadInput, ConcurError
 from concur.faults.base import Fault
@@ -318,5 +319,4 @@ def _smaller(count: int) -> list[int]:
 
 
 def _size_text(what: str, before: int, now: int) -> str:
-    plural = "s" if now != 1 else ""
-    return f"{now} {what}{plural}" if now == before else f"{now} {what}{plural} of {before}"
+    return counted(now, what) + f" of {before:,}" * (now != before)

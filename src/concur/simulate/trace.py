@@ -9,13 +9,14 @@ first difference.
 
 import hashlib
 from collections.abc import Callable, Iterator
-from itertools import zip_longest
+from itertools import count, zip_longest
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
 import msgspec
 
 import concur
+from concur import workloads
 from concur._internal.inputs import OUTPUT_BYTES_MAX, parse_json
 from concur._internal.output import AtomicFile
 from concur._internal.paths import FilePath, path_text
@@ -45,21 +46,7 @@ from concur.protocols import protocol as find_protocol
 from concur.simulate.costs import Costs
 from concur.simulate.networks import Network
 from concur.values import encode_collection
-from concur.workloads import (
-    CounterMix,
-    EveryCommand,
-    HotKey,
-    LockCycle,
-    Mix,
-    Mixed,
-    QueueMix,
-    Recorded,
-    RedisMix,
-    RedisQueues,
-    RegisterMix,
-    TransactionMix,
-    Workload,
-)
+from concur.workloads import Workload
 
 if TYPE_CHECKING:
     from concur.simulate.hosts import NodeSlot
@@ -67,6 +54,8 @@ if TYPE_CHECKING:
     from concur.simulate.world import World
 
 FORMAT = 1
+_SETTINGS = "replicas", "clients", "seed", "costs", "liveness_s", "check_every"
+"""The parameters of a `Simulation` that a header stores as they are."""
 
 
 _encoder = msgspec.json.Encoder(enc_hook=encode_collection)
@@ -182,8 +171,6 @@ def header(
         trace=FORMAT,
         protocol=import_name(protocol),
         parameters=parameters_of(protocol),
-        replicas=simulation.replicas,
-        clients=simulation.clients,
         spares=len(world.config.universe) - len(world.config.members),
         network=world.network,
         machine=_machine_address(world.machine),
@@ -191,11 +178,8 @@ def header(
         schedule=Faults(schedule.faults, schedule.heal_at_s, schedule.core),
         seconds=seconds,
         warmup_s=warmup_s,
-        seed=simulation.seed,
-        costs=simulation.costs,
-        liveness_s=simulation.liveness_s,
-        check_every=simulation.check_every,
         preload=simulation.preloaded_,
+        **{name: getattr(simulation, name) for name in _SETTINGS},
     )
 
 
@@ -254,18 +238,18 @@ def _machine_address(machine: Any) -> str:
 _WORKLOADS: dict[str, type[Workload]] = {
     kind.__name__: kind
     for kind in (
-        CounterMix,
-        EveryCommand,
-        HotKey,
-        LockCycle,
-        Mix,
-        Mixed,
-        QueueMix,
-        Recorded,
-        RedisMix,
-        RedisQueues,
-        RegisterMix,
-        TransactionMix,
+        workloads.CounterMix,
+        workloads.EveryCommand,
+        workloads.HotKey,
+        workloads.LockCycle,
+        workloads.Mix,
+        workloads.Mixed,
+        workloads.QueueMix,
+        workloads.Recorded,
+        workloads.RedisMix,
+        workloads.RedisQueues,
+        workloads.RegisterMix,
+        workloads.TransactionMix,
     )
 }
 
@@ -365,9 +349,7 @@ def lines(path: str | Path) -> Iterator[bytes]:
     digest = hashlib.blake2b(digest_size=16)
     with _open(path) as file:
         _header(path, _line(path, file, 1))
-        number = 1
-        while True:
-            number += 1
+        for number in count(2):
             line = _line(path, file, number)
             if line.startswith(b'{"end":'):
                 break
@@ -393,18 +375,8 @@ def simulation_of(found: Header, protocol: Protocol | str | None = None) -> "Sim
             f"the trace uses the machine {found.machine}, which is not one of Concur's; a trace "
             "is not allowed to import modules, so this one can be replayed only from Python"
         )
-    return Simulation(
-        protocol_of(found.protocol, found.parameters, protocol),
-        replicas=found.replicas,
-        clients=found.clients,
-        spares=found.spares,
-        network=found.network,
-        machine=found.machine,
-        seed=found.seed,
-        costs=found.costs,
-        liveness_s=found.liveness_s,
-        check_every=found.check_every,
-    )
+    settings = {name: getattr(found, name) for name in (*_SETTINGS, "spares", "network", "machine")}
+    return Simulation(protocol_of(found.protocol, found.parameters, protocol), **settings)
 
 
 class Replay(msgspec.Struct, frozen=True):

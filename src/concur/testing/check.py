@@ -6,7 +6,7 @@ according to the protocol's tags, skips itself.
 """
 
 import warnings
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import lru_cache
 from os import PathLike
 from typing import Any
@@ -15,12 +15,18 @@ import msgspec
 
 from concur._internal.paths import path_text
 from concur.base import Protocol
-from concur.errors import BadInput
 from concur.protocols import as_protocol
 from concur.simulate.coverage import never
 from concur.simulate.guesses import FailedGuess
 from concur.testing.checks import crashes, hash_seeds, model_check, simulation, static, walks, wire
-from concur.testing.checks.subject import CheckFailed, CheckUndecided, Inapplicable, Places, Subject
+from concur.testing.checks.subject import (
+    CheckFailed,
+    CheckUndecided,
+    Inapplicable,
+    Places,
+    Subject,
+    select_checks,
+)
 from concur.testing.mutants import Mutant, alarms, caught_with, hunt
 
 Check = Callable[[Subject], None]
@@ -172,18 +178,13 @@ def check_protocol(
         as_protocol(protocol), effort, transcripts=transcripts, unreachable=unreachable
     )
     names = {only} if isinstance(only, str) else set(only)
-    unknown = names - {check.__name__ for check in CHECKS}
-    if unknown:
-        listed = ", ".join(check.__name__ for check in CHECKS)
-        raise BadInput(f"check {min(unknown)!r}: unknown, expected some of {listed}")
+    selected = select_checks(CHECKS, names)
     passed: list[str] = []
     skipped: dict[str, str] = {}
     failures: list[str] = []
     for group in (STATIC_CHECKS, (*STEP_CHECKS, *BEHAVIOUR_CHECKS)):
-        for check in group:
+        for check in (check for check in group if check in selected):
             name = check.__name__
-            if names and name not in names:
-                continue
             try:
                 check(subject)
             except Inapplicable as why:
@@ -313,14 +314,9 @@ def _places(transcripts: Places | None) -> tuple[str, ...] | None:
     return tuple(map(path_text, named))
 
 
-def _applied(
-    check: Check,
-    effort: float,
-    places: tuple[str, ...] | None,
-    excused: tuple[tuple[str, str], ...],
-) -> Callable[[Protocol], None]:
+def _applied(check: Check, *settings: Hashable) -> Callable[[Protocol], None]:
     def apply(protocol: Protocol) -> None:
-        check(_subject(protocol, effort, places, excused))
+        check(_subject(protocol, *settings))
 
     apply.__name__ = apply.__qualname__ = check.__name__
     apply.__doc__ = check.__doc__

@@ -20,6 +20,7 @@ check runs short random workloads and compares the store with a model (docs/cont
 
 import errno
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any, NoReturn
 
 import msgspec
@@ -41,7 +42,8 @@ from concur.serve.storage.store import (
     SyncFailed,
 )
 from concur.sessions import Sessions
-from concur.testing.checks.subject import CheckFailed
+from concur.testing.checks.steps import same
+from concur.testing.checks.subject import CheckFailed, select_checks
 from concur.testing.disks import MemoryDisk, PowerLoss
 from concur.values import Map, Set
 
@@ -203,21 +205,17 @@ def a_power_loss_keeps_a_prefix_of_the_records(open: Open, times: int) -> None:
         whole = _count_operations(open, seed)
         at = 1 + draws.below(whole)
         model = StoreModel(open, Stream(seed, "acts"), MemoryDisk(crash_at=at))
-        try:
+        with suppress(PowerLoss):
             model.begin(initialise=True)
             model.run(RUN_STEPS)
-        except PowerLoss:
-            pass
         _crash_and_reopen(model, draws)
         if model.store is None:
             continue  # the power failed during initialisation
         # Lose power again during recovery, then continue the workload.
         model.disk.crash_at = model.disk.operations + 1 + draws.below(12)
-        try:
+        with suppress(PowerLoss):
             model.resume()
             model.run(RUN_STEPS // 2)
-        except PowerLoss:
-            pass
         _crash_and_reopen(model, draws)
         model.resume()
         model.run(RUN_STEPS // 2)
@@ -364,13 +362,11 @@ def a_wiped_store_keeps_the_old_files_aside(open: Open, times: int) -> None:
         _close(model)
         old = model.disk.files()
         model.disk.crash_at = model.disk.operations + 1 + draws.below(20)
-        try:
+        with suppress(PowerLoss):
             model.begin(wiped=True)
             _close(model)
-        except PowerLoss:
-            pass
         model.disk = model.disk.survivor(draws)
-        try:
+        with suppress(Damaged):
             store = open(model.disk, IDENTITY, KINDS, MACHINE, wall_s=lambda: 0)
             wiped = store.kind == "wiped" and not any(store.images.values())
             if not wiped and not same(fields_of(store), model.states[-1]):
@@ -378,8 +374,6 @@ def a_wiped_store_keeps_the_old_files_aside(open: Open, times: int) -> None:
             store.close()
             if not wiped:
                 old = model.disk.files()
-        except Damaged:
-            pass
         store = model.begin(wiped=True)
         if store.kind != "wiped" or any(store.images.values()):
             _fail(f"kind {store.kind!r} after wiped=True", "set everything aside")
@@ -436,15 +430,8 @@ def check_storage(
     >>> check_storage(Store.open, only=["one_store_at_a_time"])
     ('one_store_at_a_time',)
     """
-    names = set(only)
-    unknown = names - {check.__name__ for check in CHECKS}
-    if unknown:
-        listed = ", ".join(check.__name__ for check in CHECKS)
-        raise BadInput(f"check {min(unknown)!r}: unknown, expected some of {listed}")
     passed, failures = [], []
-    for check in CHECKS:
-        if names and check.__name__ not in names:
-            continue
+    for check in select_checks(CHECKS, set(only)):
         try:
             check(open, max(1, round(CRASHES * effort)))
         except AssertionError as failed:
@@ -503,23 +490,6 @@ def evolve(fields: Fields, draws: Stream) -> Fields:
                 cut = draws.chance(0.5)
                 log = log.truncate(index) if cut else log.compact(index, (term, ""))
     return term, leader, up, members, known, votes, log
-
-
-def same(a: Any, b: Any) -> bool:
-    """Return whether two values are equal and have the same types, recursively."""
-    if type(a) is not type(b):
-        return False
-    if isinstance(a, tuple):
-        return len(a) == len(b) and all(map(same, a, b))
-    if isinstance(a, Map):
-        return same(tuple(a.items()), tuple(b.items()))
-    if isinstance(a, Log):
-        return same(a.base, b.base) and same(tuple(a), tuple(b))
-    if isinstance(a, Set):
-        return same(tuple(a), tuple(b))
-    if isinstance(a, msgspec.Struct):
-        return same(msgspec.structs.astuple(a), msgspec.structs.astuple(b))
-    return bool(a == b)
 
 
 def _record(before: Fields, after: Fields) -> Persist:

@@ -8,6 +8,7 @@ end the walk heals all faults, runs events in order, and submits one more comman
 seed determines the whole walk.
 """
 
+from itertools import islice
 from typing import Any
 
 from concur._internal.rng import Stream
@@ -32,6 +33,7 @@ from concur.workloads import default_machine, default_workload, require_served
 
 NEAR = 12
 """Most messages are picked from this many oldest ones, so that distant reordering is rare."""
+PICKED_MAX = 3 * NEAR + 1
 OUTSTANDING_MAX = 400
 """With more messages than this in flight, the walk only delivers."""
 FINISH_NS = 120 * SECOND
@@ -178,17 +180,8 @@ class Walk:
             elif draw < 1000:
                 self._restart()
 
-    def _deliverable(self) -> list[InFlight]:
-        found = []
-        for packet in self.cluster.in_flight:
-            if self.cluster.may_deliver(packet):
-                found.append(packet)
-                if len(found) > 3 * NEAR:
-                    break
-        return found
-
     def _pick(self) -> InFlight | None:
-        packets = self._deliverable()
+        packets = list(islice(filter(self.cluster.may_deliver, self.cluster.in_flight), PICKED_MAX))
         if not packets:
             return None
         if "reordering" not in self.tags.tolerates:

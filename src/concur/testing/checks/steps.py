@@ -146,14 +146,9 @@ class StepChecker:
             self.report(check, f"{where}: when repeated, the step raised {error!r}", advice)
             return
         if again != effects:
-            differing = next(
-                (
-                    f"{_short(a)} and {_short(b)}"
-                    for a, b in zip(effects, again, strict=False)
-                    if a != b
-                ),
-                f"{len(effects)} and {len(again)} effects",
-            )
+            pairs = zip(effects, again, strict=False)
+            differences = (f"{_short(a)} and {_short(b)}" for a, b in pairs if a != b)
+            differing = next(differences, f"{len(effects)} and {len(again)} effects")
             self.report(check, f"{where}: two runs of the step gave {differing}", advice)
         elif copy.snapshot() != after:
             changed = [f for f in node.fields_ if getattr(node, f) != getattr(copy, f)]
@@ -250,7 +245,9 @@ def same(a: Any, b: Any) -> bool:
         return all(same(getattr(a, f), getattr(b, f)) for f in a.__struct_fields__)
     if isinstance(a, Map):
         return same(tuple(a.items()), tuple(b.items()))
-    if isinstance(a, tuple | Set | Log):
+    if isinstance(a, Log):
+        return same((a.base, *a), (b.base, *b))
+    if isinstance(a, tuple | Set):
         return len(a) == len(b) and all(map(same, a, b))
     return bool(a == b)
 

@@ -2,11 +2,12 @@
 
 import unittest
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, NoReturn
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cached_property
+from typing import Any, NoReturn, TypeVar
 
 from concur._internal.paths import FilePath
-from concur.base import Protocol
+from concur.base import Protocol, accepts_replicas
 from concur.errors import BadInput
 from concur.histories import Verdict
 from concur.histories.declared import needs_registers
@@ -49,6 +50,7 @@ class Inapplicable(unittest.SkipTest):
     """A check does not apply to a protocol, for the reason given. Test runners skip it."""
 
 
+C = TypeVar("C", bound=Callable[..., None])
 Places = FilePath | Iterable[FilePath]
 
 
@@ -90,32 +92,28 @@ class Subject:
         self._replicas = replicas
         self._step_checker: StepChecker | None = None
         self._broken: dict[str, str] = {}
-        self._tight: Protocol | None = None
         self._reach = Reach()
 
     @property
     def name(self) -> str:
         return self.protocol.label
 
-    @property
+    @cached_property
     def replicas(self) -> int:
         """The number of replicas to run: 3, or another number if the protocol rejects 3."""
-        if not self._replicas:
-            wrong = ""
-            for count in REPLICAS_TRIED:
-                try:
-                    self.protocol.validate(count)
-                except BadInput as error:
-                    wrong = wrong or str(error)
-                else:
-                    self._replicas = count
-                    break
-            else:
-                raise CheckFailed(
-                    f"{self.name}: validate() rejects 1 to 5 replicas: {wrong}. The default "
-                    "parameters must describe a protocol that can run."
-                )
-        return self._replicas
+        if self._replicas:
+            return self._replicas
+        errors = []
+        for count in REPLICAS_TRIED:
+            try:
+                self.protocol.validate(count)
+                return count
+            except BadInput as error:
+                errors.append(error)
+        raise CheckFailed(
+            f"{self.name}: validate() rejects 1 to 5 replicas: {errors[0]}. The default "
+            "parameters must describe a protocol that can run."
+        )
 
     def machines(self, preferred: str = "") -> "list[Machine[Any, Any]]":
         """Return the machines to run: all, or the `preferred` one.
@@ -151,16 +149,14 @@ class Subject:
         if not condition:
             raise Inapplicable(why_not)
 
-    @property
+    @cached_property
     def tight(self) -> Protocol:
         """A copy of the protocol with small values for the parameters `*_max` and `*_every`.
 
         A short walk then fills queues, compacts logs and sends snapshots in several chunks. Any
         `*_delay_s` that is zero is enabled.
         """
-        if self._tight is None:
-            self._tight = tightened(self.protocol, self.replicas)
-        return self._tight
+        return tightened(self.protocol, self.replicas)
 
     # --- walks ---------------------------------------------------------------------------------
 
@@ -236,6 +232,14 @@ class Subject:
         self._broken.setdefault(property, f"{why}\n  in a {where}; to reproduce:\n  {line}")
 
 
+def select_checks(checks: Sequence[C], names: set[str]) -> list[C]:
+    """Return the `checks` with these names, or all if there is none. Raises BadInput."""
+    known = [check.__name__ for check in checks]
+    if unknown := names.difference(known):
+        raise BadInput(f"check {min(unknown)!r}: unknown, expected some of {', '.join(known)}")
+    return [check for check in checks if not names or check.__name__ in names]
+
+
 def replay_line(walk: Walk, steps: int, *, refusals: bool = False) -> str:
     """Return one line of Python that repeats `walk`, provided the protocol can be imported."""
     protocol = walk.cluster.protocol
@@ -261,10 +265,7 @@ def tightened(protocol: Protocol, replicas: int) -> Protocol:
         small = TIGHT_BYTES if "bytes" in name else TIGHT
         for factor in TIGHTER:
             wanted = min(value, max(small * factor, round(declared.at_least or 0)))
-            try:
-                tight.set_params(**{name: wanted}).validate(replicas)
-            except BadInput:
-                tight.set_params(**{name: value})
-            else:
+            if accepts_replicas(tight.set_params(**{name: wanted}), replicas):
                 break
+            tight.set_params(**{name: value})
     return tight

@@ -333,17 +333,11 @@ def _next_version(annotation: Any, made: dict[Any, Any]) -> Any:
     if not (isinstance(annotation, type) and issubclass(annotation, msgspec.Struct)):
         return annotation
     made[annotation] = annotation  # a recursive Struct keeps its old type inside itself
-    hints = _hints(annotation)
     fields: list[Any] = []
     for field in msgspec.structs.fields(annotation):
-        kind = _next_version(hints[field.name], made)
-        if field.required:
-            fields.append((field.name, kind))
-        else:
-            factory = field.default_factory
-            if factory is msgspec.NODEFAULT:
-                factory = _always(field.default)
-            fields.append((field.name, kind, msgspec.field(default_factory=factory)))
+        default = {"default": field.default, "default_factory": field.default_factory}
+        kind = _next_version(_hints(annotation)[field.name], made)
+        fields.append((field.name, kind, msgspec.field(**default)))
     fields.append((ADDED, tuple[int, ...], ()))
     config = annotation.__struct_config__
     made[annotation] = later = msgspec.defstruct(
@@ -362,10 +356,6 @@ def _hints(kind: type) -> dict[str, Any]:
     return typing.get_type_hints(kind, include_extras=True)
 
 
-def _always(value: Any) -> Callable[[], Any]:
-    return lambda: value
-
-
 def _nothing_was_added(value: Any) -> bool:
     """Return whether the added field has its default value at every depth."""
     if isinstance(value, tuple | Set | Log):
@@ -380,10 +370,8 @@ def _nothing_was_added(value: Any) -> bool:
 
 def _fewest(subject: Subject) -> int:
     """Return the fewest replicas accepted. A single replica decides any request immediately."""
-    for count in sorted(REPLICAS_TRIED):
-        if accepts_replicas(subject.protocol, count):
-            return count
-    return subject.replicas
+    accepted = (count for count in REPLICAS_TRIED if accepts_replicas(subject.protocol, count))
+    return min(accepted, default=subject.replicas)
 
 
 def _check_decodes(subject: Subject, codec: Codec, data: bytes, sent: Message, how: str) -> None:
