@@ -12,6 +12,8 @@ from joblib.externals.loky import ProcessPoolExecutor
 from concur._internal.parallel import become_worker, ignoring_ctrl_c
 from concur.backends.engine import Engine
 
+FEEDER_S_MAX = 1.0
+
 
 class LocalEngine(Engine):
     """`jobs` processes, which start with the first task. If one dies, all are replaced."""
@@ -54,7 +56,7 @@ class LocalEngine(Engine):
         executor, self._executor = self._executor, None
         if executor is None:
             return
-        report = threading.excepthook
+        report, queue = threading.excepthook, executor._call_queue
 
         def ignore_dropped_task(failure: "threading.ExceptHookArgs") -> None:
             """After killing the workers, loky may look up a queued task that it has dropped."""
@@ -67,3 +69,6 @@ class LocalEngine(Engine):
             executor.shutdown(kill_workers=True)
         finally:
             threading.excepthook = report
+        # Otherwise this daemon thread frees the queue's semaphores, and exit may stop it halfway.
+        if feeder := getattr(queue, "_thread", None):
+            feeder.join(FEEDER_S_MAX)
