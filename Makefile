@@ -2,7 +2,7 @@
 # 3.81 (macOS) and newer, and also needs Python 3.11 or newer, pip and git.
 #
 #   make test PYTHON=/opt/python3.12/bin/python3    use another Python
-#   make test PYTEST_ARGS="tests/tidy -x"           run some of the tests
+#   make test PYTEST_ARGS="tests/tidy -x"           run these tests, quick or slow
 
 PYTEST_ARGS ?=
 BIN := .venv/bin
@@ -11,20 +11,24 @@ SMOKE := .venv-smoke
 # 3.15, so there pip takes the newest that have.
 pins = $$("$(1)" -c 'import sys; print("-c constraints.txt" if sys.version_info < (3, 15) else "--prefer-binary")')
 
+# Without bytecode, each worker and each process that a test starts would compile the sources again.
+unexport PYTHONDONTWRITEBYTECODE
+
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test test-long test-released test-lowest test-python dist docs verify lint fix stubs bench soak campaign campaign-lifecycle campaign-honu clean env-plots env-dev
+.PHONY: help demo test test-slow test-long test-released test-lowest test-python dist docs verify lint fix stubs bench soak campaign campaign-lifecycle campaign-honu clean env-plots env-dev
 
 help:
 	@echo "make demo         compare six protocols under faults, write concur-report.html"
-	@echo "make test         run the tests"
-	@echo "make test-long    run the tests with more seeds and larger bounds"
+	@echo "make test         run the quick tests, which cover every feature"
+	@echo "make test-slow    run the other tests that CI runs"
+	@echo "make test-long    run all tests with more seeds and larger bounds; resumes, and takes SHARD=1/4"
 	@echo "make test-released  run the examples and public tests of earlier releases on this code"
 	@echo "make test-lowest  run the main commands with the lowest versions of the dependencies"
 	@echo "make test-python  run the main commands and the gallery on another Python: PYTHON=/path/to/python3"
 	@echo "make dist         build an sdist and a wheel in dist/, and run the main commands from each"
 	@echo "make docs         build the manual and the API reference in site/"
-	@echo "make verify       ruff, mypy, the docs and the tests; changes no file of yours"
+	@echo "make verify       ruff, mypy, the docs and the quick tests; changes no file of yours"
 	@echo "make lint         ruff and mypy"
 	@echo "make fix          format, and repair what ruff can"
 	@echo "make stubs        generate the signatures of the blocking API from the asyncio classes"
@@ -40,13 +44,15 @@ demo: env-plots
 	  --workload ycsb-a:rate_total=60 --faults leader-crash --seconds 12 --seeds 0:4 --html concur-report.html
 
 # Tests that must not run concurrently share @pytest.mark.xdist_group("processes").
-# Many tests start processes, so compile the sources once even if PYTHONDONTWRITEBYTECODE is set.
+PYTEST = $(BIN)/python -m pytest -n auto --dist loadgroup $(if $(SHARD),--shard=$(SHARD))
 test: env-dev
-	@$(BIN)/python -m compileall -q src tests
-	$(BIN)/python -m pytest -n auto --dist loadgroup $(PYTEST_ARGS)
+	$(PYTEST) --tier=quick $(PYTEST_ARGS)
+
+test-slow: env-dev
+	$(PYTEST) --tier=slow $(PYTEST_ARGS)
 
 test-long: env-dev
-	CONCUR_TEST_LONG=1 $(BIN)/python -m pytest -n auto --dist loadgroup -m 'not campaign' $(PYTEST_ARGS)
+	CONCUR_TEST_LONG=1 $(PYTEST) -m 'not campaign' --resume=.pytest_cache/passed $(PYTEST_ARGS)
 
 # Some of them: make test-released PYTEST_ARGS="--release 75eacb2 -k verify"
 test-released: env-dev

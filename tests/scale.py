@@ -1,5 +1,6 @@
-"""Choose between the short suite (`make test`) and the long one (`make test-long`).
+"""Choose between the short suite and the long one (`make test-long`).
 
+The short suite is `make test` and `make test-slow` together.
 A test or parameter marked `long` is a larger variant of one in the short suite.
 """
 

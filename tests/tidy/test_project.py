@@ -119,3 +119,15 @@ def test_types_are_published() -> None:
 def test_the_ci_script_is_valid_bash() -> None:
     done = subprocess.run(["bash", "-n", ROOT / ".ci/run"], capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
+
+
+def test_the_last_line_of_ci_adds_up_its_runs(tmp_path) -> None:
+    logs = {
+        "quick": "== 9 passed in 1.00s ==\n== 1 failed, 5 passed, 1 error in 61.50s (0:01:01) ==\n",
+        "slow": "== 2 passed, 3 skipped, 7 deselected, 1 warning in 2.00s ==\nmake: done\n",
+        "crashed": "",
+    }
+    for log, lines in logs.items():
+        (tmp_path / log).write_text(lines)
+    total = subprocess.check_output(["awk", "-f", ROOT / ".ci/total.awk", *logs], cwd=tmp_path)
+    assert total.strip(b"= \n") == b"1 failed, 7 passed, 3 skipped, 2 errors in 63.50s"

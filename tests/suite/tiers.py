@@ -1,0 +1,150 @@
+"""A pytest plugin: `--tier quick` runs the tests of `make test`, and `--tier slow` the others.
+
+A test is slow if `durations.json` lists it, so a new or renamed test is quick. Two rules bring slow
+tests back, so that the quick tier covers every feature:
+
+* `features.toml` names the tests that try each feature from end to end;
+* every other file runs the fastest of its slow tests, if that takes at most `EXTRA_S_MAX`, or
+  `ONLY_S_MAX` in a file that has no quick test.
+
+Tests that are chosen by path or with `-k` run whatever their tier.
+"""
+
+import json
+import re
+import tomllib
+from collections import Counter
+
+import pytest
+from xdist.scheduler import LoadGroupScheduling
+
+from tests.suite.selection import group_of, id_of, keep
+
+DURATIONS = "tests/suite/durations.json"
+FEATURES = "tests/suite/features.toml"
+SLOW_S = 0.1
+EXTRA_S_MAX = 1
+ONLY_S_MAX = 10
+ID_LENGTH_MAX = 200
+
+COLLECTED = pytest.StashKey[list[str]]()
+"""The IDs of the tests of both tiers."""
+
+
+def pytest_addoption(parser):
+    parser.addoption("--tier", choices=("quick", "slow"), help="run only this tier")
+    parser.addoption("--store-durations", action="store_true", help=f"update {DURATIONS}")
+
+
+def pytest_configure(config):
+    if config.option.store_durations and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(Stopwatch())
+
+
+def pytest_make_parametrize_id(val, argname):
+    """Keep large parameters, some of several MB, out of the IDs that are stored."""
+    if isinstance(val, str | bytes) and len(val) > ID_LENGTH_MAX:
+        return f"{argname}-of-{len(val)}"
+
+
+def is_chosen_by_name(config):
+    return config.args_source is pytest.Config.ArgsSource.ARGS or bool(config.option.keyword)
+
+
+def tier_of(config):
+    return None if is_chosen_by_name(config) else config.option.tier
+
+
+def file_of(test):
+    return test.partition("::")[0]
+
+
+def read_durations(root):
+    files = json.loads((root / DURATIONS).read_text("utf-8"))
+    return {f"{file}::{name}": s for file, tests in files.items() for name, s in tests.items()}
+
+
+def read_features(root):
+    return tomllib.loads((root / FEATURES).read_text("utf-8"))
+
+
+def matching(pattern, tests):
+    """Return the `tests` whose ID after "tests/" starts with `pattern`, where * is any text."""
+    return set(filter(re.compile("tests/" + re.escape(pattern).replace(r"\*", ".*")).match, tests))
+
+
+def quick_tests(tests, durations, patterns):
+    """Return the IDs among `tests` that are in the quick tier."""
+    quick = set(tests) - durations.keys()
+    quick.update(*(matching(pattern, tests) for pattern in patterns))
+    with_any, with_slow = set(map(file_of, quick)), set(map(file_of, quick & durations.keys()))
+    for seconds, test in sorted((durations[test], test) for test in set(tests) - quick):
+        file = file_of(test)
+        if file not in with_slow and seconds <= (EXTRA_S_MAX if file in with_any else ONLY_S_MAX):
+            with_slow.add(file)
+            quick.add(test)
+    return quick
+
+
+@pytest.hookimpl(trylast=True)  # after the long tests have been deselected
+def pytest_collection_modifyitems(config, items):
+    if not (tier := tier_of(config)):
+        return
+    tests = config.stash[COLLECTED] = list(map(id_of, items))
+    durations = read_durations(config.rootpath)
+    quick = quick_tests(tests, durations, read_features(config.rootpath).values())
+    keep(config, items, lambda item: (id_of(item) in quick) == (tier == "quick"))
+    # Start with the longest units of work, so that the workers finish together.
+    units, totals = {item: group_of(item) or file_of(item.nodeid) for item in items}, Counter()
+    for item, unit in units.items():
+        totals[unit] += durations.get(id_of(item), SLOW_S / 5)
+    items.sort(key=lambda item: -totals[units[item]])
+
+
+class ByFile(LoadGroupScheduling):
+    """Send a file's ungrouped tests to one worker, so that their shared fixtures are built once."""
+
+    def _split_scope(self, nodeid):
+        return file_of(super()._split_scope(nodeid))
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_make_scheduler(config, log):
+    if tier_of(config) or config.option.store_durations:
+        config.option.loadscopereorder = False
+        return ByFile(config, log)
+
+
+@pytest.hookimpl(optionalhook=True, wrapper=True)
+def pytest_xdist_auto_num_workers(config):
+    """Add a worker for the slow tests, many of which wait for processes and timeouts."""
+    return (yield) + (config.option.tier == "slow")
+
+
+class Stopwatch:
+    """Stores the durations of the tests that pass. A whole run also drops those that are gone."""
+
+    def __init__(self):
+        self.seconds, self.not_passed = Counter(), set()
+
+    def pytest_runtest_logreport(self, report):
+        self.seconds[id_of(report)] += report.duration
+        if not report.passed:
+            self.not_passed.add(id_of(report))
+
+    def pytest_sessionfinish(self, session, exitstatus):
+        config, option = session.config, session.config.option
+        durations = read_durations(config.rootpath)
+        is_partial = is_chosen_by_name(config) or option.tier or option.shard or option.resume
+        if self.seconds and not (exitstatus or is_partial):
+            durations = {test: s for test, s in durations.items() if test in self.seconds}
+        durations |= {test: s for test, s in self.seconds.items() if test not in self.not_passed}
+        write_durations(config.rootpath, durations)
+
+
+def write_durations(root, durations):
+    files = {}
+    for test, seconds in sorted(durations.items()):
+        if seconds >= SLOW_S:
+            files.setdefault(file_of(test), {})[test.partition("::")[2]] = round(seconds, 1)
+    (root / DURATIONS).write_text(json.dumps(files, indent=0) + "\n", "utf-8")
