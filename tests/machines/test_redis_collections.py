@@ -150,7 +150,8 @@ def test_a_read_returns_the_same_state() -> None:
         m.SortedRange(b"zset", "rank", b"0", b"1"), m.SortedCount(b"zset", "lex", b"-", b"+"),
         m.StreamRange(b"stream"), m.StreamRead((b"stream",), (b"0",)),
     ]  # fmt: skip
-    assert set(map(type, reads)) == set(m.queue_commands.READS) - set(m.commands.READS)
+    level_3 = {kind for kind in m.READS if kind.feature_level == m.Length.feature_level}
+    assert set(map(type, reads)) == level_3 - {m.Overdue, m.KeyOverdue}
     for state in (REDIS.initial(), after(*every_type(9))):
         for read in [within(number, each) for each in reads for number in (0, 2, 3)]:
             assert REDIS.read_only(read)

@@ -7,21 +7,16 @@ added from the smallest source to the largest, and a result that is not a number
 import heapq
 import math
 from collections.abc import Callable, Iterable, Iterator
+from functools import reduce
 from itertools import groupby
 from operator import itemgetter
 
 from concur._internal.steps import STEP_ITEMS, Steps
-from concur.machines.redis import library_commands as lib
-from concur.machines.redis import queue_commands as q
+from concur.machines.redis import commands as cmd
 from concur.machines.redis import sets, sorted_sets
-from concur.machines.redis.collections import (
-    Applied,
-    SlicedHandlers,
-    length_at,
-    limited,
-    pairs,
-)
-from concur.machines.redis.keyspace import Keyspace, bind, unbind, value_at
+from concur.machines.redis.collections import length_at, pairs
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, bind, unbind, value_at
+from concur.machines.redis.limits import limited
 from concur.machines.redis.sorted_sets import SCORE_BYTES, pack_score, parse_score, unpack_score
 from concur.machines.redis.tree import EMPTY, Tree
 from concur.machines.redis.values import CHECKSUM_BYTES, Collection, Kind, WrongType, placed
@@ -41,11 +36,11 @@ _AGGREGATES: dict[str, Callable[[float, float], float]] = {
 }  # fmt: skip
 
 
-def _source_keys(c: lib.Combine) -> tuple[bytes, ...]:
-    return c.keys[1:] if type(c) is lib.CombineStore else c.keys
+def _source_keys(c: cmd.Combine) -> tuple[bytes, ...]:
+    return c.keys[1:] if type(c) is cmd.CombineStore else c.keys
 
 
-def visits(state: Keyspace, c: lib.Combine) -> int:
+def visits(state: Keyspace, c: cmd.Combine) -> int:
     """Return the most members that `c` reads or looks up."""
     lengths = [length_at(state, key) for key in _source_keys(c)] or [0]
     if c.operation == "union":
@@ -59,19 +54,16 @@ def _score(data: bytes, weight: float) -> float:
 
 def _scored(source: Source) -> Iterator[tuple[bytes, float]]:
     tree, weight = source
-    return ((name, _number(_score(data, weight))) for name, data in pairs(tree, range(len(tree))))
+    return ((name, _number(_score(data, weight))) for name, data in pairs(tree))
 
 
-def _union(sources: list[Source], c: lib.Combine) -> Iterator[Found]:
+def _union(sources: list[Source], c: cmd.Combine) -> Iterator[Found]:
     merged = heapq.merge(*map(_scored, sources), key=itemgetter(0))
     for name, same in groupby(merged, itemgetter(0)):
-        total = None
-        for _, score in same:
-            total = score if total is None else _AGGREGATES[c.aggregate](total, score)
-        yield name, total or 0.0
+        yield name, reduce(_AGGREGATES[c.aggregate], [score for _, score in same]) or 0.0
 
 
-def _filtered(sources: list[Source], c: lib.Combine) -> Iterator[Found]:
+def _filtered(sources: list[Source], c: cmd.Combine) -> Iterator[Found]:
     first, *others = sources
     for name, total in _scored(first):
         for tree, weight in others:
@@ -86,7 +78,7 @@ def _filtered(sources: list[Source], c: lib.Combine) -> Iterator[Found]:
             yield name, total
 
 
-def _results(state: Keyspace, c: lib.Combine) -> Iterator[Found]:
+def _results(state: Keyspace, c: cmd.Combine) -> Iterator[Found]:
     trees = []
     for value in [value_at(state, key) for key in _source_keys(c)]:
         if isinstance(value, bytes) or (value and value.kind not in ("set", c.kind)):
@@ -118,15 +110,15 @@ def _stored(state: Keyspace, key: bytes, kind: Kind, results: Iterable[Found]) -
     return bind(state, key, held) if held.items else unbind(state, key), len(held.items)
 
 
-def _list(state: Keyspace, c: lib.Combine) -> Steps[Applied]:
+def _list(state: Keyspace, c: cmd.Combine) -> Steps[Applied]:
     scratch, _ = yield from _stored(Keyspace(), b"", c.kind, _results(state, c))
     if c.kind == "set":
-        return state, (yield from sets.STEPS[q.SetMembers](scratch, q.SetMembers(b"")))[1]
-    whole = q.SortedRange(b"", "rank", b"0", b"-1", scores=c.scores)
-    return state, (yield from sorted_sets.STEPS[q.SortedRange](scratch, whole))[1]
+        return state, (yield from sets.all_members(scratch, cmd.SetMembers(b"")))[1]
+    whole = cmd.SortedRange(b"", "rank", b"0", b"-1", scores=c.scores)
+    return state, (yield from sorted_sets.members_in(scratch, whole))[1]
 
 
-def _count(state: Keyspace, c: lib.CombineCount) -> Steps[Applied]:
+def _count(state: Keyspace, c: cmd.CombineCount) -> Steps[Applied]:
     count = 0
     for found in _results(state, c):
         if found and (count := count + 1) == c.limit:
@@ -135,8 +127,12 @@ def _count(state: Keyspace, c: lib.CombineCount) -> Steps[Applied]:
     return state, count
 
 
-def _store_range(state: Keyspace, c: lib.SortedRangeStore) -> Steps[Applied]:
-    wanted = q.SortedRange(c.keys[1], c.by, c.low, c.high, c.reverse, False, c.offset, c.count)
+def _store(state: Keyspace, c: cmd.CombineStore) -> Steps[Applied]:
+    return (yield from _stored(state, c.keys[0], c.kind, _results(state, c)))
+
+
+def _store_range(state: Keyspace, c: cmd.SortedRangeStore) -> Steps[Applied]:
+    wanted = cmd.SortedRange(c.keys[1], c.by, c.low, c.high, c.reverse, False, c.offset, c.count)
     order, positions = sorted_sets.window(state, wanted)
     limited(len(positions))
     entries = pairs(order, positions)
@@ -144,7 +140,7 @@ def _store_range(state: Keyspace, c: lib.SortedRangeStore) -> Steps[Applied]:
     return (yield from _stored(state, c.keys[0], "zset", results))
 
 
-STEPS: SlicedHandlers = {
-    lib.Combine: _list, lib.CombineCount: _count, lib.SortedRangeStore: _store_range,
-    lib.CombineStore: lambda state, c: _stored(state, c.keys[0], c.kind, _results(state, c)),
+HANDLERS: Handlers = {
+    cmd.Combine: _list, cmd.CombineCount: _count, cmd.SortedRangeStore: _store_range,
+    cmd.CombineStore: _store,
 }  # fmt: skip

@@ -5,23 +5,14 @@ from collections.abc import Iterator
 
 from concur._internal.steps import Steps
 from concur.machines.base import Refused
-from concur.machines.redis import library_commands as lib
-from concur.machines.redis.collections import Applied, SlicedHandlers
+from concur.machines.redis import commands as cmd
 from concur.machines.redis.commands import LENGTH_MAX
-from concur.machines.redis.keyspace import Keyspace, bind, rebind, unbind, value_at
-from concur.machines.redis.values import WrongType
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, bind, rebind, unbind
+from concur.machines.redis.strings import load_string
 
 STEP_BYTES = 1 << 16
 
 _OPERATORS = {"and": operator.and_, "or": operator.or_, "xor": operator.xor, "not": operator.xor}
-
-
-def load_string(state: Keyspace, key: bytes) -> bytes | None:
-    """Return the string at `key`, or None if it is absent. Raises WrongType."""
-    value = value_at(state, key)
-    if value is None or type(value) is bytes:
-        return value
-    raise WrongType
 
 
 def _padded(value: bytes, length: int) -> bytearray:
@@ -43,19 +34,19 @@ def _flip(data: bytearray, at: int, count: int, mask: int) -> None:
     data[low:high] = number.to_bytes(high - low)
 
 
-def _set_range(state: Keyspace, c: lib.SetRange) -> Steps[Applied]:
+def _set_range(state: Keyspace, c: cmd.SetRange) -> Steps[Applied]:
     value = load_string(state, c.key) or b""
     if not c.value:
         return state, len(value)
-    data = _padded(value, lib.reach(c))
-    data[c.offset : lib.reach(c)] = c.value
+    data = _padded(value, cmd.reach(c))
+    data[c.offset : cmd.reach(c)] = c.value
     yield
     return rebind(state, c.key, bytes(data)), len(data)
 
 
-def _fields(state: Keyspace, c: lib.GetBits) -> Steps[Applied]:
+def _fields(state: Keyspace, c: cmd.GetBits) -> Steps[Applied]:
     value, results = load_string(state, c.key) or b"", list[int | None]()
-    data = _padded(value, lib.reach(c)) if type(c) is lib.SetBits else value
+    data = _padded(value, cmd.reach(c)) if type(c) is cmd.SetBits else value
     for verb, is_signed, count, at, operand, overflow in c.fields:
         yield
         span = 1 << count
@@ -76,7 +67,7 @@ def _fields(state: Keyspace, c: lib.GetBits) -> Steps[Applied]:
     return state if data == value else rebind(state, c.key, bytes(data)), tuple(results)
 
 
-def _chunks(value: bytes, c: lib.BitCount) -> Iterator[tuple[int, int]]:
+def _chunks(value: bytes, c: cmd.BitCount) -> Iterator[tuple[int, int]]:
     """Yield the offset and the number of the bits that each step of `c` looks at."""
     length, bounds = 8 * len(value) // c.unit, (c.start, -1 if c.stop is None else c.stop)
     start, stop = (max(at + length, 0) if at < 0 else at for at in bounds)
@@ -85,7 +76,7 @@ def _chunks(value: bytes, c: lib.BitCount) -> Iterator[tuple[int, int]]:
         yield at, min(8 * STEP_BYTES, end - at)
 
 
-def _count(state: Keyspace, c: lib.BitCount) -> Steps[Applied]:
+def _count(state: Keyspace, c: cmd.BitCount) -> Steps[Applied]:
     value, total = load_string(state, c.key) or b"", 0
     for at, count in () if (c.stop or 0) < c.start < 0 else _chunks(value, c):
         total += _bits(value, at, count).bit_count()
@@ -93,7 +84,7 @@ def _count(state: Keyspace, c: lib.BitCount) -> Steps[Applied]:
     return state, total
 
 
-def _position(state: Keyspace, c: lib.BitPosition) -> Steps[Applied]:
+def _position(state: Keyspace, c: cmd.BitPosition) -> Steps[Applied]:
     if (value := load_string(state, c.key)) is None:
         return state, -1 if c.bit else 0
     end = -1
@@ -105,7 +96,7 @@ def _position(state: Keyspace, c: lib.BitPosition) -> Steps[Applied]:
     return state, end if c.stop is None and not c.bit else -1  # zeros follow an open range
 
 
-def _combine(state: Keyspace, c: lib.BitCombine) -> Steps[Applied]:
+def _combine(state: Keyspace, c: cmd.BitCombine) -> Steps[Applied]:
     values, parts = [load_string(state, key) or b"" for key in c.keys[1:]], []
     length = max(map(len, values), default=0)
     for at in range(0, length, STEP_BYTES):
@@ -118,7 +109,7 @@ def _combine(state: Keyspace, c: lib.BitCombine) -> Steps[Applied]:
     return bind(state, c.keys[0], b"".join(parts)) if parts else unbind(state, c.keys[0]), length
 
 
-STEPS: SlicedHandlers = {
-    lib.SetRange: _set_range, lib.GetBits: _fields, lib.SetBits: _fields, lib.BitCount: _count,
-    lib.BitPosition: _position, lib.BitCombine: _combine,
+HANDLERS: Handlers = {
+    cmd.SetRange: _set_range, cmd.GetBits: _fields, cmd.SetBits: _fields, cmd.BitCount: _count,
+    cmd.BitPosition: _position, cmd.BitCombine: _combine,
 }  # fmt: skip

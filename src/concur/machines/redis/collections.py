@@ -1,60 +1,27 @@
-"""What the commands of all collections share: loading, storing, ranges, limits and scans.
+"""What the commands of all collections share: loading, storing, ranges and scans.
 
 A command costs logarithmic time for each element that it reads or changes. Changing a collection
 keeps its TTL, and removing its last element deletes the key, unless it is a stream.
 """
 
-from collections.abc import Callable, Iterable, Iterator
-from typing import Any
+from collections.abc import Iterable, Iterator
 
 from concur._internal.steps import Steps, map_pages, pages
 from concur.machines.base import Refused
-from concur.machines.redis import queue_commands as q
-from concur.machines.redis.commands import (
-    ELEMENTS_MAX,
-    KEYS_MAX,
-    LONG_ELEMENTS_MAX,
-    MATCH_COST_MAX,
-    REPLY_LENGTH_MAX,
-)
+from concur.machines.redis import commands as cmd
+from concur.machines.redis.commands import ELEMENTS_MAX, REPLY_LENGTH_MAX
 from concur.machines.redis.globs import glob
-from concur.machines.redis.keyspace import Keyspace, lifted, rebind, unbind, value_at
+from concur.machines.redis.keyspace import Keyspace, rebind, unbind, value_at
+from concur.machines.redis.limits import TOO_COSTLY, TOO_LONG, allowed, limited
 from concur.machines.redis.tree import Tree
 from concur.machines.redis.unlimited import use_exemption
 from concur.machines.redis.values import CHECKSUM_BYTES, Collection, Kind, WrongType
-
-Applied = tuple[Keyspace, Any]
-Handlers = dict[type, Callable[[Keyspace, Any], Applied]]
-SlicedHandlers = dict[type, Callable[[Keyspace, Any], Steps[Applied]]]
-
-TOO_COSTLY = "it takes too long to compare so many bytes of keys with this pattern"
-TOO_LONG = f"the reply would be longer than {REPLY_LENGTH_MAX} bytes"
-TOO_MANY = "this concerns more than"
 
 SCANNED_MAX = 4096
 """Elements that one step of a scan examines at most, unless it is `Unlimited`."""
 
 LONG_MATCH_FACTOR = 32
 """The multiple of `MATCH_COST_MAX` that an `Unlimited` command may spend over several steps."""
-
-
-def bounded(found: tuple[Any, ...]) -> tuple[Any, ...]:
-    """Return `found`, whose items are bytes or None. Raises Refused if a reply cannot hold them."""
-    if sum(map(len, filter(None, found))) > REPLY_LENGTH_MAX:
-        raise Refused(TOO_LONG)
-    return found
-
-
-def allowed(count: int, most: int = ELEMENTS_MAX) -> int:
-    """Return how many of `count` elements a command with the count limit `most` may visit."""
-    return min(count, LONG_ELEMENTS_MAX if count > most and use_exemption() else most)
-
-
-def limited(count: int, most: int = ELEMENTS_MAX) -> int:
-    """Return `count`. Raises Refused if one command may not visit so many elements."""
-    if count > most and count > (most := allowed(count, most)):
-        raise Refused(f"{TOO_MANY} {most} elements; use a count, a range or a scan")
-    return count
 
 
 def read(tree: Tree, positions: range) -> list[bytes]:
@@ -94,8 +61,9 @@ def look_up(tree: Tree, keys: Iterable[bytes]) -> tuple[bytes | None, ...]:
     return tuple(found)
 
 
-def pairs(tree: Tree, positions: range) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the pairs at `positions`, decoding one leaf at a time."""
+def pairs(tree: Tree, positions: range | None = None) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the pairs at `positions`, or all, decoding one leaf at a time."""
+    positions = range(len(tree)) if positions is None else positions
     for base, leaf in tree.leaves(positions.start, positions.stop) if positions else ():
         flat = leaf.slice(max(positions.start - base, 0), positions.stop - base)
         yield from zip(flat[::2], flat[1::2], strict=True)
@@ -140,10 +108,10 @@ def sorted_matches(names: list[bytes], match: bytes, advice: str = "") -> Steps[
     pattern = glob(match)
     costs = yield from map_pages(lambda page: [sum(map(pattern.cost, page))], names)
     most = max(*costs, sum(costs) // LONG_MATCH_FACTOR)
-    if sum(costs) > MATCH_COST_MAX and (most > MATCH_COST_MAX or not use_exemption()):
+    if sum(costs) > cmd.MATCH_COST_MAX and (most > cmd.MATCH_COST_MAX or not use_exemption()):
         raise Refused(TOO_COSTLY + advice)
     runs = yield from map_pages(lambda page: sorted(pattern.matching(page)), names)
-    return sorted(runs) if len(runs) <= KEYS_MAX else runs  # only merges
+    return sorted(runs) if len(runs) <= cmd.KEYS_MAX else runs  # only merges
 
 
 def matching(flat: list[bytes], match: bytes) -> Steps[dict[bytes, bytes]]:
@@ -172,10 +140,3 @@ def scan(
         stop = len(tree) if is_last else tree.rank(cursor.to_bytes(CHECKSUM_BYTES))
     found = yield from matching((yield from read_steps(tree, range(start, stop))), match)
     return cursor if stop < len(tree) else 0, found
-
-
-APPLY: Handlers = {
-    q.Length: lambda state, c: (state, len(load(state, c.key, c.kind).items)),
-    q.AnyExists: lambda state, c: (state, any(value_at(state, k) is not None for k in c.keys)),
-    q.LiftLimits: lambda state, c: (lifted(state), None),
-}

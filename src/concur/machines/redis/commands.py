@@ -1,6 +1,11 @@
-"""The commands of the Redis machine. Field types declare the limits, so decoding enforces them."""
+"""The commands of the Redis machine. Field types declare the limits, so decoding enforces them.
 
-from typing import Annotated, Literal
+Scores, ranges and the ids of stream entries are text, as in Redis: `b"1.5"`, `b"(3"`, `b"-inf"`,
+`b"1700000000000-0"`. A command that stores its result names the destination first in `keys`, so
+that it conflicts with the commands on any key that it touches.
+"""
+
+from typing import Annotated, ClassVar, Literal
 
 import msgspec
 
@@ -56,6 +61,9 @@ ELEMENTS_MAX = 1 << 16
 maximum size of a hash or list.
 """
 
+NAME_LENGTH_MAX = 1 << 10
+"""Maximum bytes in the name of a group or consumer, which each pending entry repeats."""
+
 DATABASES = 16
 """Number of databases that clients can select."""
 
@@ -79,6 +87,13 @@ Pairs = Annotated[tuple[Bytes, ...], msgspec.Meta(max_length=2 * WRITTEN_MAX)]
 Pattern = Annotated[bytes, msgspec.Meta(max_length=PATTERN_LENGTH_MAX)]
 Number = Annotated[int, msgspec.Meta(ge=INT_MIN, le=INT_MAX)]
 Time = Annotated[int, msgspec.Meta(ge=-TIME_MAX, le=TIME_MAX)]
+Count = Annotated[int, msgspec.Meta(ge=0, le=INT_MAX)]
+Members = Annotated[tuple[Bytes, ...], msgspec.Meta(max_length=WRITTEN_MAX)]
+By = Literal["rank", "score", "lex"]
+Name = Annotated[bytes, msgspec.Meta(max_length=NAME_LENGTH_MAX)]
+Now = Annotated[int, msgspec.Meta(ge=0, le=NOW_MAX)]
+SomeKeys = Annotated[tuple[Key, ...], msgspec.Meta(min_length=1)]
+Database = Annotated[int, msgspec.Meta(ge=0, lt=DATABASES)]
 Existence = Literal["", "nx", "xx"]
 Call = tuple[bytes, bytes]
 """An encoded command, and the digest of the result that it must have, or b"" for any result."""
@@ -97,6 +112,14 @@ class _Level1(Command, frozen=True):
 
 class _Level2(Command, frozen=True):
     feature_level = COLLECTIONS
+
+
+class _Level3(Command, frozen=True):
+    feature_level = ANNOUNCED
+
+
+class _Level4(Command, frozen=True):
+    feature_level = QUOTAS
 
 
 # --- read commands --------------------------------------------------------------------------------
@@ -136,12 +159,10 @@ class DbSize(_Level1, frozen=True):
     """DBSIZE: return the number of keys, including expired keys that have not been swept yet."""
 
 
-class Overdue(Command, frozen=True):
+class Overdue(_Level3, frozen=True):
     """Return whether the log's time is so far behind `now_ms` that a `Tick` is due."""
 
-    feature_level = ANNOUNCED
-
-    now_ms: Annotated[int, msgspec.Meta(ge=0, le=NOW_MAX)]
+    now_ms: Now
 
 
 class KeyOverdue(Overdue, frozen=True):
@@ -161,7 +182,7 @@ class Scan(_Level1, frozen=True):
     0 and is complete when the next cursor is 0. With `kind`, only keys of that type are returned.
     """
 
-    cursor: Annotated[int, msgspec.Meta(ge=0, le=INT_MAX)]
+    cursor: Count
     match: Pattern = b"*"
     count: Annotated[int, msgspec.Meta(ge=1, le=INT_MAX)] = 10
     kind: Literal["", "string", "hash", "list", "set", "zset", "stream"] = ""
@@ -185,6 +206,18 @@ class GetRange(_Level2, frozen=True):
     key: Key
     start: Number
     stop: Number
+
+
+class RandomKey(_Level4, frozen=True):
+    """RANDOMKEY: return the key that `seed` picks, or None if there is none."""
+
+    seed: Count
+
+
+class KeyUsage(_Level4, frozen=True):
+    """MEMORY USAGE: return the bytes that a key adds to `Usage`, or None if it is absent."""
+
+    key: Key
 
 
 # --- write commands -------------------------------------------------------------------------------
@@ -334,10 +367,31 @@ class Rename(_Level2, frozen=True):
     absent: bool = False
 
 
+class Copy(_Level4, frozen=True):
+    """COPY: copy a value and its TTL, unless the destination exists. Returns whether it did."""
+
+    keys: tuple[Key, Key]
+    overwrite: bool = False
+
+
+class Transfer(Copy, frozen=True):
+    """Like `Copy`, between two databases. With `move` it is MOVE, which deletes the original."""
+
+    target: Database = 0
+    source: Database = 0
+    move: bool = False
+
+
+class Mark(_Level4, frozen=True):
+    """For WAIT: add one to `Shared.watches`, and return it. It conflicts with every command."""
+
+    keys: ClassVar[tuple[bytes, ...]] = ()
+
+
 class Tick(_Level1, frozen=True):
     """Advance the machine's time to `now_ms` (Unix ms) and sweep expired keys. Returns None."""
 
-    now_ms: Annotated[int, msgspec.Meta(ge=0, le=NOW_MAX)]
+    now_ms: Now
 
 
 class Exec(_Level1, frozen=True):
@@ -387,7 +441,7 @@ class Commit(_Level2, frozen=True):
     """
 
     attempts: Annotated[tuple[tuple[Calls, Calls], ...], msgspec.Meta(max_length=WRITTEN_MAX)]
-    now_ms: Annotated[int, msgspec.Meta(ge=0, le=NOW_MAX)]
+    now_ms: Now
     owner: Annotated[bytes, msgspec.Meta(max_length=32)]
     claim_ms: Annotated[int, msgspec.Meta(ge=0, le=10_000)]
 
@@ -411,10 +465,9 @@ class LongCommit(Commit, LongRunning, frozen=True):
     attempts: Annotated[tuple[tuple[Calls, Pages], ...], msgspec.Meta(max_length=WRITTEN_MAX)]  # type: ignore[assignment]
 
 
-class Unlimited(Command, frozen=True):
+class Unlimited(_Level4, frozen=True):
     """Run the encoded command `body` without count limits (`concur.machines.redis.unlimited`)."""
 
-    feature_level = QUOTAS
     body: bytes
 
 
@@ -436,17 +489,83 @@ class Published(_Level2, frozen=True):
     """Return the number of messages published so far."""
 
 
-class SetQuota(Command, frozen=True):
+class SetQuota(_Level4, frozen=True):
     """CONFIG SET maxmemory: have growth refused beyond `size` bytes, or never with 0."""
 
-    feature_level = QUOTAS
-    size: Annotated[int, msgspec.Meta(ge=0, le=INT_MAX)]
+    size: Count
 
 
-class Usage(Command, frozen=True):
+class Usage(_Level4, frozen=True):
     """Return the size of all databases and the quota, in bytes."""
 
-    feature_level = QUOTAS
+
+# --- several kinds of collection ------------------------------------------------------------------
+
+
+class LiftLimits(_Level3, frozen=True):
+    """Let hashes and lists grow beyond `ELEMENTS_MAX` from now on. Returns None.
+
+    Earlier releases refuse to, so a gateway sends it only when a collection comes near that size.
+    """
+
+
+class Length(_Level3, frozen=True):
+    """SCARD, ZCARD or XLEN: return the number of elements."""
+
+    key: Key
+    kind: Literal["set", "zset", "stream"]
+
+
+class ScanMembers(_Level3, frozen=True):
+    """SSCAN or ZSCAN: like `Scan`, for members. In a sorted set, each is followed by its score."""
+
+    key: Key
+    kind: Literal["set", "zset"]
+    cursor: Count
+    match: Pattern = b"*"
+    count: Annotated[int, msgspec.Meta(ge=1, le=INT_MAX)] = 10
+
+
+class RemoveMembers(_Level3, frozen=True):
+    """SREM or ZREM: remove `items`, and return how many of them were members."""
+
+    key: Key
+    kind: Literal["set", "zset"]
+    items: Members
+
+
+class AnyExists(_Level3, frozen=True):
+    """Return whether any of `keys` exists. A blocking pop asks this instead of writing."""
+
+    keys: Written
+
+
+class PopFirst(_Level3, frozen=True):
+    """One attempt of BLPOP, BRPOP, BZPOPMIN or BZPOPMAX, on the first of `keys` that exists.
+
+    Returns `(key, element)`, `(key, member, score)`, or None.
+    """
+
+    keys: Written
+    end: Literal["left", "right", "min", "max"]
+
+
+class PopMany(_Level4, frozen=True):
+    """LMPOP or ZMPOP: like `PopFirst`, for up to `count` elements, which follow the key."""
+
+    keys: SomeKeys
+    end: Literal["left", "right", "min", "max"]
+    count: Count = 1
+
+
+class Pick(_Level4, frozen=True):
+    """HRANDFIELD or ZRANDMEMBER: like `SetPick`. With `values`, a value or score follows each."""
+
+    key: Key
+    kind: Literal["hash", "zset"]
+    count: Number
+    seed: Count
+    values: bool = False
 
 
 # --- hashes ---------------------------------------------------------------------------------------
@@ -469,7 +588,7 @@ class HashItems(_Level2, frozen=True):
     key: Key
     part: Literal["fields", "values", "both"] = "both"
     match: Pattern = b"*"
-    cursor: Annotated[int, msgspec.Meta(ge=0, le=INT_MAX)] | None = None
+    cursor: Count | None = None
     count: Annotated[int, msgspec.Meta(ge=1, le=INT_MAX)] = 10
 
 
@@ -538,7 +657,7 @@ class ListPush(_Level2, frozen=True):
     """RPUSH, or LPUSH with `left`: add `items` one by one, and return the new length."""
 
     key: Key
-    items: Annotated[tuple[Bytes, ...], msgspec.Meta(max_length=WRITTEN_MAX)]
+    items: Members
     left: bool = False
 
 
@@ -546,7 +665,7 @@ class ListPop(_Level2, frozen=True):
     """RPOP, or LPOP with `left`: remove and return up to `count` elements; None if absent."""
 
     key: Key
-    count: Annotated[int, msgspec.Meta(ge=0, le=INT_MAX)] = 1
+    count: Count = 1
     left: bool = False
 
 
@@ -558,14 +677,522 @@ class ListTrim(_Level2, frozen=True):
     stop: Number
 
 
+class ListPushExisting(_Level3, frozen=True):
+    """RPUSHX or LPUSHX: like `ListPush`, but return 0 if the list is absent."""
+
+    key: Key
+    items: Members
+    left: bool = False
+
+
+class ListMove(_Level3, frozen=True):
+    """LMOVE: pop from the first of `keys` and push to the second. Returns the element or None."""
+
+    keys: tuple[Key, Key]
+    from_left: bool = False
+    to_left: bool = True
+
+
+class ListSet(_Level3, frozen=True):
+    """LSET: replace the element at `index`. Returns None."""
+
+    key: Key
+    index: Number
+    item: Bytes
+
+
+class ListInsert(_Level3, frozen=True):
+    """LINSERT: insert `item` beside the first `pivot`. Returns the length, or -1 without one."""
+
+    key: Key
+    pivot: Bytes
+    item: Bytes
+    before: bool = False
+
+
+class ListRemove(_Level3, frozen=True):
+    """LREM: remove `count` elements equal to `item`: from the right if negative, and all if 0.
+
+    Returns how many it removed.
+    """
+
+    key: Key
+    count: Number
+    item: Bytes
+
+
+class ListFind(_Level3, frozen=True):
+    """LPOS: return the indexes of `count` elements equal to `item`, or of all if that is 0.
+
+    It begins at match number `rank`, which counts from the right if negative, and compares at most
+    `compared_max` elements unless that is 0.
+    """
+
+    key: Key
+    item: Bytes
+    rank: Number = 1
+    count: Count = 1
+    compared_max: Count = 0
+
+
+# --- sets -----------------------------------------------------------------------------------------
+
+
+class SetAdd(_Level3, frozen=True):
+    """SADD: add `items`, and return how many were new."""
+
+    key: Key
+    items: Members
+
+
+class SetContains(_Level3, frozen=True):
+    """SMISMEMBER: return for each of `items` whether it is a member."""
+
+    key: Key
+    items: Members
+
+
+class SetMembers(_Level3, frozen=True):
+    """SMEMBERS: return all members, sorted."""
+
+    key: Key
+
+
+class SetMove(_Level3, frozen=True):
+    """SMOVE: move `item` from the first of `keys` to the second. Returns whether it was there."""
+
+    keys: tuple[Key, Key]
+    item: Bytes
+
+
+class SetPick(_Level3, frozen=True):
+    """SRANDMEMBER: return `count` members, by `seed`. They may repeat if `count` is negative."""
+
+    key: Key
+    count: Number
+    seed: Count
+
+
+class SetPop(_Level3, frozen=True):
+    """SPOP: remove and return `count` members. `seed` picks them."""
+
+    key: Key
+    count: Count
+    seed: Count
+
+
+# --- sorted sets ----------------------------------------------------------------------------------
+
+
+class SortedAdd(_Level3, frozen=True):
+    """ZADD: set the scores of members, and return how many were new.
+
+    Parameters
+    ----------
+    key : bytes
+        The key.
+    items : tuple of (bytes, bytes)
+        Each score with its member.
+    only : {"", "nx", "xx"}, default ""
+        Only add members ("nx"), or only update them ("xx").
+    compare : {"", "gt", "lt"}, default ""
+        Update a score only if it rises ("gt") or falls ("lt").
+    changed : bool, default False
+        Also count the members whose score changed.
+    increment : bool, default False
+        Add to the score. The result is then the new score, or None if a condition failed.
+    """
+
+    key: Key
+    items: Annotated[tuple[tuple[Bytes, Bytes], ...], msgspec.Meta(max_length=WRITTEN_MAX)]
+    only: Existence = ""
+    compare: Literal["", "gt", "lt"] = ""
+    changed: bool = False
+    increment: bool = False
+
+
+class SortedScores(_Level3, frozen=True):
+    """ZMSCORE: return the score, or None, for each of `items`."""
+
+    key: Key
+    items: Members
+
+
+class SortedRank(_Level3, frozen=True):
+    """ZRANK, or ZREVRANK with `reverse`: return the rank of `item`, or None if it is absent."""
+
+    key: Key
+    item: Bytes
+    reverse: bool = False
+
+
+class SortedRange(_Level3, frozen=True):
+    """ZRANGE: return the members from `low` to `high`, each followed by its score with `scores`.
+
+    With `reverse`, the highest comes first, and has rank 0. It skips `offset` members and returns
+    at most `count`, unless that is negative.
+    """
+
+    key: Key
+    by: By
+    low: Bytes
+    high: Bytes
+    reverse: bool = False
+    scores: bool = False
+    offset: Number = 0
+    count: Number = -1
+
+
+class SortedCount(_Level3, frozen=True):
+    """ZCOUNT or ZLEXCOUNT: return the number of members from `low` to `high`."""
+
+    key: Key
+    by: By
+    low: Bytes
+    high: Bytes
+
+
+class SortedRemoveRange(_Level3, frozen=True):
+    """ZREMRANGEBYSCORE and its kin: remove the members from `low` to `high`; return how many."""
+
+    key: Key
+    by: By
+    low: Bytes
+    high: Bytes
+
+
+class SortedPop(_Level3, frozen=True):
+    """ZPOPMIN, or ZPOPMAX with `highest`: remove `count` members; return each and its score."""
+
+    key: Key
+    count: Count = 1
+    highest: bool = False
+
+
+# --- algebra of sets and sorted sets --------------------------------------------------------------
+
+
+class Combine(_Level4, frozen=True):
+    """SUNION, ZINTER and their kin: return the members, each followed by its score with `scores`.
+
+    For the kind "zset", the members of a set have the score 1. `weights` has a factor for each
+    source, or is empty.
+    """
+
+    keys: SomeKeys
+    kind: Literal["set", "zset"]
+    operation: Literal["union", "inter", "diff"]
+    weights: tuple[Bytes, ...] = ()
+    aggregate: Literal["sum", "min", "max"] = "sum"
+    scores: bool = False
+
+
+class CombineCount(Combine, frozen=True):
+    """SINTERCARD or ZINTERCARD: count the members of a `Combine`, up to `limit` unless it is 0."""
+
+    limit: Count = 0
+
+
+class CombineStore(Combine, frozen=True):
+    """SUNIONSTORE and its kin: store the result of a `Combine`, and return its size."""
+
+
+class SortedRangeStore(_Level4, frozen=True):
+    """ZRANGESTORE: store the result of a `SortedRange`, and return its size."""
+
+    keys: tuple[Key, Key]
+    by: By
+    low: Bytes
+    high: Bytes
+    reverse: bool = False
+    offset: Number = 0
+    count: Number = -1
+
+
+# --- streams --------------------------------------------------------------------------------------
+
+
+class StreamAdd(_Level3, frozen=True):
+    """XADD: append an entry, and return its id.
+
+    Parameters
+    ----------
+    key : bytes
+        The key.
+    items : tuple of bytes
+        The entry's fields and values, alternating.
+    now_ms : int
+        The Unix time in milliseconds for an automatic id.
+    id : bytes, default b"*"
+        The id, which has to exceed all earlier ones. `b"*"` and `b"5-*"` choose the next.
+    length_max, id_min : optional
+        Trim the stream afterwards, as `StreamTrim` does.
+    existing : bool, default False
+        Return None instead of creating the stream.
+    """
+
+    key: Key
+    items: Pairs
+    now_ms: Now
+    id: Key = b"*"
+    length_max: Count | None = None
+    id_min: Key | None = None
+    existing: bool = False
+
+
+class StreamTrim(_Level3, frozen=True):
+    """XTRIM: remove the oldest entries beyond `length_max` or below `id_min`; return how many."""
+
+    key: Key
+    length_max: Count | None = None
+    id_min: Key | None = None
+
+
+class StreamDelete(_Level3, frozen=True):
+    """XDEL: remove the entries with the ids `items`, and return how many existed."""
+
+    key: Key
+    items: Written
+
+
+class StreamRange(_Level3, frozen=True):
+    """XRANGE, or XREVRANGE with `reverse`: return up to `count` entries as (id, fields) pairs.
+
+    The result is None if `count` is 0 and the stream exists.
+    """
+
+    key: Key
+    low: Key = b"-"
+    high: Key = b"+"
+    count: Count | None = None
+    reverse: bool = False
+
+
+class StreamRead(_Level3, frozen=True):
+    """XREAD: for each of `keys`, return its id in `after` and the entries that follow that id.
+
+    `b"$"` stands for the stream's last id. `count` limits the entries of each, unless it is 0.
+    """
+
+    keys: Written
+    after: Keys
+    count: Count = 0
+
+
+# --- consumer groups ------------------------------------------------------------------------------
+# `now_ms` is the submitter's Unix time in milliseconds, so these commands need no `Tick`. A result
+# that describes something alternates names (str) and values.
+
+
+class _OfGroup(_Level4, frozen=True):
+    key: Key
+    group: Name
+
+
+class GroupSetId(_OfGroup, frozen=True):
+    """XGROUP SETID: deliver the entries after `id` next, of which `read` precede. Returns None."""
+
+    id: Key = b"$"
+    read: Count | None = None
+
+
+class GroupCreate(GroupSetId, frozen=True):
+    """XGROUP CREATE: like `GroupSetId`, for a new group and, with `make_stream`, a new stream."""
+
+    make_stream: bool = False
+
+
+class GroupDestroy(_OfGroup, frozen=True):
+    """XGROUP DESTROY: remove the group, and return whether it existed."""
+
+
+class ConsumerCreate(_OfGroup, frozen=True):
+    """XGROUP CREATECONSUMER: add `consumer`, and return whether it is new."""
+
+    consumer: Name
+    now_ms: Now
+
+
+class ConsumerDelete(_OfGroup, frozen=True):
+    """XGROUP DELCONSUMER: remove `consumer` and its pending entries, and return their number."""
+
+    consumer: Name
+
+
+class GroupRead(_Level4, frozen=True):
+    """XREADGROUP: return (key, entries) pairs, or None if there is nothing to deliver.
+
+    The id `b">"` in `after` delivers new entries, which become pending unless `no_ack` is set. Any
+    other id delivers the consumer's pending entries again; a deleted one has the fields None.
+    """
+
+    keys: tuple[Key, ...]
+    after: tuple[Key, ...]
+    group: Name
+    consumer: Name
+    now_ms: Now
+    count: Count = 0
+    no_ack: bool = False
+
+
+class GroupReady(_Level4, frozen=True):
+    """Return whether a `GroupRead` of new entries would find one, or fail. It saves a write."""
+
+    keys: tuple[Key, ...]
+    group: Name
+
+
+class GroupAck(_OfGroup, frozen=True):
+    """XACK: remove the ids `items` from the pending entries, and return how many were there."""
+
+    items: tuple[Key, ...]
+
+
+class _Claim(_OfGroup, frozen=True):
+    consumer: Name
+    now_ms: Now
+    idle_ms_min: Number
+    only_ids: bool
+
+
+class GroupClaim(_Claim, frozen=True):
+    """XCLAIM: give the idle pending entries among `items` to `consumer`, and return them.
+
+    The other fields are the options TIME, RETRYCOUNT (unless negative), FORCE and LASTID.
+    """
+
+    items: tuple[Key, ...]
+    delivered_ms: Number = -1
+    deliveries: Number = -1
+    force: bool = False
+    last: Key = b"0"
+
+
+class GroupAutoClaim(_Claim, frozen=True):
+    """XAUTOCLAIM: claim up to `count` entries from `low` on; return (next id, claimed, deleted)."""
+
+    low: Key = b"-"
+    count: Count = 100
+
+
+class PendingSummary(_OfGroup, frozen=True):
+    """XPENDING: return (count, lowest id, highest id, counts by consumer), or None if empty."""
+
+
+class PendingRange(_OfGroup, frozen=True):
+    """XPENDING with a range: return (id, consumer, idle ms, deliveries) for `count` entries."""
+
+    now_ms: Now
+    idle_ms_min: Number
+    low: Key
+    high: Key
+    count: Count
+    consumer: Name | None = None
+
+
+class ConsumerInfo(_OfGroup, frozen=True):
+    """XINFO CONSUMERS: describe each consumer."""
+
+    now_ms: Now
+
+
+class StreamInfo(_Level4, frozen=True):
+    """XINFO STREAM or GROUPS. `count` limits each list of a full description, unless it is 0."""
+
+    key: Key
+    part: Literal["stream", "full", "groups"]
+    count: Count = 10
+
+
+class StreamSetId(_Level4, frozen=True):
+    """XSETID: set the last id, the count of entries `added` and the highest `deleted` id."""
+
+    key: Key
+    id: Key
+    added: Count | None = None
+    deleted: Key = b"0"
+
+
+# --- parts of strings -----------------------------------------------------------------------------
+
+
+class SetRange(_Level4, frozen=True):
+    """SETRANGE: write `value` at `offset`, after padding with zeros. Returns the length."""
+
+    key: Key
+    offset: Count
+    value: Bytes
+
+
+Field = tuple[
+    Literal["get", "set", "incrby"], bool, Annotated[int, msgspec.Meta(ge=1, le=64)], Count, Number,
+    Literal["wrap", "sat", "fail"],
+]  # fmt: skip
+"""An operation on an integer: (verb, is signed, bits, offset in bits, operand, on overflow)."""
+
+
+class GetBits(_Level4, frozen=True):
+    """GETBIT or BITFIELD_RO: return the value of each of `fields`, whatever its verb."""
+
+    key: Key
+    fields: tuple[Field, ...]
+
+
+class SetBits(GetBits, frozen=True):
+    """SETBIT or BITFIELD: apply `fields` in order. Returns old values, sums, or None on failure."""
+
+
+class BitCount(_Level4, frozen=True):
+    """BITCOUNT: count the set bits from `start` to `stop`, in units of `unit` bits."""
+
+    key: Key
+    start: Number = 0
+    stop: Number | None = None
+    unit: Literal[1, 8] = 8
+
+
+class BitPosition(BitCount, frozen=True):
+    """BITPOS: return the offset of the first `bit` in that range, or -1."""
+
+    bit: bool = True
+
+
+class BitCombine(_Level4, frozen=True):
+    """BITOP: store the bitwise combination of strings, and return its length."""
+
+    keys: SomeKeys
+    operation: Literal["and", "or", "xor", "not"]
+
+
+def reach(command: object) -> int:
+    """Return the length that one of `EXPANDING` may give a string, or the most if unknown."""
+    if type(command) is SetBits:
+        ends = [at + bits for verb, _, bits, at, _, _ in command.fields if verb != "get"]
+        return (max(ends, default=0) + 7) // 8
+    return command.offset + len(command.value) if type(command) is SetRange else LENGTH_MAX
+
+
+EXPANDING = (CombineStore, SortedRangeStore, Copy, Transfer, SetRange, SetBits, BitCombine)
+"""The writes that can add far more than their own size."""
+
+# The result of a malformed command lists the first of these, and seeded workloads draw from them by
+# position, so append to them.
 READS = (
     Get, MGet, Exists, StrLen, ExpireTime, DbSize, Scan, KeysLike, TypeOf, GetRange, Stamps,
     Published, HashGet, HashItems, HashLength, HashFieldLength, ListLength, ListRange, Overdue,
-    KeyOverdue, Usage,
+    KeyOverdue, Usage, Length, ScanMembers, AnyExists, ListFind, SetContains, SetMembers, SetPick,
+    SortedScores, SortedRank, SortedRange, SortedCount, StreamRange, StreamRead, GroupReady,
+    PendingSummary, PendingRange, ConsumerInfo, StreamInfo, Combine, CombineCount, Pick, RandomKey,
+    KeyUsage, GetBits, BitCount, BitPosition,
 )  # fmt: skip
 WRITES = (
     Set, SetWith, MSet, Delete, GetDelete, IncrBy, Append, Cas, Expire, FlushAll, Tick, Exec,
     FlushDb, GetExpire, IncrByFloat, Rename, ExecIf, Watch, Commit, InDatabase, Publish, HashSet,
     HashDelete, HashIncrBy, HashIncrByFloat, ListPush, ListPop, ListTrim, DeleteOverdue, SetQuota,
-    LongExec, LongCommit, Unlimited,
+    LongExec, LongCommit, Unlimited, LiftLimits, RemoveMembers, PopFirst, ListPushExisting,
+    ListMove, ListSet, ListInsert, ListRemove, SetAdd, SetMove, SetPop, SortedAdd,
+    SortedRemoveRange, SortedPop, StreamAdd, StreamTrim, StreamDelete, GroupCreate, ConsumerCreate,
+    GroupSetId, GroupDestroy, ConsumerDelete, GroupRead, GroupAck, GroupClaim, GroupAutoClaim,
+    StreamSetId, CombineStore, SortedRangeStore, Copy, Transfer, SetRange, SetBits, BitCombine,
+    PopMany, Mark,
 )  # fmt: skip

@@ -11,10 +11,10 @@ from itertools import chain
 from typing import Any
 
 from concur.machines.digest import entries
+from concur.machines.redis.collections import pairs
 from concur.machines.redis.key_table import PACKED_BYTES_MAX, page_of
 from concur.machines.redis.keyspace import EXPIRY_SHARDS, EXPIRY_SHIFT, Keyspace
 from concur.machines.redis.pages import LOOSE, Expiring, exchange, find, keys_of
-from concur.machines.redis.tree import WIDTH_MAX, Tree
 from concur.machines.redis.values import CHECKSUM_BYTES, type_name
 
 VERSION = 1
@@ -66,23 +66,17 @@ def _keys(database: int, space: Keyspace) -> Iterator[Any]:
     yield ("keys", database, live) if live else None
 
 
-def _pairs(tree: Tree) -> Iterator[tuple[bytes, bytes]]:
-    for at in range(0, len(tree), WIDTH_MAX):
-        flat = tree.slice(at, at + WIDTH_MAX)
-        yield from zip(flat[::2], flat[1::2], strict=True)
-
-
 def _large(name: Any, value: Any) -> Iterator[Any]:
     kind = type_name(value)
     if kind == "hash":
-        for key, each in _pairs(value.items):
+        for key, each in pairs(value.items):
             yield "field", name, (key[CHECKSUM_BYTES:], each)
     elif kind == "list":
-        for index, (_, element) in enumerate(_pairs(value.items)):
+        for index, (_, element) in enumerate(pairs(value.items)):
             yield "element", name, index, element
     elif kind != "string":
         yield kind, name, value.last
-        for pair in chain(_pairs(value.items), _pairs(value.order)):
+        for pair in chain(pairs(value.items), pairs(value.order)):
             yield "pair", name, pair
     else:
         yield "string", name, value

@@ -5,18 +5,12 @@ from itertools import islice
 from typing import Any
 
 from concur._internal.steps import Steps
-from concur.machines.redis import group_commands as g
-from concur.machines.redis.collections import Applied, SlicedHandlers, pairs
-from concur.machines.redis.group_records import (
-    GROUPS,
-    ID_BYTES,
-    Group,
-    counters,
-    records,
-    span,
-)
+from concur.machines.redis import commands as cmd
+from concur.machines.redis import group_records
+from concur.machines.redis.collections import pairs
+from concur.machines.redis.group_records import GROUPS, ID_BYTES, Group, records, span
 from concur.machines.redis.groups import NO_GROUP, ReplySize, id_text, load_group, load_stream
-from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace
 from concur.machines.redis.streams import parse_bound
 
 
@@ -29,7 +23,7 @@ def _collect(rows: Iterable[Any], count: int = 0) -> Steps[tuple[Any, ...]]:
     return tuple(found)
 
 
-def _summary(state: Keyspace, c: g.PendingSummary) -> Steps[Applied]:
+def _summary(state: Keyspace, c: cmd.PendingSummary) -> Steps[Applied]:
     group, size = load_group(state, c.key, c.group), ReplySize()
     if not (held := span(group.tree, group.pending())):
         return state, None
@@ -42,7 +36,7 @@ def _summary(state: Keyspace, c: g.PendingSummary) -> Steps[Applied]:
     return state, (len(held), *ends, tuple(owners))
 
 
-def _pending(state: Keyspace, c: g.PendingRange) -> Steps[Applied]:
+def _pending(state: Keyspace, c: cmd.PendingRange) -> Steps[Applied]:
     low, high = parse_bound(c.low, False), parse_bound(c.high, True)
     group, size, found = load_group(state, c.key, c.group), ReplySize(), list[Any]()
     for id, (consumer, at_ms, number) in group.deliveries(c.consumer, low.to_bytes(ID_BYTES)):
@@ -54,7 +48,7 @@ def _pending(state: Keyspace, c: g.PendingRange) -> Steps[Applied]:
     return state, tuple(found)
 
 
-def _consumers(state: Keyspace, c: g.ConsumerInfo) -> Steps[Applied]:
+def _consumers(state: Keyspace, c: cmd.ConsumerInfo) -> Steps[Applied]:
     load_stream(state, c.key)
     group, size = load_group(state, c.key, c.group, NO_GROUP), ReplySize()
     return state, (yield from _collect(
@@ -75,7 +69,7 @@ def _pending_list(
     return "pel-count", group.count(group.pending(consumer)), "pending", listed
 
 
-def _group(group: Group, c: g.StreamInfo, size: ReplySize) -> Steps[tuple[Any, ...]]:
+def _group(group: Group, c: cmd.StreamInfo, size: ReplySize) -> Steps[tuple[Any, ...]]:
     yield
     head = "name", size.add(group.name)
     place = "last-delivered-id", id_text(group.last), "entries-read", group.read, "lag", group.lag()
@@ -91,9 +85,9 @@ def _group(group: Group, c: g.StreamInfo, size: ReplySize) -> Steps[tuple[Any, .
     return *head, *place, *pending, "consumers", tuple(consumers)
 
 
-def _stream(state: Keyspace, c: g.StreamInfo) -> Steps[Applied]:
+def _stream(state: Keyspace, c: cmd.StreamInfo) -> Steps[Applied]:
     stream, size, groups = load_stream(state, c.key), ReplySize(), []
-    items, (added, deleted) = stream.items, counters(stream)
+    items, (added, deleted) = stream.items, group_records.counters(stream)
     # Without counters, both are unknown. Clients know their absence from Redis 6.
     history = ("max-deleted-entry-id", id_text(deleted), "entries-added", added)
     head = (
@@ -109,11 +103,11 @@ def _stream(state: Keyspace, c: g.StreamInfo) -> Steps[Applied]:
         groups.append((yield from _group(Group(stream, name), c, size)))
     if c.part == "groups":
         return state, tuple(groups)
-    rows = (size.entry(*pair) for pair in pairs(items, range(len(items))))
+    rows = (size.entry(*pair) for pair in pairs(items))
     return state, (*head, "entries", (yield from _collect(rows, c.count)), "groups", tuple(groups))
 
 
-STEPS: SlicedHandlers = {
-    g.PendingSummary: _summary, g.PendingRange: _pending, g.ConsumerInfo: _consumers,
-    g.StreamInfo: _stream,
+HANDLERS: Handlers = {
+    cmd.PendingSummary: _summary, cmd.PendingRange: _pending, cmd.ConsumerInfo: _consumers,
+    cmd.StreamInfo: _stream,
 }  # fmt: skip

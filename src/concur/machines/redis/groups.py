@@ -8,28 +8,13 @@ from msgspec.structs import replace
 
 from concur._internal.steps import Steps, map_pages
 from concur.machines.base import INT_MAX, Refused
-from concur.machines.redis import group_commands as g
-from concur.machines.redis.collections import (
-    TOO_LONG,
-    Applied,
-    Handlers,
-    SlicedHandlers,
-    load,
-    pairs,
-    store,
-)
+from concur.machines.redis import commands as cmd
+from concur.machines.redis import group_records
+from concur.machines.redis.collections import load, pairs, store
 from concur.machines.redis.commands import REPLY_LENGTH_MAX
-from concur.machines.redis.group_records import (
-    ID_BYTES,
-    NO_ID,
-    BusyGroup,
-    Delivery,
-    Group,
-    NoGroup,
-    counters,
-    with_counters,
-)
-from concur.machines.redis.keyspace import Keyspace, value_at
+from concur.machines.redis.group_records import ID_BYTES, NO_ID, Delivery, Group
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, value_at
+from concur.machines.redis.limits import TOO_LONG
 from concur.machines.redis.streams import format_id, parse_bound, parse_id
 from concur.machines.redis.values import Collection, Value
 
@@ -95,7 +80,7 @@ def load_stream(state: Keyspace, key: bytes, problem: str = "no such key") -> Co
 def load_group(state: Keyspace, key: bytes, name: bytes, problem: str = _NO_KEY_OR_GROUP) -> Group:
     """Return a group of the stream at `key`. Raises NoGroup with `problem` if there is none."""
     if not (group := Group(load(state, key, "stream"), name)).exists:
-        raise NoGroup(
+        raise group_records.NoGroup(
             problem.format(key=key.decode(errors="replace"), group=name.decode(errors="replace"))
         )
     return group
@@ -117,38 +102,38 @@ def _save(state: Keyspace, key: bytes, group: Group) -> Keyspace:
     return _store_unwatched(state, key, replace(group.stream, order=group.tree))
 
 
-def _create(state: Keyspace, c: g.GroupCreate) -> Applied:
+def _create(state: Keyspace, c: cmd.GroupCreate) -> Applied:
     if c.make_stream and not load(state, c.key, "stream").last:
         state = store(state, c.key, Collection("stream", last=NO_ID))
     stream = load_stream(state, c.key, _KEY_REQUIRED)
-    group = Group(with_counters(stream, *counters(stream)), c.group)
+    group = Group(group_records.with_counters(stream, *group_records.counters(stream)), c.group)
     group.move_to(stream.last if c.id == b"$" else _id(c.id), c.read)
     if group.exists:
-        raise BusyGroup("Consumer Group name already exists")
+        raise group_records.BusyGroup("Consumer Group name already exists")
     return _save(state, c.key, group), None
 
 
-def _set_group_id(state: Keyspace, c: g.GroupSetId) -> Applied:
+def _set_group_id(state: Keyspace, c: cmd.GroupSetId) -> Applied:
     group = _managed(state, c.key, c.group)
     ends = {b"$": group.stream.last, b"-": NO_ID, b"+": b"\xff" * ID_BYTES}
     group.move_to(ends.get(c.id) or _id(c.id), c.read)
     return _save(state, c.key, group), None
 
 
-def _destroy(state: Keyspace, c: g.GroupDestroy) -> Applied:
+def _destroy(state: Keyspace, c: cmd.GroupDestroy) -> Applied:
     if (group := Group(load_stream(state, c.key, _KEY_REQUIRED), c.group)).exists:
         group.destroy()
     return _save(state, c.key, group), group.exists
 
 
-def _create_consumer(state: Keyspace, c: g.ConsumerCreate) -> Applied:
+def _create_consumer(state: Keyspace, c: cmd.ConsumerCreate) -> Applied:
     if (group := _managed(state, c.key, c.group)).has(c.consumer):
         return state, False
     group.see(c.consumer, c.now_ms)
     return _save(state, c.key, group), True
 
 
-def _delete_consumer(state: Keyspace, c: g.ConsumerDelete) -> Steps[Applied]:
+def _delete_consumer(state: Keyspace, c: cmd.ConsumerDelete) -> Steps[Applied]:
     group, count = _managed(state, c.key, c.group), 0
     for id, _ in group.deliveries(c.consumer):
         count += group.assign(id, None)
@@ -157,7 +142,7 @@ def _delete_consumer(state: Keyspace, c: g.ConsumerDelete) -> Steps[Applied]:
     return _save(state, c.key, group), count
 
 
-def _read(state: Keyspace, c: g.GroupRead) -> Steps[Applied]:
+def _read(state: Keyspace, c: cmd.GroupRead) -> Steps[Applied]:
     found, size = [], ReplySize()
     for key, after in zip(c.keys, c.after, strict=True):
         problem = _NO_KEY_OR_GROUP + " in XREADGROUP with GROUP option"
@@ -183,7 +168,7 @@ def backlog(value: Value | None, name: bytes) -> int | None:
     return len(group.undelivered()) if (group := Group(value, name)).exists else None
 
 
-def _ready(state: Keyspace, c: g.GroupReady) -> Steps[Applied]:
+def _ready(state: Keyspace, c: cmd.GroupReady) -> Steps[Applied]:
     for key in c.keys:
         if backlog(value_at(state, key), c.group) != 0:
             return state, True
@@ -191,7 +176,7 @@ def _ready(state: Keyspace, c: g.GroupReady) -> Steps[Applied]:
     return state, False
 
 
-def _deliver(group: Group, c: g.GroupRead, size: ReplySize) -> Steps[list[Any]]:
+def _deliver(group: Group, c: cmd.GroupRead, size: ReplySize) -> Steps[list[Any]]:
     entries = []
     for id, data in pairs(group.stream.items, group.undelivered()[: c.count or None]):
         if size.is_ample:
@@ -204,7 +189,7 @@ def _deliver(group: Group, c: g.GroupRead, size: ReplySize) -> Steps[list[Any]]:
     return entries
 
 
-def _redeliver(group: Group, c: g.GroupRead, size: ReplySize, after: bytes) -> Steps[list[Any]]:
+def _redeliver(group: Group, c: cmd.GroupRead, size: ReplySize, after: bytes) -> Steps[list[Any]]:
     entries = []
     for id, old in islice(group.deliveries(c.consumer, after + b"\0"), c.count or None):
         data = group.stream.items.get(id)
@@ -217,7 +202,7 @@ def _redeliver(group: Group, c: g.GroupRead, size: ReplySize, after: bytes) -> S
     return entries
 
 
-def _ack(state: Keyspace, c: g.GroupAck) -> Steps[Applied]:
+def _ack(state: Keyspace, c: cmd.GroupAck) -> Steps[Applied]:
     group, count = Group(load(state, c.key, "stream"), c.group), 0
     for id in (yield from map_pages(lambda page: map(_id, page), c.items if group.exists else ())):
         count += group.assign(id, None)
@@ -225,7 +210,7 @@ def _ack(state: Keyspace, c: g.GroupAck) -> Steps[Applied]:
     return _save(state, c.key, group), count
 
 
-def _claim_one(group: Group, c: g.GroupClaim, size: ReplySize, id: bytes) -> list[Any]:
+def _claim_one(group: Group, c: cmd.GroupClaim, size: ReplySize, id: bytes) -> list[Any]:
     """Return the entry `id` in a list if it is claimed. A deleted one stops being pending."""
     old, data = group.delivery(id), group.stream.items.get(id)
     if data is None:
@@ -239,7 +224,7 @@ def _claim_one(group: Group, c: g.GroupClaim, size: ReplySize, id: bytes) -> lis
     return [size.add(id_text(id)) if c.only_ids else size.entry(id, data)]
 
 
-def _claim(state: Keyspace, c: g.GroupClaim) -> Steps[Applied]:
+def _claim(state: Keyspace, c: cmd.GroupClaim) -> Steps[Applied]:
     group, size, claimed = load_group(state, c.key, c.group), ReplySize(), []
     if _id(c.last) > group.last:
         group.move_to(_id(c.last), group.read)
@@ -249,10 +234,10 @@ def _claim(state: Keyspace, c: g.GroupClaim) -> Steps[Applied]:
     return _save(state, c.key, group), tuple(claimed)
 
 
-def _auto_claim(state: Keyspace, c: g.GroupAutoClaim) -> Steps[Applied]:
+def _auto_claim(state: Keyspace, c: cmd.GroupAutoClaim) -> Steps[Applied]:
     low, cursor = parse_bound(c.low, False).to_bytes(ID_BYTES), NO_ID
     group, size = load_group(state, c.key, c.group), ReplySize()
-    claim = g.GroupClaim(c.key, c.group, c.consumer, c.now_ms, c.idle_ms_min, c.only_ids, ())
+    claim = cmd.GroupClaim(c.key, c.group, c.consumer, c.now_ms, c.idle_ms_min, c.only_ids, ())
     claimed, deleted = list[Any](), list[bytes]()
     for examined, (id, _) in enumerate(group.deliveries(None, low)):
         done = max(len(claimed) + len(deleted), examined // EXAMINED_PER_CLAIM)
@@ -266,7 +251,7 @@ def _auto_claim(state: Keyspace, c: g.GroupAutoClaim) -> Steps[Applied]:
     return _save(state, c.key, group), (id_text(cursor), tuple(claimed), tuple(deleted))
 
 
-def _set_stream_id(state: Keyspace, c: g.StreamSetId) -> Applied:
+def _set_stream_id(state: Keyspace, c: cmd.StreamSetId) -> Applied:
     id, deleted = _id(c.id), _id(c.deleted)
     too_small = "specified in XSETID is smaller than the"
     if id < deleted:
@@ -274,18 +259,16 @@ def _set_stream_id(state: Keyspace, c: g.StreamSetId) -> Applied:
     stream = load_stream(state, c.key)
     if stream.items.rank(id + b"\0") < len(stream.items):
         raise Refused(f"The ID {too_small} target stream top item")
-    added, highest = counters(stream)
+    added, highest = group_records.counters(stream)
     if c.added is not None and (added := c.added) < len(stream.items):
         raise Refused(f"The entries_added {too_small} target stream length")
-    stream = with_counters(stream, added, highest if deleted == NO_ID else deleted)
+    stream = group_records.with_counters(stream, added, highest if deleted == NO_ID else deleted)
     return _store_unwatched(state, c.key, replace(stream, last=id)), None
 
 
-APPLY: Handlers = {
-    g.GroupCreate: _create, g.GroupSetId: _set_group_id, g.GroupDestroy: _destroy,
-    g.ConsumerCreate: _create_consumer, g.StreamSetId: _set_stream_id,
-}  # fmt: skip
-STEPS: SlicedHandlers = {
-    g.ConsumerDelete: _delete_consumer, g.GroupRead: _read, g.GroupAck: _ack, g.GroupClaim: _claim,
-    g.GroupAutoClaim: _auto_claim, g.GroupReady: _ready,
+HANDLERS: Handlers = {
+    cmd.GroupCreate: _create, cmd.GroupSetId: _set_group_id, cmd.GroupDestroy: _destroy,
+    cmd.ConsumerCreate: _create_consumer, cmd.StreamSetId: _set_stream_id,
+    cmd.ConsumerDelete: _delete_consumer, cmd.GroupRead: _read, cmd.GroupAck: _ack,
+    cmd.GroupClaim: _claim, cmd.GroupAutoClaim: _auto_claim, cmd.GroupReady: _ready,
 }  # fmt: skip

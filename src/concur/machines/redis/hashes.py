@@ -4,22 +4,11 @@ from collections.abc import Mapping
 from itertools import chain
 
 from concur._internal.steps import Steps, map_pages
-from concur.machines.redis import commands
-from concur.machines.redis.collections import (
-    Applied,
-    Handlers,
-    SlicedHandlers,
-    bounded,
-    length_at,
-    limited,
-    load,
-    look_up,
-    matching,
-    scan,
-    store,
-)
+from concur.machines.redis import commands as cmd
+from concur.machines.redis.collections import length_at, load, look_up, matching, scan, store
 from concur.machines.redis.commands import ELEMENTS_MAX
-from concur.machines.redis.keyspace import Keyspace, value_at
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, value_at
+from concur.machines.redis.limits import bounded, limited
 from concur.machines.redis.tree import Tree
 from concur.machines.redis.unlimited import use_exemption
 from concur.machines.redis.values import Collection, add_float, add_integer, placed
@@ -41,18 +30,18 @@ def _change(state: Keyspace, key: bytes, changes: Mapping[bytes, bytes | None]) 
     return state if unchanged else store(state, key, Collection("hash", after)), count
 
 
-def _get(state: Keyspace, c: commands.HashGet) -> Applied:
+def _get(state: Keyspace, c: cmd.HashGet) -> Applied:
     return state, look_up(_fields(state, c.key), map(placed, c.fields))
 
 
-def is_scan(state: Keyspace, c: commands.HashItems) -> bool:
+def is_scan(state: Keyspace, c: cmd.HashItems) -> bool:
     """Return whether `c` reads one step of a scan, and not the whole hash."""
     if c.cursor != 0:
         return c.cursor is not None
     return length_at(state, c.key) > ELEMENTS_MAX or (exceeds_count(state, c) and use_exemption())
 
 
-def exceeds_count(state: Keyspace, c: commands.HashItems) -> bool:
+def exceeds_count(state: Keyspace, c: cmd.HashItems) -> bool:
     """Return whether the hash is not small, and has more fields than the scan `c` asks for."""
     held = value_at(state, c.key)
     if type(held) is not Collection or len(held.items) <= c.count:
@@ -60,7 +49,7 @@ def exceeds_count(state: Keyspace, c: commands.HashItems) -> bool:
     return len(held.items) > SMALL_FIELDS_MAX or held.items.volume > SMALL_BYTES_MAX
 
 
-def _items(state: Keyspace, c: commands.HashItems) -> Steps[Applied]:
+def _items(state: Keyspace, c: cmd.HashItems) -> Steps[Applied]:
     fields = _fields(state, c.key)
     if is_scan(state, c):
         cursor, found = yield from scan(fields, c.cursor or 0, c.match, c.count)
@@ -73,33 +62,32 @@ def _items(state: Keyspace, c: commands.HashItems) -> Steps[Applied]:
     return state, bounded(tuple(parts[c.part]))
 
 
-def _field_length(state: Keyspace, c: commands.HashFieldLength) -> Applied:
+def _field_length(state: Keyspace, c: cmd.HashFieldLength) -> Applied:
     value = _fields(state, c.key).get(placed(c.field))
     return state, None if value is None else len(value)
 
 
-def _set(state: Keyspace, c: commands.HashSet) -> Applied:
+def _set(state: Keyspace, c: cmd.HashSet) -> Applied:
     fields = _fields(state, c.key)
     pairs = [pair for pair in c.items if not c.absent or fields.get(placed(pair[0])) is None]
     return _change(state, c.key, dict(pairs))
 
 
-def _incr(state: Keyspace, c: commands.HashIncrBy) -> Applied:
+def _incr(state: Keyspace, c: cmd.HashIncrBy) -> Applied:
     old = _fields(state, c.key).get(placed(c.field))
     total = add_integer(old, c.by, "hash value is not an integer")
     return _change(state, c.key, {c.field: b"%d" % total})[0], total
 
 
-def _incr_float(state: Keyspace, c: commands.HashIncrByFloat) -> Applied:
+def _incr_float(state: Keyspace, c: cmd.HashIncrByFloat) -> Applied:
     add_float(None, c.by)  # Redis checks the increment before the type
     total = add_float(_fields(state, c.key).get(placed(c.field)), c.by, "hash value is not a float")
     return _change(state, c.key, {c.field: total})[0], total
 
 
-APPLY: Handlers = {
-    commands.HashGet: _get, commands.HashFieldLength: _field_length,
-    commands.HashSet: _set, commands.HashIncrBy: _incr, commands.HashIncrByFloat: _incr_float,
-    commands.HashLength: lambda state, c: (state, len(_fields(state, c.key))),
-    commands.HashDelete: lambda state, c: _change(state, c.key, dict.fromkeys(c.fields)),
+HANDLERS: Handlers = {
+    cmd.HashGet: _get, cmd.HashFieldLength: _field_length, cmd.HashSet: _set, cmd.HashIncrBy: _incr,
+    cmd.HashIncrByFloat: _incr_float, cmd.HashItems: _items,
+    cmd.HashLength: lambda state, c: (state, len(_fields(state, c.key))),
+    cmd.HashDelete: lambda state, c: _change(state, c.key, dict.fromkeys(c.fields)),
 }  # fmt: skip
-STEPS: SlicedHandlers = {commands.HashItems: _items}

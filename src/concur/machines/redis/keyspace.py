@@ -22,12 +22,14 @@ that one tick from a clock that was a year ahead does not break TTLs for the fol
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from hashlib import sha256
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
+from concur._internal.steps import Steps
 from concur.machines.redis.key_table import PAGES, KeyTable, page_of
 from concur.machines.redis.pages import Expiring
 from concur.machines.redis.values import Shared, Value
@@ -69,6 +71,11 @@ class Keyspace(msgspec.Struct, frozen=True, array_like=True):
     shared: Shared = Shared()
     lifted: bool = False  # whether `LiftLimits` has run
     quota: int = 0  # of all databases, in bytes; 0 if there is none
+
+
+Applied = tuple[Keyspace, Any]
+Handlers = dict[type, Callable[[Keyspace, Any], Applied | Steps[Applied]]]
+"""The function that applies each type of command. One that may take long is a generator."""
 
 
 def value_at(space: Keyspace, key: bytes) -> Value | None:
@@ -189,9 +196,9 @@ def lifted(state: Keyspace) -> Keyspace:
     return replace(state, databases=others, lifted=True)
 
 
-def with_shared(state: Keyspace, shared: Shared) -> Keyspace:
-    """Return `state` with another value of `shared`."""
-    return replace(state, shared=shared)
+def with_shared(state: Keyspace, **changes: Any) -> Keyspace:
+    """Return `state` with `changes` to the fields of `shared`."""
+    return replace(state, shared=replace(state.shared, **changes))
 
 
 # --- watches --------------------------------------------------------------------------------------
@@ -284,12 +291,9 @@ def due(state: Keyspace, now_ms: int) -> bool:
 def _buckets_before(space: Keyspace, end: int) -> Iterator[int]:
     """Iterate over the numbers of the non-empty expiry buckets before the interval `end`."""
     by_expiry, begin, end = space.by_expiry, space.horizon * EXPIRY_SHARDS, end * EXPIRY_SHARDS
-    numbers: Iterable[int]
     if end - begin > len(by_expiry):
-        numbers = [number for number in by_expiry if number < end]
-    else:
-        numbers = range(begin, end)
-    return (number for number in numbers if number in by_expiry)
+        return (number for number in by_expiry if number < end)
+    return (number for number in range(begin, end) if number in by_expiry)
 
 
 def _keys_of(space: Keyspace, number: int, pages: Iterable[int]) -> list[bytes]:

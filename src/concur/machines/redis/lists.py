@@ -7,22 +7,11 @@ from msgspec.structs import replace
 
 from concur._internal.steps import Steps
 from concur.machines.base import Refused
-from concur.machines.redis import commands
-from concur.machines.redis import queue_commands as q
-from concur.machines.redis.collections import (
-    Applied,
-    Handlers,
-    SlicedHandlers,
-    bounded,
-    indexes,
-    limited,
-    load,
-    read,
-    read_steps,
-    store,
-)
+from concur.machines.redis import commands as cmd
+from concur.machines.redis.collections import indexes, load, read, read_steps, store
 from concur.machines.redis.commands import WRITTEN_MAX
-from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace
+from concur.machines.redis.limits import bounded, limited
 from concur.machines.redis.tree import flatten
 from concur.machines.redis.unlimited import use_exemption
 from concur.machines.redis.values import Collection
@@ -37,16 +26,16 @@ def _keep(held: Collection, kept: range) -> Collection:
     return replace(held, items=items, first=held.first + kept.start)
 
 
-def _range(state: Keyspace, c: commands.ListRange) -> Steps[Applied]:
+def _range(state: Keyspace, c: cmd.ListRange) -> Steps[Applied]:
     items = load(state, c.key, "list").items
     flat = yield from read_steps(items, indexes(len(items), c.start, c.stop))
     return state, bounded(tuple(flat[1::2]))
 
 
-def _push(state: Keyspace, c: commands.ListPush | q.ListPushExisting) -> Applied:
+def _push(state: Keyspace, c: cmd.ListPush | cmd.ListPushExisting) -> Applied:
     held = load(state, c.key, "list")
     length = len(held.items)
-    if type(c) is q.ListPushExisting and not length:
+    if type(c) is cmd.ListPushExisting and not length:
         return state, 0
     if c.left:
         held = replace(_spliced(held, 0, 0, c.items[::-1]), first=held.first - len(c.items))
@@ -55,7 +44,7 @@ def _push(state: Keyspace, c: commands.ListPush | q.ListPushExisting) -> Applied
     return store(state, c.key, held), len(held.items)
 
 
-def pop(state: Keyspace, c: commands.ListPop) -> Applied:
+def pop(state: Keyspace, c: cmd.ListPop) -> Applied:
     """Apply a `ListPop`."""
     held = load(state, c.key, "list")
     length = len(held.items)
@@ -70,12 +59,12 @@ def pop(state: Keyspace, c: commands.ListPop) -> Applied:
     return store(state, c.key, _keep(held, kept)), bounded(tuple(taken))
 
 
-def _trim(state: Keyspace, c: commands.ListTrim) -> Applied:
+def _trim(state: Keyspace, c: cmd.ListTrim) -> Applied:
     held = load(state, c.key, "list")
     return store(state, c.key, _keep(held, indexes(len(held.items), c.start, c.stop))), None
 
 
-def _move(state: Keyspace, c: q.ListMove) -> Applied:
+def _move(state: Keyspace, c: cmd.ListMove) -> Applied:
     source, target = c.keys
     if not (items := load(state, source, "list").items):
         return state, None
@@ -83,11 +72,11 @@ def _move(state: Keyspace, c: q.ListMove) -> Applied:
     item = items.slice(at, at + 1)[1]
     if source == target and (len(items) == 1 or c.from_left == c.to_left):
         return store(state, source, load(state, source, "list")), item  # it keeps its TTL
-    state = pop(state, commands.ListPop(source, 1, c.from_left))[0]
-    return _push(state, commands.ListPush(target, (item,), c.to_left))[0], item
+    state = pop(state, cmd.ListPop(source, 1, c.from_left))[0]
+    return _push(state, cmd.ListPush(target, (item,), c.to_left))[0], item
 
 
-def _set(state: Keyspace, c: q.ListSet) -> Applied:
+def _set(state: Keyspace, c: cmd.ListSet) -> Applied:
     held = load(state, c.key, "list")
     length = len(held.items)
     if not -length <= c.index < length:
@@ -96,7 +85,7 @@ def _set(state: Keyspace, c: q.ListSet) -> Applied:
     return store(state, c.key, _spliced(held, at, at + 1, (c.item,))), None
 
 
-def _insert(state: Keyspace, c: q.ListInsert) -> Applied:
+def _insert(state: Keyspace, c: cmd.ListInsert) -> Applied:
     held = load(state, c.key, "list")
     length = len(held.items)
     for at in held.items.positions_of(c.pivot, 0, length, False):
@@ -105,7 +94,7 @@ def _insert(state: Keyspace, c: q.ListInsert) -> Applied:
     return state, -1 if length else 0
 
 
-def _remove(state: Keyspace, c: q.ListRemove) -> Steps[Applied]:
+def _remove(state: Keyspace, c: cmd.ListRemove) -> Steps[Applied]:
     held = load(state, c.key, "list")
     matches = held.items.positions_of(c.item, 0, len(held.items), c.count < 0)
     found = []
@@ -125,7 +114,7 @@ def _remove(state: Keyspace, c: q.ListRemove) -> Steps[Applied]:
     return store(state, c.key, held) if count else state, count
 
 
-def _find(state: Keyspace, c: q.ListFind) -> Steps[Applied]:
+def _find(state: Keyspace, c: cmd.ListFind) -> Steps[Applied]:
     items = load(state, c.key, "list").items
     compared, skipped = min(c.compared_max or len(items), len(items)), max(abs(c.rank) - 1, 0)
     start = len(items) - compared if c.rank < 0 else 0
@@ -138,10 +127,9 @@ def _find(state: Keyspace, c: q.ListFind) -> Steps[Applied]:
     return state, tuple(found[skipped:])
 
 
-APPLY: Handlers = {
-    commands.ListLength: lambda state, c: (state, len(load(state, c.key, "list").items)),
-    commands.ListPush: _push, commands.ListPop: pop,
-    commands.ListTrim: _trim, q.ListPushExisting: _push, q.ListMove: _move, q.ListSet: _set,
-    q.ListInsert: _insert,
+HANDLERS: Handlers = {
+    cmd.ListPush: _push, cmd.ListPop: pop, cmd.ListTrim: _trim, cmd.ListPushExisting: _push,
+    cmd.ListMove: _move, cmd.ListSet: _set, cmd.ListInsert: _insert, cmd.ListRange: _range,
+    cmd.ListFind: _find, cmd.ListRemove: _remove,
+    cmd.ListLength: lambda state, c: (state, len(load(state, c.key, "list").items)),
 }  # fmt: skip
-STEPS: SlicedHandlers = {commands.ListRange: _range, q.ListFind: _find, q.ListRemove: _remove}

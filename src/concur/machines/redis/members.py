@@ -3,15 +3,14 @@
 from itertools import chain
 
 from concur._internal.steps import Steps, map_pages
+from concur.machines.redis import commands as cmd
 from concur.machines.redis import lists, sets, sorted_sets
-from concur.machines.redis import queue_commands as q
-from concur.machines.redis.collections import Applied, Handlers, SlicedHandlers, bounded, load, scan
-from concur.machines.redis.commands import ListPop
-from concur.machines.redis.keyspace import Keyspace
-from concur.machines.redis.library_commands import PopMany
+from concur.machines.redis.collections import load, scan
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, lifted, value_at
+from concur.machines.redis.limits import bounded
 
 
-def _scan(state: Keyspace, c: q.ScanMembers) -> Steps[Applied]:
+def _scan(state: Keyspace, c: cmd.ScanMembers) -> Steps[Applied]:
     cursor, found = yield from scan(load(state, c.key, c.kind).items, c.cursor, c.match, c.count)
     if c.kind == "set":
         return state, (cursor, *bounded(tuple(found)))
@@ -20,25 +19,29 @@ def _scan(state: Keyspace, c: q.ScanMembers) -> Steps[Applied]:
     return state, (cursor, *bounded(tuple(chain.from_iterable(pairs))))
 
 
-def _remove(state: Keyspace, c: q.RemoveMembers) -> Applied:
+def _remove(state: Keyspace, c: cmd.RemoveMembers) -> Applied:
     if c.kind == "set":
         return sets.change(state, c.key, c.items, False)
     return sorted_sets.remove(state, c.key, c.items)
 
 
-def _pop_first(state: Keyspace, c: q.PopFirst | PopMany) -> Steps[Applied]:
-    count = c.count if type(c) is PopMany else 1
+def _pop_first(state: Keyspace, c: cmd.PopFirst | cmd.PopMany) -> Steps[Applied]:
+    count = c.count if type(c) is cmd.PopMany else 1
     for key in c.keys:
         if c.end in ("left", "right"):
-            after, found = lists.pop(state, ListPop(key, count, c.end == "left"))
+            after, found = lists.pop(state, cmd.ListPop(key, count, c.end == "left"))
         else:
-            after, found = yield from sorted_sets.pop(
-                state, q.SortedPop(key, count, c.end == "max")
-            )
+            pop = cmd.SortedPop(key, count, c.end == "max")
+            after, found = yield from sorted_sets.pop(state, pop)
         if found:
             return after, (key, *found)
     return state, None
 
 
-STEPS: SlicedHandlers = {q.ScanMembers: _scan, q.PopFirst: _pop_first, PopMany: _pop_first}
-APPLY: Handlers = {q.RemoveMembers: _remove}
+HANDLERS: Handlers = {
+    cmd.ScanMembers: _scan, cmd.PopFirst: _pop_first, cmd.PopMany: _pop_first,
+    cmd.RemoveMembers: _remove,
+    cmd.Length: lambda state, c: (state, len(load(state, c.key, c.kind).items)),
+    cmd.AnyExists: lambda state, c: (state, any(value_at(state, k) is not None for k in c.keys)),
+    cmd.LiftLimits: lambda state, c: (lifted(state), None),
+}  # fmt: skip

@@ -6,17 +6,16 @@ from msgspec.structs import replace
 
 from concur._internal.steps import STEP_ITEMS, Steps, pages
 from concur.machines.base import Machine, Refused
-from concur.machines.redis import commands as c
-from concur.machines.redis import queue_commands as q
-from concur.machines.redis.collections import TOO_LONG, Applied
-from concur.machines.redis.keyspace import Keyspace, unbind, value_at
+from concur.machines.redis import commands as cmd
+from concur.machines.redis.keyspace import Applied, Keyspace, unbind, value_at
+from concur.machines.redis.limits import TOO_LONG
 from concur.machines.redis.values import WrongType
 
 FIELDS: dict[type, str] = {
-    c.Delete: "keys", c.Exists: "keys", c.MGet: "keys", c.HashGet: "fields",
-    c.HashDelete: "fields", c.HashSet: "items", q.SetAdd: "items", q.SortedAdd: "items",
-    q.RemoveMembers: "items", q.SortedScores: "items", q.StreamDelete: "items",
-    c.ListPush: "items", q.ListPushExisting: "items", q.SetContains: "items",
+    cmd.Delete: "keys", cmd.Exists: "keys", cmd.MGet: "keys", cmd.HashGet: "fields",
+    cmd.HashDelete: "fields", cmd.HashSet: "items", cmd.SetAdd: "items", cmd.SortedAdd: "items",
+    cmd.RemoveMembers: "items", cmd.SortedScores: "items", cmd.StreamDelete: "items",
+    cmd.ListPush: "items", cmd.ListPushExisting: "items", cmd.SetContains: "items",
 }  # fmt: skip
 """The commands whose result follows from those of their pieces, and the field to divide."""
 
@@ -25,7 +24,7 @@ def is_divisible(command: Any) -> bool:
     """Return whether `command`, which is one of `FIELDS`, is large and may be divided."""
     kind = type(command)
     return len(getattr(command, FIELDS[kind])) > STEP_ITEMS and not (
-        (kind is c.HashSet and command.absent) or (kind is q.SortedAdd and command.increment)
+        (kind is cmd.HashSet and command.absent) or (kind is cmd.SortedAdd and command.increment)
     )
 
 
@@ -41,8 +40,10 @@ def apply_pieces(machine: Machine[Keyspace, Any], state: Keyspace, command: Any)
                 found += result
                 size += sum([len(each) for each in result if type(each) is bytes])
             else:
-                total = result + (0 if type(command) in (c.ListPush, q.ListPushExisting) else total)
-            if size > c.REPLY_LENGTH_MAX:
+                total = result + (
+                    0 if type(command) in (cmd.ListPush, cmd.ListPushExisting) else total
+                )
+            if size > cmd.REPLY_LENGTH_MAX:
                 raise Refused(TOO_LONG)
             yield
     except (Refused, WrongType):  # the whole command may have another error first

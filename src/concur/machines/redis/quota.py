@@ -7,20 +7,18 @@ keys would no longer commute, and replicas of a protocol that reorders them woul
 
 from msgspec.structs import replace
 
-from concur.machines.redis import commands as c
-from concur.machines.redis import group_commands, library_commands
-from concur.machines.redis import queue_commands as q
-from concur.machines.redis.collections import Applied, Handlers
+from concur.machines.redis import commands as cmd
 from concur.machines.redis.key_table import KEY_BYTES, size_of
-from concur.machines.redis.keyspace import Keyspace, value_at
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, value_at
 
 EMPTY_BYTES = 64
 """The size of an empty store. As in Redis, a quota of one byte admits nothing."""
 
 GROWING = frozenset((
-    c.Set, c.SetWith, c.MSet, c.IncrBy, c.IncrByFloat, c.Append, c.HashSet, c.HashIncrBy,
-    c.HashIncrByFloat, c.ListPush, q.ListPushExisting, q.ListSet, q.ListInsert, q.SetAdd,
-    q.SortedAdd, q.StreamAdd, *group_commands.GROWING, *library_commands.GROWING,
+    cmd.Set, cmd.SetWith, cmd.MSet, cmd.IncrBy, cmd.IncrByFloat, cmd.Append, cmd.HashSet,
+    cmd.HashIncrBy, cmd.HashIncrByFloat, cmd.ListPush, cmd.ListPushExisting, cmd.ListSet,
+    cmd.ListInsert, cmd.SetAdd, cmd.SortedAdd, cmd.StreamAdd, cmd.GroupCreate, cmd.ConsumerCreate,
+    *cmd.EXPANDING,
 ))  # fmt: skip
 """What Redis refuses when it is full, except LMOVE, with which consumers drain a queue."""
 
@@ -30,14 +28,14 @@ def used_bytes(state: Keyspace) -> int:
     return EMPTY_BYTES + sum([space.values.size for space in (state, *state.databases.values())])
 
 
-def _key_usage(state: Keyspace, command: library_commands.KeyUsage) -> Applied:
+def _key_usage(state: Keyspace, command: cmd.KeyUsage) -> Applied:
     if value_at(state, command.key) is None:
         return state, None
     return state, KEY_BYTES + len(command.key) + size_of(state.values.get(command.key))
 
 
-APPLY: Handlers = {
-    library_commands.KeyUsage: _key_usage,
-    c.SetQuota: lambda state, command: (replace(state, quota=command.size), None),
-    c.Usage: lambda state, _: (state, (used_bytes(state), state.quota)),
-}
+HANDLERS: Handlers = {
+    cmd.KeyUsage: _key_usage,
+    cmd.SetQuota: lambda state, command: (replace(state, quota=command.size), None),
+    cmd.Usage: lambda state, _: (state, (used_bytes(state), state.quota)),
+}  # fmt: skip

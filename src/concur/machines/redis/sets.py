@@ -5,24 +5,11 @@ from hashlib import blake2b
 
 from concur._internal.steps import Steps, pages
 from concur.machines.base import Refused
-from concur.machines.redis import queue_commands as q
-from concur.machines.redis.collections import (
-    TOO_LONG,
-    Applied,
-    Handlers,
-    SlicedHandlers,
-    bounded,
-    length_at,
-    limited,
-    load,
-    look_up,
-    matching,
-    read_steps,
-    store,
-)
+from concur.machines.redis import commands as cmd
+from concur.machines.redis.collections import load, look_up, matching, read_steps, store
 from concur.machines.redis.commands import REPLY_LENGTH_MAX, WRITTEN_MAX
-from concur.machines.redis.keyspace import Keyspace, unbind
-from concur.machines.redis.library_commands import Pick
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, unbind
+from concur.machines.redis.limits import TOO_LONG, bounded, limited
 from concur.machines.redis.sorted_sets import score_text
 from concur.machines.redis.values import CHECKSUM_BYTES, Collection, placed
 
@@ -35,18 +22,19 @@ def change(state: Keyspace, key: bytes, members: Iterable[bytes], add: bool) -> 
     return store(state, key, Collection("set", after)) if count else state, count
 
 
-def _contains(state: Keyspace, c: q.SetContains) -> Applied:
+def _contains(state: Keyspace, c: cmd.SetContains) -> Applied:
     found = look_up(load(state, c.key, "set").items, map(placed, c.items))
     return state, tuple([each is not None for each in found])
 
 
-def _members(state: Keyspace, c: q.SetMembers) -> Steps[Applied]:
+def all_members(state: Keyspace, c: cmd.SetMembers) -> Steps[Applied]:
+    """Apply a `SetMembers`."""
     items = load(state, c.key, "set").items
     flat = yield from read_steps(items, range(len(items)))
     return state, bounded(tuple((yield from matching(flat, b"*"))))
 
 
-def _move(state: Keyspace, c: q.SetMove) -> Applied:
+def _move(state: Keyspace, c: cmd.SetMove) -> Applied:
     source, target = c.keys
     if not load(state, source, "set").items:
         return state, False
@@ -56,9 +44,9 @@ def _move(state: Keyspace, c: q.SetMove) -> Applied:
     return change(after, target, (c.item,), True)[0] if moves else state, bool(count)
 
 
-def _pick(state: Keyspace, c: q.SetPick | q.SetPop | Pick) -> Steps[Applied]:
+def _pick(state: Keyspace, c: cmd.SetPick | cmd.SetPop | cmd.Pick) -> Steps[Applied]:
     """Pick by a partial Fisher-Yates shuffle of the positions, or with repetition."""
-    items = load(state, c.key, c.kind if type(c) is Pick else "set").items
+    items = load(state, c.key, c.kind if type(c) is cmd.Pick else "set").items
     length, swapped = len(items), dict[int, int]()
     count = limited(min(c.count, length) if c.count >= 0 or not length else -c.count, WRITTEN_MAX)
     found, size = list[bytes](), 0
@@ -70,7 +58,7 @@ def _pick(state: Keyspace, c: q.SetPick | q.SetPop | Pick) -> Steps[Applied]:
             at, swapped[other] = swapped.get(other, other), swapped.get(step, step)
         name, value = items.slice(at, at + 1)
         found.append(name[CHECKSUM_BYTES:])
-        if type(c) is Pick and c.values:
+        if type(c) is cmd.Pick and c.values:
             size += len(found[-1])
             found.append(score_text(value) if c.kind == "zset" else value)
         if (size := size + len(found[-1])) > REPLY_LENGTH_MAX:
@@ -79,9 +67,9 @@ def _pick(state: Keyspace, c: q.SetPick | q.SetPop | Pick) -> Steps[Applied]:
     return state, tuple(found)
 
 
-def _pop(state: Keyspace, c: q.SetPop) -> Steps[Applied]:
+def _pop(state: Keyspace, c: cmd.SetPop) -> Steps[Applied]:
     _, found = yield from _pick(state, c)
-    if found and len(found) == length_at(state, c.key):
+    if found and len(found) == len(load(state, c.key, "set").items):
         return unbind(state, c.key), found  # shrinking it first would drop its WATCH stamp
     for page in pages(found):
         state, _ = change(state, c.key, page, False)
@@ -89,8 +77,8 @@ def _pop(state: Keyspace, c: q.SetPop) -> Steps[Applied]:
     return state, found
 
 
-APPLY: Handlers = {
-    q.SetAdd: lambda state, c: change(state, c.key, c.items, True),
-    q.SetContains: _contains, q.SetMove: _move,
+HANDLERS: Handlers = {
+    cmd.SetContains: _contains, cmd.SetMove: _move, cmd.SetMembers: all_members, cmd.SetPick: _pick,
+    cmd.SetPop: _pop, cmd.Pick: _pick,
+    cmd.SetAdd: lambda state, c: change(state, c.key, c.items, True),
 }  # fmt: skip
-STEPS: SlicedHandlers = {q.SetMembers: _members, q.SetPick: _pick, q.SetPop: _pop, Pick: _pick}

@@ -15,28 +15,20 @@ Version 1 is one `_Version1` struct, for database 0.
 from array import array
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator
-from io import BytesIO
 from operator import add
 from typing import Annotated, Any
 
 import msgspec
 from msgspec.structs import replace
 
-from concur._internal.steps import finish
 from concur.errors import BadInput
-from concur.machines.frames import FRAME_ITEMS, FrameReader, frame_pieces, joined, slices
+from concur.machines.frames import FRAME_ITEMS, FrameReader, frame_pieces, slices
+from concur.machines.redis import values
 from concur.machines.redis.key_table import PAGES, KeyTable, page_of, size_of
 from concur.machines.redis.keyspace import Keyspace, bind, expiry_bucket, with_database
 from concur.machines.redis.pages import Expiring, survey
 from concur.machines.redis.tree import EMPTY, WIDTH_MAX
-from concur.machines.redis.values import (
-    Collection,
-    Encoded,
-    Shared,
-    Value,
-    from_encoded,
-    to_encoded,
-)
+from concur.machines.redis.values import Collection, Encoded, Shared, Value
 from concur.messages import decode, encode
 from concur.values import Map
 
@@ -90,11 +82,6 @@ class _Version1(_Frame, frozen=True):
     expiring: list[tuple[bytes, bytes, int]]
 
 
-def to_snapshot(state: Keyspace) -> bytes:
-    """Encode `state` in the earliest version from 2 on that can hold it."""
-    return joined(to_pieces(state))
-
-
 def needs_version_4(state: Keyspace) -> bool:
     """Return whether `state` holds anything that came with feature level 4."""
     return bool(state.quota) or any(each.kind == "stream" and each.order for each in _held(state))
@@ -106,7 +93,7 @@ def _held(state: Keyspace) -> Iterator[Collection]:
 
 
 def to_pieces(state: Keyspace) -> Iterator[bytes]:
-    """Return `to_snapshot` in pieces."""
+    """Encode `state` in pieces, in the earliest version from 2 on that can hold it."""
     if needs_version_4(state):
         return frame_pieces(_frames(state, True), MAGIC_4)
     is_later = state.lifted or any(each.kind not in ("hash", "list") for each in _held(state))
@@ -148,7 +135,7 @@ def _frames_of(key: bytes, value: Collection, at_ms: int | None) -> Iterator[Any
 
 
 def _encode_into(encoded: list[Any], key: bytes, value: Value, at_ms: int | None) -> int:
-    encoded.append(msgspec.Raw(encode((key, to_encoded(value), at_ms))))
+    encoded.append(msgspec.Raw(encode((key, values.to_encoded(value), at_ms))))
     return len(encoded[-1])
 
 
@@ -174,13 +161,8 @@ def _frames(state: Keyspace, is_later: bool) -> Iterator[Any]:
     yield _End(state.shared, state.quota) if state.quota else ("end", state.shared)
 
 
-def from_snapshot(data: bytes) -> Keyspace:
-    """Rebuild a keyspace from a snapshot of any version. Raises BadInput if it is malformed."""
-    return finish(from_snapshot_steps(BytesIO(data).read, len(data)))
-
-
 def from_snapshot_steps(read: Callable[[int], bytes], size: int) -> Generator[None, None, Keyspace]:
-    """Do the work of `from_snapshot` in steps, as `Machine.restore_steps` describes."""
+    """Read a snapshot of any version, as `Machine.restore_steps` describes. Raises BadInput."""
     head = read(min(size, len(MAGIC)))
     left = size - len(head)
     if head not in (MAGIC, MAGIC_3, MAGIC_4):
@@ -224,7 +206,7 @@ class _Restored:
             value = replace(frame.value, items=self.trees[0], order=self.trees[1])
             frame, self.trees = _Loose([(frame.key, value, frame.at_ms)]), [EMPTY, EMPTY]
         if isinstance(frame, _Loose):
-            items = [(key, from_encoded(value), at) for key, value, at in frame.items]
+            items = [(key, values.from_encoded(value), at) for key, value, at in frame.items]
             pairs = {k: v if at is None else Expiring(v, at) for k, v, at in items}
             self.loose = self.loose.exchange(pairs)[0]
             self.size += sum(map(size_of, pairs.values()))

@@ -11,30 +11,15 @@ from collections.abc import Iterable, Sequence
 
 from concur._internal.steps import Steps, map_pages, pages
 from concur.machines.base import Refused
-from concur.machines.redis import queue_commands as q
-from concur.machines.redis.collections import (
-    Applied,
-    Handlers,
-    SlicedHandlers,
-    bounded,
-    indexes,
-    load,
-    look_up,
-    read,
-    read_steps,
-    store,
-)
+from concur.machines.redis import commands as cmd
+from concur.machines.redis import values
+from concur.machines.redis.collections import indexes, load, look_up, read, read_steps, store
 from concur.machines.redis.commands import ELEMENTS_MAX, REPLY_LENGTH_MAX
-from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace
+from concur.machines.redis.limits import bounded
 from concur.machines.redis.tree import Tree
 from concur.machines.redis.unlimited import use_exemption
-from concur.machines.redis.values import (
-    NOT_A_FLOAT,
-    NOT_AN_INTEGER,
-    Collection,
-    placed,
-    to_integer,
-)
+from concur.machines.redis.values import Collection, placed, to_integer
 
 _NUMBER = re.compile(
     rb"[+-]?((\d{1,400}(\.\d{0,400})?|\.\d{1,400})(e[+-]?\d{1,4})?|inf(inity)?)", re.IGNORECASE
@@ -49,7 +34,7 @@ def to_float(text: bytes) -> float | None:
     return float(text) if _NUMBER.fullmatch(text) else None
 
 
-def parse_score(text: bytes, problem: str = NOT_A_FLOAT) -> float:
+def parse_score(text: bytes, problem: str = values.NOT_A_FLOAT) -> float:
     """Parse a number that a double can hold. Raises Refused with `problem`."""
     number, digits = to_float(text), text.lower().partition(b"e")[0]
     overflows = number is not None and math.isinf(number) and b"inf" not in digits
@@ -76,7 +61,7 @@ def score_text(data: bytes) -> bytes:
     return b"%.17g" % unpack_score(data)
 
 
-def _rank_of(order: Tree, by: q.By, bound: bytes, is_high: bool) -> int:
+def _rank_of(order: Tree, by: cmd.By, bound: bytes, is_high: bool) -> int:
     """Return the position at which a range with `bound` begins or, if `is_high`, ends."""
     is_open = bound[:1] == b"("
     after = is_open != is_high
@@ -96,19 +81,21 @@ def _rank_of(order: Tree, by: q.By, bound: bytes, is_high: bool) -> int:
     return order.rank(prefix + name)
 
 
-def _positions(order: Tree, by: q.By, low: bytes, high: bytes, reverse: bool = False) -> range:
+def _positions(order: Tree, by: cmd.By, low: bytes, high: bytes, reverse: bool = False) -> range:
     if by != "rank":
         start = _rank_of(order, by, low, False)
         return range(start, max(start, _rank_of(order, by, high, True)))
     first, last = to_integer(low), to_integer(high)
     if first is None or last is None:
-        raise Refused(NOT_AN_INTEGER)
+        raise Refused(values.NOT_AN_INTEGER)
     found = indexes(len(order), first, last)
     return range(len(order) - found.stop, len(order) - found.start) if reverse else found
 
 
 def _select(
-    state: Keyspace, c: q.SortedRange | q.SortedCount | q.SortedRemoveRange, reverse: bool = False
+    state: Keyspace,
+    c: cmd.SortedRange | cmd.SortedCount | cmd.SortedRemoveRange,
+    reverse: bool = False,
 ) -> tuple[Collection, range]:
     _positions(Tree(), c.by, c.low, c.high)  # Redis checks the bounds before the type
     held = load(state, c.key, "zset")
@@ -149,7 +136,7 @@ def _without(held: Collection, positions: range) -> Steps[Collection]:
     return Collection("zset", items, held.order.splice(positions.start, positions.stop))
 
 
-def _add(state: Keyspace, c: q.SortedAdd) -> Applied:
+def _add(state: Keyspace, c: cmd.SortedAdd) -> Applied:
     scores = [parse_score(text) for text, _ in c.items]
     held = load(state, c.key, "zset")
     items: dict[bytes, bytes] = {}
@@ -187,12 +174,12 @@ def remove(state: Keyspace, key: bytes, members: Iterable[bytes]) -> Applied:
     return store(state, key, Collection("zset", items, order)) if found else state, len(found)
 
 
-def _scores(state: Keyspace, c: q.SortedScores) -> Applied:
+def _scores(state: Keyspace, c: cmd.SortedScores) -> Applied:
     found = look_up(load(state, c.key, "zset").items, map(placed, c.items))
     return state, tuple([each and score_text(each) for each in found])
 
 
-def _rank(state: Keyspace, c: q.SortedRank) -> Applied:
+def _rank(state: Keyspace, c: cmd.SortedRank) -> Applied:
     held = load(state, c.key, "zset")
     if (score := held.items.get(placed(c.item))) is None:
         return state, None
@@ -200,7 +187,7 @@ def _rank(state: Keyspace, c: q.SortedRank) -> Applied:
     return state, len(held.order) - 1 - rank if c.reverse else rank
 
 
-def window(state: Keyspace, c: q.SortedRange) -> tuple[Tree, range]:
+def window(state: Keyspace, c: cmd.SortedRange) -> tuple[Tree, range]:
     """Return the members by score, and the ascending positions that `c` selects."""
     held, found = _select(state, c, c.reverse)
     step = -1 if c.reverse else 1
@@ -208,17 +195,18 @@ def window(state: Keyspace, c: q.SortedRange) -> tuple[Tree, range]:
     return held.order, (found if c.count < 0 else found[: c.count])[::step]
 
 
-def _range(state: Keyspace, c: q.SortedRange) -> Steps[Applied]:
+def members_in(state: Keyspace, c: cmd.SortedRange) -> Steps[Applied]:
+    """Apply a `SortedRange`."""
     flat, step = (yield from read_steps(*window(state, c))), -1 if c.reverse else 1
     return state, (yield from _listed(flat[::2][::step], c.scores))
 
 
-def _remove_range(state: Keyspace, c: q.SortedRemoveRange) -> Steps[Applied]:
+def _remove_range(state: Keyspace, c: cmd.SortedRemoveRange) -> Steps[Applied]:
     held, found = _select(state, c)
     return store(state, c.key, (yield from _without(held, found))) if found else state, len(found)
 
 
-def pop(state: Keyspace, c: q.SortedPop) -> Steps[Applied]:
+def pop(state: Keyspace, c: cmd.SortedPop) -> Steps[Applied]:
     """Apply a `SortedPop`."""
     held = load(state, c.key, "zset")
     length = len(held.order)
@@ -229,10 +217,8 @@ def pop(state: Keyspace, c: q.SortedPop) -> Steps[Applied]:
     return store(state, c.key, (yield from _without(held, found))) if found else state, taken
 
 
-APPLY: Handlers = {
-    q.SortedAdd: _add, q.SortedScores: _scores, q.SortedRank: _rank,
-    q.SortedCount: lambda state, c: (state, len(_select(state, c)[1])),
-}  # fmt: skip
-STEPS: SlicedHandlers = {
-    q.SortedRemoveRange: _remove_range, q.SortedPop: pop, q.SortedRange: _range,
+HANDLERS: Handlers = {
+    cmd.SortedAdd: _add, cmd.SortedScores: _scores, cmd.SortedRank: _rank,
+    cmd.SortedRemoveRange: _remove_range, cmd.SortedPop: pop, cmd.SortedRange: members_in,
+    cmd.SortedCount: lambda state, c: (state, len(_select(state, c)[1])),
 }  # fmt: skip

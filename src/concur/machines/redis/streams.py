@@ -11,20 +11,12 @@ from msgspec.structs import replace
 
 from concur._internal.steps import STEP_ITEMS, Steps
 from concur.machines.base import Refused
-from concur.machines.redis import queue_commands as q
-from concur.machines.redis.collections import (
-    TOO_LONG,
-    Applied,
-    Handlers,
-    SlicedHandlers,
-    limited,
-    load,
-    read,
-    store,
-)
+from concur.machines.redis import commands as cmd
+from concur.machines.redis.collections import load, read, store
 from concur.machines.redis.commands import ELEMENTS_MAX, REPLY_LENGTH_MAX
 from concur.machines.redis.group_records import counted
-from concur.machines.redis.keyspace import Keyspace, value_at
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, value_at
+from concur.machines.redis.limits import TOO_LONG, limited
 from concur.machines.redis.tree import Tree
 from concur.machines.redis.values import Collection
 
@@ -88,12 +80,12 @@ def _entries(ranges: list[tuple[Tree, range]]) -> Steps[list[tuple[Any, ...]]]:
     return found
 
 
-def _trimmed(items: Tree, c: q.StreamAdd | q.StreamTrim) -> Tree:
+def _trimmed(items: Tree, c: cmd.StreamAdd | cmd.StreamTrim) -> Tree:
     below = 0 if c.id_min is None else _rank(items, parse_id(c.id_min))
     return items.splice(0, max(below, 0 if c.length_max is None else len(items) - c.length_max))
 
 
-def _add(state: Keyspace, c: q.StreamAdd) -> Applied:
+def _add(state: Keyspace, c: cmd.StreamAdd) -> Applied:
     _trimmed(Tree(), c)  # Redis checks the ids before the type
     id, counts_on = parse_new_id(c.id, c.now_ms)
     if not c.items or len(c.items) % 2:
@@ -122,13 +114,13 @@ def _shrink(state: Keyspace, key: bytes, held: Collection, items: Tree) -> Appli
     return store(state, key, replace(held, items=items)) if count else state, count
 
 
-def _trim(state: Keyspace, c: q.StreamTrim) -> Applied:
+def _trim(state: Keyspace, c: cmd.StreamTrim) -> Applied:
     _trimmed(Tree(), c)
     held = load(state, c.key, "stream")
     return _shrink(state, c.key, held, _trimmed(held.items, c))
 
 
-def _delete(state: Keyspace, c: q.StreamDelete) -> Applied:
+def _delete(state: Keyspace, c: cmd.StreamDelete) -> Applied:
     held = load(state, c.key, "stream")
     ids = [parse_id(each).to_bytes(_ID_BYTES) for each in c.items] if held.last else []
     if held.order:
@@ -147,7 +139,7 @@ def parse_bound(text: bytes, is_high: bool) -> int:
     return id
 
 
-def _range(state: Keyspace, c: q.StreamRange) -> Steps[Applied]:
+def _range(state: Keyspace, c: cmd.StreamRange) -> Steps[Applied]:
     low, high = parse_bound(c.low, False), parse_bound(c.high, True)
     held, step = load(state, c.key, "stream"), -1 if c.reverse else 1
     if c.count == 0 and held.last:
@@ -156,7 +148,7 @@ def _range(state: Keyspace, c: q.StreamRange) -> Steps[Applied]:
     return state, (yield from _entries([(held.items, found)]))[0][::step]
 
 
-def _read(state: Keyspace, c: q.StreamRead) -> Steps[Applied]:
+def _read(state: Keyspace, c: cmd.StreamRead) -> Steps[Applied]:
     if len(c.keys) != len(c.after):
         raise Refused("each stream needs one id")
     ids, ranges = [], []
@@ -175,5 +167,7 @@ def _read(state: Keyspace, c: q.StreamRead) -> Steps[Applied]:
     return state, tuple(zip(ids, (yield from _entries(ranges)), strict=True))
 
 
-APPLY: Handlers = {q.StreamAdd: _add, q.StreamTrim: _trim, q.StreamDelete: _delete}
-STEPS: SlicedHandlers = {q.StreamRange: _range, q.StreamRead: _read}
+HANDLERS: Handlers = {
+    cmd.StreamAdd: _add, cmd.StreamTrim: _trim, cmd.StreamDelete: _delete, cmd.StreamRange: _range,
+    cmd.StreamRead: _read,
+}  # fmt: skip

@@ -22,34 +22,13 @@ from msgspec.structs import replace
 from concur._internal.steps import Steps, pages
 from concur.errors import BadInput
 from concur.machines.base import LongRunning, Machine, MachineError, Refused, run_steps
-from concur.machines.redis import commands
-from concur.machines.redis import queue_commands as q
-from concur.machines.redis.catalog import READS, WRITES
-from concur.machines.redis.collections import TOO_COSTLY, TOO_LONG, TOO_MANY, Applied, length_at
-from concur.machines.redis.commands import (
-    ELEMENTS_MAX,
-    LONG_KEYS_MAX,
-    REPLY_LENGTH_MAX,
-    SCRIPTS,
-    WALKS_MAX,
-    WRITTEN_MAX,
-    Call,
-    InDatabase,
-)
+from concur.machines.redis import commands as cmd
+from concur.machines.redis import keyspace
+from concur.machines.redis.collections import length_at
+from concur.machines.redis.commands import LONG_KEYS_MAX, WALKS_MAX, WRITTEN_MAX, Call
 from concur.machines.redis.hashes import is_scan
-from concur.machines.redis.keyspace import (
-    Keyspace,
-    bind,
-    database,
-    expiry_at,
-    key_counts,
-    lifted,
-    unbind,
-    value_at,
-    with_database,
-    with_shared,
-)
-from concur.machines.redis.library_commands import Mark, Transfer
+from concur.machines.redis.keyspace import Applied, Keyspace, database, value_at
+from concur.machines.redis.limits import TOO_COSTLY, TOO_LONG, TOO_MANY
 from concur.machines.redis.unlimited import Exemption, use_exemption
 from concur.machines.redis.values import Claim, Encoded, from_encoded, to_encoded
 from concur.machines.redis.work import HIDDEN, hidden_work
@@ -72,30 +51,31 @@ _DIGEST_BYTES = 32
 _PAGE_BYTES_MAX, _INFLATED_BYTES_MAX = 32 << 20, 256 << 20
 _PAGE_BYTES, _PAGE_CALLS = 64 << 10, 1024  # a page ends with the call that reaches either
 CONTAINERS = frozenset((
-    commands.Exec, commands.ExecIf, commands.Commit, commands.LongExec, commands.LongCommit,
-    commands.Unlimited,
+    cmd.Exec, cmd.ExecIf, cmd.Commit, cmd.LongExec, cmd.LongCommit, cmd.Unlimited,
 ))  # fmt: skip
-_ONE_DATABASE = frozenset(READS + WRITES) - {
-    *CONTAINERS, InDatabase, commands.Tick, commands.FlushAll, commands.Publish,
-    commands.Published, commands.Overdue, q.LiftLimits, commands.SetQuota, commands.Usage, Transfer,
-    Mark,
+NESTING = frozenset((cmd.Exec, cmd.ExecIf, cmd.Commit, cmd.InDatabase))
+"""The commands whose members `bodies_of` returns."""
+
+_ONE_DATABASE = frozenset(cmd.READS + cmd.WRITES) - {
+    *CONTAINERS, cmd.InDatabase, cmd.Tick, cmd.FlushAll, cmd.Publish, cmd.Published, cmd.Overdue,
+    cmd.LiftLimits, cmd.SetQuota, cmd.Usage, cmd.Transfer, cmd.Mark,
 }  # fmt: skip
-_READS = frozenset(READS)
-SEARCHES = frozenset((q.ListFind, q.ListInsert, q.ListRemove))
+_READS = frozenset(cmd.READS)
+SEARCHES = frozenset((cmd.ListFind, cmd.ListInsert, cmd.ListRemove))
 """The commands whose time grows with the length of a list."""
-_LEVEL_2_RANGES = frozenset((commands.HashItems, commands.ListRange))
+_LEVEL_2_RANGES = frozenset((cmd.HashItems, cmd.ListRange))
 VARIABLE = _LEVEL_2_RANGES | SEARCHES | {
-    q.ScanMembers, q.SetMembers, q.SetPick, q.SetPop, q.SortedRange, q.SortedPop,
-    q.SortedRemoveRange, q.StreamRange, q.StreamRead,
+    cmd.ScanMembers, cmd.SetMembers, cmd.SetPick, cmd.SetPop, cmd.SortedRange, cmd.SortedPop,
+    cmd.SortedRemoveRange, cmd.StreamRange, cmd.StreamRead,
 }  # fmt: skip
-_COSTLY = ELEMENTS_MAX // 4  # the charge for the longest search, and for running into a limit
+_COSTLY = cmd.ELEMENTS_MAX // 4  # the charge for the longest search, and for running into a limit
 _SEARCHED_PER_ELEMENT = 64  # searching so many elements takes about as long as reading one
 _Redis = Machine[Keyspace, Any]
 
 
 def unwrap(machine: _Redis, command: Any) -> tuple[int, Any]:
     """Return the database of `command` and the command that runs there. Raises BadInput."""
-    if type(command) is not InDatabase:
+    if type(command) is not cmd.InDatabase:
         return 0, command
     inner = machine.recall(command.body)
     if type(inner) not in _ONE_DATABASE:
@@ -113,29 +93,29 @@ def member(machine: _Redis, body: bytes) -> tuple[int, Any]:
 
 def bodies_of(command: Any) -> Sequence[bytes]:
     """Return the encoded commands inside an `Exec`, `ExecIf`, `Commit` or `InDatabase`."""
-    if type(command) is commands.Commit:
+    if type(command) is cmd.Commit:
         return [body for guards, calls in command.attempts for body, _ in guards + calls]
-    if type(command) is commands.ExecIf:
+    if type(command) is cmd.ExecIf:
         return [body for body, _ in command.calls]
-    return command.bodies if type(command) is commands.Exec else (command.body,)
+    return command.bodies if type(command) is cmd.Exec else (command.body,)
 
 
-def exempted(machine: _Redis, command: commands.Unlimited) -> Any:
+def exempted(machine: _Redis, command: cmd.Unlimited) -> Any:
     """Return the command inside `command`, or None if it is malformed or itself `Unlimited`."""
     try:
         inner = machine.recall(command.body)
     except BadInput:
         return None
-    return None if type(inner) is commands.Unlimited else inner
+    return None if type(inner) is cmd.Unlimited else inner
 
 
 def members_of(machine: _Redis, command: Any) -> list[tuple[int, Any]]:
     """Return each `member` of a transaction that is not long, or else `command` itself."""
-    if type(command) is commands.Unlimited:
+    if type(command) is cmd.Unlimited:
         command = exempted(machine, command)
-    if type(command) is InDatabase:
+    if type(command) is cmd.InDatabase:
         return [(command.number, member(machine, command.body)[1])]
-    if type(command) in (commands.Exec, commands.ExecIf, commands.Commit):
+    if type(command) in NESTING:
         return [member(machine, body) for body in bodies_of(command)]
     return [(0, command)]
 
@@ -153,7 +133,7 @@ def pack(calls: Iterable[Call]) -> Steps[tuple[bytes, ...]]:
 
 
 def _compressed(calls: list[Call]) -> Steps[bytes]:
-    data, stream, parts = encode(commands.ExecIf(tuple(calls))), zlib.compressobj(1), []
+    data, stream, parts = encode(cmd.ExecIf(tuple(calls))), zlib.compressobj(1), []
     for at in range(0, len(data), _PAGE_BYTES):
         parts.append(stream.compress(data[at : at + _PAGE_BYTES]))
         yield
@@ -166,14 +146,14 @@ def _unpack(packed: Iterable[bytes]) -> Iterator[Sequence[Call]]:
         try:
             data = zlib.decompressobj().decompress(page, min(left, _PAGE_BYTES_MAX) or 1)
             left -= len(data)
-            yield decode(data, commands.ExecIf).calls
+            yield decode(data, cmd.ExecIf).calls
         except (BadInput, zlib.error):
             raise BadInput("command redis: malformed page, expected a compressed ExecIf") from None
 
 
 def keys_of(command: Any) -> tuple[bytes, ...]:
     """Return the keys that a command names."""
-    if type(command) is commands.MSet:
+    if type(command) is cmd.MSet:
         return command.pairs[::2]
     return (command.key,) if hasattr(command, "key") else getattr(command, "keys", ())
 
@@ -198,7 +178,7 @@ class Budget:
 
     def __init__(self, machine: _Redis, scale: int = 1, keys_max: int = WRITTEN_MAX) -> None:
         self._machine, self._scale, self._keys_max = machine, scale, keys_max
-        self._elements_max = max(2 * ELEMENTS_MAX, keys_max)
+        self._elements_max = max(2 * cmd.ELEMENTS_MAX, keys_max)
         self._keys = self._walks = self._elements = self._bytes = 0
         self._examined = 0  # by KEYS and scans
         self._hidden = 0
@@ -208,7 +188,7 @@ class Budget:
         """The largest fraction of any limit that has been used."""
         return max(
             self._keys / WRITTEN_MAX, self._walks / WALKS_MAX, self._hidden / LONG_KEYS_MAX,
-            self._elements / (2 * ELEMENTS_MAX), self._bytes / REPLY_LENGTH_MAX,
+            self._elements / (2 * cmd.ELEMENTS_MAX), self._bytes / cmd.REPLY_LENGTH_MAX,
         )  # fmt: skip
 
     def run(self, state: Keyspace, body: bytes) -> Steps[tuple[Keyspace, bytes]]:
@@ -217,11 +197,11 @@ class Budget:
         kind = type(command)
         if kind in CONTAINERS:
             raise Refused("EXEC inside of EXEC")
-        if kind is commands.Scan or kind is commands.KeysLike:
-            self._walk(command, key_counts(database(state, number))[0])
+        if kind is cmd.Scan or kind is cmd.KeysLike:
+            self._walk(command, keyspace.key_counts(database(state, number))[0])
         elif (
-            kind is q.ScanMembers
-            or (kind is commands.HashItems and is_scan(database(state, number), command))
+            kind is cmd.ScanMembers
+            or (kind is cmd.HashItems and is_scan(database(state, number), command))
         ) and command.match != b"*":  # its result does not show what it has examined
             self._walk(command, length_at(database(state, number), command.key))
         if self._walks > scale * WALKS_MAX and not use_exemption():
@@ -236,7 +216,7 @@ class Budget:
             if self._hidden > scale * LONG_KEYS_MAX:
                 raise Refused(f"more than {LONG_KEYS_MAX} elements of work in a transaction")
         self._bytes += len(result)
-        if self._bytes > scale * REPLY_LENGTH_MAX:
+        if self._bytes > scale * cmd.REPLY_LENGTH_MAX:
             raise Refused(TOO_LONG)
         if kind in VARIABLE:
             self._charge(database(state, number), command, self._machine.decode_result(result))
@@ -263,27 +243,31 @@ class Budget:
         if type(found) is MachineError:
             is_limit = found.message.startswith((TOO_LONG, TOO_MANY, TOO_COSTLY))
             count = _COSTLY if is_limit and kind not in _LEVEL_2_RANGES else 0
-        elif kind in (q.SetPick, q.SetPop, q.ListRemove):  # each element costs as much as a key
+        elif kind in (
+            cmd.SetPick,
+            cmd.SetPop,
+            cmd.ListRemove,
+        ):  # each element costs as much as a key
             self._keys += max(count - 1, 0)
-        elif kind is q.StreamRange or kind is q.StreamRead:
-            streams = [found or ()] if kind is q.StreamRange else [each for _, each in found]
+        elif kind is cmd.StreamRange or kind is cmd.StreamRead:
+            streams = [found or ()] if kind is cmd.StreamRange else [each for _, each in found]
             count = sum([len(fields) // 2 for entries in streams for _, fields in entries])
-        elif kind is q.SortedRemoveRange:
-            count = min(count, ELEMENTS_MAX)
-        elif kind is q.ListInsert:
+        elif kind is cmd.SortedRemoveRange:
+            count = min(count, cmd.ELEMENTS_MAX)
+        elif kind is cmd.ListInsert:
             count = 0
         if kind in SEARCHES:
             length = length_at(space, command.key)
             count += min(length // _SEARCHED_PER_ELEMENT, _COSTLY)
-            count += min(abs(getattr(command, "rank", 0)), length, ELEMENTS_MAX)
+            count += min(abs(getattr(command, "rank", 0)), length, cmd.ELEMENTS_MAX)
         self._elements += count
 
 
 def transact(machine: _Redis, state: Keyspace, c: Any) -> Steps[Applied]:
     """Apply one of `CONTAINERS` other than `Unlimited`."""
     if is_long := isinstance(c, LongRunning):
-        state = lifted(state)
-    if isinstance(c, commands.Commit):
+        state = keyspace.lifted(state)
+    if isinstance(c, cmd.Commit):
         steps = _commit(machine, state, c, Budget(machine, 2))
     else:
         steps = run_calls(machine, state, _calls(c), Budget(machine))
@@ -291,9 +275,9 @@ def transact(machine: _Redis, state: Keyspace, c: Any) -> Steps[Applied]:
 
 
 def _calls(c: Any) -> Iterable[Call]:
-    if type(c) is commands.Exec:
+    if type(c) is cmd.Exec:
         return ((body, b"") for body in c.bodies)
-    return chain.from_iterable(_unpack(c.pages)) if type(c) is commands.LongExec else c.calls
+    return chain.from_iterable(_unpack(c.pages)) if type(c) is cmd.LongExec else c.calls
 
 
 def run_calls(
@@ -310,7 +294,7 @@ def run_calls(
         if not expected:
             results.append(result)
         elif digest(result) != expected:
-            if type(member(machine, body)[1]) is not commands.ExpireTime:
+            if type(member(machine, body)[1]) is not cmd.ExpireTime:
                 return state, None
             at_ms = machine.decode_result(result)
             if at_ms < 0 or expected not in (MOVABLE + result, MOVABLE + encode(at_ms - delay_ms)):
@@ -318,7 +302,7 @@ def run_calls(
     return after, tuple(results)
 
 
-def _commit(machine: _Redis, state: Keyspace, c: commands.Commit, budget: Budget) -> Steps[Applied]:
+def _commit(machine: _Redis, state: Keyspace, c: cmd.Commit, budget: Budget) -> Steps[Applied]:
     """Apply a `Commit`, whose docstring describes the result."""
     now_ms, delay_ms = state.now_ms, state.now_ms - c.now_ms
     # The time can go back, so a claim also ends if it began too far in the future.
@@ -327,7 +311,7 @@ def _commit(machine: _Redis, state: Keyspace, c: commands.Commit, budget: Budget
     taken = {key for one in claims[:place] for key in one.keys}
     wanted: dict[tuple[int, bytes], bool] = {}  # the keys of failed attempts: whether it ran
     outcomes: list[Any] = []
-    paged: Any = _unpack if type(c) is commands.LongCommit else pages
+    paged: Any = _unpack if type(c) is cmd.LongCommit else pages
     for guards, calls in c.attempts:
         results, blocked = None, False
         for page in paged(calls) if taken else ():
@@ -350,10 +334,12 @@ def _commit(machine: _Redis, state: Keyspace, c: commands.Commit, budget: Budget
                     break  # more than a claim or `_fresh` has room for
                 yield
     if c.claim_ms:
-        keys = tuple(islice((checksum(*k) for k in wanted if k[0] != SCRIPTS), CLAIMED_KEYS_MAX))
+        keys = tuple(
+            islice((checksum(*k) for k in wanted if k[0] != cmd.SCRIPTS), CLAIMED_KEYS_MAX)
+        )
         old = claims[place] if place < len(claims) else Claim(c.owner, (), now_ms, c.claim_ms)
         claims[place : place + 1] = [replace(old, keys=keys)] if keys else []
-        state = with_shared(state, replace(state.shared, claims=tuple(claims[:CLAIMS_MAX])))
+        state = keyspace.with_shared(state, claims=tuple(claims[:CLAIMS_MAX]))
     return state, (tuple(outcomes), _fresh(state, [key for key, ran in wanted.items() if ran]))
 
 
@@ -389,7 +375,7 @@ def _fresh(state: Keyspace, keys: Iterable[tuple[int, bytes]]) -> tuple[bytes, .
             size += value.order.volume if value.kind == "stream" else 0
         if size < left:
             stored = None if value is None else to_encoded(value)
-            found.append(encode((number, key, stored, expiry_at(space, key))))
+            found.append(encode((number, key, stored, keyspace.expiry_at(space, key))))
             size = len(found[-1])
         left -= size
         if left <= 0:
@@ -403,8 +389,8 @@ def refresh(state: Keyspace, fresh: Iterable[bytes]) -> Keyspace:
         number, key, value, at_ms = decode(data, tuple[int, bytes, Encoded | None, int | None])
         space = database(state, number)
         if value is None:
-            space = unbind(space, key)
+            space = keyspace.unbind(space, key)
         else:
-            space = bind(space, key, from_encoded(value), at_ms)
-        state = with_database(state, number, space)
+            space = keyspace.bind(space, key, from_encoded(value), at_ms)
+        state = keyspace.with_database(state, number, space)
     return state

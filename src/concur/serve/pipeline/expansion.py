@@ -8,13 +8,13 @@ from typing import Any
 
 from concur.machines import Redis
 from concur.machines.redis import Exec, ExecIf, InDatabase, Unlimited
-from concur.machines.redis.library_commands import GROWING, reach
+from concur.machines.redis.commands import EXPANDING, reach
 from concur.machines.redis.transactions import keys_of, members_of
 from concur.serve.pipeline.room import Room
 
 BATCH_BYTES_MAX = 64 << 20
 
-_RELEVANT = frozenset((*GROWING, Exec, ExecIf, InDatabase, Unlimited))
+_RELEVANT = frozenset((*EXPANDING, Exec, ExecIf, InDatabase, Unlimited))
 
 
 def expansion(machine: Redis, room: Room, commands: tuple[Any, ...]) -> tuple[int, int]:
@@ -25,7 +25,7 @@ def expansion(machine: Redis, room: Room, commands: tuple[Any, ...]) -> tuple[in
     total, sizes = 0, dict[tuple[int, bytes], int]()
     for count, outer in enumerate(commands, 1):
         for number, command in members_of(machine, outer):
-            if type(command) in GROWING:
+            if type(command) in EXPANDING:
                 old = sizes.get(name := (number, keys_of(command)[0]), 0)
                 sizes[name] = max(old, reach(command))
                 total += sizes[name] - old

@@ -4,7 +4,7 @@ import re
 from itertools import islice
 from typing import Any
 
-from concur.machines.redis import library_commands as lib
+from concur.machines.redis import commands as m
 from concur.serve.redis import replies as r
 from concur.serve.redis.commands import (
     ONE,
@@ -33,17 +33,17 @@ def _offset(digits: bytes, unit: int = 1) -> int:
 def _setrange(args: list[bytes], clock: Clock) -> Translation:
     if (offset := parse_int(args[2])) < 0:
         raise CommandError("ERR offset is out of range")
-    return lib.SetRange(args[1], offset, args[3]), r.INTEGER
+    return m.SetRange(args[1], offset, args[3]), r.INTEGER
 
 
 def _getbit(args: list[bytes], clock: Clock) -> Translation:
-    return lib.GetBits(args[1], (("get", False, 1, _offset(args[2]), 0, "wrap"),)), r.FIRST_INTEGER
+    return m.GetBits(args[1], (("get", False, 1, _offset(args[2]), 0, "wrap"),)), r.FIRST_INTEGER
 
 
 def _setbit(args: list[bytes], clock: Clock) -> Translation:
     at = _offset(args[2])
     bit = parse_int(args[3], "ERR bit is not an integer or out of range", 0, 1)
-    return lib.SetBits(args[1], (("set", False, 1, at, bit, "wrap"),)), r.FIRST_INTEGER
+    return m.SetBits(args[1], (("set", False, 1, at, bit, "wrap"),)), r.FIRST_INTEGER
 
 
 def _bitfield(args: list[bytes], clock: Clock) -> Translation:
@@ -66,10 +66,10 @@ def _bitfield(args: list[bytes], clock: Clock) -> Translation:
         at = _offset(place[1:], int(kind[1:])) if place[:1] == b"#" else _offset(place)
         fields.append((verb, kind[:1] == b"i", int(kind[1:]), at, parse_int(operand), overflow))
     if all(field[0] == "get" for field in fields):
-        return lib.GetBits(args[1], tuple(fields)), NESTED
+        return m.GetBits(args[1], tuple(fields)), NESTED
     if args[0].upper() == b"BITFIELD_RO":
         raise CommandError("ERR BITFIELD_RO only supports the GET subcommand")
-    return lib.SetBits(args[1], tuple(fields)), NESTED
+    return m.SetBits(args[1], tuple(fields)), NESTED
 
 
 def _range(words: list[bytes]) -> dict[str, Any]:
@@ -82,19 +82,19 @@ def _range(words: list[bytes]) -> dict[str, Any]:
 def _bitcount(args: list[bytes], clock: Clock) -> Translation:
     if len(args) == 3:
         raise CommandError(SYNTAX)
-    return lib.BitCount(args[1], **_range(args[2:])), r.INTEGER
+    return m.BitCount(args[1], **_range(args[2:])), r.INTEGER
 
 
 def _bitpos(args: list[bytes], clock: Clock) -> Translation:
     if (bit := parse_int(args[2])) not in (0, 1):
         raise CommandError("ERR The bit argument must be 1 or 0.")
-    return lib.BitPosition(args[1], bit=bool(bit), **_range(args[3:])), r.INTEGER
+    return m.BitPosition(args[1], bit=bool(bit), **_range(args[3:])), r.INTEGER
 
 
 def _bitop(args: list[bytes], clock: Clock) -> Translation:
     if (operation := parse_choice(args[1], "and or xor not")) == "not" and len(args) > 4:
         raise CommandError("ERR BITOP NOT must be called with a single source key.")
-    return lib.BitCombine(tuple(args[2:]), operation), r.INTEGER
+    return m.BitCombine(tuple(args[2:]), operation), r.INTEGER
 
 
 COMMANDS = (

@@ -10,11 +10,10 @@ from typing import Any
 
 import msgspec
 
-from concur.machines import redis as m
 from concur.machines.base import INT_MAX, INT_MIN
+from concur.machines.redis import commands as m
 from concur.machines.redis.globs import glob
-from concur.machines.redis.library_commands import Transfer
-from concur.machines.redis.values import to_integer
+from concur.machines.redis.values import NOT_AN_INTEGER, to_integer
 from concur.messages import encode
 from concur.serve.redis import replies as r
 from concur.serve.redis.replies import Shape
@@ -70,7 +69,7 @@ SHORT_SCAN = 1000
 _FLUSH_FIRST = m.FlushAll(only_first=True)
 FLUSH_OPTIONS: tuple[list[bytes], ...] = ([], [b"SYNC"], [b"ASYNC"])
 SYNTAX = "ERR syntax error"
-INTEGER = f"ERR {m.NOT_AN_INTEGER}"
+INTEGER = f"ERR {NOT_AN_INTEGER}"
 
 
 def parse_int(
@@ -129,7 +128,7 @@ def parse_database(digits: bytes) -> int:
 
 def in_database(number: int, command: Any) -> bytes:
     """Encode `command` to run in database `number`."""
-    if type(command) is Transfer:
+    if type(command) is m.Transfer:
         return encode(msgspec.structs.replace(command, source=number))
     if not number or command == m.FlushAll():
         return encode(command)

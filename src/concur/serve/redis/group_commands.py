@@ -5,7 +5,7 @@ from itertools import takewhile
 from typing import Any
 
 from concur.machines.base import INT_MAX
-from concur.machines.redis import group_commands as g
+from concur.machines.redis import commands as m
 from concur.machines.redis.streams import is_id, parse_bound, parse_id
 from concur.serve.redis import replies as r
 from concur.serve.redis.commands import (
@@ -61,8 +61,8 @@ NESTED, ROWS, _DELIVERED, _SUMMARY = (
 
 
 def _name(word: bytes) -> bytes:
-    if len(word) > g.NAME_LENGTH_MAX:
-        raise CommandError(f"ERR group or consumer name is longer than {g.NAME_LENGTH_MAX} bytes")
+    if len(word) > m.NAME_LENGTH_MAX:
+        raise CommandError(f"ERR group or consumer name is longer than {m.NAME_LENGTH_MAX} bytes")
     return word
 
 
@@ -81,18 +81,18 @@ def _xgroup(args: list[bytes], clock: Clock) -> Translation:
     word = parse_subcommand(args, _XGROUP)
     key, group = args[2], _name(args[3])
     if word == b"destroy":
-        return g.GroupDestroy(key, group), r.FLAG
+        return m.GroupDestroy(key, group), r.FLAG
     if word == b"createconsumer":
-        return g.ConsumerCreate(key, group, _name(args[4]), max(clock(), 0)), r.FLAG
+        return m.ConsumerCreate(key, group, _name(args[4]), max(clock(), 0)), r.FLAG
     if word == b"delconsumer":
-        return g.ConsumerDelete(key, group, _name(args[4])), r.INTEGER
+        return m.ConsumerDelete(key, group, _name(args[4])), r.INTEGER
     options = parse_options(args[5:], "entriesread", "mkstream" if word == b"create" else "")
     if (read := parse_int(options.get("entriesread", b"-1"))) < -1:
         raise CommandError("ERR value for ENTRIESREAD must be positive or -1")
     fields = key, group, short_id(args[4]), None if read < 0 else read
     if word == b"setid":
-        return g.GroupSetId(*fields), r.DONE
-    return g.GroupCreate(*fields, "mkstream" in options), r.DONE
+        return m.GroupSetId(*fields), r.DONE
+    return m.GroupCreate(*fields, "mkstream" in options), r.DONE
 
 
 def _xreadgroup(args: list[bytes], clock: Clock) -> Translation:
@@ -101,11 +101,11 @@ def _xreadgroup(args: list[bytes], clock: Clock) -> Translation:
         raise CommandError("ERR Missing GROUP option for XREADGROUP")
     group, consumer = map(_name, o.names)
     now_ms = max(clock(), 0)
-    return g.GroupRead(o.keys, o.after, group, consumer, now_ms, o.count_max, o.no_ack), _DELIVERED
+    return m.GroupRead(o.keys, o.after, group, consumer, now_ms, o.count_max, o.no_ack), _DELIVERED
 
 
 def _xack(args: list[bytes], clock: Clock) -> Translation:
-    return g.GroupAck(args[1], _name(args[2]), tuple(map(short_id, args[3:]))), r.INTEGER
+    return m.GroupAck(args[1], _name(args[2]), tuple(map(short_id, args[3:]))), r.INTEGER
 
 
 def _claimant(args: list[bytes], now_ms: int) -> tuple[bytes, bytes, bytes, int, int]:
@@ -130,39 +130,39 @@ def _xclaim(args: list[bytes], clock: Clock) -> Translation:
             fields["last"] = checked(parse_id, value)
         else:
             fields[option] = True
-    return g.GroupClaim(*head, fields.pop("justid", False), ids, **fields), ROWS
+    return m.GroupClaim(*head, fields.pop("justid", False), ids, **fields), ROWS
 
 
 def _xautoclaim(args: list[bytes], clock: Clock) -> Translation:
     head, low = _claimant(args, max(clock(), 0)), checked(parse_bound, args[5], False)
     options = parse_options(args[6:], "count", "justid")
     count = parse_int(options.get("count", b"100"), "ERR COUNT must be > 0", 1, AUTO_CLAIMED_MAX)
-    return g.GroupAutoClaim(*head, "justid" in options, low, count), NESTED
+    return m.GroupAutoClaim(*head, "justid" in options, low, count), NESTED
 
 
 def _xpending(args: list[bytes], clock: Clock) -> Translation:
     key, group, rest, idle_ms = args[1], _name(args[2]), args[3:], 0
     if not rest:
-        return g.PendingSummary(key, group), _SUMMARY
+        return m.PendingSummary(key, group), _SUMMARY
     if len(rest) > 2 and rest[0].upper() == b"IDLE":
         idle_ms, rest = parse_int(rest[1]), rest[2:]
     if len(rest) not in (3, 4):
         raise CommandError(SYNTAX)
     count, consumer = max(parse_int(rest[2]), 0), _name(rest[3]) if rest[3:] else None
     low, high = checked(parse_bound, rest[0], False), checked(parse_bound, rest[1], True)
-    return g.PendingRange(key, group, max(clock(), 0), idle_ms, low, high, count, consumer), ROWS
+    return m.PendingRange(key, group, max(clock(), 0), idle_ms, low, high, count, consumer), ROWS
 
 
 def _xinfo(args: list[bytes], clock: Clock) -> Translation:
     word = parse_subcommand(args, _XINFO)
     if word == b"consumers":
-        return g.ConsumerInfo(args[2], _name(args[3]), max(clock(), 0)), NESTED
+        return m.ConsumerInfo(args[2], _name(args[3]), max(clock(), 0)), NESTED
     if len(args) == 3:
-        return g.StreamInfo(args[2], "groups" if word == b"groups" else "stream"), NESTED
+        return m.StreamInfo(args[2], "groups" if word == b"groups" else "stream"), NESTED
     if args[3].upper() != b"FULL":
         raise CommandError(SYNTAX)
     count = parse_int(parse_options(args[4:], "count").get("count", b"-1"))
-    return g.StreamInfo(args[2], "full", 10 if count < 0 else count), NESTED
+    return m.StreamInfo(args[2], "full", 10 if count < 0 else count), NESTED
 
 
 def _xsetid(args: list[bytes], clock: Clock) -> Translation:
@@ -170,7 +170,7 @@ def _xsetid(args: list[bytes], clock: Clock) -> Translation:
     added = parse_int(options["entriesadded"]) if "entriesadded" in options else None
     if added is not None and added < 0:
         raise CommandError("ERR entries_added must be positive")
-    return g.StreamSetId(args[1], id, added, short_id(options.get("maxdeletedid", b"0"))), r.DONE
+    return m.StreamSetId(args[1], id, added, short_id(options.get("maxdeletedid", b"0"))), r.DONE
 
 
 COMMANDS = (

@@ -5,8 +5,7 @@ from itertools import islice
 from typing import Any
 
 from concur.machines.base import INT_MAX
-from concur.machines.redis import Exists
-from concur.machines.redis import library_commands as lib
+from concur.machines.redis import commands as m
 from concur.machines.redis.sorted_sets import parse_score
 from concur.messages import encode
 from concur.serve.redis import replies as r
@@ -53,7 +52,7 @@ def _sources(args: list[bytes], at: int) -> tuple[tuple[bytes, ...], list[bytes]
 
 def _of_sets(operation: Any, stores: bool) -> CommandSpec:
     def translate(args: list[bytes], clock: Clock) -> Translation:
-        kind, shape = (lib.CombineStore, r.INTEGER) if stores else (lib.Combine, r.SET)
+        kind, shape = (m.CombineStore, r.INTEGER) if stores else (m.Combine, r.SET)
         return kind(parse_keys(args[1:]), "set", operation), shape
 
     name = f"s{operation}{'store' * stores}"
@@ -79,9 +78,9 @@ def _of_sorted_sets(operation: Any, stores: bool) -> CommandSpec:
                     raise CommandError(SYNTAX)
                 fields[option] = tuple([checked(parse_score, each, _WEIGHT) for each in weights])
         if stores:
-            return lib.CombineStore((args[1], *keys), "zset", operation, **fields), r.INTEGER
+            return m.CombineStore((args[1], *keys), "zset", operation, **fields), r.INTEGER
         shape = r.SCORED_PAIRS if "scores" in fields else r.BULKS
-        return lib.Combine(keys, "zset", operation, **fields), shape
+        return m.Combine(keys, "zset", operation, **fields), shape
 
     name = f"z{operation}{'store' * stores}"
     summary = f"{'store' if stores else 'get'} {_RESULTS[operation]} of sorted sets"
@@ -96,14 +95,14 @@ def _intercard(kind: Any, args: list[bytes], clock: Clock) -> Translation:
         keys, rest = _sources(args, 1)
     digits = parse_options(rest, "limit").get("limit", b"0")
     limit = parse_int(digits, "ERR LIMIT can't be negative", 0)
-    return lib.CombineCount(keys, kind, "inter", limit=limit), r.INTEGER
+    return m.CombineCount(keys, kind, "inter", limit=limit), r.INTEGER
 
 
 def _zrangestore(args: list[bytes], clock: Clock) -> Translation:
     if b"WITHSCORES" in map(bytes.upper, args[5:]):
         raise CommandError(SYNTAX)
     c, keys = zrange()(args[1:], clock)[0], (args[1], args[2])
-    return lib.SortedRangeStore(keys, c.by, c.low, c.high, c.reverse, c.offset, c.count), r.INTEGER
+    return m.SortedRangeStore(keys, c.by, c.low, c.high, c.reverse, c.offset, c.count), r.INTEGER
 
 
 def _pairs(flat: tuple[bytes, ...]) -> bytes:
@@ -138,7 +137,7 @@ def _mpop(name: str, ends: str, shape: r.Shape, blocks: bool) -> CommandSpec:
         count = parse_int(digits, "ERR count should be greater than 0", 1)
         if timeout_s:
             timeout_s(args)  # a transaction does not wait, but rejects a bad timeout too
-        return lib.PopMany(keys, end, count), shape
+        return m.PopMany(keys, end, count), shape
 
     timeout_s = (lambda args: parse_timeout_s(args[:2])) if blocks else None
     summary = "pop elements from the first key that has any" + ", or wait for one" * blocks
@@ -152,31 +151,31 @@ def _pick(name: str, kind: Any, option: str, paired: r.Shape) -> CommandSpec:
         if abs(count) > INT_MAX >> values:
             raise CommandError("ERR value is out of range")
         shape = paired if values else r.BULKS if args[2:] else r.FIRST
-        return lib.Pick(args[1], kind, count, random_seed(), values), shape
+        return m.Pick(args[1], kind, count, random_seed(), values), shape
 
     return CommandSpec(name, -2, translate, False, ONE, "get random elements")
 
 
 def _randomkey(args: list[bytes], clock: Clock) -> Translation:
-    return lib.RandomKey(random_seed()), r.BULK
+    return m.RandomKey(random_seed()), r.BULK
 
 
 def _copy(args: list[bytes], clock: Clock) -> Translation:
     options, keys = parse_options(args[3:], "db", "replace"), (args[2], args[1])
     if "db" in options:
-        return lib.Transfer(keys, "replace" in options, parse_database(options["db"])), r.FLAG
-    return lib.Copy(keys, "replace" in options), r.FLAG
+        return m.Transfer(keys, "replace" in options, parse_database(options["db"])), r.FLAG
+    return m.Copy(keys, "replace" in options), r.FLAG
 
 
 def _move(args: list[bytes], clock: Clock) -> Translation:
-    return lib.Transfer((args[1], args[1]), False, parse_database(args[2]), move=True), r.FLAG
+    return m.Transfer((args[1], args[1]), False, parse_database(args[2]), move=True), r.FLAG
 
 
 def _memory(args: list[bytes], clock: Clock) -> Translation:
     parse_subcommand(args, {b"usage": -3})
     if parse_int(parse_options(args[3:], "samples").get("samples", b"0")) < 0:
         raise CommandError(SYNTAX)
-    return lib.KeyUsage(args[2]), r.INTEGER_OR_NIL
+    return m.KeyUsage(args[2]), r.INTEGER_OR_NIL
 
 
 def _references(protocol: int, exists: int) -> bytes:
@@ -186,7 +185,7 @@ def _references(protocol: int, exists: int) -> bytes:
 def _object(args: list[bytes], clock: Clock) -> Translation:
     parse_subcommand(args, {b"refcount": 3})
     shape = r.reply_with(partial(_references, 0)), r.reply_with(partial(_references, 1))
-    return Exists((args[2],)), shape
+    return m.Exists((args[2],)), shape
 
 
 COMMANDS = (

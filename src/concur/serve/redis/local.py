@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING
 import msgspec
 
 import concur
-from concur.machines import redis as m
+from concur.machines import Redis
 from concur.machines.base import INT_MAX
+from concur.machines.redis import commands as m
 from concur.machines.redis.globs import glob
 from concur.machines.redis.keyspace import database, key_counts
 from concur.machines.redis.quota import used_bytes
@@ -579,7 +580,7 @@ def _config(conn: "RespConnection", args: list[bytes]) -> bytes:
     protocol = conn.protocol
 
     def reply(result: bytes = encode(None)) -> bytes:
-        if type(usage := m.Redis().decode_result(result)) is tuple:
+        if type(usage := Redis().decode_result(result)) is tuple:
             settings["maxmemory"] = str(usage[1])
         return mapping(protocol, [text(each) for name in names for each in (name, settings[name])])
 

@@ -8,8 +8,8 @@ import math
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from concur.machines import redis as m
 from concur.machines.base import INT_MAX, Refused
+from concur.machines.redis import commands as m
 from concur.machines.redis.sorted_sets import to_float
 from concur.machines.redis.streams import parse_bound, parse_id, parse_new_id
 from concur.machines.redis.values import to_integer

@@ -37,15 +37,8 @@ from concur._internal.steps import SLICE_S, Steps, pages
 from concur._internal.steps import advance as next_step
 from concur.errors import BadInput
 from concur.machines import MachineError, Redis, Refused
-from concur.machines import redis as m
 from concur.machines.base import Full
-from concur.machines.redis.commands import (
-    LONG_COMMANDS_MAX,
-    LONG_KEYS_MAX,
-    Call,
-    LongCommit,
-    LongExec,
-)
+from concur.machines.redis import commands as m
 from concur.machines.redis.keyspace import Keyspace, advance, database, key_counts, value_at
 from concur.machines.redis.quota import used_bytes
 from concur.machines.redis.transactions import (
@@ -200,7 +193,7 @@ class Attempt:
         self._full = full  # why growth is refused, or ""
         self._denial = ""  # the same for the running script, until its first write
         self.job, self.before, self.state = job, state, state
-        self.calls: list[Call] = []
+        self.calls: list[m.Call] = []
         self.parts: list[Part] = []
         self._may_be_long = job.connection.gateway.takes_long()
         self.budget = Budget(_MACHINE, keys_max=KEYS_MAX)
@@ -236,7 +229,7 @@ class Attempt:
         """Return whether the values `fresh` change the result of a call, as a retry needs."""
         try:
             state = refresh(self.before, fresh)
-            steps = run_calls(_MACHINE, state, self.calls, Budget(_MACHINE, 2, LONG_KEYS_MAX))
+            steps = run_calls(_MACHINE, state, self.calls, Budget(_MACHINE, 2, m.LONG_KEYS_MAX))
             return (await self._finish(steps))[1] is None
         except Refused:
             return True
@@ -321,7 +314,7 @@ class Attempt:
     def _command(self, read_only: bool, args: list[bytes]) -> Steps[bytes]:
         """Return the RESP2 reply to a `redis.call`."""
         self._cost += 1
-        if self._cost > (most := LONG_COMMANDS_MAX if self._may_be_long else CALLS_MAX):
+        if self._cost > (most := m.LONG_COMMANDS_MAX if self._may_be_long else CALLS_MAX):
             raise Refused(f"it called more than {most} commands")
         conn, entry = self.job.connection, TABLE.get(args[0].upper())
         try:
@@ -390,9 +383,9 @@ def _decoded(bodies: Iterable[bytes]) -> Iterator[Any]:
             yield _MACHINE.recall(body)
 
 
-def _long_exec(transaction: Transaction) -> Steps[LongExec]:
+def _long_exec(transaction: Transaction) -> Steps[m.LongExec]:
     packed = yield from pack(chain(transaction.guards, ((b, b"") for b in transaction.bodies)))
-    return LongExec(packed, (yield from Exemption().run(_may_grow(transaction.bodies))))
+    return m.LongExec(packed, (yield from Exemption().run(_may_grow(transaction.bodies))))
 
 
 def _answer(job: Job, parts: list[Part], results: Sequence[bytes] | None) -> Steps[None]:
@@ -698,7 +691,7 @@ class ScriptRunner:
             (a.job.transaction.guards, await _in_slices(pack(a.calls)) if is_long else a.calls)
             for a in attempts
         ]
-        kind = LongCommit if is_long else m.Commit
+        kind = m.LongCommit if is_long else m.Commit
         command: Any = kind(calls, state.now_ms, self._owner, int(claim_s * 1000))
         if not is_long and any(each.exemption.used for each in attempts):
             command = m.Unlimited(encode(command))

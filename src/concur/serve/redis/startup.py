@@ -11,7 +11,7 @@ from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.features import QUOTAS
 from concur.machines import Redis
-from concur.machines.redis import Get
+from concur.machines.redis.commands import Get
 from concur.machines.redis.keyspace import Keyspace, due, has_ttls
 from concur.messages import encode
 from concur.parts.execution import SlicedExecution

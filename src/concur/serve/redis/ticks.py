@@ -13,21 +13,7 @@ import msgspec
 from concur.base import Protocol
 from concur.features import ANNOUNCED
 from concur.machines import Batch, Redis
-from concur.machines.redis import (
-    DeleteOverdue,
-    Exec,
-    ExecIf,
-    Expire,
-    GetExpire,
-    InDatabase,
-    KeyOverdue,
-    LiftLimits,
-    Overdue,
-    Set,
-    SetWith,
-    Tick,
-)
-from concur.machines.redis.commands import LongExec, Unlimited
+from concur.machines.redis import commands as m
 from concur.machines.redis.keyspace import Keyspace, advance, due
 from concur.machines.redis.transactions import member, members_of
 from concur.serve.pipeline.gate import Gate
@@ -38,7 +24,7 @@ SLACK_MS = 200
 BY_KEY_BYTES_MAX = 2 << 20
 """The largest batch whose keys are checked one by one, which may double its size."""
 
-TIMED = (SetWith, Expire, GetExpire)
+TIMED = (m.SetWith, m.Expire, m.GetExpire)
 """Command types that may set an expiry."""
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -53,20 +39,20 @@ def is_timed(machine: Any, command: Any) -> bool:
     """Return whether `command`, or any command of a transaction, may set an expiry."""
     if type(machine) is not Redis:
         return False
-    if type(command) in (Exec, ExecIf, InDatabase, Unlimited):
+    if type(command) in (m.Exec, m.ExecIf, m.InDatabase, m.Unlimited):
         return any(sets_expiry(each) for _, each in members_of(machine, command))
-    return type(command) is LongExec or sets_expiry(command)
+    return type(command) is m.LongExec or sets_expiry(command)
 
 
-def tick(now_ms: int) -> Tick:
+def tick(now_ms: int) -> m.Tick:
     """Return the command that sets the machine's time to `now_ms`."""
-    return Tick(max(now_ms, 0))
+    return m.Tick(max(now_ms, 0))
 
 
 def expires_keys(protocol: Protocol, machine: Batch[Any]) -> bool:
     """Return whether a cluster of `protocol` and `machine` has a time in its log."""
     has_log = protocol.tags.ordering in ("total", "partial")
-    return type(machine.inner) is Redis and has_log and not protocol.unserved(Redis.name, (Tick,))
+    return type(machine.inner) is Redis and has_log and not protocol.unserved(Redis.name, (m.Tick,))
 
 
 def caught_up(state: Any, now_ms: int) -> Any:
@@ -100,17 +86,17 @@ class RedisPreamble:
 
     def before(self, commands: tuple[Any, ...], size: int, timed: bool) -> list[Any]:
         """Return the commands that precede a batch."""
-        lift = [LiftLimits()] if self._expires and self._lifts(commands) else []
+        lift = [m.LiftLimits()] if self._expires and self._lifts(commands) else []
         if timed:
             return [*lift, tick(self._clock_ms())]
         if not self._expires or 0 <= (now_ms := self._clock_ms()) - self._checked_ms < SLACK_MS:
             return lift
         asks, overdue_ms = self._gate.machine.read_only(commands), max(now_ms - SLACK_MS, 0)
         if (keys := self._keys_read(commands, size)) is None:
-            return [*lift, Overdue(overdue_ms) if asks else tick(now_ms)]
-        kind = KeyOverdue if asks else DeleteOverdue
+            return [*lift, m.Overdue(overdue_ms) if asks else tick(now_ms)]
+        kind = m.KeyOverdue if asks else m.DeleteOverdue
         return lift + [
-            InDatabase(key[0], _encode(kind(overdue_ms, key[1])))
+            m.InDatabase(key[0], _encode(kind(overdue_ms, key[1])))
             if type(key) is tuple
             else kind(overdue_ms, key)
             for key in keys
@@ -122,7 +108,7 @@ class RedisPreamble:
         asks, last = self._gate.machine.read_only(preamble), preamble[-1]
         if asks and set(results[: len(preamble)]) != {_encode(False)}:
             return False
-        if type(last) in (Tick, Overdue):
+        if type(last) in (m.Tick, m.Overdue):
             self._checked_ms = last.now_ms + (SLACK_MS if asks else 0)
         return True
 
@@ -134,6 +120,7 @@ class RedisPreamble:
         keys = {
             redis.key(each): None
             for each in commands
-            if type(member(redis, each.body)[1] if type(each) is InDatabase else each) is not Set
+            if type(member(redis, each.body)[1] if type(each) is m.InDatabase else each)
+            is not m.Set
         }
         return None if None in keys else keys

@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from concur.machines import Redis
-from concur.machines.redis.library_commands import Mark
+from concur.machines.redis.commands import Mark
 from concur.messages import encode
 from concur.serve.redis.replies import INTEGER
 from concur.serve.redis.resp import integer

@@ -17,11 +17,9 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from concur.machines import MachineError, Redis
-from concur.machines import redis as m
-from concur.machines.redis.group_commands import GroupRead, GroupReady
+from concur.machines.redis import commands as m
 from concur.machines.redis.groups import backlog
 from concur.machines.redis.keyspace import database, value_at
-from concur.machines.redis.library_commands import PopMany
 from concur.machines.redis.streams import has_entries_after
 from concur.machines.redis.values import Collection, type_name
 from concur.messages import encode
@@ -47,7 +45,7 @@ BYTES_PER_KEY = 1024
 """So many bytes of keys count as one more key towards `waited_keys_max`, which bounds memory."""
 
 _decode = Redis().decode_result
-_READERS = (m.StreamRead, GroupRead)
+_READERS = (m.StreamRead, m.GroupRead)
 _UNSEEN: Any = object()
 _GROUP_GONE = error("NOGROUP the consumer group this client was blocked on no longer exists")
 _KINDS = {"left": "list", "right": "list", "min": "zset", "max": "zset"}
@@ -86,7 +84,9 @@ def _kind_of(taker: Waiter) -> str:
 
 def _forgets(command: Any) -> bool:
     """Return whether only the reply to `command` records what it has taken."""
-    return type(command) in (m.PopFirst, PopMany) or (type(command) is GroupRead and command.no_ack)
+    return type(command) in (m.PopFirst, m.PopMany) or (
+        type(command) is m.GroupRead and command.no_ack
+    )
 
 
 class Attempt:
@@ -325,14 +325,14 @@ class Waiters:
     def _read(self, reader: Waiter) -> None:
         """Send an attempt, but ask first if that is a write which will probably find nothing."""
         c, gateway = reader.command, self._gateway
-        if type(c) is GroupRead and set(c.after) == {b">"}:
+        if type(c) is m.GroupRead and set(c.after) == {b">"}:
             space = database(gateway.state(), reader.db)
             if gateway.is_spare or not any(backlog(value_at(space, k), c.group) for k in c.keys):
-                return self._send(reader, GroupReady(c.keys, c.group))
+                return self._send(reader, m.GroupReady(c.keys, c.group))
         self._attempt(reader)
 
     def _attempt(self, waiter: Waiter) -> None:
-        if type(waiter.command) is GroupRead:
+        if type(waiter.command) is m.GroupRead:
             waiter.command = replace(waiter.command, now_ms=max(self._gateway.clock_ms(), 0))
         elif type(waiter.command) is not m.StreamRead:
             waiter.attempting = True
@@ -355,7 +355,7 @@ class Waiters:
     def _send(self, waiter: Waiter, command: Any) -> None:
         waiter.pending, connection = True, waiter.connection
         body = in_database(waiter.db, command)
-        writes = waiter.attempting or type(command) is GroupRead
+        writes = waiter.attempting or type(command) is m.GroupRead
         connection.submit(body, Attempt(waiter, command), writes, keys=len(waiter.keys))
         connection.advance()
 
@@ -373,7 +373,7 @@ class Waiters:
             self._ask(waiter.db, key)
         if type(found) is not MachineError:
             return waiter.reply(result)
-        is_gone = type(command) is GroupRead and found.type in ("NoGroup", "WrongType")
+        is_gone = type(command) is m.GroupRead and found.type in ("NoGroup", "WrongType")
         return _GROUP_GONE if is_gone and waiter.seen_empty else error_reply(found)
 
     def _goes_on(self, waiter: Waiter, command: Any, found: Any) -> bool:
@@ -381,7 +381,7 @@ class Waiters:
         if type(command) is m.StreamRead:
             waiter.command = replace(command, after=tuple([id for id, _ in found]))
             found = any(entries for _, entries in found) or None
-        elif type(command) is GroupReady:
+        elif type(command) is m.GroupReady:
             if found:
                 self._attempt(waiter)
                 return True
@@ -398,7 +398,7 @@ class Waiters:
         """Return an element to where it was: its client left while the pop was in flight."""
         if not _forgets(waiter.command) or type(found) is not tuple:
             return
-        if type(waiter.command) is GroupRead:
+        if type(waiter.command) is m.GroupRead:
             return self.report_loss(waiter.keys, "its client has left, and asked for NOACK")
         for at in range(1, len(found), m.WRITTEN_MAX):
             self._put_back(waiter, found[0], found[at : at + m.WRITTEN_MAX])

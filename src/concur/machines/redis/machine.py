@@ -1,0 +1,304 @@
+"""`Redis`: decode, classify and dispatch the commands of the Redis machine."""
+
+import re
+from collections.abc import Callable, Iterable
+from inspect import isgeneratorfunction
+from io import BytesIO
+from operator import attrgetter
+from typing import Any, cast
+
+import msgspec
+
+from concur import features
+from concur._internal.steps import Steps, finish
+from concur.errors import BadInput
+from concur.machines.base import Footprint, Machine
+from concur.machines.frames import joined
+from concur.machines.redis import (
+    algebra,
+    bits,
+    group_reports,
+    groups,
+    hashes,
+    keys,
+    keyspace,
+    lists,
+    members,
+    pieces,
+    quota,
+    sets,
+    sorted_sets,
+    streams,
+    strings,
+    transactions,
+)
+from concur.machines.redis import commands as cmd
+from concur.machines.redis.commands import Commit, Get, InDatabase, Set, Unlimited
+from concur.machines.redis.digest import contents
+from concur.machines.redis.keyspace import Applied, Keyspace, bind, value_at
+from concur.machines.redis.snapshot import from_snapshot_steps, to_pieces, to_version_1
+from concur.machines.redis.transactions import NESTING, bodies_of, exempted, member
+from concur.machines.redis.unlimited import Exemption, decode_wide, exempt_call, use_exemption
+from concur.machines.redis.values import WrongType
+from concur.messages import encode
+
+_READS = frozenset(cmd.READS)
+_HEADER_BYTES_MAX = 5  # MessagePack's overhead for a bytes value
+_NONE = encode(None)
+_key = attrgetter("key")
+_EVENT_NAMES = {Set: "put", cmd.Delete: "delete-all"}
+
+_HANDLERS: dict[type, Any] = (
+    keys.HANDLERS | strings.HANDLERS | bits.HANDLERS | hashes.HANDLERS | lists.HANDLERS
+    | sets.HANDLERS | sorted_sets.HANDLERS | members.HANDLERS | algebra.HANDLERS | streams.HANDLERS
+    | groups.HANDLERS | group_reports.HANDLERS | quota.HANDLERS
+)  # fmt: skip
+_APPLY: dict[type, Callable[..., Applied]] = {
+    kind: handler for kind, handler in _HANDLERS.items() if not isgeneratorfunction(handler)
+}
+_SLICED = {*cmd.READS, *cmd.WRITES} - {Get, Set, *_APPLY} | {*pieces.FIELDS}
+
+
+class Redis(Machine[Keyspace, Any]):
+    """Redis strings, hashes, lists, sets, sorted sets and streams by key, with optional expiry.
+
+    Its commands, such as `Get`, `Set` and `Expire`, are in `concur.machines.redis`.
+    """
+
+    name = "redis"
+    commands = (*cmd.READS, *cmd.WRITES)
+
+    def initial(self) -> Keyspace:
+        return Keyspace()
+
+    def apply(self, state: Keyspace, command: Any) -> Applied:
+        kind = type(command)
+        if kind is Set:
+            return bind(state, command.key, command.value), None
+        if kind is Get:
+            value = value_at(state, command.key)
+            if type(value) is bytes or value is None:
+                return state, value
+            raise WrongType
+        apply = _APPLY.get(kind)
+        if apply is not None:
+            return apply(state, command)
+        return finish(self._steps(state, command))
+
+    def apply_steps(self, state: Keyspace, command: Any) -> Steps[Applied] | None:
+        kind = type(command)
+        if kind not in _SLICED:
+            return None
+        if kind not in pieces.FIELDS:
+            return self._steps(state, command)
+        return pieces.apply_pieces(self, state, command) if pieces.is_divisible(command) else None
+
+    def _steps(self, state: Keyspace, command: Any) -> Steps[Applied]:
+        if type(command) is InDatabase:
+            return self._in_database(state, *transactions.unwrap(self, command))
+        if type(command) is Unlimited:
+            inner = exempt_call(lambda: exempted(self, command))
+            return Exemption().run(self._in_database(state, 0, inner))
+        if type(command) in transactions.CONTAINERS:
+            return transactions.transact(self, state, command)
+        return cast("Steps[Applied]", _HANDLERS[type(command)](state, command))
+
+    def recall(self, body: bytes) -> Any:
+        try:
+            return Machine.recall(self, body)
+        except BadInput:
+            if not use_exemption():
+                raise
+        return decode_wide(self, body)
+
+    def _in_database(self, state: Keyspace, number: int, command: Any) -> Steps[Any]:
+        if command is None:
+            raise BadInput("command redis: Unlimited: the body is malformed, or itself Unlimited")
+        if type(command) is cmd.Watch:
+            return keys.watch_keys(state, command, number)
+        before = keyspace.database(state, number)
+        steps = self.apply_steps(before, command) if self._has_steps else None
+        after, result = self.apply(before, command) if steps is None else (yield from steps)
+        return state if after is before else keyspace.with_database(state, number, after), result
+
+    def run_all(
+        self, state: Keyspace, commands: tuple[Any, ...], bytes_max: int
+    ) -> tuple[Keyspace, tuple[bytes, ...]] | None:
+        """Handle a batch of GETs of existing keys without a TTL, or of SETs after any tick."""
+        ticks = 1 if commands and type(commands[0]) is cmd.Tick else 0
+        kinds = set(map(type, commands[ticks:]))
+        if type(self).apply is not Redis.apply:
+            return None
+        if kinds == {Get} and not ticks:
+            found = keyspace.plain_strings(state, map(_key, commands))
+            if found is None:
+                return None
+            fits = sum(map(len, found)) + _HEADER_BYTES_MAX * len(found) < bytes_max
+            return (state, tuple(map(encode, found))) if fits else None
+        if kinds != {Set} or len(commands) >= bytes_max:
+            return None
+        if ticks:
+            state = keyspace.advance(state, commands[0].now_ms)
+        pairs = {command.key: command.value for command in commands[ticks:]}
+        return keyspace.bind_all(state, pairs), (_NONE,) * len(commands)
+
+    def read_only(self, command: Any) -> bool:
+        kind = type(command)
+        if kind is Unlimited:
+            return exempt_call(lambda: self.read_only(exempted(self, command)))
+        if kind not in NESTING:
+            return kind in _READS
+        claims = kind is Commit and command.claim_ms
+        return not claims and transactions.is_read_only(self, bodies_of(command))
+
+    def may_grow(self, command: Any) -> bool:
+        """A `Commit` passes, since its gateway has admitted each of its scripts."""
+        kind, inside = type(command), [command]
+        if kind is Unlimited:
+            return exempt_call(lambda: self.may_grow(exempted(self, command)))
+        if kind in quota.GROWING or (kind is cmd.LongExec and command.grows):
+            return True
+        if kind in NESTING and kind is not Commit:
+            inside = [member(self, body)[1] for body in bodies_of(command)]
+        return any(
+            type(c) in quota.GROWING or (type(c) is cmd.Cas and c.new is not None) for c in inside
+        )
+
+    def footprint(self, state: Keyspace) -> Footprint:
+        used = quota.used_bytes(state)
+        return Footprint(used, used, state.quota)
+
+    def conflicts(self, a: Any, b: Any) -> bool:
+        if self.read_only(a) and self.read_only(b):
+            return False
+        one, other = self.key(a), self.key(b)
+        return one is None or other is None or one == other
+
+    def key(self, command: Any) -> bytes | tuple[int, bytes] | None:
+        kind = type(command)
+        if kind is InDatabase:
+            number, inner = member(self, encode(command))
+            key: Any = self.key(inner)
+            return None if key is None else (number, key)
+        if kind is Unlimited:
+            return self.key(exempted(self, command))
+        if kind is cmd.Watch:  # it numbers its stamps, and may evict those of other keys
+            return None
+        if (named := getattr(command, "keys", None)) is not None:
+            return named[0] if len(named) == 1 else None
+        return getattr(command, "key", None)
+
+    def level_of(self, commands: Iterable[Any]) -> int:
+        commands = tuple(commands)
+        level = super().level_of(commands)
+        if _LEVEL_VARIES.isdisjoint(map(type, commands)):
+            return level
+        inside = [member(self, b) for c in commands if type(c) in NESTING for b in bodies_of(c)]
+        inner = [command for _, command in inside]
+        if any(number for number, _ in inside):
+            level = max(level, features.COLLECTIONS)
+        return max(level, super().level_of(inner), *map(_level_of_options, (*commands, *inner)))
+
+    def encode(self, command: Any) -> bytes:
+        """Encode `command`, then decode it to check the limits that its field types declare."""
+        body = super().encode(command)
+        try:
+            self._decoder.decode(body)
+        except msgspec.ValidationError as error:
+            message, _, place = str(error).partition(" - at ")
+            at = re.match(r"`\$\[(\d+)\]", place)  # element 0 is the tag; the fields follow
+            field = f".{command.__struct_fields__[int(at[1]) - 1]}" if at else ""
+            raise BadInput(f"command redis: {type(command).__name__}{field}: {message}") from None
+        return body
+
+    def validate(self, command: Any) -> None:
+        if type(command) is not cmd.MSet:  # `validate_all` relies on that
+            return
+        if len(command.pairs) % 2:
+            raise BadInput("command redis: m-set of a key without a value")
+        if any(len(key) > cmd.KEY_LENGTH_MAX for key in command.pairs[::2]):
+            raise BadInput(f"command redis: m-set of a key of over {cmd.KEY_LENGTH_MAX} bytes")
+
+    def validate_all(self, commands: tuple[Any, ...]) -> None:
+        if cmd.MSet in set(map(type, commands)) or type(self).validate is not Redis.validate:
+            super().validate_all(commands)
+
+    # --- history events ---------------------------------------------------------------------------
+
+    def event(self, command: Any) -> tuple[str, Any, Any]:
+        kind = type(command)
+        if kind is cmd.Delete and len(command.keys) == 1:
+            return "delete", command.keys[0], None
+        name = _event_name(kind)
+        fields = msgspec.structs.astuple(command)
+        if kind.__struct_fields__[:1] != ("key",):
+            return name, None, fields
+        key, *rest = fields
+        return name, key, rest[0] if len(rest) == 1 else tuple(rest) or None
+
+    def command(self, f: str, key: Any, value: Any) -> Any:
+        if f == "delete" and key is not None:
+            key, value = None, ((key,),)
+        kind = _KINDS.get(f)
+        if kind is None or (key is None) == (kind.__struct_fields__[:1] == ("key",)):
+            raise self.unknown_event(f, key, value)
+        rest = (value,) if len(kind.__struct_fields__) == 2 else value or ()
+        try:
+            return self.decode(self.encode(kind(*value) if key is None else kind(key, *rest)))
+        except (BadInput, TypeError) as error:
+            raise self.unknown_event(f, key, value, str(error)) from None
+
+    def completion(self, command: Any, result: Any) -> tuple[str, Any, str | None]:
+        if type(command) is cmd.Cas and type(result) is bool:
+            value = (command.old, command.new)
+            return ("ok", value, None) if result else ("fail", value, "mismatch")
+        return super().completion(command, result)
+
+    # --- snapshots --------------------------------------------------------------------------------
+
+    def snapshot(self, state: Keyspace) -> bytes:
+        return joined(to_pieces(state))
+
+    def snapshot_at(self, state: Keyspace, level: int) -> bytes:
+        old = level < features.COLLECTIONS and type(self).snapshot is Redis.snapshot
+        return (old and to_version_1(state)) or self.snapshot(state)
+
+    def snapshot_pieces(self, state: Keyspace, level: int) -> Iterable[bytes]:
+        old = level < features.COLLECTIONS and to_version_1(state)
+        return (old,) if old else to_pieces(state)
+
+    def restore(self, data: bytes) -> Keyspace:
+        return finish(from_snapshot_steps(BytesIO(data).read, len(data)))
+
+    def restore_steps(self, read: Callable[[int], bytes], size: int) -> Steps[Keyspace]:
+        if type(self).restore is not Redis.restore:
+            return super().restore_steps(read, size)
+        return from_snapshot_steps(read, size)
+
+    def digest_items(self, state: Keyspace) -> Iterable[Any]:
+        return contents(state)
+
+    def capture(self, state: Keyspace) -> Keyspace:
+        keyspace.settle(state)
+        return state
+
+
+def _event_name(kind: Any) -> str:
+    return _EVENT_NAMES.get(kind) or str(kind.__struct_config__.tag)
+
+
+_KINDS = {_event_name(kind): kind for kind in Redis.commands} | {"delete": cmd.Delete}
+_LEVEL_VARIES = NESTING | {cmd.Scan, cmd.SetWith, cmd.Expire, cmd.HashItems, cmd.Publish}
+
+
+def _level_of_options(command: Any) -> int:
+    """Return the first level that neither ignores nor rejects a field of `command`."""
+    kind = type(command)
+    if (
+        (kind is cmd.HashItems and command.cursor)
+        or (kind is cmd.Scan and command.kind in ("set", "zset", "stream"))
+        or (kind is cmd.Publish and len(command.message) > cmd.LEVEL_2_MESSAGE_LENGTH_MAX)
+    ):
+        return features.ANNOUNCED
+    is_far = (kind is cmd.SetWith or kind is cmd.Expire) and abs(command.at_ms or 0) > cmd.TIME_MAX
+    return features.COLLECTIONS if is_far or (kind is cmd.Scan and command.kind) else features.FIRST
