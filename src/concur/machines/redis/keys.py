@@ -120,15 +120,13 @@ def _transfer(state: Keyspace, c: cmd.Transfer) -> Applied:
     if (c.source, old) == (c.target, new):
         raise Refused("source and destination objects are the same")
     value, at_ms = value_at(source, old), keyspace.expiry_at(source, old)
-    if value is None or not (
-        c.overwrite or value_at(keyspace.database(state, c.target), new) is None
-    ):
+    is_taken = value_at(keyspace.database(state, c.target), new) is not None
+    if value is None or (is_taken and not c.overwrite):
         return state, False
     if c.move:
         state = keyspace.with_database(state, c.source, unbind(source, old))
-    return keyspace.with_database(
-        state, c.target, bind(keyspace.database(state, c.target), new, value, at_ms)
-    ), True
+    target = bind(keyspace.database(state, c.target), new, value, at_ms)
+    return keyspace.with_database(state, c.target, target), True
 
 
 def _flush_all(state: Keyspace, c: cmd.FlushAll) -> Applied:

@@ -92,11 +92,10 @@ def _positions(order: Tree, by: cmd.By, low: bytes, high: bytes, reverse: bool =
     return range(len(order) - found.stop, len(order) - found.start) if reverse else found
 
 
-def _select(
-    state: Keyspace,
-    c: cmd.SortedRange | cmd.SortedCount | cmd.SortedRemoveRange,
-    reverse: bool = False,
-) -> tuple[Collection, range]:
+_OfRange = cmd.SortedRange | cmd.SortedCount | cmd.SortedRemoveRange
+
+
+def _select(state: Keyspace, c: _OfRange, reverse: bool = False) -> tuple[Collection, range]:
     _positions(Tree(), c.by, c.low, c.high)  # Redis checks the bounds before the type
     held = load(state, c.key, "zset")
     return held, _positions(held.order, c.by, c.low, c.high, reverse)

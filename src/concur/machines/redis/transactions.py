@@ -243,12 +243,8 @@ class Budget:
         if type(found) is MachineError:
             is_limit = found.message.startswith((TOO_LONG, TOO_MANY, TOO_COSTLY))
             count = _COSTLY if is_limit and kind not in _LEVEL_2_RANGES else 0
-        elif kind in (
-            cmd.SetPick,
-            cmd.SetPop,
-            cmd.ListRemove,
-        ):  # each element costs as much as a key
-            self._keys += max(count - 1, 0)
+        elif kind in (cmd.SetPick, cmd.SetPop, cmd.ListRemove):
+            self._keys += max(count - 1, 0)  # each element costs as much as a key
         elif kind is cmd.StreamRange or kind is cmd.StreamRead:
             streams = [found or ()] if kind is cmd.StreamRange else [each for _, each in found]
             count = sum([len(fields) // 2 for entries in streams for _, fields in entries])
@@ -334,9 +330,8 @@ def _commit(machine: _Redis, state: Keyspace, c: cmd.Commit, budget: Budget) -> 
                     break  # more than a claim or `_fresh` has room for
                 yield
     if c.claim_ms:
-        keys = tuple(
-            islice((checksum(*k) for k in wanted if k[0] != cmd.SCRIPTS), CLAIMED_KEYS_MAX)
-        )
+        checksums = (checksum(number, key) for number, key in wanted if number != cmd.SCRIPTS)
+        keys = tuple(islice(checksums, CLAIMED_KEYS_MAX))
         old = claims[place] if place < len(claims) else Claim(c.owner, (), now_ms, c.claim_ms)
         claims[place : place + 1] = [replace(old, keys=keys)] if keys else []
         state = keyspace.with_shared(state, claims=tuple(claims[:CLAIMS_MAX]))

@@ -11,7 +11,7 @@ from concur.features import ANNOUNCED
 from concur.machines.redis import commands as m
 from concur.machines.redis.collections import length_at
 from concur.machines.redis.keyspace import Keyspace, database
-from concur.machines.redis.transactions import members_of
+from concur.machines.redis.transactions import NESTING, members_of
 from concur.serve.pipeline.gate import Gate
 
 NEAR = m.ELEMENTS_MAX // 8
@@ -21,8 +21,7 @@ _GROWING = frozenset((
     m.ListPush, m.ListPushExisting, m.ListInsert, m.ListMove, m.HashSet, m.HashIncrBy,
     m.HashIncrByFloat,
 ))  # fmt: skip
-_NESTING = frozenset((m.Exec, m.ExecIf, m.Commit, m.InDatabase, m.Unlimited))
-_RELEVANT = _GROWING | _NESTING
+_RELEVANT = _GROWING | NESTING | {m.Unlimited}
 
 
 def needs_lift(gate: Gate, state: Keyspace, commands: tuple[Any, ...], near: int = NEAR) -> bool:

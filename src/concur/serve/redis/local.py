@@ -11,7 +11,6 @@ import math
 import re
 from collections.abc import Callable
 from functools import cache, partial
-from itertools import islice
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -25,32 +24,19 @@ from concur.machines.redis.keyspace import database, key_counts
 from concur.machines.redis.quota import used_bytes
 from concur.machines.redis.transactions import digest
 from concur.messages import encode
-from concur.serve.redis import bit_commands, group_commands, library_commands, queue_commands
-from concur.serve.redis.commands import (
-    COMMANDS,
-    FLUSH_OPTIONS,
-    SYNTAX,
-    CommandError,
-    CommandSpec,
-    in_database,
-    parse_database,
-    parse_int,
-    parse_pattern,
-    wrong_arity,
+from concur.serve.redis import (
+    basic_commands,
+    bit_commands,
+    group_commands,
+    library_commands,
+    parse,
+    queue_commands,
+    resp,
 )
+from concur.serve.redis.commands import CommandSpec, in_database
+from concur.serve.redis.parse import SYNTAX, CommandError, printable, wrong_arity
 from concur.serve.redis.replies import DONE, EACH_PRESENT, reply_with
-from concur.serve.redis.resp import (
-    NIL,
-    NIL_ARRAY,
-    OK,
-    array,
-    bulk,
-    error,
-    integer,
-    mapping,
-    simple,
-    text,
-)
+from concur.serve.redis.resp import OK, array, bulk, error, integer, mapping, text
 from concur.serve.redis.transactions import Script, Transaction
 from concur.serve.redis.wait import ReplicaWaiter, sure_copies
 from concur.serve.system.memory import memory_use
@@ -144,37 +130,28 @@ def _log_in(conn: "RespConnection", user: bytes, password: bytes) -> None:
     """Authenticate the connection, comparing user and password in constant time."""
     expected = conn.gateway.password
     right = hmac.compare_digest(user, b"default")
-    if expected is not None:
-        right &= hmac.compare_digest(
-            password,
-            expected.encode("utf-8", "surrogateescape"),  # the bytes of the password file
-        )
+    if expected is not None:  # compare with the bytes of the password file
+        right &= hmac.compare_digest(password, expected.encode("utf-8", "surrogateescape"))
     if not right:
         raise CommandError(WRONG_PASSWORD)
     conn.authenticate()
 
 
 def _hello(conn: "RespConnection", args: list[bytes]) -> bytes:
-    protocol = conn.protocol
-    name = None
-    words = iter(args[1:])
-    version = next(words, None)
-    if version is not None:
+    protocol, name = conn.protocol, None
+    for version in args[1:2]:
         if not version.isdigit():
             raise CommandError("ERR Protocol version is not an integer or out of range")
         if version not in (b"2", b"3"):
             raise CommandError("NOPROTO unsupported protocol version")
         protocol = int(version) - 2
     _reject_in_transaction(conn, args)
-    for word in words:
-        option = word.upper()
-        values = list(islice(words, 2 if option == b"AUTH" else 1))
-        if option == b"AUTH" and len(values) == 2:
+    problem = "ERR Syntax error in HELLO option '{}'"
+    for option, values in parse.each_option(args[2:], problem, auth=2, setname=1):
+        if option == "auth":
             _log_in(conn, *values)
-        elif option == b"SETNAME" and values:
-            name = values[0]
         else:
-            raise CommandError(f"ERR Syntax error in HELLO option '{_printable(word)}'")
+            name = values[0]
     if not conn.authenticated:
         raise CommandError(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the "
@@ -205,12 +182,8 @@ def _defer(conn: "RespConnection", handle: Answer, args: list[bytes]) -> bytes:
         except CommandError as exc:
             return error(str(exc))
 
-    conn.defer(run, _size(args))
+    conn.defer(run, sum(map(len, args)))
     return b""
-
-
-def _size(args: list[bytes]) -> int:
-    return sum(map(len, args))
 
 
 def _client(conn: "RespConnection", args: list[bytes]) -> bytes:
@@ -221,7 +194,7 @@ def _client(conn: "RespConnection", args: list[bytes]) -> bytes:
         _set_name(conn, args[2])
         return OK
     if word == b"GETNAME" and len(args) == 2:
-        return bulk(conn.name) if conn.name else NIL[conn.protocol]
+        return bulk(conn.name) if conn.name else resp.NIL[conn.protocol]
     if word == b"SETINFO" and len(args) == 4:
         return OK
     if word == b"ID" and len(args) == 2:
@@ -240,7 +213,7 @@ def _listed_clients(conn: "RespConnection", args: list[bytes]) -> list["RespConn
     elif options in ([b"type", b"normal"], [b"type", b"pubsub"]):
         found = [c for c in clients.values() if bool(c.subscribed) == (options[1] == b"pubsub")]
     elif options[0] == b"id" and len(options) > 1:
-        found = [clients[id] for id in map(parse_int, options[1:]) if id in clients]
+        found = [clients[id] for id in map(parse.integer, options[1:]) if id in clients]
     else:
         raise CommandError(SYNTAX)
     if len(found) > CLIENTS_LISTED_MAX:
@@ -272,7 +245,7 @@ def _set_name(conn: "RespConnection", name: bytes) -> None:
 
 def _select(conn: "RespConnection", args: list[bytes]) -> bytes:
     # In a transaction this applies to the commands that follow, and EXEC or DISCARD undoes it.
-    conn.db = parse_database(args[1])
+    conn.db = parse.database(args[1])
     return OK if conn.transaction is None else _defer(conn, _select, args)
 
 
@@ -353,7 +326,7 @@ def _unwatch(conn: "RespConnection", args: list[bytes]) -> bytes:
 
 def _reject_in_transaction(conn: "RespConnection", args: list[bytes]) -> None:
     if conn.transaction is not None:
-        raise CommandError(f"ERR {_printable(args[0]).upper()} is not allowed in a transaction")
+        raise CommandError(f"ERR {printable(args[0]).upper()} is not allowed in a transaction")
 
 
 # --- scripts -------------------------------------------------------------------------------------
@@ -362,27 +335,27 @@ def _reject_in_transaction(conn: "RespConnection", args: list[bytes]) -> None:
 def _eval(by_sha: bool, read_only: bool, conn: "RespConnection", args: list[bytes]) -> bytes:
     if by_sha and len(args[1]) != 40:
         raise CommandError("NOSCRIPT No matching script. Please use EVAL.")
-    count = parse_int(args[2])
+    count = parse.integer(args[2])
     if count < 0:
         raise CommandError("ERR Number of keys can't be negative")
     if count > len(args) - 3:
         raise CommandError("ERR Number of keys can't be greater than number of args")
     sha, source = (args[1].lower(), None) if by_sha else (_sha(args[1]), args[1])
     keys, arguments = args[3 : 3 + count], args[3 + count :]
-    conn.run_script(Script(sha, source, keys, arguments, conn.db, read_only), _size(args))
+    conn.run_script(Script(sha, source, keys, arguments, conn.db, read_only), sum(map(len, args)))
     return b""
 
 
 def _script(conn: "RespConnection", args: list[bytes]) -> bytes:
     word = args[1].upper()
     if word == b"LOAD" and len(args) == 3:
-        conn.run_script(Script(_sha(args[2]), args[2], load=True), _size(args))
+        conn.run_script(Script(_sha(args[2]), args[2], load=True), sum(map(len, args)))
     elif word == b"EXISTS" and len(args) > 2:
         shas = tuple(sha[:41].lower() for sha in args[2:])
         body = in_database(m.SCRIPTS, m.MGet(shas))
         conn.submit(body, EACH_PRESENT[0], False, keys=len(shas))
     elif word == b"FLUSH":
-        if [option.upper() for option in args[2:]] not in FLUSH_OPTIONS:
+        if [option.upper() for option in args[2:]] not in parse.FLUSH_OPTIONS:
             raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
         conn.submit(in_database(m.SCRIPTS, m.FlushDb()), DONE[0], True)
     elif word == b"KILL" and len(args) == 2:
@@ -414,9 +387,8 @@ def publish_command(args: list[bytes]) -> bytes:
 def _check_channels(names: list[bytes], patterns: bool = False) -> None:
     most = CHANNEL_PATTERN_LENGTH_MAX if patterns else m.PATTERN_LENGTH_MAX
     if max(map(len, names)) > most:
-        raise CommandError(
-            f"ERR {'pattern' if patterns else 'channel'} is longer than {most} bytes"
-        )
+        what = "pattern" if patterns else "channel"
+        raise CommandError(f"ERR {what} is longer than {most} bytes")
 
 
 def _publish(conn: "RespConnection", args: list[bytes]) -> bytes:
@@ -459,7 +431,7 @@ def _pubsub(conn: "RespConnection", args: list[bytes]) -> bytes:
     word, pubsub = args[1].upper(), conn.gateway.pubsub
     if word == b"CHANNELS" and len(args) <= 3:
         channels = pubsub.channels.names()
-        pattern = glob(parse_pattern(args[2]) if len(args) == 3 else b"*")
+        pattern = glob(parse.pattern(args[2]) if len(args) == 3 else b"*")
         if sum(map(pattern.cost, channels)) > m.MATCH_COST_MAX:
             raise CommandError("ERR it takes too long to compare the channels with this pattern")
         return array([*map(bulk, pattern.matching(channels))])
@@ -518,7 +490,7 @@ def _info(conn: "RespConnection", args: list[bytes]) -> bytes:
         sections["persistence"]["loading"] = "1"  # ioredis then keeps its commands back
     if gateway.is_spare:  # its own counts would be wrong; DBSIZE asks the cluster
         del sections["keyspace"], sections["memory"]["number_of_cached_scripts"]
-    selected = {_printable(word).lower() for word in args[1:]} - {"all", "default", "everything"}
+    selected = {printable(word).lower() for word in args[1:]} - {"all", "default", "everything"}
     lines = []
     for name, fields in sections.items():
         if not selected or name in selected:
@@ -529,8 +501,8 @@ def _info(conn: "RespConnection", args: list[bytes]) -> bytes:
 
 
 def _wait(conn: "RespConnection", args: list[bytes]) -> bytes:
-    wanted = parse_int(args[1])
-    timeout_ms = parse_int(args[2], "ERR timeout is not an integer or out of range")
+    wanted = parse.integer(args[1])
+    timeout_ms = parse.integer(args[2], "ERR timeout is not an integer or out of range")
     if timeout_ms < 0:
         raise CommandError("ERR timeout is negative")
     if conn.transaction or conn.job:  # these never block
@@ -575,7 +547,7 @@ def _config(conn: "RespConnection", args: list[bytes]) -> bytes:
     }
     if len(args) > CONFIG_PATTERNS_MAX + 2:
         raise CommandError(f"ERR CONFIG GET of more than {CONFIG_PATTERNS_MAX} patterns")
-    patterns = [_printable(pattern).lower() for pattern in args[2:]]
+    patterns = [printable(pattern).lower() for pattern in args[2:]]
     names = [name for name in settings if any(fnmatch.fnmatchcase(name, p) for p in patterns)]
     protocol = conn.protocol
 
@@ -591,7 +563,7 @@ def _config(conn: "RespConnection", args: list[bytes]) -> bytes:
 
 
 def _config_set(conn: "RespConnection", args: list[bytes]) -> bytes:
-    words, size = [_printable(word).lower() for word in args[2:]], None
+    words, size = [printable(word).lower() for word in args[2:]], None
     for name, value in zip(words[::2], words[1::2], strict=True):
         failed = f"ERR CONFIG SET failed (possibly related to argument '{name}') - "
         if words[::2].count(name) > 1:
@@ -623,7 +595,7 @@ def _command(conn: "RespConnection", args: list[bytes]) -> bytes:
         filtered = len(args) == 5 and (args[2] + b" " + args[3]).upper() == b"FILTERBY PATTERN"
         if len(args) > 2 and not filtered:
             raise _unknown_subcommand(args)
-        pattern = glob(parse_pattern(args[4].lower()) if filtered else b"*")
+        pattern = glob(parse.pattern(args[4].lower()) if filtered else b"*")
         return array([*map(bulk, pattern.matching([entry.name.encode() for entry in ENTRIES]))])
     if word == b"INFO" and len(args) > 2:
         return array([_command_info(_entry(name), conn.protocol) for name in args[2:]])
@@ -644,10 +616,10 @@ def _command_docs(entry: "CommandSpec | LocalCommand", protocol: int) -> tuple[b
 @cache  # clients may request these any number of times
 def _command_info(entry: "CommandSpec | LocalCommand | None", protocol: int) -> bytes:
     if entry is None:
-        return NIL_ARRAY[protocol]
+        return resp.NIL_ARRAY[protocol]
     keys, flags = (0, 0, 0), []
     if isinstance(entry, CommandSpec):
-        keys, flags = entry.keys, [simple("write" if entry.writes else "readonly")]
+        keys, flags = entry.keys, [resp.simple("write" if entry.writes else "readonly")]
     # redis-py expects four more fields: ACL categories, tips, key specifications and subcommands.
     nothing = [array([])] * 4
     return array(
@@ -657,13 +629,9 @@ def _command_info(entry: "CommandSpec | LocalCommand | None", protocol: int) -> 
 
 def _unknown_subcommand(args: list[bytes]) -> CommandError:
     return CommandError(
-        f"ERR unknown subcommand or wrong number of arguments for '{_printable(args[1])}'. "
-        f"The manual's Redis page lists the supported forms of {_printable(args[0]).upper()}."
+        f"ERR unknown subcommand or wrong number of arguments for '{printable(args[1])}'. "
+        f"The manual's Redis page lists the supported forms of {printable(args[0]).upper()}."
     )
-
-
-def _printable(word: bytes) -> str:
-    return word[:128].decode("utf-8", "replace")
 
 
 LOCAL_COMMANDS = (
@@ -703,7 +671,7 @@ LOCAL_COMMANDS = (
 )
 
 ENTRIES: tuple[CommandSpec | LocalCommand, ...] = (
-    *COMMANDS,
+    *basic_commands.COMMANDS,
     *queue_commands.COMMANDS,
     *group_commands.COMMANDS,
     *library_commands.COMMANDS,

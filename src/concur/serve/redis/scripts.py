@@ -39,43 +39,25 @@ from concur.errors import BadInput
 from concur.machines import MachineError, Redis, Refused
 from concur.machines.base import Full
 from concur.machines.redis import commands as m
+from concur.machines.redis import transactions
 from concur.machines.redis.keyspace import Keyspace, advance, database, key_counts, value_at
 from concur.machines.redis.quota import used_bytes
-from concur.machines.redis.transactions import (
-    MOVABLE,
-    Budget,
-    accessed,
-    checksum,
-    digest,
-    is_read_only,
-    member,
-    pack,
-    refresh,
-    run_calls,
-)
+from concur.machines.redis.transactions import MOVABLE, Budget, is_read_only, member, pack
 from concur.machines.redis.unlimited import Exemption
 from concur.messages import encode
-from concur.serve.pipeline.reservations import (
-    RENEW_S,
-    Rank,
-    Reservation,
-    Reservations,
-    update_command,
-)
-from concur.serve.redis.commands import (
-    Clock,
-    CommandError,
-    CommandSpec,
-    in_database,
-    parse_database,
-)
+from concur.serve.pipeline import reservations
+from concur.serve.pipeline.reservations import RENEW_S, Reservation, Reservations, update_command
+from concur.serve.redis import parse
+from concur.serve.redis.commands import CommandSpec, in_database
 from concur.serve.redis.exemptions import unexempted_scan, with_advice
 from concur.serve.redis.local import TABLE, publish_command
 from concur.serve.redis.long_replies import render, render_parts
 from concur.serve.redis.lua import Interpreter, ScriptAborted
+from concur.serve.redis.parse import CommandError, printable
 from concur.serve.redis.replies import OOM, error_reply
 from concur.serve.redis.resp import NIL_ARRAY, OK, array, bulk, error, integer
 from concur.serve.redis.transactions import Part, Script, Transaction, aborted_if_full
+from concur.serve.redis.translation import Clock
 from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
@@ -228,8 +210,10 @@ class Attempt:
     async def fails_with(self, fresh: Sequence[bytes]) -> bool:
         """Return whether the values `fresh` change the result of a call, as a retry needs."""
         try:
-            state = refresh(self.before, fresh)
-            steps = run_calls(_MACHINE, state, self.calls, Budget(_MACHINE, 2, m.LONG_KEYS_MAX))
+            state = transactions.refresh(self.before, fresh)
+            steps = transactions.run_calls(
+                _MACHINE, state, self.calls, Budget(_MACHINE, 2, m.LONG_KEYS_MAX)
+            )
             return (await self._finish(steps))[1] is None
         except Refused:
             return True
@@ -267,9 +251,8 @@ class Attempt:
             why = str(exc)
             if why.endswith("in a transaction"):
                 why += " or script"
-                why += (
-                    "; each hash field or list element counts as a key" if " keys " in why else ""
-                )
+                if " keys " in why:
+                    why += "; each hash field or list element counts as a key"
             why += self.job.connection.gateway.scripts.advice() if type(exc) is Refused else ""
             return error(f"ERR the script was stopped and wrote nothing: {why}")
         room = script.load or key_counts(cache)[0] < CACHED_MAX
@@ -301,7 +284,7 @@ class Attempt:
         if self.size > most:
             raise Refused(f"more than {most} bytes of commands in a transaction")
         self.state, result = yield from self.budget.run(self.state, body)
-        command, expected = member(_MACHINE, body)[1], digest(result)
+        command, expected = member(_MACHINE, body)[1], transactions.digest(result)
         if (ttl_ms := getattr(command, "ttl_ms", None)) is not None:
             self._deadlines.add(self.state.now_ms + ttl_ms)
         elif type(command) is m.ExpireTime:
@@ -320,7 +303,7 @@ class Attempt:
         try:
             if entry is None:
                 conn.gateway.counters["unknown_commands"] += 1
-                name = args[0][:128].decode("utf-8", "replace")
+                name = printable(args[0])
                 raise CommandError(f"ERR Unknown Redis command '{name}' called from script")
             if len(args) != entry.arity and (entry.arity > 0 or len(args) < -entry.arity):
                 raise CommandError("ERR Wrong number of args calling Redis command from script")
@@ -345,7 +328,7 @@ class Attempt:
                 yield from self._call(publish_command(args))
                 return integer(conn.gateway.pubsub.receivers(args[1]))
             if entry.name == "select":
-                self._db = parse_database(args[1])
+                self._db = parse.database(args[1])
                 return OK
             if entry.name in ("ping", "echo", "time"):
                 return entry.handle(conn, args)
@@ -498,7 +481,7 @@ class ScriptRunner:
                 full, began = await verdict.get(), env.monotonic()
                 await self._catch_up(began + CATCH_UP_S)
                 state = advance(self._best_state(), max(self._gateway.clock_ms(), 0))
-                state = refresh(state, self._fresh)
+                state = transactions.refresh(state, self._fresh)
                 attempts = await self._evaluate(state, began, full)
                 self._round_s = max(env.monotonic() - began, self._round_s)
                 self._fresh = await self._commit(attempts, state) if attempts else ()
@@ -556,7 +539,7 @@ class ScriptRunner:
         """Make `job` wait if it writes keys of another gateway's reservation, unless that is later
         than the one of this gateway.
         """
-        ranks = set[Rank]()
+        ranks = set[reservations.Rank]()
         for page in pages(bodies):
             ranks |= self._reserved.blocking(_decoded(page))
             yield
@@ -669,10 +652,10 @@ class ScriptRunner:
         body, most = encode(command), self._gateway.limits.request.request_bytes_max
         if len(body) > most + ROUND_BYTES:
             return error(f"ERR transaction is too large: more than {most} bytes when compressed")
-        done: asyncio.Future[tuple[bool, bytes]] = asyncio.get_running_loop().create_future()
+        done = asyncio.Queue[tuple[bool, bytes]]()
         self._written_ms = self._gateway.clock_ms() if writes else 0
-        self._gateway.execute(body, writes, partial(_resolve, done))
-        executed, data = await done
+        self._gateway.execute(body, writes, lambda ok, data: done.put_nowait((ok, data)))
+        executed, data = await done.get()
         result = _MACHINE.decode_result(data) if executed else data
         return error_reply(result) if type(result) is MachineError else result
 
@@ -721,14 +704,14 @@ class ScriptRunner:
         return tuple(fresh)
 
 
-def _resolve(future: "asyncio.Future[tuple[bool, bytes]]", executed: bool, data: bytes) -> None:
-    if not future.cancelled():
-        future.set_result((executed, data))
-
-
 def _note_keys(attempt: Attempt) -> None:
-    wanted, keys = attempt.job.wanted, accessed(_MACHINE, attempt.calls[:RESERVED_KEYS_MAX])
-    wanted.update([checksum(*key) for key in islice(keys, RESERVED_KEYS_MAX - len(wanted))])
+    wanted, keys = (
+        attempt.job.wanted,
+        transactions.accessed(_MACHINE, attempt.calls[:RESERVED_KEYS_MAX]),
+    )
+    wanted.update(
+        [transactions.checksum(*key) for key in islice(keys, RESERVED_KEYS_MAX - len(wanted))]
+    )
 
 
 async def _settle(attempt: Attempt, outcome: Any) -> bool:

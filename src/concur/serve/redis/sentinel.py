@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from concur.serve.net.addresses import split_address
-from concur.serve.redis.commands import CommandError
+from concur.serve.redis.parse import CommandError
 from concur.serve.redis.resp import NIL_ARRAY, array, mapping, text
 
 if TYPE_CHECKING:

@@ -8,14 +8,13 @@ start of a batch in which a command may set an expiry, and checks others for ove
 from collections.abc import Callable
 from typing import Any
 
-import msgspec
-
 from concur.base import Protocol
 from concur.features import ANNOUNCED
 from concur.machines import Batch, Redis
 from concur.machines.redis import commands as m
 from concur.machines.redis.keyspace import Keyspace, advance, due
 from concur.machines.redis.transactions import member, members_of
+from concur.messages import encode
 from concur.serve.pipeline.gate import Gate
 
 SLACK_MS = 200
@@ -26,8 +25,6 @@ BY_KEY_BYTES_MAX = 2 << 20
 
 TIMED = (m.SetWith, m.Expire, m.GetExpire)
 """Command types that may set an expiry."""
-
-_encode = msgspec.msgpack.Encoder().encode
 
 
 def sets_expiry(command: Any) -> bool:
@@ -96,7 +93,7 @@ class RedisPreamble:
             return [*lift, m.Overdue(overdue_ms) if asks else tick(now_ms)]
         kind = m.KeyOverdue if asks else m.DeleteOverdue
         return lift + [
-            m.InDatabase(key[0], _encode(kind(overdue_ms, key[1])))
+            m.InDatabase(key[0], encode(kind(overdue_ms, key[1])))
             if type(key) is tuple
             else kind(overdue_ms, key)
             for key in keys
@@ -106,7 +103,7 @@ class RedisPreamble:
         """Return False if a batch of reads may have seen an overdue key."""
         # A node that is too old to know the question does not answer False either.
         asks, last = self._gate.machine.read_only(preamble), preamble[-1]
-        if asks and set(results[: len(preamble)]) != {_encode(False)}:
+        if asks and set(results[: len(preamble)]) != {encode(False)}:
             return False
         if type(last) in (m.Tick, m.Overdue):
             self._checked_ms = last.now_ms + (SLACK_MS if asks else 0)

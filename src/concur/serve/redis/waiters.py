@@ -84,9 +84,8 @@ def _kind_of(taker: Waiter) -> str:
 
 def _forgets(command: Any) -> bool:
     """Return whether only the reply to `command` records what it has taken."""
-    return type(command) in (m.PopFirst, m.PopMany) or (
-        type(command) is m.GroupRead and command.no_ack
-    )
+    kind = type(command)
+    return kind in (m.PopFirst, m.PopMany) or (kind is m.GroupRead and command.no_ack)
 
 
 class Attempt:
